@@ -16,7 +16,7 @@ from vard_http.ctl.document import (
     read_document,
     write_document,
 )
-from vard_http.transfer.tree import Entry, Tree
+from vard_http.transfer.tree import Tree, TreeEntry
 
 FORMS: list[Form] = ["json", "yaml"]
 
@@ -41,7 +41,7 @@ def _without_children_of_files(tree: Tree) -> Tree:
     }
 
 
-_TREES = st.dictionaries(_PATHS, st.builds(Entry, st.none() | _VALUES, _TTLS), max_size=6).map(
+_TREES = st.dictionaries(_PATHS, st.builds(TreeEntry, st.none() | _VALUES, _TTLS), max_size=6).map(
     _without_children_of_files
 )
 
@@ -80,16 +80,16 @@ def test_what_is_written_is_read_again(form: Form, tree: Tree) -> None:
     ],
 )
 def test_awkward_values_come_back(form: Form, value: bytes) -> None:
-    document = Document(b"/a", {b"/a": Entry(value)})
+    document = Document(b"/a", {b"/a": TreeEntry(value)})
 
     assert read_document(write_document(document, form)).tree == document.tree
 
 
 def test_json_has_a_node_a_line() -> None:
     tree = {
-        b"/app": Entry(None, ttl=60),
-        b"/app/name": Entry("Zoë".encode()),
-        b"/app/\xff": Entry(b"\xfe", ttl=5),
+        b"/app": TreeEntry(None, ttl=60),
+        b"/app/name": TreeEntry("Zoë".encode()),
+        b"/app/\xff": TreeEntry(b"\xfe", ttl=5),
     }
     text = write_document(Document(b"/app", tree, 9, "2026-11-28T12:00:00Z"), "json").decode()
 
@@ -106,7 +106,7 @@ def test_json_has_a_node_a_line() -> None:
 
 
 def test_yaml_shows_lines_as_lines() -> None:
-    tree = {b"/motd": Entry(b"first\nsecond\n"), b"/port": Entry(b"8080")}
+    tree = {b"/motd": TreeEntry(b"first\nsecond\n"), b"/port": TreeEntry(b"8080")}
     text = write_document(Document(b"/", tree, 9, "now"), "yaml").decode()
 
     assert text == (
@@ -139,11 +139,11 @@ nodes:
 - {key: /d, dir: true}
 """
     assert read_document(text).tree == {
-        b"/port": Entry(b"8080", ttl=30),
-        b"/on": Entry(b"yes"),
-        b"/none": Entry(b"null"),
-        b"/day": Entry(b"2026-11-28"),
-        b"/d": Entry(None),
+        b"/port": TreeEntry(b"8080", ttl=30),
+        b"/on": TreeEntry(b"yes"),
+        b"/none": TreeEntry(b"null"),
+        b"/day": TreeEntry(b"2026-11-28"),
+        b"/d": TreeEntry(None),
     }
 
 

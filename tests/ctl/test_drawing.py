@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from vard_http.ctl.drawing import draw, shortened
-from vard_http.transfer.tree import Entry, Tree
+from vard_http.transfer.tree import Tree, TreeEntry
 
 TREE: Tree = {
-    b"/app": Entry(None, ttl=30),
-    b"/app/db": Entry(None),
-    b"/app/db/host": Entry(b"db1"),
-    b"/app/db/port": Entry(b"1"),
-    b"/app/empty": Entry(None),
-    b"/app/name": Entry(b"x", ttl=5),
+    b"/app": TreeEntry(None, ttl=30),
+    b"/app/db": TreeEntry(None),
+    b"/app/db/host": TreeEntry(b"db1"),
+    b"/app/db/port": TreeEntry(b"1"),
+    b"/app/empty": TreeEntry(None),
+    b"/app/name": TreeEntry(b"x", ttl=5),
 }
 
 
@@ -41,7 +41,7 @@ def test_the_root_is_drawn_too() -> None:
 
 
 def test_a_key_alone_is_one_line() -> None:
-    assert _shown({b"/a/b": Entry(b"1")}, b"/a/b") == ["/a/b"]
+    assert _shown({b"/a/b": TreeEntry(b"1")}, b"/a/b") == ["/a/b"]
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ def test_what_lies_deeper_is_counted(depth: int, lines: list[str]) -> None:
 
 
 def test_names_stay_on_their_lines() -> None:
-    assert _shown({b"/a\nb": Entry(b""), b"/\xff": Entry(b"")}, b"/") == [
+    assert _shown({b"/a\nb": TreeEntry(b""), b"/\xff": TreeEntry(b"")}, b"/") == [
         "/",
         "├── a\\nb",
         "└── \\xff",

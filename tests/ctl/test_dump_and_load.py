@@ -14,7 +14,7 @@ from tests.harness.processes import Server, start_server
 from vard_http.client import Client
 from vard_http.ctl.document import read_document
 from vard_http.ctl.subtrees import read_subtree
-from vard_http.transfer.tree import Entry, Tree, moved
+from vard_http.transfer.tree import Tree, TreeEntry, moved
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +48,7 @@ def _fill(client: Client) -> None:
 def _at(client: Client, key: bytes) -> Tree:
     """What is there, with TTLs to the minute and without indexes."""
     return {
-        path: Entry(entry.value, None if entry.ttl is None else -(-entry.ttl // 60))
+        path: TreeEntry(entry.value, None if entry.ttl is None else -(-entry.ttl // 60))
         for path, entry in read_subtree(client, key, source="backup").tree.items()
     }
 
@@ -69,7 +69,7 @@ def test_a_subtree_comes_back_whole(
     assert (loaded.status, loaded.out) == (0, "")
     assert loaded.err.endswith("0 to change, 0 to remove, 0 there already\n9 done\n")
     assert _at(client, b"/app") == before
-    assert before[b"/app/bytes \xff\n?"] == Entry(b"\xfe\x00")
+    assert before[b"/app/bytes \xff\n?"] == TreeEntry(b"\xfe\x00")
     assert before[b"/app/lease"].ttl == 9
 
 
@@ -149,7 +149,7 @@ def test_what_is_there_and_different_keeps_create_from_writing(
         "1 to create, 0 to change, 0 to remove, 1 there already\n"
         "Error:  1 node is in the way, nothing written; --mode overwrite changes values and TTLs\n"
     )
-    assert _at(client, b"/app") == {b"/app": Entry(None), b"/app/a": Entry(b"other")}
+    assert _at(client, b"/app") == {b"/app": TreeEntry(None), b"/app/a": TreeEntry(b"other")}
 
 
 @pytest.mark.parametrize(
@@ -173,10 +173,10 @@ def test_modes_differ_in_what_they_leave(
     assert ("remove /app/d\n" in said.out) == (mode == "replace")
     assert loaded.status == 0
     assert _at(client, b"/app") == {
-        b"/app": Entry(None),
-        **dict.fromkeys(left, Entry(b"x")),
-        b"/app/a": Entry(b"1"),
-        **({b"/app/d": Entry(None)} if b"/app/d" in left else {}),
+        b"/app": TreeEntry(None),
+        **dict.fromkeys(left, TreeEntry(b"x")),
+        b"/app/a": TreeEntry(b"1"),
+        **({b"/app/d": TreeEntry(None)} if b"/app/d" in left else {}),
     }
 
 

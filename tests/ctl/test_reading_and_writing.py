@@ -26,7 +26,7 @@ from vard_http.ctl.subtrees import read_subtree
 from vard_http.store import Store
 from vard_http.transfer.backup import Head, write_archive
 from vard_http.transfer.plan import WORKERS, Step, carry_out
-from vard_http.transfer.tree import Entry, doubtful, tree_of
+from vard_http.transfer.tree import TreeEntry, doubtful, tree_of
 
 SECOND = 1_000_000_000
 
@@ -99,7 +99,7 @@ def test_without_a_backup_it_takes_what_is_listed_and_says_why(status: int, reas
     reading = read_subtree(client, b"/a")
 
     assert reading.why_not_exact == reason
-    assert reading.tree == {b"/a": Entry(None), b"/a/k": Entry(b"v", modified=7)}
+    assert reading.tree == {b"/a": TreeEntry(None), b"/a/k": TreeEntry(b"v", modified=7)}
     with pytest.raises(ApiError):
         read_subtree(client, b"/a", source="backup")
 
@@ -160,26 +160,26 @@ def _refusing(error: ClientError, *keys: str) -> Callable[[str], None]:
     ("step", "call"),
     [
         (
-            Step("create", b"/\xff", Entry(b"\xfe", 5)),
+            Step("create", b"/\xff", TreeEntry(b"\xfe", 5)),
             ("set", "/\udcff", {"value": "\udcfe", "ttl": 5, "prev_exist": False}),
         ),
         (
-            Step("change", b"/k", Entry(b"v"), Entry(b"old", modified=7)),
+            Step("change", b"/k", TreeEntry(b"v"), TreeEntry(b"old", modified=7)),
             ("set", "/k", {"value": "v", "ttl": None, "prev_index": 7}),
         ),
         (
-            Step("create", b"/d", Entry(None, 5)),
+            Step("create", b"/d", TreeEntry(None, 5)),
             ("make_directory", "/d", {"ttl": 5, "prev_exist": False}),
         ),
         (
-            Step("change", b"/d", Entry(None), Entry(None, 5, modified=7)),
+            Step("change", b"/d", TreeEntry(None), TreeEntry(None, 5, modified=7)),
             ("make_directory", "/d", {"ttl": None, "prev_exist": True}),
         ),
         (
-            Step("remove", b"/k", Entry(b"v", modified=7), Entry(b"v", modified=7)),
+            Step("remove", b"/k", TreeEntry(b"v", modified=7), TreeEntry(b"v", modified=7)),
             ("delete", "/k", {"prev_index": 7}),
         ),
-        (Step("remove", b"/d", Entry(None), Entry(None)), ("delete", "/d", {"dir": True})),
+        (Step("remove", b"/d", TreeEntry(None), TreeEntry(None)), ("delete", "/d", {"dir": True})),
     ],
 )
 def test_each_write_is_made_only_over_what_was_compared(
@@ -191,7 +191,7 @@ def test_each_write_is_made_only_over_what_was_compared(
 
 
 def _creations(count: int) -> list[Step]:
-    return [Step("create", b"/%d" % number, Entry(b"")) for number in range(count)]
+    return [Step("create", b"/%d" % number, TreeEntry(b"")) for number in range(count)]
 
 
 def test_a_failure_does_not_keep_others_from_being_written() -> None:
@@ -214,14 +214,14 @@ def test_when_the_cluster_is_gone_the_rest_is_not_tried() -> None:
 
 def test_what_somebody_else_removed_is_removed() -> None:
     client = _Written(_refusing(KeyNotFound(100, "Key not found")))
-    steps = [Step("remove", b"/k", Entry(b"v", modified=7), Entry(b"v", modified=7))]
+    steps = [Step("remove", b"/k", TreeEntry(b"v", modified=7), TreeEntry(b"v", modified=7))]
 
     assert _errors(client, steps) == {b"/k": None}
 
 
 def test_phases_wait_for_one_another() -> None:
     client = _Written()
-    first, second = _creations(50), [Step("remove", b"/x", Entry(None), Entry(None))]
+    first, second = _creations(50), [Step("remove", b"/x", TreeEntry(None), TreeEntry(None))]
 
     _errors(client, first, [], second)
 

@@ -25,7 +25,7 @@ from vard_http.etcdpb.messages import (
 from vard_http.etcdpb.protobuf import Message, encode
 from vard_http.mvcc.commands import KIND, PUTS, encode_command, encode_puts
 from vard_http.mvcc.part import V3
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 
 _key = st.sampled_from((b"a", b"b", b"ab", b"\0", b"\xff", b""))
 _end = st.sampled_from((b"", b"", b"c", b"\0", b"a"))
@@ -101,7 +101,7 @@ def check_commands(bodies: list[tuple[str, bytes]]) -> None:
             encode(outcome)
         while part.work():
             pass
-    assert list(Store(rows).digest())[-1] == list(part.digest())[-1]
+    assert list(MvccStore(rows).digest())[-1] == list(part.digest())[-1]
 
 
 TARGETS = (

@@ -24,7 +24,7 @@ from vard_http.mvcc.part import V3
 from vard_http.store import Store
 from vard_http.transfer import TransferError
 from vard_http.transfer.etcd.directory import read_data_directory
-from vard_http.transfer.etcd.messages import Position, Snapshot, SnapshotFile, SnapshotMetadata
+from vard_http.transfer.etcd.messages import EtcdSnapshot, Position, SnapshotFile, SnapshotMetadata
 from vard_http.transfer.etcd.requests import Replay
 from vard_http.transfer.etcd.snapshot import restore_snapshot
 from vard_http.transfer.etcd.wal import read_wal, wal_files
@@ -84,7 +84,7 @@ def check_directory(altered: Directory) -> None:
 
 def _metadata(data: bytes) -> tuple[bytes, Position]:
     """The store's text in a snapshot file, and where it stands."""
-    snapshot = decode(Snapshot, decode(SnapshotFile, data).data)
+    snapshot = decode(EtcdSnapshot, decode(SnapshotFile, data).data)
     metadata = decode(SnapshotMetadata, snapshot.metadata)
     return snapshot.data, Position(metadata.index, metadata.term)
 

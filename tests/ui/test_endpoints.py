@@ -25,7 +25,7 @@ from vard_http.api.service import Service
 from vard_http.node import ServerReplica
 from vard_http.observe.poll import Observer
 from vard_http.observe.snapshot import Observed
-from vard_http.ui import Page
+from vard_http.ui import WebPage
 from vard_http.ui import events as events_module
 from vard_http.ui.page import FILES
 
@@ -62,7 +62,7 @@ class Member:
 async def member() -> AsyncIterator[Member]:
     async with running_node() as node, aiohttp.ClientSession() as session:
         service = make_service(node)
-        Page(service.hosts).mount(service)
+        WebPage(service.hosts).mount(service)
         async with listening(service) as port:
             yield Member(node, port, session)
 
@@ -326,7 +326,7 @@ async def test_who_may_read_a_part_is_shown_that_part_alone(member: Member) -> N
 async def test_hosts_that_are_not_listed_are_refused_as_everywhere() -> None:
     async with running_node() as node, aiohttp.ClientSession() as session:
         service = make_service(node, hosts=("ui.example",))
-        Page(service.hosts).mount(service)
+        WebPage(service.hosts).mount(service)
         async with listening(service) as port:
             member = Member(node, port, session)
             for path in ("/ui", "/ui/status"):
@@ -337,7 +337,7 @@ async def test_hosts_that_are_not_listed_are_refused_as_everywhere() -> None:
 async def test_without_v2_the_page_shows_the_cluster_alone() -> None:
     async with running_node() as node, aiohttp.ClientSession() as session:
         service: Service = make_service(node, v2=False)
-        Page(service.hosts).mount(service)
+        WebPage(service.hosts).mount(service)
         async with listening(service) as port:
             member = Member(node, port, session)
             assert (await member.ask("/ui/status"))[1]["v2"] is False

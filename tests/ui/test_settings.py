@@ -12,7 +12,7 @@ from playwright.sync_api import Page, expect
 from tests.harness.cluster import Cluster
 from tests.ui.steps import node, open_key, put, value
 from vard_http.ctl.document import read_document
-from vard_http.transfer.tree import Entry
+from vard_http.transfer.tree import TreeEntry
 
 NUMBER = "12345678901234567890"  # more digits than a script's numbers have
 
@@ -113,7 +113,7 @@ def test_a_directory_is_a_table_that_is_copied_renamed_exported_and_imported(
         page.get_by_role("button", name="Export").click()
     download.value.save_as(tmp_path / "shop.json")
     tree = read_document((tmp_path / "shop.json").read_bytes()).tree
-    assert tree[b"/shop/pool/size"] == Entry(b"7")
+    assert tree[b"/shop/pool/size"] == TreeEntry(b"7")
     assert 500 < (tree[b"/shop/port"].ttl or 0) <= 600
 
     page.get_by_role("button", name="Copy or rename").click()

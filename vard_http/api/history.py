@@ -58,7 +58,7 @@ class Asked(msgspec.Struct):
     below: bool = False
 
 
-class State(NamedTuple):
+class KeyState(NamedTuple):
     """What a key was from `revision` on, and the change that made it so; without `at` not known."""
 
     revision: int
@@ -187,7 +187,7 @@ async def _past(service: Service, asked: Asked) -> dict[str, Any]:
     return {"changes": told, "more": more, "compacted": compacted}
 
 
-def _shown(state: State, most: int) -> dict[str, Any]:
+def _shown(state: KeyState, most: int) -> dict[str, Any]:
     told = {"revision": state.revision, "at": state.at // _MILLISECOND, "by": state.by}
     told["action"] = state.action
     if state.value is None:
@@ -196,7 +196,7 @@ def _shown(state: State, most: int) -> dict[str, Any]:
     return {**told, "version": state.version, "bytes": len(state.value), "value": value}
 
 
-async def _states(service: Service, asked: Asked) -> AsyncIterator[State]:
+async def _states(service: Service, asked: Asked) -> AsyncIterator[KeyState]:
     """What a key was, the last state first.
 
     A change that is kept tells who made the state after it, and what the state before it was.
@@ -219,22 +219,22 @@ async def _states(service: Service, asked: Asked) -> AsyncIterator[State]:
             continue  # it came twice, from this member and from a leader
         # A value may be newer than its change: to give it a new TTL only is none.
         if not told or change.revision < revision:
-            yield State(change.revision, value, change.at, change.by, change.action)
+            yield KeyState(change.revision, value, change.at, change.by, change.action)
         revision, value, told = change.since, change.before, False
     if value is not None:
-        yield State(revision, value)
+        yield KeyState(revision, value)
 
 
-def _rows(revisions: Revisions, key: bytes, before: int) -> list[State]:
+def _rows(revisions: Revisions, key: bytes, before: int) -> list[KeyState]:
     """What the next rows of a key of v3 tell."""
-    told: list[State] = []
+    told: list[KeyState] = []
     size = 0
     for row in revisions.changes(key, before):
         if row.deleted:
-            told.append(State(row.revision, None, row.at, row.by, "delete"))
+            told.append(KeyState(row.revision, None, row.at, row.by, "delete"))
         else:
             fields = fields_of(row.kv)
-            put = State(row.revision, fields.value, row.at, row.by, "put", fields.version)
+            put = KeyState(row.revision, fields.value, row.at, row.by, "put", fields.version)
             told.append(put)
         size += len(row.kv)
         if len(told) > MOST or size > MOST_BYTES:

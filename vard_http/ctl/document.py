@@ -6,7 +6,7 @@ from typing import Any, Final, Literal
 import msgspec
 import yaml
 
-from vard_http.transfer.tree import Entry, Tree, clean, is_within, parents, readable
+from vard_http.transfer.tree import Tree, TreeEntry, clean, is_within, parents, readable
 
 try:
     from yaml import CBaseLoader as _BaseLoader
@@ -63,7 +63,7 @@ def write_document(document: Document, form: Form) -> bytes:
     return msgspec.json.encode(head)[:-1] + b',"nodes":[' + between + lines + between + b"]}\n"
 
 
-def _record(path: bytes, entry: Entry) -> dict[str, Any]:
+def _record(path: bytes, entry: TreeEntry) -> dict[str, Any]:
     record = _shown("key", path)
     record |= {"dir": True} if entry.value is None else _shown("value", entry.value)
     return record if entry.ttl is None else {**record, "ttl": entry.ttl}
@@ -164,7 +164,7 @@ def _path(where: str, record: _Keyed) -> bytes:
     return path
 
 
-def _entry(where: str, node: _Node) -> Entry:
+def _entry(where: str, node: _Node) -> TreeEntry:
     value = _either(where, "value", node.value, node.value_base64)
     if node.dir and value is not None:
         raise DocumentError(f"{where} is a directory with a value")
@@ -172,7 +172,7 @@ def _entry(where: str, node: _Node) -> Entry:
         raise DocumentError(f"{where} has no value; a directory has `dir: true`")
     if node.ttl is not None and not 0 < node.ttl < 1 << 63:
         raise DocumentError(f"{where} has a TTL of {node.ttl} s; whole seconds from 1 on are meant")
-    return Entry(value, node.ttl)
+    return TreeEntry(value, node.ttl)
 
 
 def _either(where: str, name: str, text: _Text, base64: _Base64) -> bytes | None:

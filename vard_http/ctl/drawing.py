@@ -12,7 +12,7 @@ import click
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.options import options
 from vard_http.ctl.session import Session, pass_session
-from vard_http.transfer.tree import Entry, Tree, counted, path_of, readable, text_of, tree_of
+from vard_http.transfer.tree import Tree, TreeEntry, counted, path_of, readable, text_of, tree_of
 
 PIPE_WIDTH = 100
 _LEAST_VALUE = 10
@@ -47,7 +47,7 @@ class Drawn(NamedTuple):
 
     branches: str
     name: str
-    entry: Entry
+    entry: TreeEntry
     below: int
 
 
@@ -62,7 +62,7 @@ def draw(tree: Tree, top: bytes, depth: int | None = None) -> Iterator[Drawn]:
 
     def drawn(path: bytes, branches: str, indent: str, levels: float) -> Iterator[Drawn]:
         name = readable(path if path == top else posixpath.basename(path))
-        yield Drawn(branches, name, tree.get(path, Entry(None)), 0 if levels else count(path))
+        yield Drawn(branches, name, tree.get(path, TreeEntry(None)), 0 if levels else count(path))
         below = children[path] if levels else []
         for child in below[:-1]:
             yield from drawn(child, indent + "├── ", indent + "│   ", levels - 1)

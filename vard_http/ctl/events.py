@@ -18,7 +18,7 @@ _ESCAPES = str.maketrans({one: f"\\u{ord(one):04x}" for one in "<>&\u2028\u2029"
 
 
 @dataclass(frozen=True)
-class Event:
+class KeyEvent:
     """What was done to a key, or seen of one; `index` is the X-Etcd-Index of the answer."""
 
     action: str
@@ -31,7 +31,7 @@ class Nothing(Failed):
     """The answer is empty, as when the server ends a watch without an event."""
 
 
-def ask(session: Session, call: Call[Result]) -> Event:
+def ask(session: Session, call: Call[Result]) -> KeyEvent:
     """What the cluster answers. Raises Failed, with status 4 as etcdctl has it without answer."""
     try:
         response = session.cluster.call(Call(call.request, lambda response: response))
@@ -39,14 +39,14 @@ def ask(session: Session, call: Call[Result]) -> Event:
         if not response.body.strip():
             raise Nothing(Exit.SERVER_ERROR, "Error:  the answer is empty")
         body, index = response.json(), response.number("x-etcd-index")
-        return Event(body["action"], body["node"], body.get("prevNode"), index)
+        return KeyEvent(body["action"], body["node"], body.get("prevNode"), index)
     except ClientError as error:
         raise failure_of(error, unreached=Exit.SERVER_ERROR) from error
     except (KeyError, TypeError, AttributeError) as error:
         raise failed(Exit.SERVER_ERROR, f"not an event: {response.body[:200]!r}") from error
 
 
-def show(session: Session, event: Event) -> None:
+def show(session: Session, event: KeyEvent) -> None:
     """What was done to a key, or what it is, on standard output.
 
     A directory has no value, which is all that the simple form shows.

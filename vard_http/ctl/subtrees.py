@@ -22,8 +22,8 @@ from vard_http.ctl.session import Session, pass_session
 from vard_http.files import replacing
 from vard_http.transfer.plan import Mode, Plan, Step, Tried, carry_out, make_plan
 from vard_http.transfer.tree import (
-    Entry,
     Tree,
+    TreeEntry,
     counted,
     doubtful,
     hidden_tops,
@@ -46,7 +46,7 @@ _SKEW_SECONDS: Final = 2
 """A server's Date is of whole seconds; what differs by less is not a clock that is wrong."""
 
 
-class Reading(msgspec.Struct, frozen=True):
+class Subtree(msgspec.Struct, frozen=True):
     """A subtree as it was at the etcd index `index`.
 
     `why_not_exact` is empty if the tree is all there is, byte by byte. Otherwise it is why the
@@ -61,7 +61,7 @@ class Reading(msgspec.Struct, frozen=True):
 
 def read_subtree(
     client: Client, key: bytes, *, source: Source = "auto", hidden: Iterable[bytes] = ()
-) -> Reading:
+) -> Subtree:
     """What is at `key` and below it, with all that was acknowledged before.
 
     `auto` is the backup that vard_http makes of itself, and else, with etcd or without the rights
@@ -70,7 +70,7 @@ def read_subtree(
     Raises KeyNotFound, NotDirectory, ApiError (`backup` only) and what else the client raises.
     """
     if source == "listing":
-        return Reading(*read_listing(client, key, hidden), "only a listing was asked for")
+        return Subtree(*read_listing(client, key, hidden), "only a listing was asked for")
     request = Request("GET", "/vard/backup", repeatable=True, hold=_BACKUP_SECONDS)
     answer = client.call(Call(request, lambda response: response, final=True))
     if answer.status == 200:
@@ -78,10 +78,10 @@ def read_subtree(
     reason = _refusal(answer)
     if source == "backup":
         raise ApiError(answer.status, reason)
-    return Reading(*read_listing(client, key, hidden), reason)
+    return Subtree(*read_listing(client, key, hidden), reason)
 
 
-def _read_backup(client: Client, key: bytes, answer: Response) -> Reading:
+def _read_backup(client: Client, key: bytes, answer: Response) -> Subtree:
     from vard_http.transfer import TransferError  # these two import the whole server
     from vard_http.transfer.backup import read_nodes
 
@@ -99,10 +99,10 @@ def _read_backup(client: Client, key: bytes, answer: Response) -> Reading:
         if ttl is not None and ttl <= 0:
             expired.add(path)
         else:
-            found[path] = Entry(node.value, ttl, node.modified)
+            found[path] = TreeEntry(node.value, ttl, node.modified)
     if expired:
         found = {p: e for p, e in found.items() if not any(is_within(p, top) for top in expired)}
-    return Reading(found, head.etcd_index)
+    return Subtree(found, head.etcd_index)
 
 
 def _server_time(answer: Response) -> int:
@@ -166,7 +166,7 @@ def dump(
         _say_what_is_missing(reading)
 
 
-def _say_what_is_missing(reading: Reading) -> None:
+def _say_what_is_missing(reading: Subtree) -> None:
     complain(
         f"Not exact, as {reading.why_not_exact}: hidden nodes, whose names begin with _, are"
         " missing but for those named with --hidden"
@@ -202,7 +202,7 @@ def load(
         try:
             there = read_subtree(session.client, top, hidden=hidden_tops(wanted))
         except KeyNotFound:
-            there = Reading({}, 0)
+            there = Subtree({}, 0)
     found = there.tree if document.exact else _without_unknown(there.tree, wanted)
     plan = make_plan(wanted, found, mode)
     _say_plan(plan, dry_run=dry_run)

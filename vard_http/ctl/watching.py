@@ -15,7 +15,7 @@ from vard_http.client.requests import Call, Request, key_path, with_query
 from vard_http.ctl.arguments import first_key, takes
 from vard_http.ctl.console import Exit, Failed, complain, failed, interruptible, say
 from vard_http.ctl.drawing import shortened
-from vard_http.ctl.events import Event, Nothing, ask, show
+from vard_http.ctl.events import KeyEvent, Nothing, ask, show
 from vard_http.ctl.goflags import GoCommand
 from vard_http.ctl.options import options
 from vard_http.ctl.session import Session
@@ -25,7 +25,7 @@ _LONGEST: Final = 2_000_000.0
 """Seconds that an event is waited for; poll(2) takes no more than some 24 days."""
 
 
-def _events(session: Session, key: str, after_index: int, recursive: bool) -> Iterator[Event]:
+def _events(session: Session, key: str, after_index: int, recursive: bool) -> Iterator[KeyEvent]:
     """One after the other; from now on if `after_index` is 0."""
     index = max(after_index, 0)
     while True:
@@ -67,7 +67,7 @@ def watch(session: Session, forever: bool, after_index: int, recursive: bool, ke
                 return
 
 
-def _line(event: Event, begun: int) -> str:
+def _line(event: KeyEvent, begun: int) -> str:
     """A change on one line. The time of those up to index `begun`, of the history, is not known."""
     node, before = event.node, event.prev_node or {}
     moment = time.strftime("%H:%M:%S") if node["modifiedIndex"] > begun else "earlier "

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from vard_http.dev.plan import Endpoint, environment
-from vard_http.dev.view import Node, Process
+from vard_http.dev.view import NodeView, Process
 
 TERM_SECONDS: Final = 5.0
 """How long a node that was asked to end may take before it is killed."""
@@ -23,7 +23,7 @@ _LIBC: Final = ctypes.CDLL(None)
 _LONGEST_LINE: Final = 1 << 24
 
 
-class Member(Node):
+class MemberProcess(NodeView):
     """`on_line` gets each line of its log, `on_change` is called when the process has begun,
     paused, gone on or ended. It dies with the thread that started it, even while it is paused.
     """
@@ -33,8 +33,8 @@ class Member(Node):
         endpoint: Endpoint,
         command: Sequence[str],
         log: Path,
-        on_line: "Callable[[Member, str], None]",
-        on_change: "Callable[[Member], None]",
+        on_line: "Callable[[MemberProcess, str], None]",
+        on_change: "Callable[[MemberProcess], None]",
     ) -> None:
         super().__init__(endpoint.member_id)
         self.endpoint = endpoint

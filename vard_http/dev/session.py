@@ -20,7 +20,7 @@ import msgspec
 from vard_http.client import AsyncClient, ClientError
 from vard_http.dev import view
 from vard_http.dev.links import Links
-from vard_http.dev.member import TERMINATE, Member
+from vard_http.dev.member import TERMINATE, MemberProcess
 from vard_http.dev.plan import MAX_NODES, PORTS_OF_A_NODE, Plan, PlanError, reserve
 from vard_http.dev.view import ClusterView, Process
 from vard_http.dev.words import HELP, HINT, LEVELS, OF_NODES, NotUnderstood, chosen, words_of
@@ -70,7 +70,7 @@ class Session:
         self._level = level
         self._stop = stop
         self._members = {
-            one.number: Member(
+            one.number: MemberProcess(
                 one,
                 plan.command(one, data_dir, flags),
                 data_dir / f"{one.name}.log",
@@ -130,7 +130,7 @@ class Session:
         for member in self._members.values():
             member.send(signal.SIGKILL)
 
-    async def _ask(self, member: Member) -> None:
+    async def _ask(self, member: MemberProcess) -> None:
         """Ask a node for its Raft state until cancelled, more eagerly while nobody leads."""
         async with AsyncClient(member.endpoint.client_url, timeout=_PATIENCE_SECONDS) as client:
             while True:
@@ -160,13 +160,13 @@ class Session:
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
             self._stop.set()
 
-    def _line(self, member: Member, text: str) -> None:
+    def _line(self, member: MemberProcess, text: str) -> None:
         text, serious = view.log_line(text, self._names)
         if self._level == "info" or (self._level == "warnings" and serious):
             name = click.style(f"{member.endpoint.name} | ", COLOURS[member.endpoint.number - 1])
             self._print(name + (click.style(text, "red") if serious else text))
 
-    def _turned(self, member: Member) -> None:
+    def _turned(self, member: MemberProcess) -> None:
         """A process has begun, paused, gone on or ended."""
         if self._stop.is_set():
             return
@@ -257,7 +257,7 @@ class Session:
         self._links.follow()
 
 
-def _end(member: Member) -> str:
+def _end(member: MemberProcess) -> str:
     number = member.status
     how = f"by signal {-number}" if number < 0 else f"with status {number}"
     return f"ended {how}" if member.asked else f"ended by itself, {how}"

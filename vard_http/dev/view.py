@@ -64,7 +64,7 @@ class Process(Enum):
 
 
 @dataclass
-class Node:
+class NodeView:
     """What is known of one node; `raft` is what it said last since its process is what it is."""
 
     id: str
@@ -79,7 +79,7 @@ class Node:
 class ClusterView:
     """All nodes by number, and the links between them."""
 
-    def __init__(self, nodes: Mapping[int, Node]) -> None:
+    def __init__(self, nodes: Mapping[int, NodeView]) -> None:
         self.nodes = nodes
         self.matrix = LinkMatrix(len(nodes))
 

@@ -15,7 +15,7 @@ from vard_http.client.requests import Call, Request, json_request
 from vard_http.client.v3 import messages as v3
 from vard_http.client.v3.keys import read_page
 from vard_http.gateway.layout import SYNC
-from vard_http.gateway.mirror import Change, FileInTheWay, Mirror, read_content
+from vard_http.gateway.mirror import FileInTheWay, KeyChange, Mirror, read_content
 from vard_http.store import Event
 
 T = TypeVar("T")
@@ -260,10 +260,10 @@ class Following:
 
     def _take(self, events: Sequence[Mapping[str, Any]]) -> None:
         """Changes of one revision are never in two answers."""
-        changes: dict[int, list[Change]] = {}
+        changes: dict[int, list[KeyChange]] = {}
         for event in events:
             (kv,) = v3.read_keys((event["kv"],))
-            change = Change(self._without_prefix(kv), event.get("type") == "DELETE")
+            change = KeyChange(self._without_prefix(kv), event.get("type") == "DELETE")
             changes.setdefault(kv.revision, []).append(change)
         now = time.time_ns()
         for revision, group in changes.items():

@@ -22,7 +22,7 @@ class FileInTheWay(Exception):
     """What a file hides has changed: the keys have to be read again."""
 
 
-class Change(NamedTuple):
+class KeyChange(NamedTuple):
     """A key, without the prefix, that was put or `deleted`."""
 
     kv: KeyValue
@@ -56,7 +56,7 @@ class Mirror(Planning):
         self.history.start_index = store.index + 1 if store.index > 1 else 1
         self._hub.end(before=self.history.start_index)
 
-    def follow(self, revision: int, changes: Sequence[Change], now: int) -> Event | None:
+    def follow(self, revision: int, changes: Sequence[KeyChange], now: int) -> Event | None:
         """Take over all changes of one revision; the last event that they were to v2.
 
         A change without a record is what a v3 client would do: a put is a `set`, and a removal a
@@ -113,7 +113,7 @@ class Mirror(Planning):
             if is_left:
                 return
 
-    def _beside(self, removed: bytes, changes: Iterable[Change]) -> Iterator[Change]:
+    def _beside(self, removed: bytes, changes: Iterable[KeyChange]) -> Iterator[KeyChange]:
         """Without the keys that have gone with the directory `removed`. Raises FileInTheWay."""
         below = removed.removeprefix(layout.USERS_ROOT) + b"/"
         for change in changes:
@@ -219,7 +219,7 @@ def read_content(revision: int, keys: Iterable[KeyValue]) -> Content:
     return Content(content, marked, covering, newest_name)
 
 
-def _is_removed(path: bytes, changes: Sequence[Change]) -> bool:
+def _is_removed(path: bytes, changes: Sequence[KeyChange]) -> bool:
     """Whether something at `path` or below it was removed; anybody could write the record."""
     key = path.removeprefix(layout.USERS_ROOT) + b"/"
     return any(deleted and (kv.key + b"/").startswith(key) for kv, deleted in changes)

@@ -16,7 +16,7 @@ from vard_http.mvcc import checks
 from vard_http.mvcc.access import CHANGES
 from vard_http.mvcc.errors import CORRUPT, NO_SPACE, StatusError
 from vard_http.mvcc.revisions import Put
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 
 KIND: Final = "v3 0.3.0"
 """What members call these commands, and the version that brought them."""
@@ -50,7 +50,7 @@ class _Operation(NamedTuple):
 
     number: int
     request: type[Message]
-    apply: Callable[[Store, Any], Message | None]
+    apply: Callable[[MvccStore, Any], Message | None]
     check: Callable[[Any], None]
 
 
@@ -64,14 +64,17 @@ def _any(_: Message) -> None:
 
 
 _OPERATIONS: Final = (
-    _Operation(1, pb.PutRequest, Store.put, checks.check_put),
-    _Operation(2, pb.DeleteRangeRequest, Store.delete_range, checks.check_delete),
-    _Operation(3, pb.TxnRequest, Store.txn, _check_txn),
-    _Operation(4, pb.CompactionRequest, Store.compact, _any),
-    _Operation(5, pb.LeaseGrantRequest, Store.grant, checks.check_grant),
-    _Operation(6, pb.LeaseRevokeRequest, Store.revoke, _any),
-    _Operation(15, pb.AlarmRequest, Store.alarm, _any),
-    *(_Operation(number, request, Store.administer, _any) for number, request in CHANGES.items()),
+    _Operation(1, pb.PutRequest, MvccStore.put, checks.check_put),
+    _Operation(2, pb.DeleteRangeRequest, MvccStore.delete_range, checks.check_delete),
+    _Operation(3, pb.TxnRequest, MvccStore.txn, _check_txn),
+    _Operation(4, pb.CompactionRequest, MvccStore.compact, _any),
+    _Operation(5, pb.LeaseGrantRequest, MvccStore.grant, checks.check_grant),
+    _Operation(6, pb.LeaseRevokeRequest, MvccStore.revoke, _any),
+    _Operation(15, pb.AlarmRequest, MvccStore.alarm, _any),
+    *(
+        _Operation(number, request, MvccStore.administer, _any)
+        for number, request in CHANGES.items()
+    ),
 )
 ABOUT_USERS: Final = frozenset((pb.AlarmRequest, *CHANGES.values()))
 """Requests whose commands are of the kind ACCESS always; those about alarms are, too."""
@@ -140,7 +143,7 @@ def check_command(body: bytes, kind: str = KIND) -> None:
 
 
 def apply_command(
-    store: Store, body: bytes, kind: str = KIND
+    store: MvccStore, body: bytes, kind: str = KIND
 ) -> Message | StatusError | int | None:
     """What the client is to be told; None if only a slice is done, and the same has to be called.
 
@@ -167,7 +170,7 @@ def apply_command(
         return error
 
 
-def _heed(store: Store, user: str, request: Message) -> None:
+def _heed(store: MvccStore, user: str, request: Message) -> None:
     """Raises StatusError for what an alarm forbids, or what `user` may not have carried out.
 
     Only here is it known which alarms there are: a member that is behind may know of one that was
@@ -238,7 +241,7 @@ def _check_puts(body: bytes) -> None:
             raise DecodeError("a Put of another kind")
 
 
-def _apply_puts(store: Store, body: bytes) -> int | StatusError:
+def _apply_puts(store: MvccStore, body: bytes) -> int | StatusError:
     command = _decode_puts(body)
     try:
         _heed(store, "", _REQUEST)

@@ -17,7 +17,7 @@ from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc.commands import ACCESS, KIND, PUTS, apply_command, check_command
 from vard_http.mvcc.errors import TIMED_OUT, StatusError
 from vard_http.mvcc.rows import Row, Rows
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.watches import Hub
 
 CHUNK_BYTES: Final = 256 << 10
@@ -47,7 +47,7 @@ class V3:
     is_kept = True
 
     def __init__(self, rows: Rows) -> None:
-        self.store = Store(rows)
+        self.store = MvccStore(rows)
         self.hub = Hub(self.store.revisions)
         self.on_work: Callable[[], None] = _ignore
         """Called when there is something for `work` to do."""
@@ -110,7 +110,7 @@ class V3:
         return chain((_encode(facts),), chunks)
 
     @contextlib.contextmanager
-    def held(self) -> Iterator[Store]:
+    def held(self) -> Iterator[MvccStore]:
         """The store, of which no row is dropped meanwhile."""
         self._frozen += 1
         try:
@@ -148,7 +148,7 @@ class V3:
             rows.settle()
         for name, value in facts.facts.items():
             rows.set(name, value)
-        on_session, self.store = self.store.access.on_session, Store(rows, self.store.done)
+        on_session, self.store = self.store.access.on_session, MvccStore(rows, self.store.done)
         self.store.access.on_session = on_session
         self.hub.move(self.store.revisions)
         self.on_work()  # watchers are behind now

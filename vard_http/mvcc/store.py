@@ -51,7 +51,7 @@ class Done(msgspec.Struct):
     expired: int = 0
 
 
-class Store:
+class MvccStore:
     """One member's copy. `changes` are the rows of the last write; none if it changed nothing."""
 
     def __init__(self, rows: Rows, done: Done | None = None) -> None:

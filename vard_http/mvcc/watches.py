@@ -63,13 +63,13 @@ class Client(Protocol):
         """Whether it should be sent no more events for now."""
 
     def send(self, response: WatchResponse, numbers: Sequence[bytes] = (b"",)) -> None:
-        """Send a response, once for each of `numbers`: watches, as `Watcher.encoded_number`.
+        """Send a response, once for each of `numbers`: watches, as `RangeWatcher.encoded_number`.
 
         A number behind the encoded response is a field of it, as protobuf merges messages.
         """
 
 
-class Watcher:
+class RangeWatcher:
     """One watch of a stream."""
 
     def __init__(self, number: int, request: WatchCreateRequest, stream: "WatchStream") -> None:
@@ -105,8 +105,8 @@ class Hub:
 
     def __init__(self, revisions: Revisions) -> None:
         self.revisions = revisions
-        self._in_step: Interests[Watcher] = Interests()
-        self._behind: dict[Watcher, None] = {}
+        self._in_step: Interests[RangeWatcher] = Interests()
+        self._behind: dict[RangeWatcher, None] = {}
         self.held = 0
         """Bytes of all watches that are not cancelled."""
         self.events = 0
@@ -115,22 +115,22 @@ class Hub:
     def __len__(self) -> int:
         return len(self._in_step) + len(self._behind)
 
-    def add(self, watcher: Watcher) -> None:
+    def add(self, watcher: RangeWatcher) -> None:
         """Let a watcher have all events from its next revision on."""
         if watcher.next_revision > self.revisions.revision:
             self._in_step.add(watcher, watcher.key, watcher.range_end)
         else:
             self._fall_behind(watcher)
 
-    def _fall_behind(self, watcher: Watcher) -> None:
+    def _fall_behind(self, watcher: RangeWatcher) -> None:
         self._behind[watcher] = None
         watcher.stream.behind += 1
 
-    def _leave_behind(self, watcher: Watcher) -> None:
+    def _leave_behind(self, watcher: RangeWatcher) -> None:
         del self._behind[watcher]
         watcher.stream.behind -= 1
 
-    def remove(self, watcher: Watcher) -> None:
+    def remove(self, watcher: RangeWatcher) -> None:
         if self.is_behind(watcher):
             self._leave_behind(watcher)
         else:
@@ -141,7 +141,7 @@ class Hub:
         """How many watchers are behind."""
         return len(self._behind)
 
-    def is_behind(self, watcher: Watcher) -> bool:
+    def is_behind(self, watcher: RangeWatcher) -> bool:
         return watcher in self._behind
 
     @property
@@ -179,7 +179,7 @@ class Hub:
 
     def catch_up(self) -> bool:
         """Read on for those who are behind and take more; whether there is more to read."""
-        ready: Interests[Watcher] = Interests()
+        ready: Interests[RangeWatcher] = Interests()
         start = self.revisions.revision + 1
         for watcher in list(self._behind):
             if watcher.next_revision < self.revisions.compacted:
@@ -217,10 +217,10 @@ class Hub:
         return rows
 
     def _events(
-        self, watchers: Interests[Watcher], rows: Sequence[Row]
-    ) -> dict[Watcher, list[bytes]]:
+        self, watchers: Interests[RangeWatcher], rows: Sequence[Row]
+    ) -> dict[RangeWatcher, list[bytes]]:
         """What each watcher gets of `rows`, each event encoded once."""
-        found: dict[Watcher, list[bytes]] = {}
+        found: dict[RangeWatcher, list[bytes]] = {}
         for row in rows:
             plain = with_before = b""
             for watcher in watchers.of(row.key):
@@ -236,9 +236,11 @@ class Hub:
         return found
 
 
-def _alike(told: dict[Watcher, list[bytes]]) -> Iterator[tuple[list[Watcher], list[bytes]]]:
+def _alike(
+    told: dict[RangeWatcher, list[bytes]],
+) -> Iterator[tuple[list[RangeWatcher], list[bytes]]]:
     """Watchers of one stream that get the same events, as many as may be told at once."""
-    groups: dict[tuple[object, ...], list[Watcher]] = {}
+    groups: dict[tuple[object, ...], list[RangeWatcher]] = {}
     for watcher, events in told.items():
         # What comes in parts has to come to one watcher after the other.
         alone = watcher if watcher.fragment else None
@@ -265,7 +267,7 @@ class WatchStream:
         self.client = client
         self._hub = hub
         self._max_response = max_response
-        self._watchers: dict[int, Watcher] = {}
+        self._watchers: dict[int, RangeWatcher] = {}
         self._next_number = 0
         self._progress_wanted = False
         self.behind = 0
@@ -315,7 +317,7 @@ class WatchStream:
         start, revisions = request.start_revision, self._hub.revisions
         if not start or revisions.compacted <= start < 0:
             request.start_revision = revisions.revision + 1
-        watcher = Watcher(number, request, self)
+        watcher = RangeWatcher(number, request, self)
         if self._hub.held + watcher.held > MAX_HELD:
             self.refuse("etcdserver: too many watches")
             return
@@ -324,7 +326,7 @@ class WatchStream:
         self._send(WatchResponse(watch_id=number, created=True))
         self._hub.add(watcher)
 
-    def _forget(self, watcher: Watcher) -> None:
+    def _forget(self, watcher: RangeWatcher) -> None:
         self._hub.held -= watcher.held
         if watcher.next_revision != COMPACTED:
             self._hub.remove(watcher)
@@ -335,7 +337,7 @@ class WatchStream:
 
     # What the hub calls.
 
-    def deliver(self, watchers: list[Watcher], revision: int, events: list[bytes]) -> None:
+    def deliver(self, watchers: list[RangeWatcher], revision: int, events: list[bytes]) -> None:
         """Send the same events to some watchers, to each in parts if they are too many for one."""
         for watcher in watchers:
             watcher.quiet = False
@@ -348,7 +350,7 @@ class WatchStream:
                 self.client.send(WatchResponse(header=header, fragment=True, events=part), numbers)
         self.client.send(WatchResponse(header=header, events=events), numbers)
 
-    def compacted(self, watcher: Watcher, revision: int) -> None:
+    def compacted(self, watcher: RangeWatcher, revision: int) -> None:
         """End a watch whose events are gone; its number stays taken until it is cancelled."""
         watcher.next_revision = COMPACTED
         header = ResponseHeader()
@@ -372,7 +374,7 @@ class WatchStream:
                 self._send(WatchResponse(watch_id=watcher.number))
             watcher.quiet = True
 
-    def _is_in_step(self, watcher: Watcher) -> bool:
+    def _is_in_step(self, watcher: RangeWatcher) -> bool:
         return watcher.next_revision != COMPACTED and not self._hub.is_behind(watcher)
 
 

@@ -25,7 +25,7 @@ from vard_http.server.stalls import Stalls
 from vard_http.server.v2_data import V3Data, agree
 from vard_http.storage import exists
 from vard_http.transport import PeerListener, Refusals
-from vard_http.ui import Page
+from vard_http.ui import WebPage
 from vard_http.v3.api import PREFIXES as V3_PREFIXES
 from vard_http.v3.api import V3Api
 from vard_http.v3.relay import PATH as LEASES
@@ -178,7 +178,7 @@ def _make_service(
         ),
     )
     if config.enable_ui:
-        Page(service.hosts, for_clients).mount(service)
+        WebPage(service.hosts, for_clients).mount(service)
     return service
 
 

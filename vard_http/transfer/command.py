@@ -19,7 +19,7 @@ from vard_http.transfer import TransferError, backup
 from vard_http.transfer.accounts import copy_accounts
 from vard_http.transfer.copying import Copying, V2Missing
 from vard_http.transfer.etcd import read_data_directory, read_snapshot_file
-from vard_http.transfer.following import Changes, follow
+from vard_http.transfer.following import ChangedPaths, follow
 from vard_http.transfer.new_cluster import make_data_directory, plan_cluster, refuse_existing
 from vard_http.transfer.tree import path_of
 from vard_http.transfer.v3 import Side, copy_v3
@@ -162,7 +162,7 @@ def _import_v2(arguments: argparse.Namespace, source: Client, target: Client) ->
         overwrite=arguments.overwrite,
     )
     if arguments.follow:
-        with Changes(source, hidden) as changes:
+        with ChangedPaths(source, hidden) as changes:
 
             def end(*_: object) -> None:
                 signal.signal(signal.SIGINT, signal.default_int_handler)

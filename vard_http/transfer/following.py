@@ -30,7 +30,7 @@ class Say(Protocol):
     def __call__(self, text: str, *, passing: bool = False) -> None: ...
 
 
-class Changes:
+class ChangedPaths:
     """The paths that change at a server, from now on until `end`."""
 
     def __init__(self, source: Client, hidden: Sequence[bytes]) -> None:
@@ -85,7 +85,7 @@ class Changes:
             self._queue.put(error)
 
 
-def follow(copying: Copying, changes: Changes, say: Say) -> None:
+def follow(copying: Copying, changes: ChangedPaths, say: Say) -> None:
     """Copy everything, then what changes, until `changes` ends.
 
     Only the first copy overwrites what is different: later that may be by clients that have moved.

@@ -9,7 +9,7 @@ from typing import Final, Literal
 import msgspec
 
 from vard_http.client import Client, ClientError, ClusterUnavailable, KeyNotFound, RaftInternal
-from vard_http.transfer.tree import Entry, Tree, parents, text_of
+from vard_http.transfer.tree import Tree, TreeEntry, parents, text_of
 
 Mode = Literal["create", "overwrite", "replace"]
 
@@ -25,8 +25,8 @@ class Step(msgspec.Struct, frozen=True):
 
     action: Literal["create", "change", "remove"]
     path: bytes
-    entry: Entry
-    there: Entry | None = None
+    entry: TreeEntry
+    there: TreeEntry | None = None
 
 
 class Obstacle(msgspec.Struct, frozen=True):
@@ -116,7 +116,7 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: Copied | None = Non
     return Plan(phases, conflicts, unchanged, len(extra) - len(later))
 
 
-def _same(wanted: Entry, there: Entry, *, any_ttl: bool) -> bool:
+def _same(wanted: TreeEntry, there: TreeEntry, *, any_ttl: bool) -> bool:
     if wanted.value != there.value:
         return False
     if wanted.ttl is None or there.ttl is None:
@@ -125,13 +125,13 @@ def _same(wanted: Entry, there: Entry, *, any_ttl: bool) -> bool:
     return any_ttl or abs(wanted.ttl - there.ttl) <= TTL_TOLERANCE
 
 
-def _difference(wanted: Entry, there: Entry) -> str:
+def _difference(wanted: TreeEntry, there: TreeEntry) -> str:
     if wanted.value != there.value:
         return "has another value"
     return "has no TTL" if there.ttl is None else f"has a TTL of {there.ttl} s"
 
 
-def _kind_conflict(there: Entry) -> str:
+def _kind_conflict(there: TreeEntry) -> str:
     if there.is_directory:
         return "is a directory, where the file has a key"
     return "is a key, where the file has a directory"

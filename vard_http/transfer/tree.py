@@ -11,7 +11,7 @@ from vard_http.client import Client, KeyNotFound, Node
 _REPLACEMENT: Final = "\ufffd".encode()
 
 
-class Entry(msgspec.Struct, frozen=True):
+class TreeEntry(msgspec.Struct, frozen=True):
     """A key with its value, or a directory, whose `value` is None.
 
     `ttl` is in seconds, None without one; `modified` is the modifiedIndex, 0 if not from a cluster.
@@ -26,7 +26,7 @@ class Entry(msgspec.Struct, frozen=True):
         return self.value is None
 
 
-Tree = dict[bytes, Entry]
+Tree = dict[bytes, TreeEntry]
 """Entries by their paths, such as b"/app/port". The root, which is always there, is not in it."""
 
 
@@ -56,7 +56,7 @@ def tree_of(top: Node) -> Tree:
             continue
         if node.key != "/":
             value = None if node.dir else (node.value or "").encode()
-            tree[node.key.encode()] = Entry(value, node.ttl, node.modified_index)
+            tree[node.key.encode()] = TreeEntry(value, node.ttl, node.modified_index)
         waiting.extend(node.nodes)
     return tree
 

@@ -20,7 +20,7 @@ _MILLISECOND: Final = 1_000_000
 """In nanoseconds."""
 
 
-class Figures:
+class SampledFigures:
     """Samples of the counters that /ui/status tells, as JSON of some 300 bytes each.
 
     All members take them when their clocks show whole tens of seconds, so that they can be added.

@@ -96,7 +96,7 @@ FRESH_SECONDS: Final = 0.9
 _STATUS: Final = "/ui/status"
 
 
-class Shared:
+class SharedAnswer:
     """An answer for all who ask: one is made at a time, and serves for FRESH_SECONDS."""
 
     def __init__(self) -> None:
@@ -125,8 +125,8 @@ class Others:
 
     def __init__(self, security: Security | None) -> None:
         self._security = security
-        self._told: defaultdict[int, Shared] = defaultdict(Shared)
-        self._found = Shared()
+        self._told: defaultdict[int, SharedAnswer] = defaultdict(SharedAnswer)
+        self._found = SharedAnswer()
         self._everybody = Everybody()
         self._observer = Observer(Questions(self._everybody, PATIENCE_SECONDS), ["this member"])
 

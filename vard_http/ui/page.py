@@ -15,7 +15,7 @@ from vard_http.api.request import Answer, Handler, Headers, Request, message, no
 from vard_http.ui.access import account
 from vard_http.ui.changes import move_leader, relay
 from vard_http.ui.events import events
-from vard_http.ui.figures import Figures
+from vard_http.ui.figures import SampledFigures
 from vard_http.ui.others import Others
 from vard_http.ui.tree import search, tree
 from vard_http.ui.trust import GUARD_HEADER, Trust
@@ -94,7 +94,7 @@ _FORBIDDEN: Final = (
 )
 
 
-class Page:
+class WebPage:
     """What answers at PREFIX; `hosts` are those of --host-whitelist.
 
     `security` is how this member asks the others, where their client URLs have https.
@@ -103,7 +103,7 @@ class Page:
     def __init__(self, hosts: Collection[bytes], security: Security | None = None) -> None:
         self._hosts = frozenset(hosts)
         others = Others(security)
-        self._figures = Figures()
+        self._figures = SampledFigures()
         self._handlers = {
             **_HANDLERS,
             b"check": ((b"GET",), others.check),

@@ -11,14 +11,14 @@ from vard_http.etcdpb.messages import AlarmMember
 from vard_http.etcdpb.protobuf import Message, encode
 from vard_http.machine import Cluster, Member
 from vard_http.mvcc.etcd_rows import Pair, revision_key, stored
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 
 _MASK: Final = (1 << 64) - 1
 
 Buckets = Iterator[tuple[bytes, Iterable[Pair | None]]]
 
 
-def buckets(store: Store, cluster: Cluster, applied: int) -> Buckets:
+def buckets(store: MvccStore, cluster: Cluster, applied: int) -> Buckets:
     """All of them with their pairs, both in byte order; as in `stored`, None is a pause."""
     members = {format_id(id).encode(): _member(one) for id, one in cluster.members.items()}
     removed = {format_id(id).encode(): b"removed" for id in cluster.removed}

@@ -9,7 +9,7 @@ from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc import checks
 from vard_http.mvcc.errors import StatusError
 from vard_http.mvcc.leases import Lease
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.watches import Hub
 
 
@@ -17,7 +17,7 @@ class Host(Protocol):
     """What the services need of the member they run on."""
 
     @property
-    def store(self) -> Store: ...
+    def store(self) -> MvccStore: ...
 
     @property
     def hub(self) -> Hub: ...

@@ -32,7 +32,7 @@ from vard_http.mvcc.errors import StatusError
 from vard_http.mvcc.leases import Deadlines, Lease
 from vard_http.mvcc.retention import Retention
 from vard_http.mvcc.rows import Busy
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.watches import Hub
 from vard_http.node import ReplicaError, ServerReplica
 from vard_http.raft import NOBODY
@@ -101,7 +101,7 @@ class MemberHost:
         await self._relay.close()
 
     @property
-    def store(self) -> Store:
+    def store(self) -> MvccStore:
         return self.part.store
 
     @property

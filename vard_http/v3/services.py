@@ -14,16 +14,16 @@ from vard_http.etcdpb.protobuf import Message, decode
 from vard_http.mvcc import checks
 from vard_http.mvcc.errors import NOT_FOUND, StatusError
 from vard_http.mvcc.ranges import Pause
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 from vard_http.v3.calls import Call, Method, Methods, Receiver, Streaming, Unary, later
 from vard_http.v3.door import Door
 from vard_http.v3.host import Host, ServiceLimits
-from vard_http.v3.streams import KeepAlive, Watch
+from vard_http.v3.streams import KeepAlive, WatchCall
 
 log = structlog.get_logger("v3")
 
 
-_Read = Callable[[Store], Iterator[Any]]
+_Read = Callable[[MvccStore], Iterator[Any]]
 
 MAX_REMEMBERED: Final = 256
 """Bytes of a request, so that what is remembered stays below a few megabytes."""
@@ -142,7 +142,7 @@ class Services:
     # Watches and health.
 
     def watch(self, call: Call) -> Receiver:
-        return Watch(self._member, self._limits, self._door, call)
+        return WatchCall(self._member, self._limits, self._door, call)
 
     # The member.
 
@@ -188,7 +188,7 @@ class Services:
     def ask_users(self, call: Call, request: Message) -> None:
         self._read(call, request, lambda store: iter((store.administer(request),)), local=False)
 
-    async def current(self) -> Store:
+    async def current(self) -> MvccStore:
         """The store with all that was acknowledged anywhere. Raises StatusError."""
         if (error := await later(self._member.read)) is not None:
             raise error
@@ -223,7 +223,7 @@ class Services:
         call: Call,
         request: Message,
         read: _Read,
-        store: Store,
+        store: MvccStore,
         steps: Iterator[Any],
         _: None = None,
     ) -> None:

@@ -79,7 +79,7 @@ class KeepAlive:
         """Nothing is kept for a stream."""
 
 
-class Watch:
+class WatchCall:
     """A stream of watches."""
 
     request = WatchRequest

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from vard_http.dev.view import ClusterView, Node, Process
+from vard_http.dev.view import ClusterView, NodeView, Process
 from vard_http.observe.figures import RaftStatus
 
 IDS = ("a1", "b2", "c3")
@@ -16,7 +16,7 @@ def says(view: ClusterView, number: int, leader: int | None, term: int, commit: 
 
 def whole_view() -> ClusterView:
     """Three healthy nodes; node 1 leads in term 2."""
-    view = ClusterView(dict(enumerate(map(Node, IDS), 1)))
+    view = ClusterView(dict(enumerate(map(NodeView, IDS), 1)))
     for number, node in view.nodes.items():
         node.turned(Process.RUNNING)
         says(view, number, 1, 2, 8 - number)

@@ -19,10 +19,10 @@ from vard_http.etcdpb import messages
 from vard_http.etcdpb.jsonpb import from_json, read_value
 from vard_http.etcdpb.protobuf import decode
 from vard_http.gateway.layout import Transaction, lease_id
-from vard_http.gateway.mirror import Change, FileInTheWay, Mirror, read_content
+from vard_http.gateway.mirror import FileInTheWay, KeyChange, Mirror, read_content
 from vard_http.gateway.planning import Planned
 from vard_http.mvcc import store as v3_store
-from vard_http.mvcc.store import Store as V3Store
+from vard_http.mvcc.store import MvccStore as V3Store
 from vard_http.store import (
     Command,
     Create,
@@ -48,19 +48,19 @@ class Etcd:
         self.store = V3Store(MemoryRows())
         self.numbers = count()
 
-    def run(self, message: Mapping[str, Any]) -> Sequence[Change] | None:
+    def run(self, message: Mapping[str, Any]) -> Sequence[KeyChange] | None:
         """The changes that a transaction makes; None if its compares fail."""
         request = from_json(messages.TxnRequest, read_value(json.dumps(message))[0])
         if not self.store.txn(request).succeeded:
             return None
         return [_change(decode(messages.KeyValue, row.kv)) for row in self.store.changes]
 
-    def put(self, key: bytes, value: bytes = b"v") -> Sequence[Change]:
+    def put(self, key: bytes, value: bytes = b"v") -> Sequence[KeyChange]:
         """What a client of v3 does by itself."""
         self.store.put(messages.PutRequest(key=PREFIX + key, value=value))
         return [_change(decode(messages.KeyValue, row.kv)) for row in self.store.changes]
 
-    def delete(self, key: bytes) -> Sequence[Change]:
+    def delete(self, key: bytes) -> Sequence[KeyChange]:
         self.store.delete_range(messages.DeleteRangeRequest(key=PREFIX + key))
         return [_change(decode(messages.KeyValue, row.kv)) for row in self.store.changes]
 
@@ -74,10 +74,10 @@ class Etcd:
         return self.store.revisions.current
 
 
-def _change(kv: messages.KeyValue) -> Change:
+def _change(kv: messages.KeyValue) -> KeyChange:
     key = kv.key.removeprefix(PREFIX)
     shown = KeyValue(key, kv.value, kv.lease, kv.mod_revision, kv.create_revision)
-    return Change(shown, deleted=not kv.version)
+    return KeyChange(shown, deleted=not kv.version)
 
 
 class Gateway:
@@ -106,7 +106,7 @@ class Gateway:
         assert changes is not None
         return self.follow(changes, now)
 
-    def follow(self, changes: Sequence[Change], now: int = NOW) -> Event | None:
+    def follow(self, changes: Sequence[KeyChange], now: int = NOW) -> Event | None:
         return self.mirror.follow(self.etcd.revision, changes, now)
 
 
@@ -163,7 +163,7 @@ def test_what_was_planned_on_old_keys_is_done_only_if_it_is_right_now(
     model, etcd = Store(), Etcd()
     current, late = Gateway(etcd), Gateway(etcd)
     model.index = current.mirror.index
-    missed: list[tuple[int, Sequence[Change]]] = []
+    missed: list[tuple[int, Sequence[KeyChange]]] = []
     for command, catches_up in written:
         if isinstance(command, Sync):
             continue

@@ -16,11 +16,11 @@ from vard_http.etcdpb.messages import (
 from vard_http.etcdpb.protobuf import Message, encode
 from vard_http.mvcc.commands import apply_command, encode_command, request_size
 from vard_http.mvcc.errors import CORRUPT, NO_SPACE, StatusError
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 
 
 def test_a_change_is_kept_with_its_time_and_its_author() -> None:
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     put = PutRequest(key=b"a", value=b"1")
     body = encode_command(put, 1_700_000_000 * 10**9, "10.0.0.7:4711")
     assert request_size(body) == len(encode(put))
@@ -40,7 +40,7 @@ def test_an_alarm_counts_from_its_place_in_the_log_to_that_of_its_end(
     alarm: AlarmType, refused: Message, error: StatusError
 ) -> None:
     """On all members, whatever they knew when they were asked."""
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     outcomes = []
     for action in (AlarmAction.ACTIVATE, AlarmAction.DEACTIVATE):
         apply_command(store, encode_command(AlarmRequest(action=action, alarm=alarm), 1, "me"))

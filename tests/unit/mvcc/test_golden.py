@@ -14,7 +14,7 @@ from vard_http.etcdpb.jsonpb import from_json, read_value, to_json
 from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc import checks
 from vard_http.mvcc.errors import StatusError
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 from vard_http.v3.gateway import PATHS
 
 NEED_THE_SERVER = {"kv-size", "kv-size-flag", "txn-limits-flag"}
@@ -25,20 +25,20 @@ def _unchecked(_: Any) -> None:
     """For requests whose fields are not looked at before they are applied."""
 
 
-CARRIED_OUT: dict[str, tuple[Callable[[Any], None], Callable[[Store, Any], Message | None]]] = {
-    "etcdserverpb.KV/Range": (checks.check_range, Store.range),
-    "etcdserverpb.KV/Put": (checks.check_put, Store.put),
-    "etcdserverpb.KV/DeleteRange": (checks.check_delete, Store.delete_range),
-    "etcdserverpb.KV/Txn": (checks.check_txn, Store.txn),
-    "etcdserverpb.KV/Compact": (_unchecked, Store.compact),
-    "etcdserverpb.Lease/LeaseGrant": (_unchecked, Store.grant),
-    "etcdserverpb.Lease/LeaseRevoke": (_unchecked, Store.revoke),
+CARRIED_OUT: dict[str, tuple[Callable[[Any], None], Callable[[MvccStore, Any], Message | None]]] = {
+    "etcdserverpb.KV/Range": (checks.check_range, MvccStore.range),
+    "etcdserverpb.KV/Put": (checks.check_put, MvccStore.put),
+    "etcdserverpb.KV/DeleteRange": (checks.check_delete, MvccStore.delete_range),
+    "etcdserverpb.KV/Txn": (checks.check_txn, MvccStore.txn),
+    "etcdserverpb.KV/Compact": (_unchecked, MvccStore.compact),
+    "etcdserverpb.Lease/LeaseGrant": (_unchecked, MvccStore.grant),
+    "etcdserverpb.Lease/LeaseRevoke": (_unchecked, MvccStore.revoke),
 }
 
 
 @pytest.mark.parametrize("name", sorted(set(SCENARIOS) - NEED_THE_SERVER))
 def test_the_store_answers_as_recorded(name: str) -> None:
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     for step in load()[name]:
         method, message = _call(step)
         if method in CARRIED_OUT:
@@ -53,7 +53,7 @@ def _call(step: Step) -> tuple[str, Any]:
     return PATHS.get(request["path"].removeprefix("/v3/"), ""), json.loads(request["body"] or "{}")
 
 
-def _answer(store: Store, method: str, message: Any) -> object:
+def _answer(store: MvccStore, method: str, message: Any) -> object:
     check, carry_out = CARRIED_OUT[method]
     request = from_json(types_of(method)[0], read_value(json.dumps(message))[0])
     try:

@@ -30,7 +30,7 @@ from vard_http.mvcc.commands import KIND, encode_command
 from vard_http.mvcc.errors import COMPACTED, TOO_MANY_KEYS, StatusError
 from vard_http.mvcc.part import V3
 from vard_http.mvcc.ranges import Pause
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 
 ALL = b"\0"
 
@@ -40,8 +40,8 @@ class UnreadRows(MemoryRows):
         raise AssertionError("a row was read")
 
 
-def store_of(keys: int, rows: MemoryRows) -> Store:
-    store = Store(rows)
+def store_of(keys: int, rows: MemoryRows) -> MvccStore:
+    store = MvccStore(rows)
     for number in range(keys):
         store.put(PutRequest(key=b"%04d" % number))
     return store
@@ -104,7 +104,7 @@ REQUESTS = [
 def test_a_range_read_in_slices_is_that_of_its_beginning(
     request_: RangeRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     for number in range(100):
         store.put(PutRequest(key=b"%04d" % number, value=b"%d" % (number * 7 % 10)))
     store.delete_range(DeleteRangeRequest(key=b"0010", range_end=b"0015"))

@@ -28,7 +28,7 @@ from vard_http.mvcc import watches
 from vard_http.mvcc.interests import Interests
 from vard_http.mvcc.keys import bounds
 from vard_http.mvcc.keyvalue import key_of
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.watches import AT_ONCE, Hub, WatchStream
 
 KEYS = (b"a", b"ab", b"abc", b"b", b"ba", b"c")
@@ -64,7 +64,7 @@ def create(key: bytes, range_end: bytes = b"", start: int = 0, **more: object) -
     return WatchRequest(create_request=request)
 
 
-def put(store: Store, hub: Hub, key: bytes) -> None:
+def put(store: MvccStore, hub: Hub, key: bytes) -> None:
     store.put(PutRequest(key=key, value=b"v"))
     hub.publish(store.changes)
 
@@ -72,7 +72,7 @@ def put(store: Store, hub: Hub, key: bytes) -> None:
 @pytest.mark.parametrize("seed", range(40))
 def test_every_watcher_gets_its_events_once_and_in_order(seed: int) -> None:
     chance = random.Random(seed)
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     hub = Hub(store.revisions)
     written: list[tuple[int, bytes]] = []
     watching = []
@@ -106,7 +106,7 @@ def test_every_watcher_gets_its_events_once_and_in_order(seed: int) -> None:
 
 
 def test_a_watcher_of_what_is_compacted_is_told_where_to_go_on() -> None:
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     hub = Hub(store.revisions)
     for _ in range(5):
         put(store, hub, b"a")
@@ -124,7 +124,7 @@ def test_a_watcher_of_what_is_compacted_is_told_where_to_go_on() -> None:
 
 
 def test_progress_is_told_once_all_watchers_are_in_step() -> None:
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     hub = Hub(store.revisions)
     put(store, hub, b"a")
     client = Client()
@@ -138,7 +138,7 @@ def test_progress_is_told_once_all_watchers_are_in_step() -> None:
 
 @pytest.mark.parametrize("start", [-7, 1, 3])
 def test_progress_does_not_wait_for_a_watcher_of_what_is_compacted(start: int) -> None:
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     hub = Hub(store.revisions)
     for _ in range(5):
         put(store, hub, b"a")
@@ -152,7 +152,7 @@ def test_progress_does_not_wait_for_a_watcher_of_what_is_compacted(start: int) -
 
 
 def test_progress_does_not_wait_for_a_cancelled_watcher() -> None:
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     hub = Hub(store.revisions)
     put(store, hub, b"a")
     client = Client(busy=True)
@@ -171,7 +171,7 @@ def test_a_watch_from_a_negative_revision_wants_what_is_gone(
     start: int, compacted: int | None, next_revisions: list[int]
 ) -> None:
     """As in etcd, where -1 stands for the revision of a compaction before there was one."""
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     hub = Hub(store.revisions)
     put(store, hub, b"a")
     if compacted is not None:
@@ -187,7 +187,7 @@ def test_a_watch_from_a_negative_revision_wants_what_is_gone(
 
 def test_what_was_before_is_what_the_revision_before_had() -> None:
     """Not what the same transaction wrote; etcd takes a deletion without a last key with puts."""
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     hub = Hub(store.revisions)
     put(store, hub, b"a")
     client = Client()
@@ -206,7 +206,7 @@ def test_what_was_before_is_what_the_revision_before_had() -> None:
 
 
 def test_a_closed_stream_leaves_no_watcher() -> None:
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     hub = Hub(store.revisions)
     stream = WatchStream(hub, Client(), 1 << 20)
     for key, range_end in RANGES:
@@ -218,7 +218,7 @@ def test_a_closed_stream_leaves_no_watcher() -> None:
 
 
 def test_large_responses_are_divided_for_who_allows_it() -> None:
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     hub = Hub(store.revisions)
     for _ in range(5):
         put(store, hub, b"a")
@@ -249,7 +249,7 @@ def test_interests_find_the_same_as_comparing_all() -> None:
 
 
 def test_of_very_many_watchers_some_are_told_at_once_and_all_in_the_end() -> None:
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     hub = Hub(store.revisions)
     client = Client()
     streams = [WatchStream(hub, client, 1 << 20) for _ in range(3 * AT_ONCE)]
@@ -267,7 +267,7 @@ def test_of_very_many_watchers_some_are_told_at_once_and_all_in_the_end() -> Non
 
 
 def test_watchers_of_one_stream_that_get_the_same_are_told_together() -> None:
-    store = Store(MemoryRows())
+    store = MvccStore(MemoryRows())
     hub = Hub(store.revisions)
     client = Client()
     stream = WatchStream(hub, client, 1 << 20)
@@ -283,7 +283,7 @@ def test_more_watches_than_there_is_memory_for_are_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(watches, "MAX_HELD", 100 << 10)
-    hub = Hub(Store(MemoryRows()).revisions)
+    hub = Hub(MvccStore(MemoryRows()).revisions)
     client = Client()
     stream = WatchStream(hub, client, 1 << 20)
     for key, range_end, fit in ((b"a", b"", 99), (b"a" * 50_000, b"", 2), (b"a", b"cc", 4)):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from vard_http.transfer.plan import Mode, Plan, make_plan
-from vard_http.transfer.tree import Entry, Tree, hidden_tops, moved
+from vard_http.transfer.tree import Tree, TreeEntry, hidden_tops, moved
 
 
 def _tree(**nodes: object) -> Tree:
@@ -18,8 +18,8 @@ def _tree(**nodes: object) -> Tree:
     }
 
 
-def _entry(value: str | None, ttl: int | None = None) -> Entry:
-    return Entry(None if value is None else value.encode(), ttl)
+def _entry(value: str | None, ttl: int | None = None) -> TreeEntry:
+    return TreeEntry(None if value is None else value.encode(), ttl)
 
 
 def _shown(plan: Plan) -> list[str]:
@@ -81,9 +81,9 @@ def test_overwrite_changes_values_and_ttls_and_removes_nothing() -> None:
 
 
 def test_a_change_knows_what_it_changes() -> None:
-    there = Entry(b"old", modified=7)
+    there = TreeEntry(b"old", modified=7)
 
-    (step,) = make_plan({b"/a": Entry(b"new")}, {b"/a": there}, "overwrite").steps
+    (step,) = make_plan({b"/a": TreeEntry(b"new")}, {b"/a": there}, "overwrite").steps
 
     assert step.there == there
 
@@ -125,13 +125,13 @@ def test_replace_first_removes_what_is_in_the_way() -> None:
 def test_a_tree_moves_to_another_key() -> None:
     tree = _tree(a=(None, 5), a_b="1")
 
-    assert moved(tree, b"/a", b"/x/y") == {b"/x/y": Entry(None, 5), b"/x/y/b": Entry(b"1")}
-    assert moved(tree, b"/a", b"/") == {b"/b": Entry(b"1")}
-    assert moved(tree, b"/", b"/x") == {b"/x/a": Entry(None, 5), b"/x/a/b": Entry(b"1")}
+    assert moved(tree, b"/a", b"/x/y") == {b"/x/y": TreeEntry(None, 5), b"/x/y/b": TreeEntry(b"1")}
+    assert moved(tree, b"/a", b"/") == {b"/b": TreeEntry(b"1")}
+    assert moved(tree, b"/", b"/x") == {b"/x/a": TreeEntry(None, 5), b"/x/a/b": TreeEntry(b"1")}
 
 
 def test_hidden_tops_are_all_nodes_that_no_listing_shows() -> None:
-    tree: Tree = dict.fromkeys([b"/a/_b/c/_d/e", b"/a/_b", b"/a_b/c", b"/_x"], Entry(b""))
+    tree: Tree = dict.fromkeys([b"/a/_b/c/_d/e", b"/a/_b", b"/a_b/c", b"/_x"], TreeEntry(b""))
 
     assert hidden_tops(tree) == [b"/_x", b"/a/_b", b"/a/_b/c/_d"]
 
@@ -139,22 +139,27 @@ def test_hidden_tops_are_all_nodes_that_no_listing_shows() -> None:
 @pytest.mark.parametrize(
     ("wanted", "there", "steps", "conflicts"),
     [
-        pytest.param(Entry(b"v"), Entry(b"w", modified=5), ["change /k"], 0, id="changed"),
-        pytest.param(Entry(b"v"), Entry(b"w", modified=6), [], 1, id="changed here too"),
+        pytest.param(TreeEntry(b"v"), TreeEntry(b"w", modified=5), ["change /k"], 0, id="changed"),
+        pytest.param(TreeEntry(b"v"), TreeEntry(b"w", modified=6), [], 1, id="changed here too"),
         pytest.param(
-            *(Entry(b"v"), Entry(None, modified=5), ["remove /k", "create /k"], 0), id="a key now"
+            *(TreeEntry(b"v"), TreeEntry(None, modified=5), ["remove /k", "create /k"], 0),
+            id="a key now",
         ),
-        pytest.param(Entry(b"v", 100), Entry(b"v", 98, 6), [], 0, id="the same by itself"),
-        pytest.param(Entry(b"v", 100), Entry(b"v", 90, 5), ["change /k"], 0, id="refreshed"),
-        pytest.param(Entry(b"v", 90), Entry(b"v", 100, 6), [], 1, id="refreshed here"),
-        pytest.param(None, Entry(b"v", modified=5), ["remove /k"], 0, id="removed"),
-        pytest.param(None, Entry(b"v", modified=6), [], 0, id="removed, and changed here"),
-        pytest.param(Entry(b"v", modified=3), None, [], 1, id="removed here"),
-        pytest.param(Entry(b"v", modified=4), None, ["create /k"], 0, id="removed here, and new"),
+        pytest.param(TreeEntry(b"v", 100), TreeEntry(b"v", 98, 6), [], 0, id="the same by itself"),
+        pytest.param(
+            TreeEntry(b"v", 100), TreeEntry(b"v", 90, 5), ["change /k"], 0, id="refreshed"
+        ),
+        pytest.param(TreeEntry(b"v", 90), TreeEntry(b"v", 100, 6), [], 1, id="refreshed here"),
+        pytest.param(None, TreeEntry(b"v", modified=5), ["remove /k"], 0, id="removed"),
+        pytest.param(None, TreeEntry(b"v", modified=6), [], 0, id="removed, and changed here"),
+        pytest.param(TreeEntry(b"v", modified=3), None, [], 1, id="removed here"),
+        pytest.param(
+            TreeEntry(b"v", modified=4), None, ["create /k"], 0, id="removed here, and new"
+        ),
     ],
 )
 def test_what_was_copied_follows_the_source_unless_somebody_changed_it_since(
-    wanted: Entry | None, there: Entry | None, steps: list[str], conflicts: int
+    wanted: TreeEntry | None, there: TreeEntry | None, steps: list[str], conflicts: int
 ) -> None:
     source, target = ({} if entry is None else {b"/k": entry} for entry in (wanted, there))
     plan = make_plan(source, target, "create", {b"/k": (3, 5)})
@@ -162,13 +167,13 @@ def test_what_was_copied_follows_the_source_unless_somebody_changed_it_since(
 
 
 def test_a_write_of_which_nobody_knows_the_outcome_is_known_by_its_value() -> None:
-    wanted, there = {b"/k": Entry(b"new")}, {b"/k": Entry(b"sent", modified=9)}
+    wanted, there = {b"/k": TreeEntry(b"new")}, {b"/k": TreeEntry(b"sent", modified=9)}
     for sent, steps in ((b"sent", ["change /k"]), (b"other", [])):
         assert _shown(make_plan(wanted, there, "create", {b"/k": (3, sent)})) == steps
 
 
 def test_a_write_that_may_have_failed_is_made_again_if_nothing_is_there() -> None:
-    plan = make_plan({b"/k": Entry(b"sent", modified=3)}, {}, "create", {b"/k": (3, b"sent")})
+    plan = make_plan({b"/k": TreeEntry(b"sent", modified=3)}, {}, "create", {b"/k": (3, b"sent")})
     assert (_shown(plan), plan.conflicts) == (["create /k"], [])
 
 

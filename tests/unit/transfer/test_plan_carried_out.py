@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from vard_http.store import Directory, Node, Store
 from vard_http.transfer.plan import TTL_TOLERANCE, Mode, Step, make_plan
-from vard_http.transfer.tree import Entry, Tree, parents
+from vard_http.transfer.tree import Tree, TreeEntry, parents
 
 NOW = 1_700_000_000 * 10**9
 SECOND = 10**9
@@ -17,7 +17,7 @@ SECOND = 10**9
 _NAMES = st.sampled_from(["a", "b", "_h"])
 _PATHS = st.lists(_NAMES, min_size=1, max_size=3).map(lambda names: b"/" + "/".join(names).encode())
 _ENTRIES = st.builds(
-    Entry,
+    TreeEntry,
     st.none() | st.sampled_from([b"", b"1", b"2"]),
     st.none() | st.sampled_from([10, 12, 500]),
 )
@@ -63,7 +63,7 @@ def _content(store: Store) -> Tree:
         node = found.node if isinstance(found, Directory) else found
         if path:
             ttl = (node.expires - NOW) // SECOND if node.expires else None
-            tree[path] = Entry(node.value, ttl, node.modified)
+            tree[path] = TreeEntry(node.value, ttl, node.modified)
         if isinstance(found, Directory):
             waiting.extend(
                 (b"%b/%b" % (path, name), child) for name, child in found.children.items()

@@ -24,7 +24,7 @@ from vard_http.store import (
     Update,
 )
 from vard_http.transfer import TransferError
-from vard_http.transfer.etcd.messages import Entry, Request
+from vard_http.transfer.etcd.messages import EtcdEntry, EtcdRequest
 from vard_http.transfer.etcd.requests import CONFIGURATION, NORMAL, Replay, command_of
 
 K = b"/1/k"
@@ -58,18 +58,21 @@ def put(**fields: int | bytes) -> bytes:
 def test_a_request_becomes_the_command_etcd_would_carry_out(
     request_data: bytes, command: Command
 ) -> None:
-    assert command_of(decode(Request, request_data), NOW) == command
+    assert command_of(decode(EtcdRequest, request_data), NOW) == command
 
 
 def test_an_unknown_method_is_refused() -> None:
     with pytest.raises(TransferError, match="unknown method b'PATCH'"):
-        command_of(Request(method=b"PATCH"), NOW)
+        command_of(EtcdRequest(method=b"PATCH"), NOW)
 
 
 def replayed(*entries: tuple[int, bytes]) -> tuple[Store, V3]:
     store, part = Store(), V3(MemoryRows())
     Replay(store, part).run(
-        [Entry(index=i, term=1, kind=kind, data=data) for i, (kind, data) in enumerate(entries, 1)]
+        [
+            EtcdEntry(index=i, term=1, kind=kind, data=data)
+            for i, (kind, data) in enumerate(entries, 1)
+        ]
     )
     return store, part
 
@@ -93,7 +96,7 @@ def test_writes_of_the_v3_api_go_to_its_store_in_which_some_are_already() -> Non
     puts = [(NORMAL, message(f1=4, f4=message(f1=b"k", f2=b"%d" % number))) for number in range(3)]
     store, part = replayed(*puts)
     assert (store.index, part.store.applied, part.store.revisions.revision) == (0, 3, 4)
-    Replay(store, part).run([Entry(index=3, term=1, data=puts[0][1])])
+    Replay(store, part).run([EtcdEntry(index=3, term=1, data=puts[0][1])])
     assert part.store.revisions.revision == 4
 
 

@@ -8,7 +8,7 @@ import pytest
 from google_crc32c import extend
 
 from vard_http.transfer import TransferError
-from vard_http.transfer.etcd.messages import Entry, Position
+from vard_http.transfer.etcd.messages import EtcdEntry, Position
 from vard_http.transfer.etcd.wal import entries_after, read_wal, wal_files
 
 METADATA, ENTRY, STATE, CRC, SNAPSHOT = range(1, 6)
@@ -85,8 +85,8 @@ def test_everything_written_is_read(writer: Writer) -> None:
     assert (wal.member.node, wal.member.cluster, wal.state.term, wal.state.commit) == (7, 8, 3, 1)
     assert wal.snapshots == {Position(0, 0), Position(1, 3)}
     assert wal.entries == [
-        Entry(index=1, term=1, data=b"x"),
-        Entry(index=2, term=3, data=b"data"),
+        EtcdEntry(index=1, term=1, data=b"x"),
+        EtcdEntry(index=2, term=3, data=b"data"),
     ]
 
 
@@ -164,8 +164,8 @@ def test_records_that_no_etcd_writes_are_refused(
         read_wal(wal_files(writer.directory))
 
 
-def log(*positions: tuple[int, int]) -> list[Entry]:
-    return [Entry(index=index, term=term) for index, term in positions]
+def log(*positions: tuple[int, int]) -> list[EtcdEntry]:
+    return [EtcdEntry(index=index, term=term) for index, term in positions]
 
 
 @pytest.mark.parametrize(
@@ -179,7 +179,7 @@ def log(*positions: tuple[int, int]) -> list[Entry]:
     ],
 )
 def test_a_later_entry_replaces_all_from_its_index_on(
-    written: list[Entry], start: int, expected: list[Entry]
+    written: list[EtcdEntry], start: int, expected: list[EtcdEntry]
 ) -> None:
     assert entries_after(written, start) == expected
 

@@ -14,7 +14,7 @@ from vard_http.mvcc.errors import StatusError
 from vard_http.mvcc.leases import Lease
 from vard_http.mvcc.part import V3
 from vard_http.mvcc.rows import Busy
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.watches import Hub
 from vard_http.v3.grpc import Grpc, GrpcLimits, Server
 from vard_http.v3.grpc_call import GrpcCall
@@ -39,7 +39,7 @@ class LocalMember:
         self._applied = 0
 
     @property
-    def store(self) -> Store:
+    def store(self) -> MvccStore:
         return self.part.store
 
     @property

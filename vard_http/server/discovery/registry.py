@@ -57,7 +57,7 @@ class ServiceRefused(DiscoveryError):
         self.code = error.code
 
 
-class Unavailable(Exception):
+class ServiceDown(Exception):
     """The service does not answer, or has no leader: it is worth asking again."""
 
 
@@ -102,7 +102,7 @@ class Registry:
             if refused.code == NODE_EXISTS:
                 raise DiscoveryError("discovery: found duplicate id") from refused
             raise
-        except Unavailable as error:
+        except ServiceDown as error:
             raise DiscoveryError(str(error)) from error
         return await self._complete()
 
@@ -115,7 +115,7 @@ class Registry:
             nodes, size, index = await self._listed(full_is_fine=full_is_fine)
             try:
                 nodes = await self._wait(nodes[:size], size, index)
-            except Unavailable as error:
+            except ServiceDown as error:
                 await self._pause("waiting for other nodes", error)
             else:
                 return members_of(nodes, size)
@@ -137,7 +137,7 @@ class Registry:
             try:
                 size = _size((await self._ask("GET", "_config/size", _READING)).node.value or "")
                 found = await self._ask("GET", "", _READING)
-            except Unavailable as error:
+            except ServiceDown as error:
                 await self._pause("cluster status check", error)
                 continue
             nodes = sorted(
@@ -164,7 +164,7 @@ class Registry:
             return await self._ask("GET", key, query, seconds=None)
         except ServiceRefused as refused:
             if refused.code in WATCH_ERRORS:
-                raise Unavailable(str(refused)) from refused
+                raise ServiceDown(str(refused)) from refused
             raise
 
     async def _ask(
@@ -175,7 +175,7 @@ class Registry:
         form: str | None = None,
         seconds: float | None = REQUEST_SECONDS,
     ) -> Result:
-        """The answer about `key`. Raises Unavailable, ServiceRefused, DiscoveryError."""
+        """The answer about `key`. Raises ServiceDown, ServiceRefused, DiscoveryError."""
         path = percent_encode(posixpath.join(self._token, key) if key else self._token)
         try:
             async with self._session.request(
@@ -189,14 +189,14 @@ class Registry:
                 index = {"x-etcd-index": answer.headers.get("X-Etcd-Index", "")}
                 response = Response(answer.status, index, await answer.read())
         except TimeoutError as error:
-            raise Unavailable("the request timed out") from error
+            raise ServiceDown("the request timed out") from error
         except (aiohttp.ClientError, OSError) as error:
-            raise Unavailable(str(error)) from error
+            raise ServiceDown(str(error)) from error
         if response.status // 100 == 5:
-            raise Unavailable(f"the discovery service answers {response.status}: it has no leader")
+            raise ServiceDown(f"the discovery service answers {response.status}: it has no leader")
         if not response.body and response.status < 300:
             # A watch that the other end gave up without an event.
-            raise Unavailable("the response has no body")
+            raise ServiceDown("the response has no body")
         try:
             return read_result(response)
         except EtcdError as error:

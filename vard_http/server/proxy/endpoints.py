@@ -50,7 +50,7 @@ def write_peer_urls(path: Path, peer_urls: Sequence[str]) -> None:
         file.write(msgspec.json.encode(ClusterFile(tuple(peer_urls))))
 
 
-class Endpoints:
+class Upstreams:
     """The client URLs of the members, in a random order that changes whenever they are asked anew.
 
     That spreads the load of many proxies. One that failed rests for --proxy-failure-wait. `path` is

@@ -21,7 +21,7 @@ from vard_http.api.urls import UrlError, clean, escape_non_ascii, escape_path, s
 from vard_http.config import Config
 from vard_http.node import Histogram
 from vard_http.node.measures import REQUEST_SECONDS
-from vard_http.server.proxy.endpoints import Endpoints
+from vard_http.server.proxy.endpoints import Upstreams
 from vard_http.wire import BadRequest, BrokenBody, Cors, Head, Reply, Site
 from vard_http.wire.answers import PHRASES, header_pairs
 from vard_http.wire.http1 import all_fields
@@ -78,7 +78,7 @@ class ProxySite(Site):
     def __init__(
         self,
         config: Config,
-        endpoints: Endpoints,
+        endpoints: Upstreams,
         session: aiohttp.ClientSession,
         security: Security,
     ) -> None:

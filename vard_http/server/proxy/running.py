@@ -14,7 +14,7 @@ import structlog
 from vard_http.config import Config
 from vard_http.server.discovery import peer_urls_of
 from vard_http.server.process import keep_watchdog, notify, stop_signal, unless_stopped
-from vard_http.server.proxy.endpoints import Endpoints, read_peer_urls
+from vard_http.server.proxy.endpoints import Upstreams, read_peer_urls
 from vard_http.server.proxy.forwarding import ProxySite
 from vard_http.wire import Crowd, Http1Connection, bind, serve
 from vard_http.wire.tls import Security, client_settings, peer_settings
@@ -47,7 +47,7 @@ async def run_proxy(config: Config) -> signal.Signals:
     peer_urls = await _peer_urls(config, path)
     async with AsyncExitStack() as stack:
         session = await stack.enter_async_context(_session())
-        endpoints = Endpoints(config, peer_urls, path, session, among_peers)
+        endpoints = Upstreams(config, peer_urls, path, session, among_peers)
         await unless_stopped(endpoints.refresh())
         following = asyncio.ensure_future(endpoints.follow())
         stack.callback(following.cancel)

@@ -17,7 +17,7 @@ from vard_http.mvcc.etcd_rows import read_revision_key
 from vard_http.mvcc.keyvalue import encode_deletion
 from vard_http.mvcc.part import V3
 from vard_http.mvcc.rows import Row
-from vard_http.mvcc.store import Store
+from vard_http.mvcc.store import MvccStore
 from vard_http.storage import Identity, open_storage
 from vard_http.transfer import TransferError
 from vard_http.transfer.etcd.bbolt import DatabaseReader
@@ -96,7 +96,7 @@ def _fill(part: V3, database: DatabaseReader) -> None:
         store.access.roles[role.name] = role
     for fact, value in store.facts().items():
         rows.set(fact, value)
-    part.store = Store(rows)
+    part.store = MvccStore(rows)
 
 
 def _row(number: int, pair: tuple[bytes, bytes]) -> Row:

@@ -22,7 +22,7 @@ class Record(Message):
     data: Annotated[bytes, 3] = b""
 
 
-class Identity(Message):
+class WalMetadata(Message):
     """walpb.Metadata: whose log it is."""
 
     node: Annotated[int, 1, UINT64] = 0
@@ -43,14 +43,14 @@ class Noted(Message):
     term: Annotated[int, 2, UINT64] = 0
 
 
-class State(Message):
+class EtcdHardState(Message):
     """raftpb.HardState."""
 
     term: Annotated[int, 1, UINT64] = 0
     commit: Annotated[int, 3, UINT64] = 0
 
 
-class Entry(Message):
+class EtcdEntry(Message):
     """raftpb.Entry."""
 
     kind: Annotated[int, 1] = 0
@@ -73,14 +73,14 @@ class SnapshotMetadata(Message):
     term: Annotated[int, 3, UINT64] = 0
 
 
-class Snapshot(Message):
+class EtcdSnapshot(Message):
     """raftpb.Snapshot."""
 
     data: Annotated[bytes, 1] = b""
     metadata: Annotated[bytes, 2] = b""
 
 
-class Request(Message):
+class EtcdRequest(Message):
     """etcdserverpb.Request: one of the v2 API; `time` is that of a SYNC."""
 
     method: Annotated[bytes, 2] = b""
@@ -126,7 +126,7 @@ class Header(Message):
 class InternalRequest(Message):
     """etcdserverpb.InternalRaftRequest, without what changes nothing."""
 
-    v2: Annotated[Request | None, 2] = None
+    v2: Annotated[EtcdRequest | None, 2] = None
     put: Annotated[v3.PutRequest | None, 4] = None
     delete_range: Annotated[v3.DeleteRangeRequest | None, 5] = None
     txn: Annotated[v3.TxnRequest | None, 6] = None

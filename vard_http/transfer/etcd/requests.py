@@ -39,7 +39,13 @@ from vard_http.store import (
 )
 from vard_http.transfer import TransferError
 from vard_http.transfer.etcd.database import replay
-from vard_http.transfer.etcd.messages import Attributes, ConfChange, Entry, InternalRequest, Request
+from vard_http.transfer.etcd.messages import (
+    Attributes,
+    ConfChange,
+    EtcdEntry,
+    EtcdRequest,
+    InternalRequest,
+)
 from vard_http.transfer.tree import clean
 
 NORMAL, CONFIGURATION = range(2)
@@ -59,7 +65,7 @@ class Replay:
         self._store = store
         self._part = part
 
-    def run(self, entries: Sequence[Entry]) -> None:
+    def run(self, entries: Sequence[EtcdEntry]) -> None:
         """Apply them all. Raises TransferError for what no etcd up to 3.7 writes.
 
         When an event happened is told only by the log's next SYNC, 0.5 s later at most while
@@ -71,7 +77,7 @@ class Replay:
             try:
                 if isinstance(request, ConfChange):
                     _change(self._store, request)
-                elif isinstance(request, Request):
+                elif isinstance(request, EtcdRequest):
                     _apply(self._store, command_of(request, now))
                 elif request is not None:
                     self._apply_later(entry.index, request, now)
@@ -90,7 +96,7 @@ class Replay:
             _apply(self._store, Set(now, attributes_path(published.member), value))
 
 
-def _understood(entry: Entry) -> ConfChange | Request | InternalRequest | None:
+def _understood(entry: EtcdEntry) -> ConfChange | EtcdRequest | InternalRequest | None:
     """What an entry asks for; None for an empty one. Raises TransferError."""
     try:
         if entry.kind == CONFIGURATION:
@@ -100,7 +106,7 @@ def _understood(entry: Entry) -> ConfChange | Request | InternalRequest | None:
         if not entry.data:
             return None
         with contextlib.suppress(DecodeError):
-            if (request := decode(Request, entry.data)).method in _METHODS:
+            if (request := decode(EtcdRequest, entry.data)).method in _METHODS:
                 return request
         internal = decode(InternalRequest, entry.data)
         return internal.v2 or internal
@@ -113,7 +119,7 @@ def _times(read: Sequence[object]) -> list[int]:
 
     Behind the last one it is a request's own expiry, for which no TTL is shown, or that SYNC's.
     """
-    requests = [request if isinstance(request, Request) else Request() for request in read]
+    requests = [request if isinstance(request, EtcdRequest) else EtcdRequest() for request in read]
     following, times, latest = 0, [], max((one.time for one in requests), default=0)
     for request in reversed(requests):
         following = request.time or following
@@ -132,7 +138,7 @@ def _apply(store: Store, command: Command) -> None:
         apply(store, command)
 
 
-def command_of(request: Request, now: int) -> Command:
+def command_of(request: EtcdRequest, now: int) -> Command:
     """The command of a request. Raises TransferError for an unknown method."""
     path, value, expires = clean(request.path), request.value, request.expires
     prev_value, prev_index = request.prev_value, request.prev_index
@@ -183,7 +189,7 @@ def _change(store: Store, change: ConfChange) -> None:
     apply_change(store, Change("remove" if kind == _REMOVE else "update", member, reason))
 
 
-def _unknown(entry: Entry, why: str) -> TransferError:
+def _unknown(entry: EtcdEntry, why: str) -> TransferError:
     return TransferError(
         f"entry {entry.index} of etcd's log cannot be understood ({why}); it was not written by"
         " etcd 2.x to 3.7"

@@ -16,7 +16,7 @@ from google_crc32c import extend
 from vard_http.etcdpb.protobuf import DecodeError, decode
 from vard_http.store import Directory, Event, Image, Node, Stats, Store, write_image
 from vard_http.transfer import TransferError
-from vard_http.transfer.etcd.messages import Position, Snapshot, SnapshotFile, SnapshotMetadata
+from vard_http.transfer.etcd.messages import EtcdSnapshot, Position, SnapshotFile, SnapshotMetadata
 from vard_http.transfer.etcd.wal import damaged
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snap")
@@ -107,7 +107,7 @@ def read_snapshot(path: Path, position: Position) -> Image:
         file = decode(SnapshotFile, path.read_bytes())
         if not file.data or extend(0, file.data) != file.crc:
             raise damaged(path, "its checksum does not match")
-        snapshot = decode(Snapshot, file.data)
+        snapshot = decode(EtcdSnapshot, file.data)
         metadata = decode(SnapshotMetadata, snapshot.metadata)
         if Position(metadata.index, metadata.term) != position:
             raise damaged(path, "it is not the snapshot that its name says")

@@ -19,7 +19,14 @@ from google_crc32c import extend
 
 from vard_http.etcdpb.protobuf import DecodeError, decode
 from vard_http.transfer import TransferError
-from vard_http.transfer.etcd.messages import Entry, Identity, Noted, Position, Record, State
+from vard_http.transfer.etcd.messages import (
+    EtcdEntry,
+    EtcdHardState,
+    Noted,
+    Position,
+    Record,
+    WalMetadata,
+)
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 _FRAME_HEADER: Final = 8
@@ -34,10 +41,10 @@ class Wal(msgspec.Struct, frozen=True):
     `entries` may repeat indexes: a later one replaces all from its index on.
     """
 
-    member: Identity
-    state: State
+    member: WalMetadata
+    state: EtcdHardState
     snapshots: frozenset[Position]
-    entries: Sequence[Entry]
+    entries: Sequence[EtcdEntry]
 
 
 class _Kind(IntEnum):
@@ -72,18 +79,18 @@ def read_wal(files: Sequence[Path]) -> Wal:
     Raises TransferError if anything fails its checksum or is no record.
     """
     identities: set[bytes] = set()
-    state = State()
+    state = EtcdHardState()
     snapshots: set[Position] = set()
-    entries: list[Entry] = []
+    entries: list[EtcdEntry] = []
     for path, record in _records(files):
         try:
             match record.kind:
                 case _Kind.IDENTITY:
                     identities.add(record.data)
                 case _Kind.ENTRY:
-                    entries.append(decode(Entry, record.data))
+                    entries.append(decode(EtcdEntry, record.data))
                 case _Kind.STATE:
-                    state = decode(State, record.data)
+                    state = decode(EtcdHardState, record.data)
                 case _Kind.SNAPSHOT:
                     noted = decode(Noted, record.data)
                     snapshots.add(Position(noted.index, noted.term))
@@ -93,12 +100,12 @@ def read_wal(files: Sequence[Path]) -> Wal:
                 raise damaged(path, "it belongs to two members")
         except DecodeError as error:
             raise damaged(path, str(error)) from error
-    return Wal(decode(Identity, b"".join(identities)), state, frozenset(snapshots), entries)
+    return Wal(decode(WalMetadata, b"".join(identities)), state, frozenset(snapshots), entries)
 
 
-def entries_after(entries: Sequence[Entry], start: int) -> list[Entry]:
+def entries_after(entries: Sequence[EtcdEntry], start: int) -> list[EtcdEntry]:
     """The log behind index `start`, without what was replaced. Raises TransferError for a gap."""
-    log: list[Entry] = []
+    log: list[EtcdEntry] = []
     for entry in entries:
         place = entry.index - start - 1
         if place < 0:

@@ -10,10 +10,10 @@ import aiohttp
 import pytest
 
 from vard_http.config import Config
-from vard_http.server.proxy.endpoints import Endpoints
+from vard_http.server.proxy.endpoints import Upstreams
 from vard_http.wire.tls import Security, TlsSettings
 
-Make = Callable[[int], Endpoints]
+Make = Callable[[int], Upstreams]
 
 
 @pytest.fixture
@@ -21,7 +21,7 @@ async def make(tmp_path: Path) -> AsyncIterator[Make]:
     """Endpoints that rest for so many milliseconds."""
     async with aiohttp.ClientSession() as session:
         security = Security(TlsSettings())
-        yield lambda milliseconds: Endpoints(
+        yield lambda milliseconds: Upstreams(
             Config(proxy_failure_wait=milliseconds), (), tmp_path, session, security
         )
 
