@@ -15,7 +15,7 @@ from vard_http.config.setting import failed_verification
 from vard_http.govalues import quote
 from vard_http.machine import UnknownCommand
 from vard_http.node import StartError
-from vard_http.server import gateway, process, roles
+from vard_http.server import gateway, moving, process, roles
 from vard_http.server.discovery import DiscoveryError
 from vard_http.storage import StorageError, StorageFailed
 from vard_http.transfer import command
@@ -33,8 +33,8 @@ _REASONS = (
 def main(argv: Sequence[str] | None = None) -> int:
     """Run a member, or the command that the first argument names; returns the exit status."""
     argv = sys.argv[1:] if argv is None else argv
-    if argv and argv[0] in command.COMMANDS:
-        return command.main(argv)
+    if argv and argv[0] in (*command.COMMANDS, "move"):
+        return command.main(argv, move=moving.move)
     if argv and argv[0] == "dev":
         from vard_http.dev import session as dev  # no member waits for what it imports
 

@@ -23,9 +23,9 @@ pytestmark = pytest.mark.etcd
 PAGE = Path(__file__).parents[2] / "docs" / "moving.md"
 
 
-def commands(heading: str, page: Path = PAGE) -> list[str]:
+def commands(heading: str) -> list[str]:
     """Those of a section, each on one line."""
-    text = page.read_text(encoding="utf-8")
+    text = PAGE.read_text(encoding="utf-8")
     section = text.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
     typed = re.sub(r"\\\n", "", "".join(re.findall(r"^    +(.*\n)", section, re.MULTILINE)))
     return typed.splitlines()

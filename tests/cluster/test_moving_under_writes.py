@@ -1,4 +1,4 @@
-"""Clients that write move to a gateway and back by the commands of docs/gateway.md.
+"""Clients that write move to a gateway and back by the commands of docs/moving.md.
 
 `MOVED_KEYS=100000` moves so many keys.
 """
@@ -14,22 +14,33 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.cluster.client import leaves, put
 from tests.cluster.test_moving import commands
 from tests.harness.gateway import running_gateways
+from tests.harness.http1 import Response
 from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server, start_server
 
 KEYS = int(os.environ.get("MOVED_KEYS", "200"))
 CLIENTS = 4
-PAGE = Path(__file__).parents[2] / "docs" / "gateway.md"
+
+
+def insist(send: Callable[..., Response], *arguments: Any, done: bytes = b"", **form: str) -> None:
+    """A write, which is repeated if a busy etcd times out.
+
+    Only then may it be refused, in words with `done`, which show that it has happened already.
+    """
+    is_repeated = False
+    while (answer := send(*arguments, **form)).status == 500:
+        is_repeated = True
+    assert answer.status in (200, 201) or (is_repeated and done and done in answer.body), answer
 
 
 class Writer:
@@ -47,8 +58,7 @@ class Writer:
         with server.connect() as connection:
             for number in range(KEYS // CLIENTS):
                 key = f"{self.directory}/{number % 100}/{number}"
-                while put(connection, key, "first").status == 500:
-                    pass  # a busy machine's etcd may time out
+                insist(put, connection, key, "first")
                 self.keys[key] = "first"
 
     def start(self, server: Server) -> None:
@@ -71,17 +81,16 @@ class Writer:
                     key = names[self.writes * 7 % len(names)]
                     counter, new = f"{self.directory}/writes", f"{self.directory}/new/{self.writes}"
                     for name, value in ((key, str(self.writes)), (new, "x")):
-                        assert put(connection, name, value).status in (200, 201)
+                        insist(put, connection, name, value)
                         self.keys[name] = value
                     before = self.keys.get(counter)
                     condition = {"prevExist": "false"} if before is None else {"prevValue": before}
-                    answer = put(connection, counter, str(self.writes), **condition)
-                    assert answer.status in (200, 201), answer
+                    done = b"already exists" if before is None else b"!= %d]" % self.writes
+                    insist(put, connection, counter, str(self.writes), done=done, **condition)
                     self.keys[counter] = str(self.writes)
                     if self.writes > 5:
                         old = f"{self.directory}/new/{self.writes - 5}"
-                        answer = connection.request("DELETE", f"/v2/keys/{old}")
-                        assert answer.status == 200, answer
+                        insist(connection.request, "DELETE", f"/v2/keys/{old}", done=b"not found")
                         del self.keys[old]
                     self._stopped.wait(0.2)
         except BaseException as error:
@@ -104,7 +113,10 @@ class Following:
         deadline = time.monotonic() + PATIENCE + KEYS / 50
         while int(([0, *re.findall(r"up to index (\d+);", self.shown)])[-1]) < index:
             assert time.monotonic() < deadline, self.shown[-1000:]
-            self.shown = self.shown[-1000:] + os.read(self._terminal, 4096).decode()
+            try:
+                self.shown = self.shown[-2000:] + os.read(self._terminal, 4096).decode()
+            except OSError:
+                pytest.fail(f"the command has ended: {self.shown}")
 
     def end(self) -> str:
         """Press Ctrl-C; returns what it says then."""
@@ -135,11 +147,11 @@ def following(command: str) -> Iterator[Following]:
 @pytest.mark.etcd
 @pytest.mark.timeout(600 + KEYS / 25)
 def test_clients_that_write_move_to_a_gateway_and_back_without_a_loss() -> None:
-    follow, mark = commands("Moving v2's keys there", PAGE)
+    there, mark, back = commands("From v2 to an etcd that has only v3")
     writers = [Writer(number) for number in range(CLIENTS)]
     with (
         start_server("etcd") as old,
-        running_gateways("etcd") as (_, (gateway,)),
+        running_gateways("etcd") as (new, (gateway,)),
         start_server("etcd") as fresh,
     ):
         with ThreadPoolExecutor(CLIENTS) as pool:
@@ -147,11 +159,17 @@ def test_clients_that_write_move_to_a_gateway_and_back_without_a_loss() -> None:
         for writer in writers:
             writer.start(old)
         try:
-            for source, target in ((old, gateway), (gateway, fresh)):
-                urls = {"http://old:2379": source, "http://gw-1:4001": target}
-                typed = [follow, mark]
-                for name, server in urls.items():
-                    typed = [line.replace(name, server.endpoint.client_url) for line in typed]
+            for move, v2, source, target in (
+                (there, old, old, gateway),
+                (back, fresh, gateway, fresh),
+            ):
+                typed = [
+                    line.replace("http://old:2379", server.endpoint.client_url).replace(
+                        "http://new:2379", new.endpoint.client_url
+                    )
+                    for line, server in ((move, v2), (mark, source))
+                ]
+                curl = [*shlex.split(typed[1]), "--max-time", str(PATIENCE)]
                 begun, done = time.monotonic(), sum(writer.writes for writer in writers)
                 with following(typed[0]) as running:
                     running.wait_for(1)
@@ -159,13 +177,13 @@ def test_clients_that_write_move_to_a_gateway_and_back_without_a_loss() -> None:
                     for writer in writers:
                         writer.stop()
                         stopped = time.monotonic()
-                        answer = subprocess.run(
-                            shlex.split(typed[1]), capture_output=True, check=True
-                        )
-                        running.wait_for(json.loads(answer.stdout)["node"]["modifiedIndex"])
+                        answer: Any = {"errorCode": 300}
+                        while answer.get("errorCode") == 300:
+                            answer = json.loads(subprocess.check_output(curl))
+                        running.wait_for(answer["node"]["modifiedIndex"])
                         print(f"a client stood still for {time.monotonic() - stopped:.2f} s")
                         writer.start(target)
-                    print(running.end())
+                    print(running.end().rpartition("once more")[2])
                 done = sum(writer.writes for writer in writers) - done
                 print(f"{done} rounds of 4 writes in {time.monotonic() - begun:.1f} s")
         finally:

@@ -59,6 +59,7 @@ class Access:
     authorization: str | None
     timeout: float
     connect_timeout: float
+    unix_socket: str | None = None
 
     def headers(self, attempt: Attempt) -> dict[str, str]:
         """Those of a request beside what every client sends."""

@@ -35,16 +35,18 @@ class Asking(Shared):
         timeout: float = 5.0,
         connect_timeout: float = 2.0,
         on_connection: Callable[[str, bool], object] | None = None,
+        unix_socket: str | None = None,
     ) -> None:
         """`endpoints` are client URLs, also as one text with commas; they are asked in turn,
         beginning with the one that answered last. `timeout` is in seconds for each request,
         `connect_timeout` for each connection. `tls` is for endpoints with https: its files, or a
         context made of them. `on_connection` is called with an endpoint and True when it answers
-        for the first time or again, with False when it no longer does; it must not block.
+        for the first time or again, with False when it no longer does; it must not block. With
+        `unix_socket`, a path, all requests go there, without TLS.
         """
         self._endpoints = Endpoints(endpoints)
         context = tls.context() if isinstance(tls, Tls) else tls
-        access = Access(context, basic(username, password), timeout, connect_timeout)
+        access = Access(context, basic(username, password), timeout, connect_timeout, unix_socket)
         self._connections = Connections(access, on_connection)
 
     @classmethod

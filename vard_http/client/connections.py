@@ -248,11 +248,14 @@ class Connections:
             tls = self.access.context or ssl.create_default_context()
         reader = _Reader(limit=_MOST_HEAD, loop=loop)
         protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
-        port = parts.port or (80 if tls is None else 443)
-        transport, _ = await loop.create_connection(lambda: protocol, parts.hostname, port, ssl=tls)
+        host, port = parts.hostname, parts.port or (80 if tls is None else 443)
+        if path := self.access.unix_socket:
+            transport, _ = await loop.create_unix_connection(lambda: protocol, path)
+        else:
+            transport, _ = await loop.create_connection(lambda: protocol, host, port, ssl=tls)
+            for option in KEEPALIVE:
+                transport.get_extra_info("socket").setsockopt(*option)
         transport.set_write_buffer_limits(0)  # so that `drain` waits for the last byte
-        for option in KEEPALIVE:
-            transport.get_extra_info("socket").setsockopt(*option)
         return _Connection(
             endpoint, reader, asyncio.StreamWriter(transport, protocol, reader, loop)
         )

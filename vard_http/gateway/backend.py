@@ -202,8 +202,8 @@ class GatewayBackend:
                 self._mirror.name_in_order(planned)
             if planned.mortal is not None:
                 planned.mortal["lease"] = await self._lease(planned.expires)
-            succeeded, event = await self.following.write(planned.transaction.message())
-            if succeeded:
+            revision, event = await self.following.write(planned.transaction.message())
+            if revision:
                 return event or ReplicaError(b"etcdserver: request timed out")
             is_current = True
 

@@ -87,8 +87,8 @@ class Following:
         self.header = answer.get("header", self.header)
         return answer
 
-    async def write(self, message: Mapping[str, Any]) -> tuple[bool, Event | None]:
-        """Whether a transaction succeeded, and the event that it was; None if that is not known.
+    async def write(self, message: Mapping[str, Any]) -> tuple[int, Event | None]:
+        """The revision of a transaction, 0 if it failed, and the event that it was, if known.
 
         The mirror has then reached it, or what kept it from succeeding. Raises ClientError.
         """
@@ -99,9 +99,9 @@ class Following:
             revision = int(answer["header"]["revision"])
             if not answer.get("succeeded"):
                 await self.reach(revision)
-                return False, None
+                return 0, None
             await self._reached(revision, STALLED_SECONDS)
-            return True, self._told.get(revision)
+            return revision, self._told.get(revision)
         finally:
             del self._asked[number]
 
@@ -119,10 +119,10 @@ class Following:
     async def _ask_next(self) -> None:
         async with self._asking:
             self._next = None
-            newest = await self._newest()
+            newest = await self.newest()
         await self.reach(newest)
 
-    async def _newest(self) -> int:
+    async def newest(self) -> int:
         """The revision of this moment."""
         answer = await self.ask("kv/range", key=v3.text(self.prefix + SYNC), count_only=True)
         return int(answer["header"]["revision"])
@@ -170,7 +170,7 @@ class Following:
         """Follow until cancelled."""
         while True:
             try:
-                newest = await self._newest()  # without it a token could be old
+                newest = await self.newest()  # without it a token could be old
                 # An etcd that was restored from a backup has gone back.
                 if not self.ready.is_set() or self._fresh or newest < self.mirror.index:
                     await self._fill(newest)

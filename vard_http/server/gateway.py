@@ -26,7 +26,7 @@ from vard_http.gateway.users import UsersService
 from vard_http.machine import Cluster, Member
 from vard_http.server.member import allow_many_connections
 from vard_http.server.process import keep_watchdog, notify, stop_signal, unless_stopped
-from vard_http.wire import Crowd, bind
+from vard_http.wire import Bound, Crowd, bind
 from vard_http.wire.tls import Security, client_settings, peer_settings
 
 log = structlog.get_logger("gateway")
@@ -63,8 +63,12 @@ def read_options(argv: Sequence[str]) -> tuple[Behind, Sequence[str]]:
         password = own.user and own.password_file.read_text().rstrip("\n")
     except (ValueError, OSError) as error:
         parser.error(str(error))
-    prefix = own.prefix.rstrip("/").encode(errors="surrogateescape")
-    return Behind(endpoints, prefix, own.user, password), others
+    return Behind(endpoints, prefix_of(own.prefix), own.user, password), others
+
+
+def prefix_of(option: str) -> bytes:
+    """Without a final slash."""
+    return option.rstrip("/").encode(errors="surrogateescape")
 
 
 async def run_gateway(config: Config, behind: Behind) -> signal.Signals:
@@ -72,9 +76,6 @@ async def run_gateway(config: Config, behind: Behind) -> signal.Signals:
 
     Raises OSError, StartError, TlsError and Stopped.
     """
-    connections = allow_many_connections()
-    connections = min(config.max_connections or connections, connections)
-    for_clients = Security(client_settings(config))
     listening = bind(config.listen_client_urls)
     async with AsyncExitStack() as stack:
         tls = Security(peer_settings(config)).client_context()
@@ -82,32 +83,42 @@ async def run_gateway(config: Config, behind: Behind) -> signal.Signals:
             behind.endpoints, username=behind.user, password=behind.password, tls=tls
         )
         following = Following(await stack.enter_async_context(client), behind.prefix)
-        stack.callback(asyncio.ensure_future(following.run()).cancel)
         notify("STATUS=waiting for the etcd behind")
-        await unless_stopped(following.start())
-        backend = GatewayBackend(following, _gateways(config), config.claim_version)
-        for work in (backend.expire(), following.probe(), keep_watchdog()):
-            stack.callback(asyncio.ensure_future(work).cancel)
-        service = UsersService(
-            backend,
-            backend,
-            None,
-            cors=config.cors,
-            host_whitelist=config.host_whitelist,
-            v2=True,
-            client_cert_auth=for_clients.settings.client_cert_auth,
-            limits=ClientLimits(connections=connections, watchers=config.max_watchers),
-        )
-        stack.callback(service.guard.passwords.close)
-        crowd = Crowd(connections)
-        frontend = await Frontend.start(service, listening, for_clients, crowd, _route)
-        stack.push_async_callback(frontend.close)
+        await unless_stopped(serve(stack, following, config, listening))
+        stack.callback(asyncio.ensure_future(keep_watchdog()).cancel)
         for url in config.listen_client_urls:
             log.info(f"serving v2 clients on {url}")
         notify("READY=1\nSTATUS=serving clients")
         stop = await stop_signal()
         notify("STOPPING=1")
         return stop
+
+
+async def serve(
+    stack: AsyncExitStack, following: Following, config: Config, listening: Sequence[Bound]
+) -> None:
+    """Wait for the keys, then serve them until `stack` is closed. Raises TlsError."""
+    connections = allow_many_connections()
+    connections = min(config.max_connections or connections, connections)
+    for_clients = Security(client_settings(config))
+    stack.callback(asyncio.ensure_future(following.run()).cancel)
+    await following.start()
+    backend = GatewayBackend(following, _gateways(config), config.claim_version)
+    for work in (backend.expire(), following.probe()):
+        stack.callback(asyncio.ensure_future(work).cancel)
+    service = UsersService(
+        backend,
+        backend,
+        None,
+        cors=config.cors,
+        host_whitelist=config.host_whitelist,
+        v2=True,
+        client_cert_auth=for_clients.settings.client_cert_auth,
+        limits=ClientLimits(connections=connections, watchers=config.max_watchers),
+    )
+    stack.callback(service.guard.passwords.close)
+    frontend = await Frontend.start(service, listening, for_clients, Crowd(connections), _route)
+    stack.push_async_callback(frontend.close)
 
 
 def _gateways(config: Config) -> Cluster:

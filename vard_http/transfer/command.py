@@ -2,10 +2,9 @@
 
 import argparse
 import getpass
-import signal
 import sys
 import tomllib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -17,7 +16,7 @@ from vard_http.storage import StorageError
 from vard_http.store import CommandError, DumpError
 from vard_http.transfer import TransferError, backup
 from vard_http.transfer.accounts import copy_accounts
-from vard_http.transfer.copying import Copying, V2Missing
+from vard_http.transfer.copying import Ahead, Copying, V2Missing
 from vard_http.transfer.etcd import read_data_directory, read_snapshot_file
 from vard_http.transfer.following import ChangedPaths, follow
 from vard_http.transfer.new_cluster import make_data_directory, plan_cluster, refuse_existing
@@ -25,21 +24,21 @@ from vard_http.transfer.tree import path_of
 from vard_http.transfer.v3 import Side, copy_v3
 
 T = TypeVar("T")
+Run = Callable[[argparse.Namespace], None]
 Login = tuple[str, str]
 """A user's name and password."""
 
-_REQUEST_SECONDS: Final = 60.0
+REQUEST_SECONDS: Final = 60.0
 
 
-def main(argv: Sequence[str]) -> int:
-    """Run the command that `argv` begins with; returns the exit status.
+def main(argv: Sequence[str], **more: Run) -> int:
+    """Run the command that `argv` begins with, one of COMMANDS or `more`; returns the exit status.
 
     That is 0 if all was done, 1 if not, 2 for wrong arguments.
     """
     try:
-        arguments = _parser().parse_args(argv)
-        run: Callable[[argparse.Namespace], None] = arguments.run
-        run(arguments)
+        arguments = _parser({**COMMANDS, **more}).parse_args(argv)
+        arguments.run(arguments)
     except SystemExit as end:
         return end.code if isinstance(end.code, int) else 2
     except (TransferError, ClientError, StorageError, DumpError, CommandError, OSError) as error:
@@ -51,12 +50,12 @@ def main(argv: Sequence[str]) -> int:
     return 0
 
 
-def _parser() -> argparse.ArgumentParser:
+def _parser(known: Mapping[str, Run]) -> argparse.ArgumentParser:
     """The commands with their options, which are in options.toml."""
     parser = argparse.ArgumentParser("vard-http", allow_abbrev=False)
     commands = parser.add_subparsers(required=True)
     table = tomllib.loads(Path(__file__).with_name("options.toml").read_text("utf-8"))
-    for name, run in COMMANDS.items():
+    for name, run in known.items():
         about = table[name].pop("about")
         command = commands.add_parser(name, help=about, description=about, allow_abbrev=False)
         command.set_defaults(run=run, refuse=command.error)
@@ -93,7 +92,7 @@ def _backup(arguments: argparse.Namespace) -> None:
         )
     else:
         url = arguments.endpoint or "http://127.0.0.1:2379"
-        client = _client(Client, arguments, url, "", _login(arguments, ""))
+        client = client_of(Client, arguments, url, "", login_of(arguments, ""))
         head = backup.back_up_node(client, path, progress)
     _say(
         f"{path}: cluster {format_id(head.cluster_id)} at index {head.etcd_index}"
@@ -123,26 +122,26 @@ def _import(arguments: argparse.Namespace) -> None:
 
 def _import_keys(arguments: argparse.Namespace) -> None:
     """Copy what both APIs of the source have, either of which each side may lack."""
-    logins = _login(arguments, "from_"), _login(arguments, "to_")
-    source = _client(Client, arguments, arguments.source, "from_", logins[0])
-    target = _client(Client, arguments, arguments.target, "to_", logins[1])
+    logins = login_of(arguments, "from_"), login_of(arguments, "to_")
+    source = client_of(Client, arguments, arguments.source, "from_", logins[0])
+    target = client_of(Client, arguments, arguments.target, "to_", logins[1])
     if arguments.follow:
-        _import_v2(arguments, source, target)
+        import_v2(arguments, source, target, follows=True)
         return
     try:
-        v3 = Side(_client(v3client.Client, arguments, arguments.source, "from_", logins[0]))
+        v3 = Side(client_of(v3client.Client, arguments, arguments.source, "from_", logins[0]))
     except V3Missing:
-        _import_v2(arguments, source, target)
+        import_v2(arguments, source, target)
         return
     left_out = None
     try:
-        _import_v2(arguments, source, target)
+        import_v2(arguments, source, target)
     except V2Missing as missing:
         _say(str(missing))
         left_out = missing if missing.url == arguments.target else None
     try:
         login = logins[1] or logins[0]
-        target_v3 = Side(_client(v3client.Client, arguments, arguments.target, "to_", login))
+        target_v3 = Side(client_of(v3client.Client, arguments, arguments.target, "to_", login))
     except V3Missing as missing:
         if v3.has_users or any(v3.all_keys()):
             raise TransferError(
@@ -155,23 +154,22 @@ def _import_keys(arguments: argparse.Namespace) -> None:
         raise TransferError(f"v2's keys were left out: {left_out.url} does not serve the v2 API")
 
 
-def _import_v2(arguments: argparse.Namespace, source: Client, target: Client) -> None:
+def import_v2(
+    arguments: argparse.Namespace,
+    source: Client,
+    target: Client,
+    *,
+    follows: bool = False,
+    ahead: Ahead | None = None,
+) -> None:
+    """Copy v2's keys; who `follows` goes on until Ctrl-C."""
     hidden = [path_of(path) for path in arguments.hidden]
     copying = Copying(
         *(source, target, hidden, lambda done, of: _say(f"{done} of {of} nodes", passing=True)),
         overwrite=arguments.overwrite,
+        ahead=ahead,
     )
-    if arguments.follow:
-        with ChangedPaths(source, hidden) as changes:
-
-            def end(*_: object) -> None:
-                signal.signal(signal.SIGINT, signal.default_int_handler)
-                changes.end()
-
-            signal.signal(signal.SIGINT, end)
-            follow(copying, changes, _say)
-        _say("comparing both sides once more")
-    for line in copying.copy(follows=arguments.follow):
+    for line in follow(copying, ChangedPaths(source, hidden), _say) if follows else copying.copy():
         _say(line)
 
 
@@ -200,7 +198,7 @@ def _make(arguments: argparse.Namespace, data_dir: Path, content: backup.Content
     _say(f"{data_dir}: {plan.identity}, one of {len(plan.members)}, at index {content.store.index}")
 
 
-def _login(arguments: argparse.Namespace, prefix: str) -> Login | None:
+def login_of(arguments: argparse.Namespace, prefix: str) -> Login | None:
     """Name and password by the options that begin with `prefix`; asks for a missing password."""
     name, colon, password = vars(arguments)[f"{prefix}user"].partition(":")
     if name and not colon:
@@ -208,7 +206,7 @@ def _login(arguments: argparse.Namespace, prefix: str) -> Login | None:
     return (name, password) if name else None
 
 
-def _client(
+def client_of(
     kind: Callable[..., T],
     arguments: argparse.Namespace,
     url: str,
@@ -225,7 +223,7 @@ def _client(
             username=name,
             password=password,
             tls=Tls(ca, cert, key) if ca or cert else None,
-            timeout=_REQUEST_SECONDS,
+            timeout=REQUEST_SECONDS,
         )
     except ValueError as error:
         raise TransferError(str(error)) from error

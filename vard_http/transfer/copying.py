@@ -9,7 +9,7 @@ from typing import Final
 
 from vard_http.client import ApiError, Client, ClientError, errors
 from vard_http.transfer import TransferError
-from vard_http.transfer.plan import WORKERS, Copied, Plan, carry_out, make_plan
+from vard_http.transfer.plan import WORKERS, Copied, Plan, Tried, carry_out, make_plan
 from vard_http.transfer.tree import (
     Tree,
     doubtful,
@@ -34,6 +34,9 @@ _PATH_COST: Final = 20
 
 Progress = Callable[[int, int], None]
 """Told how many of how many steps are done."""
+
+Ahead = Callable[[Plan], Iterator[Tried]]
+"""Makes those steps of a plan for which it has a faster way."""
 
 
 class V2Missing(TransferError):
@@ -60,12 +63,14 @@ class Copying:
         progress: Progress,
         *,
         overwrite: bool = False,
+        ahead: Ahead | None = None,
     ) -> None:
         self._source = source
         self._target = target
         self._hidden = hidden
         self._progress = progress
         self.overwrite = overwrite
+        self.ahead = ahead
         self.written = 0
         self._copied: Copied = {}
         self._ending: dict[bytes, float] = {}
@@ -161,8 +166,9 @@ class Copying:
         steps = sum(map(len, plan.phases))
         overtaken = set()
         failed: tuple[bytes, ClientError] | None = None
-        for done, tried in enumerate(carry_out(self._target, plan.phases), 1):
-            self._progress(done, steps)
+        for done, tried in enumerate(self._carry_out(plan), 1):
+            if done % 100 == 0:
+                self._progress(done, steps)
             path, entry = tried.step.path, tried.step.entry
             if tried.error is None:
                 self.written += 1
@@ -177,7 +183,8 @@ class Copying:
             else:
                 failed = path, tried.error
                 if isinstance(tried.error, errors.OutcomeUnknown) and entry.value is not None:
-                    self._copied[path] = entry.modified, entry.value
+                    before = (found[path].modified,) if path in found else ()
+                    self._copied[path] = entry.modified, entry.value, *before
         if failed is not None:
             path, error = failed
             raise TransferError(
@@ -185,6 +192,16 @@ class Copying:
                 " run the same command again: it goes on where it stopped"
             ) from error
         return plan, overtaken
+
+    def _carry_out(self, plan: Plan) -> Iterator[Tried]:
+        made, has_failed = set(), False
+        for tried in self.ahead(plan) if self.ahead else ():
+            made.add(tried.step.path)
+            has_failed = tried.error is not None
+            yield tried
+        if not has_failed:
+            left = [[step for step in phase if step.path not in made] for phase in plan.phases]
+            yield from carry_out(self._target, left)
 
 
 def _list(client: Client, hidden: Sequence[bytes]) -> tuple[Tree, int]:

@@ -1,24 +1,19 @@
 """Following the changes of one server with copies of them in another, until that is ended."""
 
+import signal
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
 from queue import Empty, SimpleQueue
-from types import TracebackType
-from typing import Final, Protocol, Self
+from typing import Final, Protocol, TypeVar
 
-from vard_http.client import (
-    Client,
-    ClientError,
-    ClusterUnavailable,
-    Item,
-    RaftInternal,
-    Resync,
-    Watch,
-)
+from vard_http.client import Client, ClientError, Item, Result, Watch, errors
 from vard_http.transfer import TransferError
 from vard_http.transfer.copying import Copying
 from vard_http.transfer.tree import is_within, text_of
+
+T = TypeVar("T")
 
 _PAUSE: Final = 1.0
 """Seconds between looks at what has a TTL, and between tries while a server is away."""
@@ -31,87 +26,97 @@ class Say(Protocol):
 
 
 class ChangedPaths:
-    """The paths that change at a server, from now on until `end`."""
+    """The paths that change at a server. Where events are lost, all has changed."""
 
     def __init__(self, source: Client, hidden: Sequence[bytes]) -> None:
-        """Raises ClusterUnavailable, Unauthorized."""
-        self._queue: SimpleQueue[tuple[int, bytes] | ClientError | None] = SimpleQueue()
+        self._source = source
+        self._queue: SimpleQueue[tuple[int, bytes] | ClientError] = SimpleQueue()
         # Who watches the root hears nothing of hidden nodes.
-        self._watches = {top: source.watch(text_of(top), recursive=True) for top in (b"/", *hidden)}
-        self.index = self._watches[b"/"].index
+        self._tops = {b"/", *hidden}
+        self._watches: dict[bytes, Watch[Item]] = {}
+        self.index = 0
         """Up to which all changes were taken, but for those of hidden nodes."""
 
-    def __enter__(self) -> Self:
-        for top, watch in self._watches.items():
-            threading.Thread(target=self._listen, args=(top, watch), daemon=True).start()
-        return self
-
-    def __exit__(self, *_: type[BaseException] | BaseException | TracebackType | None) -> None:
-        for watch in self._watches.values():
+    def close(self) -> None:
+        """Listen no more."""
+        for watch in list(self._watches.values()):
             watch.close()
 
-    def end(self) -> None:
-        """Have `take` return None. May be called from a signal handler."""
-        self._queue.put(None)
-
-    def take(self, seconds: float) -> set[bytes] | None:
+    def take(self, seconds: float) -> set[bytes]:
         """What has changed since the last call; waits so long for something. Raises ClientError."""
+        for top in self._tops.difference(list(self._watches)):
+            self._watch(top)
         paths: set[bytes] = set()
-        try:
-            change = self._queue.get(timeout=seconds)
+        with suppress(Empty):
             while True:
-                if change is None:
-                    return None
+                change = self._queue.get(timeout=0 if paths else seconds)
                 if isinstance(change, ClientError):
                     raise change
-                index, path = change
-                self.index = max(self.index, index)
-                paths.add(path)
-                change = self._queue.get_nowait()
-        except Empty:
-            return paths
+                self.index = max(self.index, change[0])
+                paths.add(change[1])
+        return paths
+
+    def _watch(self, top: bytes) -> None:
+        """Listen from now on. Left to itself a watch lists the tree at its start and at each gap,
+        and that of a large one takes until the next gap."""
+        with self._source.watch("/_now") as nothing:
+            now = nothing.index
+        watch = self._source.watch(text_of(top), recursive=True, after_index=now, on_gap="raise")
+        self._watches[top] = watch
+        self._queue.put((now if top == b"/" else 0, top))
+        threading.Thread(target=self._listen, args=(top, watch), daemon=True).start()
 
     def _listen(self, top: bytes, watch: Watch[Item]) -> None:
         try:
-            for item in watch:
-                if isinstance(item, Resync):
-                    index, path = item.etcd_index, top
-                else:
-                    index, path = item.node.modified_index, item.node.key.encode()
+            for event in watch:
+                assert isinstance(event, Result)
+                index, path = event.node.modified_index, event.node.key.encode()
                 # What is removed above a hidden node takes it along.
-                path = path if is_within(path, top) else top
-                self._queue.put((index if top == b"/" else 0, path))
+                self._queue.put(
+                    (index if top == b"/" else 0, path if is_within(path, top) else top)
+                )
+        except errors.EventIndexCleared:
+            del self._watches[top]
         except ClientError as error:
             self._queue.put(error)
 
 
-def follow(copying: Copying, changes: ChangedPaths, say: Say) -> None:
-    """Copy everything, then what changes, until `changes` ends.
+def follow(copying: Copying, changes: ChangedPaths, say: Say) -> list[str]:
+    """Copy everything, then what changes, until Ctrl-C; returns what a last comparison finds.
 
-    Only the first copy overwrites what is different: later that may be by clients that have moved.
-    While a server is away it is tried again. `say` gets a line when all is there for the first
-    time, and when a server goes away; after that a line in passing. Raises TransferError,
-    ClientError.
+    `say` gets a line when all is there for the first time, and when a server goes away; after that
+    a line in passing. Raises TransferError, ClientError.
     """
-    waiting = {b"/"}
-    was_there = is_away = False
-    while (changed := changes.take(0 if waiting else _PAUSE)) is not None:
-        waiting |= changed | copying.due()
-        if not waiting:
-            continue
+    ended = threading.Event()
+
+    def end(*_: object) -> None:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        ended.set()
+
+    signal.signal(signal.SIGINT, end)
+    with closing(changes):
+        waiting, was_there = changes.take(0), False
+        while not ended.is_set():
+            if waiting and not (waiting := _insist(say, copying.bring, waiting)):
+                told = f"all is there up to index {changes.index}"
+                say(f"{told}; {copying.written} nodes were written", passing=was_there)
+                # Clients may move now: what differs may be theirs, and they watch for each key.
+                was_there, copying.overwrite, copying.ahead = True, False, None
+            waiting |= _insist(say, changes.take, 0 if waiting else _PAUSE) | copying.due()
+    say("comparing both sides once more")
+    return _insist(say, lambda: list(copying.copy(follows=True)))
+
+
+def _insist(say: Say, work: Callable[..., T], *arguments: object) -> T:
+    """What `work` returns; it is tried again while a server is away."""
+    is_away = False
+    while True:
         try:
-            waiting = copying.bring(waiting)
+            return work(*arguments)
         except (ClientError, TransferError) as error:
-            if not isinstance(error.__cause__ or error, ClusterUnavailable | RaftInternal):
+            cause = error.__cause__ or error
+            if not isinstance(cause, errors.ClusterUnavailable | errors.RaftInternal):
                 raise
             say(f"{error}; trying again", passing=is_away)
-            is_away = True
-            time.sleep(_PAUSE)
-            continue
-        is_away = False
-        if not waiting:
-            say(
-                f"all is there up to index {changes.index}; {copying.written} nodes were written",
-                passing=was_there,
-            )
-            was_there, copying.overwrite = True, False
+        is_away = True
+        time.sleep(_PAUSE)

@@ -53,12 +53,12 @@ class Plan(msgspec.Struct, frozen=True):
             yield from phase
 
 
-Copied = dict[bytes, tuple[int, int | bytes]]
+Copied = dict[bytes, tuple[int | bytes, ...]]
 """What was equal in two clusters when it was last copied or compared, with its modified indexes in
 the first and in the second.
 
 They are 0 for a directory that came by itself. Of a write whose outcome is not known there is the
-value in place of the second one."""
+value in place of the second one, and then the index that stays if it has failed."""
 
 
 def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: Copied | None = None) -> Plan:
@@ -76,7 +76,7 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: Copied | None = Non
         if copied is None or path not in copied:
             return False
         there = found[path]
-        is_same = copied[path][1] in (there.modified, there.value)
+        is_same = there.modified in copied[path][1:] or there.value == copied[path][1]
         return is_same or (there.is_directory and there.ttl is None)
 
     creations: list[Step] = []
@@ -84,7 +84,7 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: Copied | None = Non
     conflicts: list[Obstacle] = []
     blocking: set[bytes] = set()
     unchanged: list[bytes] = []
-    full = {parent for path in wanted for parent in parents(path)}
+    full = _above(wanted)
     for path, entry in wanted.items():
         there = found.get(path)
         if there is None or there.is_directory != entry.is_directory:
@@ -105,15 +105,22 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: Copied | None = Non
     blocking.update(p for p in full - wanted.keys() if p in found and not found[p].is_directory)
 
     staying = set() if mode == "replace" else {path for path in found if not is_ours(path)}
-    staying.update(above for path in list(staying) for above in parents(path))
+    staying |= _above(staying)
     stuck = blocking & staying
     conflicts.extend(Obstacle(path, _kind_conflict(found[path])) for path in sorted(stuck))
-    creations = [step for step in creations if not stuck & {step.path, *parents(step.path)}]
-    first = {path for path in found if (blocking - stuck) & {path, *parents(path)}}
+    if stuck:
+        creations = [step for step in creations if not stuck & {step.path, *parents(step.path)}]
+    yielding = blocking - stuck
+    first = {path for path in found if yielding and yielding & {path, *parents(path)}}
     extra = found.keys() - wanted.keys() - full - blocking - first
     later = [path for path in extra if path not in staying]
     phases = [*_removals(first, found), *_additions(creations, changes), *_removals(later, found)]
     return Plan(phases, conflicts, unchanged, len(extra) - len(later))
+
+
+def _above(paths: Collection[bytes]) -> set[bytes]:
+    nearest = {path[: path.rfind(b"/") + 1] for path in paths}
+    return {above for directory in nearest for above in parents(directory)}
 
 
 def _same(wanted: TreeEntry, there: TreeEntry, *, any_ttl: bool) -> bool:
@@ -137,7 +144,7 @@ def _kind_conflict(there: TreeEntry) -> str:
     return "is a key, where the file has a directory"
 
 
-def _was_there(copy: tuple[int, int | bytes] | None) -> bool:
+def _was_there(copy: tuple[int | bytes, ...] | None) -> bool:
     """Whether a node was written for certain: the value is kept of a write that may have failed."""
     return copy is not None and isinstance(copy[1], int)
 

@@ -92,10 +92,8 @@ def is_within(path: bytes, top: bytes) -> bool:
 
 def parents(path: bytes) -> Iterator[bytes]:
     """The directories above a path, the nearest first, without the root."""
-    path = posixpath.dirname(path)
-    while path != b"/":
+    while path := path.rpartition(b"/")[0]:
         yield path
-        path = posixpath.dirname(path)
 
 
 def moved(tree: Tree, top: bytes, to: bytes) -> Tree:

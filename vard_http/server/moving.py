@@ -1,0 +1,77 @@
+"""`vard-http move`: an import that follows, to or from a gateway within this process."""
+
+import argparse
+import socket
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, ExitStack
+from functools import partial
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from vard_http.client import Client, ClientError, OutcomeUnknown, v3
+from vard_http.client.faces import wait_for
+from vard_http.config import load
+from vard_http.gateway.following import Following
+from vard_http.gateway.layout import Transaction
+from vard_http.server.gateway import prefix_of, serve
+from vard_http.store import StoreError
+from vard_http.transfer.command import REQUEST_SECONDS, client_of, import_v2, login_of
+from vard_http.transfer.plan import Plan, Step, Tried
+from vard_http.transfer.tree import parents
+from vard_http.wire import Bound
+
+_AT_ONCE: Final = 40
+"""Files in a transaction. etcd allows 128 conditions: two for each, one for each directory."""
+
+
+def move(arguments: argparse.Namespace) -> None:
+    """Run the command. Raises TransferError, ClientError."""
+    is_back = arguments.from_prefix is not None
+    if is_back == (arguments.prefix is not None):
+        arguments.refuse("give --prefix, or --from-prefix for the way back")
+    sides = [(arguments.source, "from_"), (arguments.target, "to_")]
+    (v2_url, v2_side), (url, side) = reversed(sides) if is_back else sides
+    outer = client_of(Client, arguments, v2_url, v2_side, login_of(arguments, v2_side))
+    etcd = client_of(v3.AsyncClient, arguments, url, side, login_of(arguments, side))
+    following = Following(etcd, prefix_of(arguments.from_prefix if is_back else arguments.prefix))
+    wait_for(following.newest())  # a wrong address or password ends the command
+    with TemporaryDirectory() as private, ExitStack() as stack:
+        # Only this user can reach the socket, so the gateway asks for no name.
+        following.is_closed = lambda: False
+        serving, path = AsyncExitStack(), f"{private}/gateway"
+        stack.callback(lambda: wait_for(serving.aclose()))
+        listening = socket.create_server(path, family=socket.AF_UNIX)
+        wait_for(serve(serving, following, load([], {}), [Bound(listening, True, False)]))
+        inner = Client([url], timeout=REQUEST_SECONDS, unix_socket=path)
+        if is_back:
+            import_v2(arguments, inner, outer, follows=True)
+        else:
+            ahead = partial(_create_files, following, url)
+            import_v2(arguments, outer, inner, follows=True, ahead=ahead)
+
+
+def _create_files(following: Following, url: str, plan: Plan) -> Iterator[Tried]:
+    """copying.Ahead for the new files without a TTL that wait for no other step."""
+    others = {step.path for step in plan.steps if not _is_plain(step)}
+    files = [step for step in plan.steps if others.isdisjoint((step.path, *parents(step.path)))]
+    for first in range(0, len(files), _AT_ONCE):
+        steps = files[first : first + _AT_ONCE]
+        try:
+            transaction = Transaction(following.prefix)
+            for above in {above for step in steps for above in parents(step.path)}:
+                transaction.if_absent(above)
+            for step in steps:
+                transaction.if_absent(step.path)
+                transaction.if_no_directory(step.path)
+                transaction.put(step.path, step.entry.value or b"")
+            revision, _ = wait_for(following.write(transaction.message()))
+        except (v3.Refused, StoreError):
+            continue  # too large, for one: they are tried one by one
+        except ClientError as error:
+            yield from (Tried(step, OutcomeUnknown({url: str(error)})) for step in steps)
+            return
+        yield from (Tried(step, None, revision) for step in steps if revision)
+
+
+def _is_plain(step: Step) -> bool:
+    return step.action == "create" and not step.entry.is_directory and step.entry.ttl is None
