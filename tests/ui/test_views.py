@@ -24,14 +24,25 @@ CUT_OFF = """() => {
 }"""
 
 
+def dialog(page: Page, button: str) -> Iterator[str]:
+    page.get_by_role("button", name=button).first.click()
+    expect(page.get_by_role("dialog")).to_be_visible()
+    yield button
+    page.keyboard.press("Escape")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+
+
 def views(cluster: Cluster, page: Page) -> Iterator[str]:
     """Go from one view to the next; their names."""
     expect_well(page)
     yield "cluster"
+    yield from dialog(page, "Add member")
     put(cluster.servers[0], f"/views{LONG}", "y" * 400, "ttl=6000")
     open_key(page, "/views")
     yield "directory"
+    yield from dialog(page, "New key here")
     open_key(page, f"/views{LONG}")
+    yield from dialog(page, "Copy or rename")
     edit(page, "x" * 400)
     yield "editing"
     page.get_by_role("button", name="Cancel").click()
