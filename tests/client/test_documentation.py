@@ -20,6 +20,7 @@ OUTPUT = [
     r"60\n",
     r"",
     r"set /colours/sky red\ndelete /colours/sky None\n",
+    r"\{'web/1': '10.0.0.1:80'\}\n",
     r"still ours\n",
     r"leads, with index \d+\nLeader\(value='host-1'.*\)\nthe leader is host-1\n",
 ]
@@ -37,5 +38,6 @@ def test_the_example_does_what_the_page_says(block: str, output: str, server: Se
     with contextlib.redirect_stdout(said):
         exec(compile(program, "docs/client.md", "exec"), {"__name__": "example"})
     assert re.fullmatch(output, said.getvalue())
-    with Client(url) as client, contextlib.suppress(KeyNotFound):
-        client.delete("/colours", recursive=True)
+    for directory in ("/colours", "/services"):
+        with Client(url) as client, contextlib.suppress(KeyNotFound):
+            client.delete(directory, recursive=True)

@@ -8,7 +8,8 @@ from tests.client.queue_server import QueueServer
 from vard_http.client import ClusterUnavailable, NotHeld
 from vard_http.client.endpoints import Endpoints
 from vard_http.client.exchange import Attempt
-from vard_http.client.queueing import Place, Places
+from vard_http.client.queueing import Place, Queue
+from vard_http.client.space import Space
 
 TTL = 6
 
@@ -19,7 +20,7 @@ def server() -> QueueServer:
 
 
 def place(server: QueueServer, endpoints: str = "http://a:1") -> Place:
-    queue = Places(Endpoints(endpoints), "/_locks/l")
+    queue = Queue(Space(Endpoints(endpoints)), "/_locks/l/")
     return Place(queue, "me", TTL, timeout=5.0, clock=lambda: server.now)
 
 
@@ -227,7 +228,7 @@ def test_what_is_not_held_has_no_index(server: QueueServer) -> None:
 @pytest.mark.parametrize("ttl", [0, -1])
 def test_a_lock_needs_a_ttl(ttl: int) -> None:
     with pytest.raises(ValueError, match="ttl"):
-        Place(Places(Endpoints("http://a:1"), "/_locks/l"), "", ttl, timeout=5.0)
+        Place(Queue(Space(Endpoints("http://a:1")), "/_locks/l/"), "", ttl, timeout=5.0)
 
 
 def test_who_is_interrupted_while_leaving_tries_once_more(server: QueueServer) -> None:

@@ -15,7 +15,7 @@ from typing import Any, Final
 from tests.packaging.distributions import ROOT
 from vard_http import client
 from vard_http.client import v3
-from vard_http.client.v3.mirror import Mirror
+from vard_http.client.living import Kept, Mirror
 from vard_http.client.v3.transactions import Txn
 
 HEAD: Final = """# Reference of the Python clients
@@ -23,7 +23,7 @@ HEAD: Final = """# Reference of the Python clients
 Made from the docstrings. How to use the clients is told for [v3](client-v3.md) and
 [v2](client.md).
 """
-_MADE: Final = {"v3": (Txn, Mirror)}
+_MADE: Final = {"v3": (Txn, Kept, Mirror)}
 """What the clients make, and nobody else."""
 _LONGEST: Final = 88
 

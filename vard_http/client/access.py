@@ -1,25 +1,14 @@
-"""How members are reached: TLS, who asks, and how long to wait."""
+"""How members are reached: TLS, and who asks."""
 
 from __future__ import annotations
 
 import base64
-import socket
 import ssl
 from dataclasses import dataclass
 from os import PathLike
 from typing import TypeAlias
 
-from vard_http.client.exchange import Attempt
-
 Path: TypeAlias = str | PathLike[str]
-
-# Lets the kernel find out within some 25 s that the host of a long poll is gone.
-KEEPALIVE = (
-    (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 10),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 5),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3),
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,28 +38,6 @@ class Tls:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
         return context
-
-
-@dataclass(frozen=True, slots=True)
-class Access:
-    """`timeout` is in seconds for each request, `connect_timeout` for each connection."""
-
-    context: ssl.SSLContext | None
-    authorization: str | None
-    timeout: float
-    connect_timeout: float
-    unix_socket: str | None = None
-
-    def headers(self, attempt: Attempt) -> dict[str, str]:
-        """Those of a request beside what every client sends."""
-        headers: dict[str, str] = {}
-        if attempt.request.content_type is not None:
-            headers["Content-Type"] = attempt.request.content_type
-        token = attempt.request.token
-        authorization = self.authorization if token is None else token
-        if authorization and attempt.trusted:
-            headers["Authorization"] = authorization
-        return headers
 
 
 def basic(username: str | None, password: str | None) -> str | None:

@@ -8,14 +8,15 @@ from collections.abc import Callable, Sequence
 from typing import Any, Self, TypeVar
 
 from vard_http.client import requests
-from vard_http.client.access import Access, Tls, basic
-from vard_http.client.connections import Connections, carry_out
+from vard_http.client.access import Tls, basic
+from vard_http.client.connections import Connections
 from vard_http.client.endpoints import DEFAULT_ENDPOINTS, Endpoints
 from vard_http.client.exchange import Operation, Reading, exchange
-from vard_http.client.faces import Asynchronous, AsyncItems, Blocking, Items, Shared, both, calls
+from vard_http.client.faces import Asynchronous, Blocking, Shared, both, calls, drives, makes, tells
+from vard_http.client.living import AsyncKept, AsyncMirror, Kept, Mirror
 from vard_http.client.locks import AsyncElection, AsyncLock, Election, Lock
-from vard_http.client.queueing import Places, owner
 from vard_http.client.requests import Call, Request
+from vard_http.client.space import Space
 
 T = TypeVar("T")
 
@@ -46,8 +47,10 @@ class Asking(Shared):
         """
         self._endpoints = Endpoints(endpoints)
         context = tls.context() if isinstance(tls, Tls) else tls
-        access = Access(context, basic(username, password), timeout, connect_timeout, unix_socket)
-        self._connections = Connections(access, on_connection)
+        self._connections = Connections(
+            context, basic(username, password), timeout, connect_timeout, on_connection, unix_socket
+        )
+        self._space = Space(self._endpoints)
 
     @classmethod
     def from_env(cls, **options: Any) -> Self:
@@ -76,6 +79,28 @@ class Asking(Shared):
         return self._endpoints.urls
 
     request = calls(requests.request)
+    lock = makes(Lock, AsyncLock)
+    election = makes(Election, AsyncElection)
+    keep = makes(Kept, AsyncKept)
+    mirror = makes(Mirror, AsyncMirror)
+
+    @drives
+    def sync(self) -> Operation[tuple[str, ...]]:
+        """Take the client URLs of all members as endpoints, also for watches that are open, and
+        return them. Raises ClusterUnavailable, and ValueError if no member tells one."""
+        self._endpoints.replace((yield from self._client_urls()))
+        return self._endpoints.urls
+
+    @tells
+    def stream(self, request: Request, endpoint: str | None = None) -> Reading:
+        """What one endpoint answers, piece by piece, for what is too large to be kept.
+
+        Raises ApiError if it refuses; ClusterUnavailable if it does not answer, or not to the end.
+        A client that blocks waits a minute for each piece, the other for as long as it takes.
+        """
+        first = endpoint or self._endpoints.order()[0]
+        patience = 60.0 if isinstance(self, Blocking) else _FOR_EVER
+        return Reading(self._endpoints, first, self._signed(request), patience)
 
     @both
     async def close(self) -> None:
@@ -85,59 +110,23 @@ class Asking(Shared):
     async def _end(self) -> None:
         await self._connections.close()
 
-    def _queue(self, kind: str, name: str) -> Places:
-        """Those who want a lock ("locks"), or to lead ("elections")."""
+    def _client_urls(self) -> Operation[list[str]]:
         raise NotImplementedError
 
     def _exchange(self, call: Call[T]) -> Operation[T]:
-        return exchange(call, self._endpoints, call.timeout)
+        return exchange(call, self._endpoints)
 
-    async def _call(self, call: Call[T]) -> T:
-        return await carry_out(self._exchange(call), self._connections)
-
-    def _reading(self, request: Request, endpoint: str | None, patience: float) -> Reading:
-        first = endpoint or self._endpoints.order()[0]
-        return Reading(self._endpoints, first, request, patience)
+    def _signed(self, request: Request) -> Request:
+        return request
 
 
 class BlockingAsking(Blocking, Asking):
-    def lock(self, name: str, *, ttl: int, text: str | None = None) -> Lock:
-        """A lock for `with`, or for `acquire` and `release`; ttl in seconds.
-
-        `text` is what others see of the holder; the default is host name and process number. With
-        v3 it is the lock of `etcdctl lock`, too.
-        """
-        return Lock(self._connections, self._queue("locks", name), ttl, text or owner())
-
-    def election(self, name: str, *, ttl: int) -> Election:
-        """An election, to `campaign` in or to `observe`; ttl in seconds."""
-        return Election(self._connections, self._queue("elections", name), ttl)
-
     def call(self, call: Call[T]) -> T:
         """Make a call; raises what it raises."""
-        return self._run(self._call(call))
-
-    def stream(self, request: Request, endpoint: str | None = None) -> Items[bytes]:
-        """What one endpoint answers, piece by piece, for what is too large to be kept.
-
-        Raises ApiError if it refuses; ClusterUnavailable if it does not answer, or not to the end.
-        """
-        return Items(self._reading(request, endpoint, 60.0), self._connections)
+        return self._run(self._carry_out(self._exchange(call)))
 
 
 class AsynchronousAsking(Asynchronous, Asking):
-    def lock(self, name: str, *, ttl: int, text: str | None = None) -> AsyncLock:
-        """As with Client, for `async with`."""
-        return AsyncLock(self._connections, self._queue("locks", name), ttl, text or owner())
-
-    def election(self, name: str, *, ttl: int) -> AsyncElection:
-        """As with Client, for `async with`."""
-        return AsyncElection(self._connections, self._queue("elections", name), ttl)
-
     async def call(self, call: Call[T]) -> T:
         """Make a call; raises what it raises."""
-        return await self._call(call)
-
-    def stream(self, request: Request, endpoint: str | None = None) -> AsyncItems[bytes]:
-        """As with Client; there may be as long a time between the pieces as you like."""
-        return AsyncItems(self._reading(request, endpoint, _FOR_EVER), self._connections)
+        return await self._carry_out(self._exchange(call))

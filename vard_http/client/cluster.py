@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
-from vard_http.client.errors import InvalidAnswer
 from vard_http.client.model import Health, Member, Response, Version, raise_refusal
 from vard_http.client.requests import Call, Request, get_request, json_request, key_path
 
@@ -14,10 +13,8 @@ T = TypeVar("T")
 
 def members() -> Call[tuple[Member, ...]]:
     """The members, as one of them knows them. Raises ClusterUnavailable."""
-    return Call(
-        get_request("/v2/members"),
-        parsed(lambda body: tuple(_member(each) for each in body["members"])),
-    )
+    read = parsed(lambda body: tuple(map(_member, body["members"])))
+    return Call(get_request("/v2/members"), read)
 
 
 def leader() -> Call[Member]:
@@ -80,41 +77,21 @@ def leader_stats(endpoint: str | None = None) -> Call[dict[str, Any]]:
     return Call(get_request("/v2/stats/leader"), parsed(dict), endpoint)
 
 
-def client_urls(members: Sequence[Member]) -> list[str]:
-    """Where clients find these members, each URL once."""
-    return list(dict.fromkeys(url for member in members for url in member.client_urls))
-
-
 def parsed(read: Callable[[Any], T]) -> Callable[[Response], T]:
     """A reader of JSON answers that raises refusals, and InvalidAnswer for another shape."""
-
-    def checked(response: Response) -> T:
-        raise_refusal(response)
-        body = response.json()
-        try:
-            return read(body)
-        except (AttributeError, KeyError, TypeError, ValueError):
-            raise InvalidAnswer(f"not as etcd answers: {response.body[:200]!r}") from None
-
-    return checked
+    return lambda response: response.read(read)
 
 
 def _member(raw: Any) -> Member:
-    return Member(
-        id=raw["id"],
-        name=raw["name"],
-        peer_urls=tuple(raw["peerURLs"] or ()),
-        client_urls=tuple(raw["clientURLs"] or ()),
-    )
+    peer_urls, client_urls = (tuple(raw[name] or ()) for name in ("peerURLs", "clientURLs"))
+    return Member(raw["id"], raw["name"], peer_urls, client_urls)
 
 
 def _health(response: Response) -> Health:
-    if response.status not in (200, 503):
-        raise_refusal(response)
-    body = response.json()
-    if not isinstance(body, dict) or "health" not in body:
-        raise InvalidAnswer(f"not as etcd answers: {response.body[:200]!r}")
-    return Health(str(body["health"]).lower() == "true", str(body.get("reason", "")))
+    return response.read(
+        lambda body: Health(str(body["health"]).lower() == "true", str(body.get("reason", ""))),
+        refusals=response.status != 503,
+    )
 
 
 def _path(id: str) -> str:

@@ -14,21 +14,12 @@ import os
 import socket
 import ssl
 from collections.abc import Callable
+from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from vard_http.client.access import KEEPALIVE, Access
-from vard_http.client.exchange import (
-    Attempt,
-    Failure,
-    Listen,
-    Open,
-    Operation,
-    Outcome,
-    Pause,
-    Step,
-)
+from vard_http.client.exchange import Attempt, Failure, Listen, Open, Operation, Outcome, Step
 from vard_http.client.model import Response
 
 T = TypeVar("T")
@@ -40,18 +31,22 @@ _ENDED = "the connection ended within the answer"
 _BROKEN = (OSError, EOFError, ValueError, asyncio.LimitOverrunError)
 
 
-class Unanswered(Exception):
-    """An attempt without a complete answer."""
+# Lets the kernel find out within some 25 s that the host of a long poll is gone.
+_KEEPALIVE = (
+    (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 10),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 5),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3),
+)
 
-    def __init__(self, error: Exception, *, sent: bool) -> None:
-        super().__init__(error)
-        self.failure = Failure(_text(error), sent)
 
-
-class _Reader(asyncio.StreamReader):
-    """`heard` is set by whatever comes, the end included."""
-
+class _Connection(asyncio.StreamReader):
+    endpoint: str
+    writer: asyncio.StreamWriter
+    kept = False
+    """Whether it has had an answer before."""
     heard = False
+    """Whether something has come since then."""
 
     def feed_data(self, data: Any) -> None:
         self.heard = True
@@ -61,19 +56,9 @@ class _Reader(asyncio.StreamReader):
         self.heard = True
         super().feed_eof()
 
-
-class _Connection:
-    kept = False
-    """Whether it has had an answer before."""
-
-    def __init__(self, endpoint: str, reader: _Reader, writer: asyncio.StreamWriter) -> None:
-        self.endpoint = endpoint
-        self.reader = reader
-        self.writer = writer
-
     def is_idle(self) -> bool:
         """Whether it can take a request: an idle connection has nothing to tell but its end."""
-        return not (self.reader.heard or self.reader.at_eof() or self.writer.is_closing())
+        return not (self.heard or self.at_eof() or self.writer.is_closing())
 
     def cut(self) -> None:
         """Close it without sending what has not been sent."""
@@ -114,15 +99,14 @@ class Answer:
 
         Raises OSError, EOFError, ValueError.
         """
-        reader = self._connection.reader
         while self._chunked and not self._left:
-            line = (await reader.readuntil(b"\r\n")).strip()
+            line = (await self._connection.readuntil(b"\r\n")).strip()
             if line and not self._trailing:
                 self._left = int(line.partition(b";")[0], 16)
                 self._trailing = not self._left
             elif self._trailing and not line:
                 self._chunked = False
-        piece = await reader.read(int(min(self._left, _PIECE))) if self._left else b""
+        piece = await self._connection.read(int(min(self._left, _PIECE))) if self._left else b""
         self._left -= len(piece)
         if not piece and 0 < self._left < math.inf:
             raise EOFError(_ENDED)
@@ -153,30 +137,32 @@ class Answer:
         self._connection.cut()
 
 
+@dataclass(eq=False, repr=False)
 class Connections:
-    """Kept connections by endpoint. They belong to the event loop that runs."""
+    """Kept connections by endpoint, as a client's options say. They belong to the running loop."""
 
-    def __init__(
-        self, access: Access, on_connection: Callable[[str, bool], object] | None = None
-    ) -> None:
-        """`on_connection` is told when an endpoint begins, or ceases, to answer."""
-        self.access = access
-        self._on_connection = on_connection
+    context: ssl.SSLContext | None
+    authorization: str | None
+    timeout: float
+    connect_timeout: float
+    on_connection: Callable[[str, bool], object] | None
+    unix_socket: str | None
+
+    def __post_init__(self) -> None:
         self._answering: dict[str, bool] = {}
         self._idle: dict[str, list[_Connection]] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
 
-    def timeout(self, attempt: Attempt) -> float:
-        return self.access.timeout if attempt.timeout is None else attempt.timeout
+    def patience(self, attempt: Attempt) -> float:
+        return self.timeout if attempt.timeout is None else attempt.timeout
 
-    async def send(self, attempt: Attempt) -> Answer:
-        """The answer once its head is there. Raises Unanswered."""
+    async def send(self, attempt: Attempt) -> Answer | Failure:
+        """The answer once its head is there."""
         connection, sent = None, False
-        message = _message(attempt, self.access.headers(attempt))
+        message = _message(attempt, self.authorization)
         try:
-            async with asyncio.timeout(self.timeout(attempt)):
+            async with asyncio.timeout(self.patience(attempt)):
                 connection = await self._take(attempt.endpoint)
-                connection.reader.heard = False
                 transport = connection.writer.transport
                 transport.write(message)
                 # What the kernel did not take in whole the server cannot act on. TLS has buffers of
@@ -199,11 +185,11 @@ class Connections:
             if stale and attempt.request.repeatable:
                 return await self.send(attempt)  # the server had just closed it
             self._note(attempt.endpoint, False)
-            raise Unanswered(error, sent=sent) from error
+            return Failure(_text(error), sent)
 
     def give_back(self, connection: _Connection, *, kept: bool) -> None:
         """Keep a connection whose answer was read to its end, unless the server closes it."""
-        connection.reader.heard, connection.kept = False, True
+        connection.heard, connection.kept = False, True
         if kept and connection.is_idle():
             self._idle.setdefault(connection.endpoint, []).append(connection)
         else:
@@ -220,8 +206,8 @@ class Connections:
     def _note(self, endpoint: str, answers: bool) -> None:
         before = self._answering.get(endpoint, False)
         self._answering[endpoint] = answers
-        if self._on_connection is not None and answers != before:
-            self._on_connection(endpoint, answers)
+        if self.on_connection is not None and answers != before:
+            self.on_connection(endpoint, answers)
 
     async def _take(self, endpoint: str) -> _Connection:
         """A connection that was open a moment ago, or a new one. Raises OSError."""
@@ -237,32 +223,30 @@ class Connections:
             if (connection := kept.pop()).is_idle():
                 return connection
             connection.cut()
-        async with asyncio.timeout(self.access.connect_timeout):
+        async with asyncio.timeout(self.connect_timeout):
             return await self._connect(endpoint, loop)
 
     async def _connect(self, endpoint: str, loop: asyncio.AbstractEventLoop) -> _Connection:
         parts = urlsplit(endpoint)
         assert parts.hostname is not None
-        tls = None
-        if parts.scheme == "https":
-            tls = self.access.context or ssl.create_default_context()
-        reader = _Reader(limit=_MOST_HEAD, loop=loop)
+        tls = (self.context or ssl.create_default_context()) if parts.scheme == "https" else None
+        reader = _Connection(limit=_MOST_HEAD, loop=loop)
         protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
         host, port = parts.hostname, parts.port or (80 if tls is None else 443)
-        if path := self.access.unix_socket:
+        if path := self.unix_socket:
             transport, _ = await loop.create_unix_connection(lambda: protocol, path)
         else:
             transport, _ = await loop.create_connection(lambda: protocol, host, port, ssl=tls)
-            for option in KEEPALIVE:
+            for option in _KEEPALIVE:
                 transport.get_extra_info("socket").setsockopt(*option)
         transport.set_write_buffer_limits(0)  # so that `drain` waits for the last byte
-        return _Connection(
-            endpoint, reader, asyncio.StreamWriter(transport, protocol, reader, loop)
-        )
+        reader.endpoint = endpoint
+        reader.writer = asyncio.StreamWriter(transport, protocol, reader, loop)
+        return reader
 
     async def _begun(self, connection: _Connection, method: str) -> Answer:
         while True:
-            head = await connection.reader.readuntil(b"\r\n\r\n")
+            head = await connection.readuntil(b"\r\n\r\n")
             answer = Answer(self, connection, method, head)
             if answer.status >= HTTPStatus.OK:
                 return answer
@@ -281,7 +265,6 @@ class Line:
             return await self._attempt(step)
         if isinstance(step, Listen):
             return await self._listen(step.seconds)
-        assert isinstance(step, Pause)
         await asyncio.sleep(step.seconds)
         return None
 
@@ -292,16 +275,15 @@ class Line:
             self._open = None
 
     async def _attempt(self, attempt: Attempt) -> Response | Failure | Open:
-        try:
-            answer = await self._connections.send(attempt)
-        except Unanswered as error:
-            return error.failure
+        answer = await self._connections.send(attempt)
+        if isinstance(answer, Failure):
+            return answer
         hold = attempt.request.hold
         if hold is not None and answer.status == HTTPStatus.OK:
             self.close()
             self._open, self._some = answer, attempt.request.streamed
             return await self._listen(hold)
-        outcome = await answer.read_for(self._connections.timeout(attempt))
+        outcome = await answer.read_for(self._connections.patience(attempt))
         if outcome is None:
             answer.close()
             return Failure("timed out", sent=True)
@@ -336,20 +318,17 @@ async def run(operation: Operation[T], line: Line, step: Step | None = None) -> 
         return result
 
 
-async def carry_out(operation: Operation[T], connections: Connections) -> T:
-    """What an operation returns or raises."""
-    with contextlib.closing(Line(connections)) as line:
-        return await run(operation, line)
-
-
-def _message(attempt: Attempt, headers: dict[str, str]) -> bytes:
+def _message(attempt: Attempt, authorization: str | None) -> bytes:
     """The request as it is sent. Raises ValueError for a line break where none belongs."""
     request = attempt.request
-    lines = [
-        f"{request.method} {request.target} HTTP/1.1",
-        f"Host: {urlsplit(attempt.endpoint).netloc}",
-    ]
-    lines += [f"{name}: {value}" for name, value in headers.items()]
+    sender = authorization if request.token is None else request.token
+    headers = {
+        "Host": urlsplit(attempt.endpoint).netloc,
+        "Content-Type": request.content_type,
+        "Authorization": sender if attempt.trusted else None,
+    }
+    lines = [f"{request.method} {request.target} HTTP/1.1"]
+    lines += [f"{name}: {value}" for name, value in headers.items() if value]
     if request.body is not None or request.method in ("POST", "PUT"):
         lines.append(f"Content-Length: {len(request.body or b'')}")
     if any(set(line) & {"\r", "\n"} for line in lines):

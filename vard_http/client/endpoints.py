@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Sequence
 from urllib.parse import urlsplit
 
@@ -12,52 +11,37 @@ DEFAULT_ENDPOINTS = ("http://127.0.0.1:2379",)
 class Endpoints:
     """Client URLs of members. The one that answered last is asked first.
 
-    Safe to share between threads. Raises ValueError for what is no `http(s)://host[:port]`.
+    Raises ValueError for what is no `http(s)://host[:port]`.
     """
 
     def __init__(self, urls: str | Sequence[str]) -> None:
-        self._lock = threading.Lock()
-        self._urls = _listed(urls)
-        self._preferred = self._urls[0]
-
-    @property
-    def urls(self) -> tuple[str, ...]:
-        return self._urls
+        self._preferred = ""
+        self.replace(urls)
 
     def order(self) -> tuple[str, ...]:
-        """All of them, in the order in which to ask."""
-        with self._lock:
-            start = self._urls.index(self._preferred)
-            return self._urls[start:] + self._urls[:start]
+        """All of them, in the order in which to ask. Any thread may call it."""
+        urls, preferred = self.urls, self._preferred
+        start = urls.index(preferred) if preferred in urls else 0
+        return urls[start:] + urls[:start]
 
     def prefer(self, url: str) -> None:
         """Ask `url` first from now on, if it is one of them."""
-        with self._lock:
-            if url in self._urls:
-                self._preferred = url
+        if url in self.urls:
+            self._preferred = url
 
     def avoid(self, url: str) -> None:
         """Ask the one behind `url` first, if `url` is the first."""
-        with self._lock:
-            if url == self._preferred:
-                after = self._urls.index(url) + 1
-                self._preferred = self._urls[after % len(self._urls)]
+        first, *others = self.order()
+        if url == first and others:
+            self._preferred = others[0]
 
-    def replace(self, urls: Sequence[str]) -> None:
+    def replace(self, urls: str | Sequence[str]) -> None:
         """Put others in their place; the preferred one stays if it is among them."""
-        listed = _listed(urls)
-        with self._lock:
-            self._urls = listed
-            if self._preferred not in listed:
-                self._preferred = listed[0]
-
-
-def _listed(urls: str | Sequence[str]) -> tuple[str, ...]:
-    listed = urls.split(",") if isinstance(urls, str) else urls
-    urls = tuple(dict.fromkeys(checked(url) for url in listed))
-    if not urls:
-        raise ValueError("at least one endpoint is needed")
-    return urls
+        listed = urls.split(",") if isinstance(urls, str) else urls
+        if not listed:
+            raise ValueError("at least one endpoint is needed")
+        self.urls: tuple[str, ...] = tuple(dict.fromkeys(map(checked, listed)))
+        self._preferred = self.order()[0]
 
 
 def checked(url: str) -> str:

@@ -122,9 +122,10 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
     Raises what `call.read` raises; ClusterUnavailable if no endpoint was of use; OutcomeUnknown.
     """
     errors: dict[str, str] = {}
+    timeout = call.timeout if timeout is None else timeout
     order = endpoints.order() if call.endpoint is None else (checked(call.endpoint),)
     for endpoint in order:
-        outcome = yield from ask(Attempt(endpoint, call.request, timeout), endpoints, call.final)
+        outcome = yield from ask(Attempt(endpoint, call.request, timeout), endpoints)
         assert not isinstance(outcome, Open)
         decision = decide(outcome, repeatable=call.request.repeatable, final=call.final)
         if decision is Decision.DONE:
@@ -132,27 +133,19 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
             if call.endpoint is None:
                 endpoints.prefer(endpoint)
             return call.read(outcome)
-        if isinstance(outcome, Failure):
-            errors[endpoint] = outcome.reason
-        else:
-            errors[endpoint] = str(refusal(outcome))
+        errors[endpoint] = outcome.reason if isinstance(outcome, Failure) else str(refusal(outcome))
         endpoints.avoid(endpoint)
         if decision is Decision.UNKNOWN:
             raise OutcomeUnknown(errors)
     raise ClusterUnavailable(errors)
 
 
-def ask(
-    attempt: Attempt, endpoints: Endpoints, final: bool = False
-) -> Generator[Step, Outcome, Response | Failure | Open]:
+def ask(attempt: Attempt, endpoints: Endpoints) -> Operation[Response | Failure | Open]:
     """The outcome of an attempt and of the redirects that it leads to."""
     for _ in range(_MOST_REDIRECTS):
         outcome = yield attempt
         assert outcome is not None
-        if isinstance(outcome, Open):
-            return outcome
-        decision = decide(outcome, repeatable=attempt.request.repeatable, final=final)
-        if decision is not Decision.FOLLOW:
+        if isinstance(outcome, Open) or decide(outcome, repeatable=True) is not Decision.FOLLOW:
             return outcome
         assert isinstance(outcome, Response)
         attempt = _redirected(attempt, outcome.headers["location"], endpoints)

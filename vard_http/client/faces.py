@@ -7,6 +7,7 @@ process share.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import inspect
 import os
@@ -14,15 +15,17 @@ import re
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from types import MethodType
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, overload
+from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
-from vard_http.client.connections import Connections, Line, carry_out, run
+from vard_http.client.connections import Connections, Line, run
 from vard_http.client.exchange import Operation
 from vard_http.client.requests import Call
+from vard_http.client.space import Space
 from vard_http.client.watching import Listening
 
 P = ParamSpec("P")
 T = TypeVar("T")
+A = TypeVar("A")
 Item = TypeVar("Item")
 Item_co = TypeVar("Item_co", covariant=True)
 
@@ -72,7 +75,13 @@ def wait_for(coroutine: Coroutine[Any, Any, T]) -> T:
 class Shared:
     """What both faces are of: an object that may have something to do at the ends of `with`."""
 
-    _connections: Connections
+    def __init__(self, client: Shared) -> None:
+        self._connections: Connections = client._connections
+        self._space: Space = client._space
+
+    async def _carry_out(self, operation: Operation[T]) -> T:
+        with contextlib.closing(Line(self._connections)) as line:
+            return await run(operation, line)
 
     async def _begin(self) -> None: ...
 
@@ -111,16 +120,19 @@ class Blocking(Shared):
         wait_for(self._leave(error is not None))
 
 
-class Method(Generic[P, T]):
-    """A method that a blocking object carries out, and that is awaited of an asynchronous one."""
+class Method(Generic[P, T, A]):
+    """A method that returns T of a blocking object, and A of an asynchronous one."""
 
-    def __init__(self, method: Callable[..., Any], stated: Callable[..., Any]) -> None:
-        """`help` shows it with the parameters and the result of `stated`."""
-        functools.update_wrapper(method, stated)
+    def __init__(self, method: Callable[..., Any], stated: Any, result: str = "") -> None:
+        """`help` shows it with the parameters of `stated`, and its result or `result`."""
+        functools.update_wrapper(method, stated, updated=())
+        method.__doc__ = inspect.getdoc(stated)
         shown = inspect.signature(stated)
         this = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
-        others = [each for each in shown.parameters.values() if each.name != "self"]
-        result = re.sub(r"^(Call|Operation)\[(.*)\]$", r"\2", str(shown.return_annotation))
+        others = [each for name, each in shown.parameters.items() if name not in ("self", "client")]
+        result = result or re.sub(
+            r"^(Call|Operation)\[(.*)\]$", r"\2", str(shown.return_annotation)
+        )
         method.__signature__ = inspect.Signature(  # type: ignore[attr-defined]
             [this, *others], return_annotation=result
         )
@@ -133,29 +145,54 @@ class Method(Generic[P, T]):
     def __get__(self, owner: Blocking, kind: object) -> Callable[P, T]: ...
 
     @overload
-    def __get__(self, owner: Asynchronous, kind: object) -> Callable[P, Coroutine[Any, Any, T]]: ...
+    def __get__(self, owner: Asynchronous, kind: object) -> Callable[P, A]: ...
 
     def __get__(self, owner: Any, kind: object) -> Any:
         return self._method if owner is None else MethodType(self._method, owner)
 
 
-def both(stated: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Method[P, T]:
+Done = Method[P, T, Coroutine[Any, Any, T]]
+
+
+def both(stated: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Done[P, T]:
     """The method that a coroutine function is."""
     return Method(lambda self, /, *args, **named: self._run(stated(self, *args, **named)), stated)
 
 
-def calls(stated: Callable[P, Call[T]]) -> Method[P, T]:
+def calls(stated: Callable[P, Call[T]]) -> Done[P, T]:
     """A client's method that makes the call which a function describes."""
     return Method(lambda self, /, *args, **named: self.call(stated(*args, **named)), stated)
 
 
-def drives(stated: Callable[Concatenate[Any, P], Operation[T]]) -> Method[P, T]:
+def drives(stated: Callable[Concatenate[Any, P], Operation[T]]) -> Done[P, T]:
     """A method that carries out an operation of its object."""
 
     def method(self: Any, /, *args: P.args, **named: P.kwargs) -> Any:
-        return self._run(carry_out(stated(self, *args, **named), self._connections))
+        return self._run(self._carry_out(stated(self, *args, **named)))
 
     return Method(method, stated)
+
+
+def makes(blocking: Callable[Concatenate[Any, P], T], other: type[A]) -> Method[P, T, A]:
+    """A client's method that makes an object with the client's own face."""
+
+    def method(self: Any, /, *args: P.args, **named: P.kwargs) -> Any:
+        kind: Any = blocking if isinstance(self, Blocking) else other
+        return kind(self, *args, **named)
+
+    return Method(method, blocking, blocking.__name__)
+
+
+def tells(
+    stated: Callable[Concatenate[Any, P], Telling[T]],
+) -> Method[P, Watch[T], AsyncWatch[T]]:
+    """A method whose items are for `for`, or for `async for`."""
+
+    def method(self: Any, /, *args: P.args, **named: P.kwargs) -> Any:
+        kind = Watch if isinstance(self, Blocking) else AsyncWatch
+        return kind(stated(self, *args, **named), self._connections)
+
+    return Method(method, stated, "Watch")
 
 
 class Telling(Protocol[Item_co]):
@@ -181,6 +218,11 @@ class Stream(Shared, Generic[Item]):
     def __del__(self) -> None:
         if self._loop is not None and not (self._closed or self._loop.is_closed()):
             self._loop.call_soon_threadsafe(self._line.close)
+
+    @property
+    def index(self) -> int:
+        """Of a watch of keys: up to which etcd index, or revision, every event has been told."""
+        return cast(Listening[Item], self._told).after
 
     @both
     async def close(self) -> None:
@@ -216,7 +258,7 @@ class Stream(Shared, Generic[Item]):
         self._line.close()
 
 
-class Items(Blocking, Stream[Item], Iterator[Item]):
+class Watch(Blocking, Stream[Item], Iterator[Item]):
     """What comes next is waited for; `close` ends it, also from another thread."""
 
     def __init__(self, told: Telling[Item], connections: Connections) -> None:
@@ -230,28 +272,8 @@ class Items(Blocking, Stream[Item], Iterator[Item]):
             raise StopIteration from None
 
 
-class AsyncItems(Asynchronous, Stream[Item], AsyncIterator[Item]):
+class AsyncWatch(Asynchronous, Stream[Item], AsyncIterator[Item]):
     """What comes next is awaited. It begins at `async with`, or else with the first item."""
 
     async def __anext__(self) -> Item:
         return await self._next()
-
-
-class Watched(Stream[Item]):
-    """Events, one after the other: `for event in client.watch(key)`, or `async for`.
-
-    Waits for as long as it takes, across members that die and clusters without a leader.
-    """
-
-    _told: Listening[Item]
-
-    @property
-    def index(self) -> int:
-        """Every event up to this etcd index, or revision, has been told: where to go on."""
-        return self._told.after
-
-
-class Watch(Watched[Item], Items[Item]): ...
-
-
-class AsyncWatch(Watched[Item], AsyncItems[Item]): ...

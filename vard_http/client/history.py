@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from base64 import b64decode, b64encode
-from collections.abc import Mapping
-from dataclasses import replace
 from typing import Any, NamedTuple
 
-from vard_http.client.model import Response, raise_refusal
-from vard_http.client.requests import Call, json_request
+from vard_http.client.requests import Call, json_request, raw
 
 
 class Change(NamedTuple):
@@ -40,32 +37,21 @@ def was(
 
 
 def _ask(key: str | bytes, api: int, read: Any, **more: object) -> Call[Any]:
-    raw = key.encode(errors="surrogateescape") if isinstance(key, str) else key
-    body = {"key": b64encode(raw).decode(), "api": api, **more}
-    request = replace(json_request("POST", "/vard/history", body), repeatable=True)
-
-    def answer(response: Response) -> Any:
-        raise_refusal(response)
-        return read(response.json())
-
-    return Call(request, answer)
+    body = {"key": b64encode(raw(key)).decode(), "api": api, **more}
+    request = json_request("POST", "/vard/history", body)
+    return Call(request, lambda response: response.read(read)).repeatable()
 
 
-def _read_changes(told: Mapping[str, Any]) -> list[Change]:
+def _read_changes(told: Any) -> list[Change]:
     return [
-        Change(
-            one["revision"],
-            one["at"] / 1000,
-            one["by"],
-            one["action"],
-            None if "deleted" in one else b64decode(one["value"]),
-        )
+        Change(one["revision"], one["at"] / 1000, one["by"], one["action"], _value(one))
         for one in told["changes"]
     ]
 
 
-def _read_keys(told: Mapping[str, Any]) -> dict[bytes, bytes | None]:
-    return {
-        b64decode(one["key"]): None if one["value"] is None else b64decode(one["value"])
-        for one in told["keys"]
-    }
+def _read_keys(told: Any) -> dict[bytes, bytes | None]:
+    return {b64decode(one["key"]): _value(one) for one in told["keys"]}
+
+
+def _value(one: Any) -> bytes | None:
+    return None if "deleted" in one or one["value"] is None else b64decode(one["value"])

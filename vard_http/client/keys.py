@@ -8,8 +8,6 @@ from __future__ import annotations
 from vard_http.client.model import Result, read_result
 from vard_http.client.requests import Call, Request, form_request, get_request, key_path, with_query
 
-Parameters = dict[str, str | int | bool | None]
-
 
 def get(
     key: str, *, recursive: bool = False, sorted: bool = False, quorum: bool = False
@@ -21,7 +19,7 @@ def get(
     KeyNotFound, NotDirectory, Unauthorized, ClusterUnavailable.
     """
     flags = {"recursive": recursive, "sorted": sorted, "quorum": quorum}
-    query: Parameters = {name: True for name, given in flags.items() if given}
+    query = {name: True for name, given in flags.items() if given}
     return Call(get_request(key_path(key), query), read_result)
 
 
@@ -50,7 +48,7 @@ def set(
     if refresh and (value or ttl is None):
         raise ValueError("refresh needs a ttl, and value=None")
     _check(ttl, prev_value, prev_index)
-    form: Parameters = {
+    form = {
         "value": None if refresh else (value or ""),
         "ttl": ttl,
         "prevValue": prev_value,
@@ -79,7 +77,7 @@ def make_directory(
     does.
     """
     _check(ttl)
-    form: Parameters = {"dir": True, "ttl": ttl, "prevExist": prev_exist}
+    form = {"dir": True, "ttl": ttl, "prevExist": prev_exist}
     return Call(form_request("PUT", key_path(key), form), read_result)
 
 
@@ -108,12 +106,8 @@ def delete(
     OutcomeUnknown, ClusterUnavailable.
     """
     _check(None, prev_value, prev_index)
-    query: Parameters = {
-        "recursive": True if recursive else None,
-        "dir": True if dir else None,
-        "prevValue": prev_value,
-        "prevIndex": prev_index,
-    }
+    flags = {"recursive": recursive or None, "dir": dir or None}
+    query = {**flags, "prevValue": prev_value, "prevIndex": prev_index}
     return Call(Request("DELETE", with_query(key_path(key), query)), read_result)
 
 

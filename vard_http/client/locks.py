@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import threading
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
-from vard_http.client.connections import Connections, carry_out
 from vard_http.client.exchange import Operation
-from vard_http.client.faces import Asynchronous, AsyncItems, Blocking, Items, Shared, drives
-from vard_http.client.queueing import Leader, Observing, Place, Places, now
+from vard_http.client.faces import Asynchronous, Blocking, Shared, drives, tells
+from vard_http.client.queueing import Leader, Observing, Place, Queue, now, owner
 
 
 class Holding(Shared):
@@ -21,18 +20,21 @@ class Holding(Shared):
     released: its key is gone, or could not be refreshed for `ttl` seconds; `reason` says why.
     Whoever works under it should look at `lost` or `held`, and give `fencing_index` along with what
     it changes elsewhere. Threads or tasks that want to exclude each other need a lock each.
+
+    `text` is what others see of the holder; the default is host name and process number. With v3
+    it is the lock of `etcdctl lock`, too.
     """
 
     _new_event: Callable[[], Any]
+    _kind = "_locks"
 
-    def __init__(self, connections: Connections, queue: Places, ttl: int, text: str = "") -> None:
-        self._connections = connections
-        self._queue = queue
-        self._new_place = functools.partial(
-            Place, queue, ttl=ttl, timeout=connections.access.timeout
-        )
-        self._text = text
-        self._place = self._new_place(text=text)
+    def __init__(self, client: Shared, name: str, *, ttl: int, text: str | None = None) -> None:
+        if not name.rpartition("/")[2]:
+            raise ValueError("a lock or election needs a name")
+        super().__init__(client)
+        self._queue = Queue(self._space, self._space.prefix(name, self._kind))
+        self._text = text or owner()
+        self._place = Place(self._queue, self._text, ttl, self._connections.timeout)
         self._keeping: asyncio.Task[None] | None = None
         self._busy = False
         self.lost = self._new_event()
@@ -49,17 +51,17 @@ class Holding(Shared):
 
         It is higher with every holder, so that one that was suspended can be turned away.
         """
-        return self._place.fencing_index
+        return self._place.first.created_index
 
     @property
     def key(self) -> str:
         """The lock's key. Raises NotHeld."""
-        return self._place.key
+        return self._place.first.key
 
     @drives
     def holder(self) -> Operation[Leader | None]:
         """Who holds it now, by its `text`; None if nobody does. It need not be acquired."""
-        return (yield from self._queue.read()).leader
+        return Observing(self._queue).next()
 
     @drives
     def acquire(self, timeout: float | None = None) -> Operation[bool]:
@@ -76,20 +78,19 @@ class Holding(Shared):
         return self._release()
 
     async def _begin(self) -> None:
-        await carry_out(self._acquire(self._text, None), self._connections)
+        await self._carry_out(self._acquire(self._text, None))
 
     async def _end(self) -> None:
-        await carry_out(self._release(), self._connections)
+        await self._carry_out(self._release())
 
     def _acquire(self, text: str, timeout: float | None) -> Operation[bool]:
         if self._busy:
             raise RuntimeError("the lock is held, or waited for, already")
         self._busy, self.lost, self.reason = True, self._new_event(), ""
-        self._place = place = self._new_place(text=text)
+        self._place = place = replace(self._place, text=text)
         try:
             if (yield from place.enter(None if timeout is None else now() + timeout)):
-                kept = carry_out(self._keep(place), self._connections)
-                self._keeping = asyncio.create_task(kept)
+                self._keeping = asyncio.create_task(self._carry_out(self._keep(place)))
         finally:
             if self._keeping is None:
                 self._busy = False
@@ -117,6 +118,8 @@ class Standing(Holding):
     `with client.election("name", ttl=10) as election:`, or `async with`, resigns at the end.
     """
 
+    _kind = "_elections"
+
     @drives
     def campaign(self, value: str, timeout: float | None = None) -> Operation[bool]:
         """Wait to be elected; observers see `value`. False after `timeout` seconds.
@@ -135,6 +138,14 @@ class Standing(Holding):
         """The leader now, None without one. Raises ClusterUnavailable."""
         return Observing(self._queue).next()
 
+    @tells
+    def observe(self) -> Observing:
+        """The leader now, and then whenever it changes; None stands for nobody.
+
+        One that leads only for a moment may be left out. Raises ClusterUnavailable at first only.
+        """
+        return Observing(self._queue)
+
     async def _begin(self) -> None: ...
 
 
@@ -146,17 +157,7 @@ class AsyncLock(Asynchronous, Holding):
     lost: asyncio.Event
 
 
-class Election(Standing, Lock):
-    def observe(self) -> Items[Leader | None]:
-        """The leader now, and then whenever it changes; None stands for nobody.
-
-        A leader that leads only for a moment may be left out. Raises ClusterUnavailable at the
-        start only.
-        """
-        return Items(Observing(self._queue), self._connections)
+class Election(Standing, Lock): ...
 
 
-class AsyncElection(Standing, AsyncLock):
-    def observe(self) -> AsyncItems[Leader | None]:
-        """As Election.observe, for `async for`."""
-        return AsyncItems(Observing(self._queue), self._connections)
+class AsyncElection(Standing, AsyncLock): ...

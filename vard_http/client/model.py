@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import datetime
 import json
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
-from typing import Any
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, TypeVar
 
 from vard_http.client.errors import ApiError, ClientError, InvalidAnswer, etcd_error
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,9 +23,15 @@ class Response:
 
     def json(self) -> Any:
         """The body's JSON value. Raises InvalidAnswer."""
+        return self.read(lambda body: body, refusals=False)
+
+    def read(self, read: Callable[[Any], T], *, refusals: bool = True) -> T:
+        """What `read` makes of its JSON. Raises refusals, and InvalidAnswer for another shape."""
+        if refusals:
+            raise_refusal(self)
         try:
-            return json.loads(self.body)
-        except (ValueError, RecursionError):
+            return read(json.loads(self.body))
+        except (AttributeError, KeyError, TypeError, ValueError, RecursionError):
             raise InvalidAnswer(f"status {self.status}, {self.body[:200]!r}") from None
 
     def number(self, name: str) -> int:
@@ -116,25 +124,21 @@ class User:
     """A user and the names of the roles it has."""
 
     name: str
-    roles: tuple[str, ...] = field(default=())
+    roles: tuple[str, ...] = ()
 
 
 def read_result(response: Response) -> Result:
     """The meaning of an answer of /v2/keys. Raises EtcdError, or ApiError where it is not JSON."""
-    raise_refusal(response)
-    body = response.json()
-    try:
-        prev = body.get("prevNode")
-        return Result(
+    return response.read(
+        lambda body: Result(
             action=body["action"],
             node=_node(body.get("node") or {}),
-            prev_node=None if prev is None else _node(prev),
+            prev_node=None if body.get("prevNode") is None else _node(body["prevNode"]),
             etcd_index=response.number("x-etcd-index"),
             raft_index=response.number("x-raft-index"),
             raft_term=response.number("x-raft-term"),
         )
-    except (AttributeError, KeyError, TypeError, ValueError, RecursionError):
-        raise InvalidAnswer(f"not an event: {response.body[:200]!r}") from None
+    )
 
 
 def raise_refusal(response: Response) -> None:
@@ -162,11 +166,10 @@ def refusal(response: Response) -> ClientError:
 
 def _node(raw: dict[str, Any]) -> Node:
     expiration = raw.get("expiration")
-    is_dir = bool(raw.get("dir", False))
     return Node(
         key=raw.get("key", "/"),
         value=raw.get("value"),
-        dir=is_dir,
+        dir=bool(raw.get("dir")),
         nodes=tuple(map(_node, raw.get("nodes") or ())),
         created_index=raw.get("createdIndex", 0),
         modified_index=raw.get("modifiedIndex", 0),

@@ -2,25 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Generic, TypeVar
-
 from vard_http.client import accounts, cluster, keys
 from vard_http.client.asking import Asking, AsynchronousAsking, BlockingAsking
-from vard_http.client.connections import Connections
 from vard_http.client.exchange import Operation
-from vard_http.client.faces import AsyncWatch, Watch, calls, drives
-from vard_http.client.queueing import Places
-from vard_http.client.watching import Item, OnGap, Watching
-
-WatchT = TypeVar("WatchT")
+from vard_http.client.faces import calls, tells
+from vard_http.client.watching import OnGap, Watching
 
 
-class Operations(Asking, Generic[WatchT]):
-    """What a client does; the type is that of its watches."""
-
-    _watch: Callable[[Watching, Connections], WatchT]
-
+class Operations(Asking):
     get = calls(keys.get)
     set = calls(keys.set)
     refresh = calls(keys.refresh)
@@ -56,16 +45,7 @@ class Operations(Asking, Generic[WatchT]):
     revoke_permissions = calls(accounts.revoke_permissions)
     remove_role = calls(accounts.remove_role)
 
-    @drives
-    def sync(self) -> Operation[tuple[str, ...]]:
-        """Take the client URLs of all members as endpoints, and return them.
-
-        Raises ClusterUnavailable, and ValueError if no member tells one.
-        """
-        members = yield from self._exchange(cluster.members())
-        self._endpoints.replace(cluster.client_urls(members))
-        return self._endpoints.urls
-
+    @tells
     def watch(
         self,
         key: str,
@@ -73,7 +53,7 @@ class Operations(Asking, Generic[WatchT]):
         recursive: bool = False,
         after_index: int | None = None,
         on_gap: OnGap = "resync",
-    ) -> WatchT:
+    ) -> Watching:
         """Events of a file or directory (`recursive`: and all below), none lost, none twice.
 
         They begin behind `after_index`, such as the `etcd_index` of a `get`; without it, behind
@@ -83,22 +63,18 @@ class Operations(Asking, Generic[WatchT]):
 
         Raises ClusterUnavailable if nobody answers at the start.
         """
-        watching = Watching(
+        return Watching(
             self._endpoints, key, recursive=recursive, after_index=after_index, on_gap=on_gap
         )
-        return self._watch(watching, self._connections)
 
-    def _queue(self, kind: str, name: str) -> Places:
-        return Places(self._endpoints, f"/_{kind}/{name}")
+    def _client_urls(self) -> Operation[list[str]]:
+        members = yield from self._exchange(cluster.members())
+        return [url for member in members for url in member.client_urls]
 
 
-class Client(BlockingAsking, Operations[Watch[Item]]):
+class Client(BlockingAsking, Operations):
     """A client of etcd's v2 API that blocks. Threads may share one."""
 
-    _watch = Watch[Item]
 
-
-class AsyncClient(AsynchronousAsking, Operations[AsyncWatch[Item]]):
+class AsyncClient(AsynchronousAsking, Operations):
     """A client of etcd's v2 API for asyncio. It belongs to one event loop."""
-
-    _watch = AsyncWatch[Item]

@@ -15,16 +15,15 @@ import math
 import os
 import socket
 import time
-import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import TypeVar
 
-from vard_http.client import errors, keys
-from vard_http.client.endpoints import Endpoints
-from vard_http.client.exchange import Operation, Pause, exchange
+from vard_http.client import errors
+from vard_http.client.exchange import Operation, Pause
 from vard_http.client.model import Node
-from vard_http.client.watching import CHECK_SECONDS, Listening, Watching
+from vard_http.client.space import Lease, Space
+from vard_http.client.watching import CHECK_SECONDS
 
 T = TypeVar("T")
 
@@ -46,63 +45,15 @@ class Leader:
 
 @dataclass(frozen=True, slots=True)
 class Queue:
-    """Who stands in a queue, in order, at `index`."""
+    """The keys that begin with `prefix`."""
 
-    places: tuple[Node, ...]
-    index: int
+    space: Space
+    prefix: str
 
-    @property
-    def leader(self) -> Leader | None:
-        """The owner of the first place, with what it says behind its token."""
-        if not self.places:
-            return None
-        first = self.places[0]
-        return Leader((first.value or "").partition(" ")[2], first.created_index)
-
-
-class Places:
-    """The queue in a directory of the v2 API."""
-
-    def __init__(self, endpoints: Endpoints, directory: str) -> None:
-        if not directory.rpartition("/")[2]:
-            raise ValueError("a lock or election needs a name")
-        self.endpoints = endpoints
-        self.name = directory
-
-    def read(self) -> Operation[Queue]:
-        """The queue as it is now (a quorum read); one that does not exist is empty."""
-        try:
-            call = keys.get(self.name, sorted=True, quorum=True)
-            result = yield from exchange(call, self.endpoints)
-        except errors.KeyNotFound as missing:
-            return Queue((), missing.index)
-        files = (node for node in result.node.nodes if not node.dir)
-        ordered = sorted(files, key=lambda node: node.created_index)
-        return Queue(tuple(ordered), result.etcd_index)
-
-    def post(self, token: str, text: str, ttl: int) -> Operation[None]:
-        """A new last place, unless it is there; `text` is what others see."""
-        call = keys.set(f"{self.name}/{token}", f"{token} {text}", ttl=ttl, prev_exist=False)
-        with contextlib.suppress(errors.NodeExists):
-            yield from exchange(call, self.endpoints)
-
-    def refresh(self, token: str, ttl: int, timeout: float) -> Operation[None]:
-        """Give a place its TTL anew. Raises KeyNotFound if it is gone.
-
-        Sending it twice does no harm: it changes nothing but the time, of a key that exists.
-        """
-        call = keys.refresh(f"{self.name}/{token}", ttl=ttl).repeatable()
-        yield from exchange(call, self.endpoints, timeout)
-
-    def remove(self, token: str) -> Operation[None]:
-        """Give a place up. Sending it twice does no harm: nobody else writes that key."""
-        call = keys.delete(f"{self.name}/{token}").repeatable()
-        yield from exchange(call, self.endpoints)
-
-    def watch(self, place: Node | None, index: int) -> Listening[Any]:
-        """What happens after `index` to a place, or to all."""
-        key = self.name if place is None else place.key
-        return Watching(self.endpoints, key, recursive=place is None, after_index=index)
+    def read(self) -> Operation[tuple[list[Node], int]]:
+        """The places in their order, and the index at which they were so."""
+        places, index = yield from self.space.read(self.prefix)
+        return sorted(places, key=lambda place: place.created_index), index
 
 
 def owner() -> str:
@@ -130,28 +81,22 @@ def patiently(
             yield Pause(RETRY_SECONDS)
 
 
+@dataclass
 class Place:
     """Our place in a queue. It is used once: `enter`, `keep`, `leave`.
 
     `ttl` is in whole seconds; `timeout` is the client's, for one request.
     """
 
-    def __init__(
-        self,
-        queue: Places,
-        text: str,
-        ttl: int,
-        timeout: float,
-        clock: Callable[[], float] = now,
-    ) -> None:
-        if ttl < 1:
-            raise ValueError(f"ttl is in whole seconds, 1 or more: {ttl!r}")
-        self._queue = queue
-        self._token = f"{uuid.uuid4().int >> 66:x}"
-        self._text = text
-        self._ttl = ttl
-        self._timeout = timeout
-        self._clock = clock
+    queue: Queue
+    text: str
+    ttl: int
+    timeout: float
+    clock: Callable[[], float] = now
+
+    def __post_init__(self) -> None:
+        self._lease = Lease(self.ttl)
+        self._key = f"{self.queue.prefix}{self._lease.id:x}"
         self._posted = False
         self._lost = False
         self._fresh_from = 0.0
@@ -160,59 +105,52 @@ class Place:
     @property
     def held(self) -> bool:
         """Whether ours is the first place, as far as can be known here and now."""
-        return self._first is not None and not self._lost and self._clock() < self._sure_until
+        return self._first is not None and not self._lost and self.clock() < self._sure_until
 
     @property
     def first(self) -> Node:
         """The key of the place since it is the first, until it is left. Raises NotHeld."""
         if self._first is None:
-            raise errors.NotHeld(f"{self._queue.name} is not held")
+            raise errors.NotHeld(f"{self.queue.prefix[:-1]} is not held")
         return self._first
-
-    @property
-    def key(self) -> str:
-        return self.first.key
-
-    @property
-    def fencing_index(self) -> int:
-        return self.first.created_index
 
     def enter(self, deadline: float | None = None) -> Operation[bool]:
         """Stand in line until ours is the first place; False if `deadline` came before.
 
         Raises ClusterUnavailable if nobody can be asked for a place, and EtcdError.
         """
+        token = f"/{self._lease.id:x}"
         yield from self._post()
         while True:
-            queue = yield from patiently(self._queue.read, deadline, self._clock)
+            queue = yield from patiently(self.queue.read, deadline, self.clock)
             if queue is None:
                 return False
-            keys = [place.key.rpartition("/")[2] for place in queue.places]
-            position = keys.index(self._token) if self._token in keys else None
+            places, index = queue
+            position = next((at for at, one in enumerate(places) if one.key.endswith(token)), None)
             if position is None:
-                yield from patiently(self._post, deadline, self._clock)
+                yield from patiently(self._post, deadline, self.clock)
             elif position:
-                yield from self._wait_for(queue.places[position - 1], queue.index, deadline)
-            elif self._clock() < self._due() or (yield from self._refresh()):
-                self._first = queue.places[0]
+                yield from self._wait_for(places[position - 1], index, deadline)
+            elif self.clock() < self._due() or (yield from self._refresh()):
+                self._first = places[0]
                 return True
-            if deadline is not None and self._clock() >= deadline:
+            if deadline is not None and self.clock() >= deadline:
                 return False
 
     def keep(self) -> Operation[str]:
         """Refresh the place until it is lost; returns why it is."""
         while True:
-            yield Pause(max(self._due() - self._clock(), 0.0))
+            yield Pause(max(self._due() - self.clock(), 0.0))
             try:
-                refreshed = yield from self._refresh(self._sure_until - self._clock())
+                refreshed = yield from self._refresh(self._sure_until - self.clock())
             except errors.ClientError as refused:
                 self._lost = True
                 return str(refused)
             if self._lost:
                 return "its key was deleted, or has expired"
             if not refreshed:
-                if self._clock() >= self._sure_until:
-                    return f"no refresh came through for {self._ttl} s"
+                if self.clock() >= self._sure_until:
+                    return f"no refresh came through for {self.ttl} s"
                 yield Pause(RETRY_SECONDS)
 
     def leave(self) -> Operation[None]:
@@ -225,26 +163,26 @@ class Place:
             return
         with contextlib.suppress(errors.ClientError):
             try:
-                yield from self._queue.remove(self._token)
+                yield from self.queue.space.remove(self._key, self._lease)
             except (GeneratorExit, errors.ClientError):
                 raise
             except BaseException:
-                yield from self._queue.remove(self._token)
+                yield from self.queue.space.remove(self._key, self._lease)
                 raise
 
     def _post(self) -> Operation[None]:
         """Ask for a place. If the answer is lost, the queue will show whether there is one."""
-        self._posted, self._lost, self._fresh_from = True, False, self._clock()
+        self._posted, self._lost, self._fresh_from = True, False, self.clock()
         try:
-            yield from self._queue.post(self._token, self._text, self._ttl)
+            yield from self.queue.space.post(self._key, self.text, self._lease)
         except errors.OutcomeUnknown:
             yield Pause(RETRY_SECONDS)
 
     def _wait_for(self, ahead: Node, index: int, deadline: float | None) -> Operation[None]:
         """Wait until something happens to the place before ours, or ours is gone."""
-        watch = self._queue.watch(ahead, index)
+        watch = self.queue.space.watch(ahead.key, index)
         ends = math.inf if deadline is None else deadline
-        while not self._lost and (at := self._clock()) < ends:
+        while not self._lost and (at := self.clock()) < ends:
             if at < self._due():
                 seconds = min(self._due() - at, ends - at, CHECK_SECONDS)
                 if (yield from watch.poll(seconds)) is not None:
@@ -258,19 +196,19 @@ class Place:
 
         The server counts the TTL from when it reads a request, which is later than we send it.
         """
-        return self._fresh_from + self._ttl
+        return self._fresh_from + self.ttl
 
     def _due(self) -> float:
         """When to refresh: with two thirds of the TTL left for what may go wrong."""
-        return self._fresh_from + self._ttl / 3
+        return self._fresh_from + self.ttl / 3
 
     def _refresh(self, within: float = math.inf) -> Operation[bool]:
         """Give the place its TTL anew; False if nobody could do it, or the place is gone."""
-        count = len(self._queue.endpoints.urls)
-        timeout = max(min(self._timeout, self._ttl / 2 / count, within / count), 0.05)
-        sent = self._clock()
+        count = len(self.queue.space.endpoints.urls)
+        timeout = max(min(self.timeout, self.ttl / 2 / count, within / count), 0.05)
+        sent = self.clock()
         try:
-            yield from self._queue.refresh(self._token, self._ttl, timeout)
+            yield from self.queue.space.refresh(self._key, self._lease, timeout)
         except errors.KeyNotFound:
             self._lost = True
             return False
@@ -280,31 +218,30 @@ class Place:
         return True
 
 
+@dataclass
 class Observing:
     """The leaders of an election, one after the other."""
 
-    def __init__(self, queue: Places) -> None:
-        self._queue = queue
-        self._watch: Listening[Any] | None = None
-        self._leader: Leader | None = None
+    queue: Queue
+    _index: int | None = None
+    _leader: Leader | None = None
 
     def start(self) -> Operation[None]:
         yield from ()
 
     def next(self) -> Operation[Leader | None]:
-        """The leader as it is now, at first; then whenever there is another, or none.
+        """The leader as it is now, at first; then whenever there is another, or none."""
+        if self._index is None:
+            return (yield from self._read())
+        before, space = self._leader, self.queue.space
+        while self._leader == before:
+            yield from space.change(space.watch(self.queue.prefix, self._index))
+            yield from patiently(self._read)
+        return self._leader
 
-        One that led only while the queue was being read is not told. Raises ClusterUnavailable
-        the first time, and what the server refuses with.
-        """
-        if self._watch is None:
-            queue = yield from self._queue.read()
-            self._watch = self._queue.watch(None, queue.index)
-            self._leader = queue.leader
-            return self._leader
-        while True:
-            yield from self._watch.next()
-            now = yield from patiently(self._queue.read)
-            if now is not None and now.leader != self._leader:
-                self._leader = now.leader
-                return self._leader
+    def _read(self) -> Operation[Leader | None]:
+        places, self._index = yield from self.queue.read()
+        text = self.queue.space.posted
+        told = (Leader(text(one.value or ""), one.created_index) for one in places)
+        self._leader = next(told, None)
+        return self._leader

@@ -13,6 +13,9 @@ from vard_http.client.model import Response
 T = TypeVar("T")
 U = TypeVar("U")
 
+Data = str | bytes
+Parameters = Mapping[str, object]
+
 FORM = "application/x-www-form-urlencoded"
 JSON = "application/json"
 
@@ -68,6 +71,15 @@ class Call(Generic[T]):
         return Call(self.request, lambda response: read(whole(response)), self.endpoint, self.final)
 
 
+def raw(data: Data) -> bytes:
+    """Raises TypeError for what is neither text nor bytes."""
+    if isinstance(data, str):
+        return data.encode(errors="surrogateescape")
+    if isinstance(data, bytes):
+        return data
+    raise TypeError(f"keys and values are text or bytes, not {type(data).__name__}")
+
+
 def clean_key(key: str) -> str:
     """The key as the server tells it: `a//b/` is `/a/b`.
 
@@ -90,20 +102,18 @@ def key_path(key: str) -> str:
     return "/v2/keys" + quote(clean_key(key), safe=_PATH_SAFE, errors="surrogateescape")
 
 
-def with_query(path: str, query: Mapping[str, str | int | bool | None]) -> str:
+def with_query(path: str, query: Parameters) -> str:
     """`path` with those parameters that are not None; booleans as etcd spells them."""
     text = urlencode(_given(query), errors="surrogateescape")
     return f"{path}?{text}" if text else path
 
 
-def get_request(path: str, query: Mapping[str, str | int | bool | None] | None = None) -> Request:
+def get_request(path: str, query: Parameters | None = None) -> Request:
     """A read."""
     return Request("GET", with_query(path, query or {}), repeatable=True)
 
 
-def form_request(
-    method: str, path: str, parameters: Mapping[str, str | int | bool | None]
-) -> Request:
+def form_request(method: str, path: str, parameters: Parameters) -> Request:
     """A write with its parameters in a form, which is no longer than needed.
 
     Forms may have 10 MiB; so only what would be misread is written as an escape.
@@ -122,8 +132,8 @@ def request(
     method: str,
     path: str,
     *,
-    query: Mapping[str, str | int | bool | None] | None = None,
-    form: Mapping[str, str | int | bool | None] | None = None,
+    query: Parameters | None = None,
+    form: Parameters | None = None,
     json: Any = None,
     endpoint: str | None = None,
     timeout: float | None = None,
@@ -147,7 +157,7 @@ def request(
     return Call(made, lambda response: response, endpoint, final=True, timeout=timeout)
 
 
-def _given(parameters: Mapping[str, str | int | bool | None]) -> list[tuple[str, str]]:
+def _given(parameters: Parameters) -> list[tuple[str, str]]:
     return [
         (name, str(value).lower() if isinstance(value, bool) else str(value))
         for name, value in parameters.items()

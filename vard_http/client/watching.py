@@ -17,26 +17,14 @@ does not answer, or is cut off from the others, would be silent for ever.
 
 from __future__ import annotations
 
-from collections.abc import Generator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Generic, Literal, TypeAlias, TypeVar
 
 from vard_http.client import errors
 from vard_http.client.endpoints import Endpoints
-from vard_http.client.exchange import (
-    Attempt,
-    Failure,
-    Listen,
-    Open,
-    Operation,
-    Outcome,
-    Pause,
-    Step,
-    ask,
-    exchange,
-)
+from vard_http.client.exchange import Attempt, Listen, Open, Operation, Pause, ask, exchange
 from vard_http.client.model import Node, Response, Result, read_result, refusal
-from vard_http.client.requests import Call, Request, clean_key, get_request, key_path, with_query
+from vard_http.client.requests import Call, Request, clean_key, get_request, key_path
 
 T = TypeVar("T")
 
@@ -63,29 +51,21 @@ class Resync:
 
 Item: TypeAlias = Result | Resync
 OnGap: TypeAlias = Literal["resync", "raise"]
+_State: TypeAlias = tuple[Node | None, int, str | None]
+"""The watched key, at which index, and of which cluster."""
 
 
 class Listening(Generic[T]):
     """Listens to one member after the other. `start` first, then `next` again and again."""
 
-    def __init__(self, endpoints: Endpoints) -> None:
+    def __init__(self, endpoints: Endpoints, after: int) -> None:
+        self.after = after
+        """Every event up to this index has been told; -1 until it is known where they begin."""
         self._endpoints = endpoints
         self._endpoint: str | None = None
         self._open: Open | None = None
         self._fruitless = 0
         self._quiet = 0.0
-
-    @property
-    def after(self) -> int:
-        """Every event up to this index has been told."""
-        raise NotImplementedError
-
-    def start(self) -> Operation[None]:
-        """Begin after all that is committed now, unless the caller has told an index.
-
-        Raises ClusterUnavailable, and what the server refuses with.
-        """
-        raise NotImplementedError
 
     def poll(self, seconds: float) -> Operation[T | None]:
         """Listen for that long, or until it is clear that another member has to be asked."""
@@ -97,6 +77,19 @@ class Listening(Generic[T]):
             item = yield from self.poll(CHECK_SECONDS)
             if item is not None:
                 return item
+
+    def _listen(self, request: Request, seconds: float) -> Operation[Response | Open | None]:
+        """What comes of the open answer, or else of `request`; None if the member has failed."""
+        attempt = Attempt(self._asked(), replace(request, repeatable=True, hold=seconds))
+        came = (yield Listen(seconds)) if self._open else (yield from ask(attempt, self._endpoints))
+        if isinstance(came, Open):
+            self._open, self._quiet = came, 0.0 if came.head.body else self._quiet + seconds
+            return came
+        self._open, self._quiet = None, 0.0
+        if isinstance(came, Response) and came.status < 500:
+            return came
+        yield from self._move_on()
+        return None
 
     def _asked(self) -> str:
         """The member that is listened to: the one that answered last, to begin with."""
@@ -132,67 +125,44 @@ class Watching(Listening[Item]):
             raise ValueError(f'on_gap is "resync" or "raise", not {on_gap!r}')
         if after_index is not None and after_index < 0:
             raise ValueError(f"after_index is an etcd index, 0 or more: {after_index!r}")
-        super().__init__(endpoints)
+        super().__init__(endpoints, -1 if after_index is None else after_index)
         self._key = clean_key(key)
         self._path = key_path(key)
         self._recursive = recursive
         self._on_gap = on_gap
-        self._after = after_index
         self._cluster: str | None = None
         self._seems_behind = True
 
-    @property
-    def after(self) -> int:
-        assert self._after is not None, "not started"
-        return self._after
-
     def start(self) -> Operation[None]:
-        if self._after is None:
-            state = yield from self._read()
-            self._after, self._cluster = state.index, state.cluster
+        if self.after < 0:
+            _, self.after, self._cluster = yield from self._read()
 
     def poll(self, seconds: float) -> Operation[Item | None]:
-        """Listen for that long, or until it is clear that another member has to be asked."""
-        outcome = yield from self._listen(seconds)
-        if isinstance(outcome, Open):
-            self._open = outcome
-            self._quiet += seconds
-            return (yield from self._check(outcome)) if self._quiet >= CHECK_SECONDS else None
-        self._open = None
-        self._quiet = 0.0
-        if isinstance(outcome, Failure):
-            yield from self._move_on()
-            return None
-        return (yield from self._judge(outcome))
-
-    def _listen(self, seconds: float) -> Generator[Step, Outcome, Response | Failure | Open]:
-        if self._open is not None:
-            outcome = yield Listen(seconds)
-            assert outcome is not None
-            return outcome
-        self._seems_behind = True
+        self._seems_behind |= self._open is None
         query = {"wait": True, "waitIndex": self.after + 1, "recursive": self._recursive or None}
-        request = Request("GET", with_query(self._path, query), repeatable=True, hold=seconds)
-        return (yield from ask(Attempt(self._asked(), request), self._endpoints))
+        outcome = yield from self._listen(get_request(self._path, query), seconds)
+        if isinstance(outcome, Open):
+            return (yield from self._check(outcome)) if self._quiet >= CHECK_SECONDS else None
+        return None if outcome is None else (yield from self._judge(outcome))
 
     def _judge(self, response: Response) -> Operation[Item | None]:
-        if response.status >= 500:
-            yield from self._move_on()
-            return None
         if response.status >= 300:
-            return (yield from self._refused(response))
+            error = refusal(response)
+            if isinstance(error, errors.EtcdError) and error.code in _CLEARED:
+                return (yield from self._gap(error.cause))
+            raise error
         if self._is_another_cluster(response):
             return (yield from self._gap("another cluster answers"))
         if not response.body.strip():
             if response.headers.keys() & {"transfer-encoding", "content-length"}:
-                self._after = max(self.after, response.number("x-etcd-index"))
+                self.after = max(self.after, response.number("x-etcd-index"))
             yield from self._move_on()
             return None
         event = read_result(response)
         self._fruitless = 0
         if event.node.modified_index <= self.after:
             return (yield from self._gap(_SET_BACK))
-        self._after = event.node.modified_index
+        self.after = event.node.modified_index
         return event if self._concerns(event) else None
 
     def _concerns(self, event: Result) -> bool:
@@ -209,12 +179,6 @@ class Watching(Listening[Item]):
             return not any(part.startswith("_") for part in changed[len(within) :].split("/"))
         return within.startswith(changed if changed == "/" else changed + "/")
 
-    def _refused(self, response: Response) -> Operation[Item | None]:
-        error = refusal(response)
-        if isinstance(error, errors.EtcdError) and error.code in _CLEARED:
-            return (yield from self._gap(error.cause))
-        raise error
-
     def _check(self, poll: Open) -> Operation[Item | None]:
         """Whether it makes sense to go on listening to this member."""
         self._quiet = 0.0
@@ -224,7 +188,7 @@ class Watching(Listening[Item]):
         if self._seems_behind and (yield from self._is_set_back()):
             return (yield from self._gap(_SET_BACK))
         leader = Attempt(self._asked(), get_request("/v2/members/leader"))
-        outcome = yield from ask(leader, self._endpoints, final=True)
+        outcome = yield from ask(leader, self._endpoints)
         if isinstance(outcome, Response) and outcome.status < 500:
             self._fruitless = 0
         else:
@@ -234,11 +198,11 @@ class Watching(Listening[Item]):
     def _is_set_back(self) -> Operation[bool]:
         """Whether the cluster has lost our index. A member that only lags will come to it."""
         try:
-            state = yield from self._read()
+            _, index, _ = yield from self._read()
         except errors.ClusterUnavailable:
             return False
         self._seems_behind = False
-        return state.index < self.after
+        return index < self.after
 
     def _gap(self, cause: str) -> Operation[Item | None]:
         """Read anew what can no longer be told event by event."""
@@ -248,18 +212,16 @@ class Watching(Listening[Item]):
         lost_from = self.after + 1
         try:
             # A quorum read is as new as any event that was told before.
-            state = yield from self._read()
+            node, self.after, self._cluster = yield from self._read()
         except errors.ClusterUnavailable:
             yield Pause(_MOST_PAUSE)
             return None
         self._fruitless = 0
-        self._after, self._cluster = state.index, state.cluster
-        return Resync(state.node, state.index, lost_from)
+        return Resync(node, self.after, lost_from)
 
     def _read(self) -> Operation[_State]:
         query = {"quorum": True, "recursive": self._recursive or None}
-        call = Call(get_request(self._path, query), _state)
-        return (yield from exchange(call, self._endpoints))
+        return exchange(Call(get_request(self._path, query), _state), self._endpoints)
 
     def _is_another_cluster(self, response: Response) -> bool:
         """Whether the answer's cluster is not the one of the first answer."""
@@ -268,16 +230,9 @@ class Watching(Listening[Item]):
         return cluster is not None and cluster != self._cluster
 
 
-@dataclass(frozen=True, slots=True)
-class _State:
-    node: Node | None
-    index: int
-    cluster: str | None
-
-
 def _state(response: Response) -> _State:
     index, cluster = response.number("x-etcd-index"), response.headers.get("x-etcd-cluster-id")
     try:
-        return _State(read_result(response).node, index, cluster)
+        return read_result(response).node, index, cluster
     except (errors.KeyNotFound, errors.NotDirectory):
-        return _State(None, index, cluster)
+        return None, index, cluster

@@ -1,4 +1,4 @@
-"""GET /ui/figures: what this member counted in the last hour, so that charts are full at once."""
+"""What this member tells of itself: now (/ui/status), and of the last hour (/ui/figures)."""
 
 from __future__ import annotations
 
@@ -9,8 +9,12 @@ from typing import Final
 
 import msgspec
 
+from vard_http import __version__
 from vard_http.api import Service
 from vard_http.api.request import Answer, Request
+from vard_http.config.identity import format_id
+from vard_http.node import REQUEST_SECONDS
+from vard_http.raft import NOBODY
 from vard_http.ui.access import fresh
 
 EVERY_SECONDS: Final = 10
@@ -54,3 +58,55 @@ def sample(service: Service) -> dict[str, object]:
         ],
         "fsync": node.metrics.wal_fsync.counts,
     }
+
+
+def status(service: Service) -> dict[str, object]:
+    """Times are milliseconds, since 1970 where they are no durations; durations of histograms
+    are seconds. `heard` is how long ago the leader spoke, `contact` how long ago a follower did;
+    both may be an interval of heartbeats. `timeout` is that of elections, the least."""
+    node = service.replica
+    state, store, metrics, now = node.raft.state, node.store, node.metrics, node.core_time()
+    counts = {method.decode(): one.counts for method, one in service.requests.seconds.items()}
+    return {
+        **sample(service),
+        "id": format_id(node.me),
+        "version": __version__,
+        "role": state.role.value,
+        "term": state.current_term,
+        "leader": _name(state.leader_id),
+        "timeout": int(node.settings.election_timeout * 1000),
+        "heard": None if state.is_leader else now - state.leader_contact,
+        "applied": node.applied,
+        "progress": {
+            format_id(id): {"match": one.match_index, "contact": now - one.contact}
+            for id, one in state.progress.items()
+        },
+        "members": [
+            {
+                "id": format_id(id),
+                "name": member.name,
+                "peerURLs": member.peer_urls,
+                "clientURLs": member.client_urls,
+                "learner": id in node.raft.configuration.learners,
+            }
+            for id, member in node.cluster.members.items()
+        ],
+        "leaders": [
+            (at // _MILLISECOND, term, _name(leader)) for at, term, leader in metrics.leaders
+        ],
+        "seconds": {"bounds": REQUEST_SECONDS, "counts": counts},
+        "fsync": {"bounds": metrics.wal_fsync.bounds, "counts": metrics.wal_fsync.counts},
+        "store": {
+            "index": store.index,
+            "bytes": store.size,
+            "quota": node.quota.limit,
+            "watchers": store.watchers,
+        },
+        "auth": service.guard.accounts.seen_enabled,
+        "auth_v3": node.v3.store.access.enabled,
+        "v2": service.v2,
+    }
+
+
+def _name(id: int) -> str | None:
+    return None if id == NOBODY else format_id(id)

@@ -73,18 +73,6 @@ PREFIX: Final = b"/ui"
 
 _READ: Final = (b"GET", b"HEAD")
 
-_HANDLERS: Final[Mapping[bytes, tuple[tuple[bytes, ...], Handler]]] = {
-    b"account": ((b"GET",), account),
-    b"tree": ((b"GET",), tree),
-    b"search": ((b"GET",), search),
-    b"events": ((b"GET",), events),
-    b"history": ((b"POST",), history),
-    b"leader": ((b"POST",), move_leader),
-    b"v2": ((b"GET", b"PUT", b"POST", b"DELETE"), relay),
-    b"v3": ((b"POST",), relay),
-}
-"""By the first name behind /ui/."""
-
 _OF_KEYS: Final = (b"tree", b"search", b"events", b"v2")
 """What is not there without v2."""
 
@@ -104,8 +92,15 @@ class WebPage:
         self._hosts = frozenset(hosts)
         others = Others(security)
         self._figures = SampledFigures()
-        self._handlers = {
-            **_HANDLERS,
+        self._handlers: Mapping[bytes, tuple[tuple[bytes, ...], Handler]] = {
+            b"account": ((b"GET",), account),
+            b"tree": ((b"GET",), tree),
+            b"search": ((b"GET",), search),
+            b"events": ((b"GET",), events),
+            b"history": ((b"POST",), history),
+            b"leader": ((b"POST",), move_leader),
+            b"v2": ((b"GET", b"PUT", b"POST", b"DELETE"), relay),
+            b"v3": ((b"POST",), relay),
             b"check": ((b"GET",), others.check),
             b"status": ((b"GET",), others.status),
             b"figures": ((b"GET",), self._figures.answer),
@@ -140,9 +135,11 @@ class WebPage:
             return not_found()
         if request.method not in methods:
             return _not_allowed(methods)
-        if refusal := _refusal(request, trust):
-            return refusal
-        return await handler(service, request)
+        # The requests of a foreign web page come with its user's rights, not with his will.
+        if request.method != b"GET" and GUARD_HEADER not in request.headers:
+            return message(403, f"The header {GUARD_HEADER.decode()} is missing")
+        may = trust.may_read if request.method == b"GET" else trust.may_write
+        return await handler(service, request) if may(request.headers) else message(403, _FORBIDDEN)
 
 
 async def front_door(_: Service, request: Request) -> Answer:
@@ -154,15 +151,5 @@ async def front_door(_: Service, request: Request) -> Answer:
     return not_found()
 
 
-def _refusal(request: Request, trust: Trust) -> Answer | None:
-    """What a foreign web page gets: its requests come with its user's rights, not with his will."""
-    if request.method == b"GET":
-        return None if trust.may_read(request.headers) else message(403, _FORBIDDEN)
-    if GUARD_HEADER not in request.headers:
-        return message(403, f"The header {GUARD_HEADER.decode()} is missing")
-    return None if trust.may_write(request.headers) else message(403, _FORBIDDEN)
-
-
 def _not_allowed(methods: tuple[bytes, ...]) -> Answer:
-    answer = message(405, "Method Not Allowed")
-    return Answer(405, ((b"Allow", b", ".join(methods)), *answer.pairs), answer.body)
+    return message(405, "Method Not Allowed", (b"Allow", b", ".join(methods)))

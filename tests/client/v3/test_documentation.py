@@ -104,3 +104,16 @@ def test_the_programs_go_on_when_the_leader_is_killed(cluster: Cluster, run: Run
         assert leader is not None
         assert leader.value == "second"
     killed.start()
+
+
+def test_the_registry_is_the_same_program_with_v2(cluster: Cluster, run: Run) -> None:
+    program = REGISTRY.replace("vard_http.client.v3", "vard_http.client")
+    one, two = run(program, "one"), run(program, "two")
+    read_until(one, "there are one two")
+    killed = cluster.servers[0]  # the one that they ask
+    run(program, "three")
+    read_until(one, "there are one three two")
+    killed.kill()
+    two.kill()
+    read_until(one, "there are one three")
+    killed.start()

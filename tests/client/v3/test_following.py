@@ -43,6 +43,9 @@ def test_a_kept_key_is_there_while_it_is_kept(client: Client) -> None:
         client.revoke(found.lease)
         assert next(events).deleted
         assert next(events).kv.text == "there"  # written again
+        client.delete("/s/1")
+        assert next(events).deleted
+        assert next(events).kv.text == "there"
     assert client.get("/s/1") is None
 
 

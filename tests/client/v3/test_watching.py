@@ -84,3 +84,18 @@ def test_who_may_not_watch_is_told() -> None:
     denied = told(canceled=True, cancel_reason="rpc error: permission denied")
     with pytest.raises(Refused, match="permission denied"):
         play(watch().next(), denied)
+
+
+def test_a_revision_counts_as_told_with_its_last_event() -> None:
+    watching = watch()
+    events = [{"kv": {"key": text(key), "mod_revision": "12"}} for key in (b"k", b"l")]
+    play(watching.next(), told(events=events))
+    assert watching.after == 11
+    play(watching.next())
+    assert watching.after == 12
+
+
+def test_a_watch_goes_on_when_nobody_can_give_it_a_token_for_a_while() -> None:
+    watching = Watching(Api(Endpoints([A]), ("ann", "pw")), "k", prefix=False, revision=11)
+    found, _ = play(watching.next(), REFUSED, answer(200, {"token": "t"}), newest(12), event(12))
+    assert found.kv.revision == 12

@@ -7,10 +7,8 @@ from typing import Any, NamedTuple
 
 from vard_http.client.errors import ClientError
 from vard_http.client.exchange import Operation
-from vard_http.client.requests import Call
+from vard_http.client.requests import Call, Data, raw
 from vard_http.client.v3.messages import COMPACTED, Api, KeyValue, Refused, ask, read_keys, text
-
-Data = str | bytes
 
 PAGE_KEYS = 200
 
@@ -23,15 +21,6 @@ class Range(tuple[KeyValue, ...]):
     """Keys in their order, as all of them were at `revision`."""
 
     revision: int
-
-
-def raw(data: Data) -> bytes:
-    """Raises TypeError for what is neither text nor bytes."""
-    if isinstance(data, str):
-        return data.encode(errors="surrogateescape")
-    if isinstance(data, bytes):
-        return data
-    raise TypeError(f"keys and values are text or bytes, not {type(data).__name__}")
 
 
 def end_of(prefix: bytes) -> bytes:

@@ -131,17 +131,16 @@ class Api:
 
     def exchange(self, call: Call[T], timeout: float | None = None) -> Operation[T]:
         """What a call returns or raises; it is made a second time if our token was refused."""
-        limit = call.timeout if timeout is None else timeout
         if self.token is not None or call.request.token is not None:
             signed = replace(call, request=self.signed(call.request))
             try:
-                return (yield from exchange(signed, self.endpoints, limit))
+                return (yield from exchange(signed, self.endpoints, timeout))
             except Refused as refusal:
                 if call.request.token is not None or not self.forgives(refusal):
                     raise
         yield from self.log_in()
         signed = replace(call, request=self.signed(call.request))
-        return (yield from exchange(signed, self.endpoints, limit))
+        return (yield from exchange(signed, self.endpoints, timeout))
 
     def signed(self, request: Request) -> Request:
         """With our token, unless it has one."""

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from vard_http.client.connections import Connections, carry_out
 from vard_http.client.exchange import Operation
 from vard_http.client.faces import Asynchronous, Blocking, Shared, drives
+from vard_http.client.requests import Data, raw
 from vard_http.client.v3 import keys
-from vard_http.client.v3.keys import Conflict, Data, raw
 from vard_http.client.v3.messages import Api, KeyValue, text
 
 
@@ -20,9 +19,9 @@ class Transacting(Shared):
     a key that was read. An exception in the block writes nothing.
     """
 
-    def __init__(self, api: Api, connections: Connections, *, again: bool = False) -> None:
+    def __init__(self, client: Shared, api: Api, *, again: bool = False) -> None:
+        super().__init__(client)
         self._api = api
-        self._connections = connections
         self._again = again
         self._at = 0
         self._read: dict[bytes, int] = {}
@@ -35,11 +34,8 @@ class Transacting(Shared):
         """A key; None if there is none."""
         if raw(key) in self._written:
             return self._written[raw(key)]
-        if not self._at:
-            found = yield from keys.read_range(self._api, raw(key), raw(key) + b"\0", 0)
-            self._at, kv = found.revision, next(iter(found), None)
-        else:
-            kv = yield from self._api.exchange(keys.get(key, revision=self._at))
+        found = yield from keys.read_range(self._api, key, raw(key) + b"\0", self._at)
+        self._at, kv = found.revision, next(iter(found), None)
         self._read[raw(key)] = 0 if kv is None else kv.revision
         return kv
 
@@ -52,19 +48,14 @@ class Transacting(Shared):
         self._written[raw(key)] = None
 
     async def _leave(self, failed: bool) -> None:
-        if not failed:
-            await carry_out(self._commit(), self._connections)
-
-    def _commit(self) -> Operation[None]:
+        if failed:
+            return
         compare = [keys.changed_at(key, revision) for key, revision in self._read.items()]
         wanted = [_request(key, kv) for key, kv in self._written.items()]
         try:
-            self.revision = (
-                (yield from self._api.exchange(keys.commit(compare, wanted)))
-                if wanted
-                else self._at
-            )
-        except Conflict:
+            commit = self._api.exchange(keys.commit(compare, wanted))
+            self.revision = await self._carry_out(commit) if wanted else self._at
+        except keys.Conflict:
             if not self._again:
                 raise
 

@@ -13,10 +13,10 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from vard_http.client.errors import ClientError, ClusterUnavailable
-from vard_http.client.exchange import Attempt, Listen, Open, Operation, ask
-from vard_http.client.requests import json_request
+from vard_http.client.exchange import Open, Operation
+from vard_http.client.requests import Data, json_request
 from vard_http.client.v3 import messages
-from vard_http.client.v3.keys import Data, span
+from vard_http.client.v3.keys import span
 from vard_http.client.v3.messages import Api, KeyValue, Lines, Refused, read_keys
 from vard_http.client.watching import CHECK_SECONDS, Listening
 
@@ -46,16 +46,13 @@ class Event(NamedTuple):
 class Watching(Listening[Event]):
     """The state of one watch of a key, or of all that begin with it."""
 
-    after = 0
-
     def __init__(self, api: Api, key: Data, *, prefix: bool, revision: int) -> None:
         """`revision` is the first whose events are told; 0 stands for what comes now."""
-        super().__init__(api.endpoints)
+        super().__init__(api.endpoints, revision - 1)
         self._api = api
         self._span = span(key, prefix)
         self._lines = Lines()
         self._events: deque[Event] = deque()
-        self.after = revision - 1
 
     def start(self) -> Operation[None]:
         if self.after < 0:
@@ -63,29 +60,28 @@ class Watching(Listening[Event]):
 
     def poll(self, seconds: float) -> Operation[Event | None]:
         if not self._events:
-            yield from self._listen(seconds)
+            try:
+                yield from self._gather(seconds)
+            except ClusterUnavailable:
+                yield from self._move_on()
         if not self._events:
             return None
         event = self._events.popleft()
-        self.after = event.kv.revision
+        self.after = self._events[0].kv.revision - 1 if self._events else event.kv.revision
         return event
 
-    def _listen(self, seconds: float) -> Operation[None]:
+    def _gather(self, seconds: float) -> Operation[None]:
         if self._open is None:
             if self._api.token is None:
                 yield from self._newest(None)
             self._lines = Lines()
-            outcome = yield from ask(
-                Attempt(self._asked(), self._request(seconds)), self._endpoints
-            )
-        else:
-            outcome = yield Listen(seconds)  # type: ignore[assignment]
+        wanted = {**self._span, "start_revision": self.after + 1, "progress_notify": True}
+        request = json_request("POST", "/v3/watch", {"create_request": wanted}, self._api.token)
+        outcome = yield from self._listen(replace(request, streamed=True), seconds)
         if not isinstance(outcome, Open):
-            self._quiet = 0.0
-            yield from self._move_on()
+            if outcome is not None:
+                yield from self._move_on()
             return
-        self._open = outcome
-        self._quiet = 0.0 if outcome.head.body else self._quiet + seconds
         try:
             for line in self._lines.feed(outcome.head.body):
                 self._take(json.loads(line))
@@ -95,7 +91,9 @@ class Watching(Listening[Event]):
                 raise
             yield from self._api.log_in()
         if self._quiet >= CHECK_SECONDS:
-            yield from self._check()
+            self._quiet = 0.0
+            if (newest := (yield from self._newest(self._asked()))) < self.after:
+                raise Compacted(self.after + 1, newest + 1)  # the cluster was set back
 
     def _take(self, answer: Any) -> None:
         if (result := answer.get("result")) is None:
@@ -111,23 +109,7 @@ class Watching(Listening[Event]):
         if not result.get("events") and not result.get("created") and not self._events:
             self.after = max(self.after, int(result["header"]["revision"]))
 
-    def _check(self) -> Operation[None]:
-        """Leave a member that cannot answer for the cluster. Raises Compacted if that was reset."""
-        self._quiet = 0.0
-        try:
-            newest = yield from self._newest(self._asked())
-        except ClusterUnavailable:
-            yield from self._move_on()
-            return
-        if newest < self.after:
-            raise Compacted(self.after + 1, newest + 1)
-
     def _newest(self, endpoint: str | None) -> Operation[int]:
         call = messages.ask("kv/range", {**self._span, "count_only": True})
         answer = yield from self._api.exchange(replace(call, endpoint=endpoint))
         return int(answer["header"]["revision"])
-
-    def _request(self, seconds: float) -> Any:
-        wanted = {**self._span, "start_revision": self.after + 1, "progress_notify": True}
-        request = json_request("POST", "/v3/watch", {"create_request": wanted}, self._api.token)
-        return replace(request, repeatable=True, hold=seconds, streamed=True)
