@@ -4,20 +4,23 @@ import os
 import signal
 import sys
 from collections.abc import Coroutine, Sequence
+from pathlib import Path
 from typing import Any
 
 import structlog
 import uvloop
 
 from vard_http import logs
-from vard_http.config import ConfigError, InformationRequested, load
+from vard_http.config import Config, ConfigError, InformationRequested, load
 from vard_http.config.setting import failed_verification
 from vard_http.govalues import quote
 from vard_http.machine import UnknownCommand
 from vard_http.node import StartError
-from vard_http.server import gateway, moving, process, roles
-from vard_http.server.discovery import DiscoveryError
-from vard_http.storage import StorageError, StorageFailed
+from vard_http.server import gateway, moving, process
+from vard_http.server.discovery import ClusterFull, DiscoveryError
+from vard_http.server.member import run_member
+from vard_http.server.proxy.running import DIRECTORY, run_proxy
+from vard_http.storage import StorageError, StorageFailed, exists
 from vard_http.transfer import command
 from vard_http.wire.tls import TlsError
 
@@ -53,11 +56,13 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         logs.configure(config)
     except OSError as error:
-        print(_unopened(error), file=sys.stderr)
+        path, reason = error.filename, (error.strerror or str(error)).lower()
+        unopened = failed_verification(f"open sink {quote(path)}: open {path}: {reason}")
+        print(unopened, file=sys.stderr)
         return 1
     for warning in config.warnings:
         log.warning(warning)
-    return _run(gateway.run_gateway(config, behind) if behind else roles.run(config))
+    return _run(gateway.run_gateway(config, behind) if behind else _member_or_proxy(config))
 
 
 def _run(role: Coroutine[Any, Any, signal.Signals | None]) -> int:
@@ -71,7 +76,23 @@ def _run(role: Coroutine[Any, Any, signal.Signals | None]) -> int:
     return process.die_by(received) if received is not None else 0
 
 
-def _unopened(error: OSError) -> ConfigError:
-    """Why a file of --log-outputs cannot be written, as etcd says it."""
-    path, reason = error.filename, (error.strerror or str(error)).lower()
-    return failed_verification(f"open sink {quote(path)}: open {path}: {reason}")
+async def _member_or_proxy(config: Config) -> signal.Signals | None:
+    """Serve as what the data directory was before, else as what the settings ask for.
+
+    Raises what `run_member` and `run_proxy` do, and StartError for a directory that is both.
+    """
+    data_dir = Path(config.data_dir)
+    member, proxy = exists(data_dir), (data_dir / DIRECTORY).exists()
+    if member and proxy:
+        raise StartError("invalid datadir. Both member and proxy directories exist.")
+    if member and config.proxy != "off":
+        log.warning("--proxy ignored: the data directory is that of a member")
+    if proxy or (config.proxy != "off" and not member):
+        return await run_proxy(config)
+    try:
+        return await run_member(config)
+    except ClusterFull:
+        if config.discovery_fallback != "proxy":
+            raise
+    log.info("discovery cluster full, falling back to proxy", notice=True)
+    return await run_proxy(config)

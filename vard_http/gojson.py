@@ -59,10 +59,9 @@ def in_gos_words(error: Exception, at_end: str = "unexpected end of JSON input")
 def whole_value(text: str, decoder: json.JSONDecoder = _decoder) -> object:
     """What a text says that is one JSON value. Raises GoJsonError."""
     try:
-        value: object = decoder.decode(text)
+        return decoder.decode(text)
     except (RecursionError, ValueError) as error:
         raise in_gos_words(error) from None
-    return value
 
 
 def read_peer_urls(text: bytes) -> Sequence[str]:
@@ -99,10 +98,9 @@ def first_value(text: bytes) -> object:
     # surrogateescape keeps undecodable bytes apart, one character each, as Go does.
     decoded = text.decode("utf-8", "surrogateescape").lstrip(" \t\r\n")
     try:
-        value: object = _decoder.raw_decode(decoded)[0]
+        return _decoder.raw_decode(decoded)[0]
     except RecursionError:
         raise ValueError("nested too deeply") from None
-    return value
 
 
 def members(value: object) -> Iterator[tuple[str, object]]:

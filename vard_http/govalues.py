@@ -8,14 +8,9 @@ import re
 _TRUE = frozenset({"1", "t", "T", "TRUE", "true", "True"})
 _FALSE = frozenset({"0", "f", "F", "FALSE", "false", "False"})
 
-_INTEGER = re.compile(
-    r"0[xX](?P<hex>(_?[0-9a-fA-F])+)"
-    r"|0[bB](?P<binary>(_?[01])+)"
-    r"|0[oO](?P<octal>(_?[0-7])+)"
-    r"|0(?P<leading_zero>(_?[0-7])*)"
-    r"|(?P<decimal>[1-9](_?[0-9])*)"
-)
-_BASES = {"hex": 16, "binary": 2, "octal": 8, "leading_zero": 8, "decimal": 10}
+_INTEGER = re.compile(r"0[xX](_?[0-9a-fA-F])+|0[bB](_?[01])+|0[oO](_?[0-7])+|[1-9](_?[0-9])*")
+_OLD_OCTAL = re.compile(r"0(_?[0-7])*")
+"""Go's one form of a number that is none of Python's."""
 
 _DURATION_PART = re.compile(r"([0-9]+\.?[0-9]*|\.[0-9]+)([^0-9.]*)")
 _NANOSECONDS = {
@@ -30,17 +25,8 @@ _NANOSECONDS = {
 }
 _MAX_INT64 = 2**63 - 1
 
-_ESCAPES = {
-    "\a": "\\a",
-    "\b": "\\b",
-    "\f": "\\f",
-    "\n": "\\n",
-    "\r": "\\r",
-    "\t": "\\t",
-    "\v": "\\v",
-    "\\": "\\\\",
-    '"': '\\"',
-}
+_ESCAPES = {"\a": "\\a", "\b": "\\b", "\f": "\\f", "\v": "\\v", '"': '\\"'}
+"""Those of Go's that Python's repr does not write."""
 
 
 def parse_bool(text: str) -> bool:
@@ -78,7 +64,8 @@ def parse_duration(text: str) -> int:
         part = _DURATION_PART.match(body, position)
         if part is None or part[2] not in _NANOSECONDS:
             raise ValueError("parse error")
-        total += _scaled(part[1], _NANOSECONDS[part[2]])
+        whole, _, fraction = part[1].partition(".")
+        total += int(whole + fraction) * _NANOSECONDS[part[2]] // 10 ** len(fraction)
         position = part.end()
     if position == 0 or total > _MAX_INT64:
         raise ValueError("parse error")
@@ -87,29 +74,21 @@ def parse_duration(text: str) -> int:
 
 def quote(text: str) -> str:
     """`text` in double quotes, control characters escaped, as Go's %q prints it."""
-    escaped = (_ESCAPES.get(one) or (one if one.isprintable() else _by_number(one)) for one in text)
+    escaped = (_ESCAPES.get(one) or _shown(one) for one in text)
     return f'"{"".join(escaped)}"'
 
 
 def _integer(text: str) -> int:
-    match = _INTEGER.fullmatch(text)
-    if match is None:
-        raise ValueError("parse error")
-    base = match.lastgroup
-    assert base is not None
-    return int(match[base].replace("_", "") or "0", _BASES[base])
+    if _OLD_OCTAL.fullmatch(text):
+        return int(text, 8)
+    if _INTEGER.fullmatch(text):
+        return int(text, 0)
+    raise ValueError("parse error")
 
 
-def _scaled(decimal: str, unit: int) -> int:
-    whole, _, fraction = decimal.partition(".")
-    return int(whole or "0") * unit + int(fraction or "0") * unit // int("1" + "0" * len(fraction))
-
-
-def _by_number(character: str) -> str:
+def _shown(character: str) -> str:
     code = ord(character)
     if 0xDC80 <= code <= 0xDCFF:
-        code -= 0xDC00  # a byte that is no character, by surrogateescape
-        return f"\\x{code:02x}"
-    if code < 0x80:
-        return f"\\x{code:02x}"
-    return f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}"
+        return f"\\x{code - 0xDC00:02x}"  # a byte that is no character, by surrogateescape
+    shown = repr(character)[1:-1]
+    return shown if code < 0x80 else shown.replace("\\x", "\\u00")

@@ -26,15 +26,9 @@ class Level(IntEnum):
     TRACE = 5
 
 
-_FLAG: Final = {
-    "debug": Level.DEBUG,
-    "info": Level.INFO,
-    "warn": Level.WARNING,
-    "error": Level.ERROR,
-    "dpanic": Level.CRITICAL,
-    "panic": Level.CRITICAL,
-    "fatal": Level.CRITICAL,
-}
+_FLAG = {"debug": Level.DEBUG, "info": Level.INFO, "warn": Level.WARNING, "error": Level.ERROR}
+"""Of --log-level; its other words all mean CRITICAL."""
+
 _ZAP: Final = {Level.WARNING: "warn", Level.NOTICE: "info", Level.CRITICAL: "fatal"}
 
 Event = MutableMapping[str, Any]
@@ -42,7 +36,7 @@ Event = MutableMapping[str, Any]
 
 def configure(config: Config) -> None:
     """Set up structlog for the process. Raises OSError if a log file cannot be opened."""
-    set_level(Level.DEBUG if config.debug else _FLAG[config.log_level])
+    set_level(Level.DEBUG if config.debug else _FLAG.get(config.log_level, Level.CRITICAL))
     streams = [_open(output) for output in config.log_outputs]
     structlog.configure(
         processors=[
@@ -76,8 +70,7 @@ class _Threshold:
     An event with `notice` is one between information and warning.
     """
 
-    def __init__(self) -> None:
-        self.level = Level.INFO
+    level = Level.INFO
 
     def __call__(self, _: "_Logger", method: str, event: Event) -> Event:
         level = Level.NOTICE if event.pop("notice", False) else Level[method.upper()]
@@ -137,12 +130,10 @@ def _zap(logger: _Logger, _: str, event: Event) -> str:
     """`{"level":"info","ts":"2026-11-23T14:36:36.923Z","logger":"package","msg":"text",...}`."""
     level = event.pop("level")
     moment = datetime.now().astimezone()
-    zone = moment.strftime("%z")
+    zone = moment.strftime("%z").replace("+0000", "Z")
     line = {
         "level": _ZAP.get(level, level.name.lower()),
-        "ts": moment.strftime("%Y-%m-%dT%H:%M:%S.")
-        + f"{moment.microsecond // 1000:03d}"
-        + ("Z" if zone == "+0000" else zone),
+        "ts": f"{moment:%Y-%m-%dT%H:%M:%S}.{moment.microsecond // 1000:03d}{zone}",
         "logger": logger.name,
         "msg": event.pop("event"),
         **event,

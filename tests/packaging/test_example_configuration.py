@@ -9,7 +9,9 @@ import yaml
 
 from tests.packaging.distributions import ROOT
 from vard_http.config.setting import Setting
-from vard_http.config.table import ACTIVE
+from vard_http.config.table import ETCD_SETTINGS
+
+ACTIVE = [one for one in ETCD_SETTINGS.values() if not one.no_effect]
 
 SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
 

@@ -5,11 +5,9 @@ in the way of aiohttp's own server. That one, or pytest-aiohttp's client, may st
 `make_app` as well.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
-from typing import Any, cast
+from typing import Any, Self, cast
 
 from aiohttp import StreamReader, web
 from aiohttp.base_protocol import BaseProtocol
@@ -96,7 +94,7 @@ class Application:
         self.close = runner.cleanup
 
     @classmethod
-    async def start(cls, app: web.Application) -> Application:
+    async def start(cls, app: web.Application) -> Self:
         """Make it ready to be asked."""
         runner = web.AppRunner(app)
         await runner.setup()

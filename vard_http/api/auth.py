@@ -1,6 +1,6 @@
 """/v2/auth (contract 14), and the check that other endpoints make."""
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final, TypeVar
 
 from vard_http import auth
@@ -9,8 +9,7 @@ from vard_http.api.request import CONTENT_JSON, Answer, Request, message, method
 from vard_http.api.service import Service
 from vard_http.api.urls import Form
 from vard_http.node import ReplicaError
-from vard_http.store import StoreError, json_string
-from vard_http.store import errors as store_errors
+from vard_http.store import StoreError, errors, json_string
 
 T = TypeVar("T")
 _Body = tuple[int, bytes]
@@ -98,11 +97,9 @@ async def _answer(service: Service, work: Awaitable[_Body]) -> Answer:
         status, body = await work
     except auth.AuthError as error:
         return message(error.status, error.message, service.cluster_id)
-    except StoreError as error:
-        if error.code != store_errors.RAFT_INTERNAL:
+    except (StoreError, ReplicaError) as error:
+        if isinstance(error, StoreError) and error.code != errors.RAFT_INTERNAL:
             return service.refused(error)
-        return message(500, _INTERNAL, service.cluster_id)
-    except ReplicaError:
         return message(500, _INTERNAL, service.cluster_id)
     return Answer(status, (CONTENT_JSON, service.cluster_id), body)
 
@@ -129,12 +126,10 @@ async def _all_users(service: Service, request: Request) -> _Body:
     accounts = service.guard.accounts
     names = accounts.user_names()
     _check_query(request)
-    shown = []
-    for name in names:
-        user = accounts.user(name)
-        if user is not None:
-            found = [accounts.role(role) for role in user.roles or ()]
-            shown.append(_user_with_roles(user, [role for role in found if role is not None]))
+    shown = [
+        _user_with_roles(user, filter(None, map(accounts.role, user.roles or ())))
+        for user in filter(None, map(accounts.user, names))
+    ]
     return 200, b'{"users":%b}\n' % (b"[%b]" % b",".join(shown) if shown else b"null")
 
 
@@ -142,14 +137,12 @@ async def _show_user(service: Service, request: Request, name: bytes) -> _Body:
     accounts = service.guard.accounts
     user = accounts.known_user(name)
     _check_query(request)
-    found = [accounts.known_role(role) for role in user.roles or ()]
-    return 200, _user_with_roles(user, found) + b"\n"
+    return 200, _user_with_roles(user, map(accounts.known_role, user.roles or ())) + b"\n"
 
 
-def _user_with_roles(user: auth.User, found: list[auth.Role]) -> bytes:
-    if not found:
+def _user_with_roles(user: auth.User, found: Iterable[auth.Role]) -> bytes:
+    if not (shown := b",".join(map(auth.write_role, found))):
         return b'{"user":%b}' % json_string(user.name)
-    shown = b",".join(auth.write_role(role) for role in found)
     return b'{"user":%b,"roles":[%b]}' % (json_string(user.name), shown)
 
 

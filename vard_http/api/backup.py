@@ -4,7 +4,7 @@ from itertools import chain
 
 from vard_http.api.auth import demand_root, demand_root_of_v3
 from vard_http.api.history import settled
-from vard_http.api.request import Answer, Request, message
+from vard_http.api.request import Answer, Request, bare, message
 from vard_http.api.service import Service
 from vard_http.node import ReplicaError
 from vard_http.transfer.backup import VERSIONS, Head, write_archive
@@ -17,9 +17,7 @@ async def backup(service: Service, request: Request) -> Answer:
     on or off; if both APIs have users, for who is root in both by the same password. No web page
     may read it, whatever --cors says.
     """
-    answer = await _backup(service, request)
-    answer.cors = False
-    return answer
+    return bare(await _backup(service, request))
 
 
 async def _backup(service: Service, request: Request) -> Answer:
@@ -35,13 +33,8 @@ async def _backup(service: Service, request: Request) -> Answer:
         return message(503, error.cause, service.cluster_id)
     await settled(node)
     machine = node.machine
-    head = Head(
-        VERSIONS[machine.has_later_parts],
-        node.cluster_id,
-        node.applied,
-        node.term,
-        machine.store.index,
-    )
+    version = VERSIONS[machine.has_later_parts]
+    head = Head(version, node.cluster_id, node.applied, node.term, machine.store.index)
     parts = write_archive(head, chain(machine.freeze(), machine.freeze_kept()))
     kind = (b"Content-Type", b"application/octet-stream")
     return Answer(200, (kind, service.cluster_id), parts=parts)

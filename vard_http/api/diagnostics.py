@@ -74,10 +74,9 @@ def read_level(body: bytes) -> str:
 
 async def debug_vars(service: Service, _: Request) -> Answer:
     """GET /debug/vars: one member a line."""
-    soft, _hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     variables = {
         "cmdline": sys.argv,
-        "file_descriptor_limit": soft,
+        "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         "memstats": _memory(),
         "raft.status": raft_status(service.replica.raft),
     }

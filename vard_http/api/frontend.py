@@ -1,10 +1,8 @@
 """The ports on which a member serves clients and their monitoring."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Final
+from typing import Final, Self
 
 from vard_http.api.app import Application, Router, make_app
 from vard_http.api.request import Answer, Request, bare, not_found
@@ -35,10 +33,10 @@ class Frontend:
         crowd: Crowd,
         route: Router = route,
         http2: Callable[[Crowd], Successor] | None = None,
-    ) -> Frontend:
+    ) -> Self:
         """Serve the clients that connect, or already have, to `listening`.
 
-        `http2` makes what takes over the connections that speak it, in the crowd's ranks.
+        `http2` makes what takes over the connections that speak it, which count as part of `crowd`.
         """
         application = await Application.start(make_app(service, route))
         site = MemberSite(service, application, route)

@@ -51,15 +51,15 @@ class Guard:
         `key` is the decoded path behind /v2/keys. Raises StoreError (300) when overloaded.
         """
         write = method not in (b"GET", b"HEAD")
+
+        def decide(user: User | None) -> None:
+            roles = filter(None, map(self.accounts.role, (user and user.roles) or ()))
+            verdict(any(allows(role, key, write=write, recursive=recursive) for role in roles))
+
         if credentials.authorization:
-            self._prove(
-                credentials,
-                lambda user: verdict(
-                    user is not None and self._allows(user, key, write, recursive)
-                ),
-            )
+            self._prove(credentials, decide)
         elif (user := self._certified(credentials)) is not None:
-            verdict(self._allows(user, key, write, recursive))
+            decide(user)
         else:
             # The guest's rights are compared without a look at `recursive`.
             guest = self.accounts.role(GUEST)
@@ -104,12 +104,4 @@ class Guard:
         )
 
     def _certified(self, credentials: Credentials) -> User | None:
-        found = (self.accounts.user(name) for name in credentials.peer_names)
-        return next((user for user in found if user is not None), None)
-
-    def _allows(self, user: User, key: bytes, write: bool, recursive: bool) -> bool:
-        for name in user.roles or ():
-            role = self.accounts.role(name)
-            if role is not None and allows(role, key, write=write, recursive=recursive):
-                return True
-        return False
+        return next(filter(None, map(self.accounts.user, credentials.peer_names)), None)

@@ -12,7 +12,7 @@ from vard_http.api.request import CONTENT_JSON, TEXT, Answer, Request, message, 
 from vard_http.api.service import Service
 from vard_http.config.identity import format_id
 from vard_http.config.urls import parse_urls
-from vard_http.gojson import GoJsonError, read_peer_urls
+from vard_http.gojson import read_peer_urls
 from vard_http.machine import Member
 from vard_http.node import MemberConflict, MemberRemoved, MembershipError, MemberUnknown
 
@@ -23,34 +23,42 @@ _HEX = re.compile(rb"[0-9a-fA-F]+")
 log = structlog.get_logger("membership")
 
 
-class EarlyAnswer(Exception):
-    """The request is answered before anything is done."""
-
-    def __init__(self, answer: Answer) -> None:
-        super().__init__(answer.status)
-        self.answer = answer
-
-
 async def members(service: Service, request: Request) -> Answer:
     """/v2/members and all below it."""
     below = request.path.removeprefix(PREFIX).removeprefix(b"/")
-    method, backend = request.method, service.backend
-    if method == b"GET":
+    if request.method == b"GET":
         return _get(service, below)
     if refused := await require_root(service, request):
         return refused
-    member = 0
+    if request.method == b"POST":
+        return await _change(service, request, 0)
+    if not below:
+        answer = plain_error(405, b"Method Not Allowed")
+        return Answer(405, (*answer.pairs, service.cluster_id), answer.body)
+    if not _HEX.fullmatch(below) or len(below.lstrip(b"0")) > 16:
+        return _message(service, 404, b"No such member: " + below)
+    return await _change(service, request, int(below, 16))
+
+
+async def _change(service: Service, request: Request, member: int) -> Answer:
+    """Add a member, or update or remove `member` (contract 13.2 to 13.4)."""
+    method, backend = request.method, service.backend
+    if method != b"DELETE":
+        kind, semicolon, _ = request.headers.get(b"content-type", b"").partition(b";")
+        kind = kind.lower().strip() if semicolon else kind
+        if kind != b"application/json":
+            return _message(service, 415, b"Bad Content-Type %b, accept application/json" % kind)
+        try:
+            peer_urls = parse_urls(read_peer_urls(request.body))
+        except ValueError as error:
+            return _message(service, 400, str(error))
     try:
         if method == b"POST":
-            added = await backend.add_member(_peer_urls(service, request))
-            return _shown(service, 201, _fields(added))
-        member = _member_id(service, below)
+            return _shown(service, 201, _fields(await backend.add_member(peer_urls)))
         if method == b"PUT":
-            await backend.update_member(member, _peer_urls(service, request))
+            await backend.update_member(member, peer_urls)
         else:
             await backend.remove_member(member)
-    except EarlyAnswer as early:
-        return early.answer
     except MemberConflict as conflict:
         return _message(service, 409, str(conflict))
     except MemberUnknown:
@@ -73,31 +81,6 @@ def _get(service: Service, below: bytes) -> Answer:
     if leader is None:
         return _message(service, 503, "During election")
     return _shown(service, 200, _fields(leader))
-
-
-def _member_id(service: Service, below: bytes) -> int:
-    """The id in the path. Raises EarlyAnswer."""
-    if not below:
-        answer = plain_error(405, b"Method Not Allowed")
-        raise EarlyAnswer(Answer(405, (*answer.pairs, service.cluster_id), answer.body))
-    if not _HEX.fullmatch(below) or len(below.lstrip(b"0")) > 16:
-        raise EarlyAnswer(_message(service, 404, b"No such member: " + below))
-    return int(below, 16)
-
-
-def _peer_urls(service: Service, request: Request) -> tuple[str, ...]:
-    """The peer URLs in the body, sorted (contract 13.2, steps 1 and 2). Raises EarlyAnswer."""
-    content_type = request.headers.get(b"content-type", b"")
-    base, semicolon, _ = content_type.partition(b";")
-    if semicolon:
-        content_type = base.lower().strip()
-    if content_type != b"application/json":
-        text = b"Bad Content-Type %b, accept application/json" % content_type
-        raise EarlyAnswer(_message(service, 415, text))
-    try:
-        return parse_urls(read_peer_urls(request.body))
-    except (GoJsonError, ValueError) as error:
-        raise EarlyAnswer(_message(service, 400, str(error))) from None
 
 
 def _fields(member: Member) -> dict[str, object]:

@@ -7,20 +7,19 @@ import gzip
 import re
 import resource
 from collections.abc import Iterable, Iterator, Mapping
-from functools import cache
 from itertools import accumulate, chain
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, Final, cast
 
-from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, ProcessCollector
-from prometheus_client import generate_latest as generate
-from prometheus_client.core import (
-    CounterMetricFamily,
-    GaugeMetricFamily,
-    HistogramMetricFamily,
+from prometheus_client import (
+    GC_COLLECTOR,
+    PLATFORM_COLLECTOR,
+    PROCESS_COLLECTOR,
     Metric,
+    core,
 )
-from prometheus_client.registry import Collector
+from prometheus_client.exposition import generate_latest
 
 from vard_http import __version__
 from vard_http.api.request import Answer, Request
@@ -48,49 +47,39 @@ _TABLE: Final = {
 """The kind and the text of every metric that is not the library's own."""
 
 _KINDS: Final = {
-    "counter": CounterMetricFamily,
-    "gauge": GaugeMetricFamily,
-    "histogram": HistogramMetricFamily,
+    "counter": core.CounterMetricFamily,
+    "gauge": core.GaugeMetricFamily,
+    "histogram": core.HistogramMetricFamily,
 }
 
 
 async def metrics(service: Service, request: Request) -> Answer:
     """Any method on /metrics."""
-    return exposition(_Families(service), request.headers.get(b"accept-encoding", b""))
+    node = service.replica
+    parts = [_store(node.store), _disk(node), _requests(service), _network(node), _server(service)]
+    families = chain(*parts, own_families(node), *(more() for more in service.more_metrics))
+    return exposition(families, request.headers.get(b"accept-encoding", b""))
 
 
-def exposition(collector: Collector, accepted_codings: bytes) -> Answer:
-    """What `collector` has and what is known of the process, for Prometheus."""
-    body = generate(_registry()) + generate(collector)
-    body = _WHOLE.sub(b"", body)
+def exposition(families: Iterable[Metric], accepted_codings: bytes) -> Answer:
+    """What is known of the process, and then `families`, for Prometheus."""
+    collector: Any = SimpleNamespace(collect=lambda: chain(_process(), families))
+    body = _WHOLE.sub(b"", generate_latest(collector))
     codings = [coding.strip() for coding in accepted_codings.split(b",")]
     if any(coding == b"gzip" or coding.startswith(b"gzip;") for coding in codings):
         return Answer(200, (_GZIP, _CONTENT_TYPE), gzip.compress(body, 1))
     return Answer(200, (_CONTENT_TYPE,), body)
 
 
-@cache
-def _registry() -> CollectorRegistry:
-    """What the library knows of processes and of Python."""
-    registry = CollectorRegistry(auto_describe=False)
-    ProcessCollector(registry=registry)
-    PlatformCollector(registry=registry)
-    GCCollector(registry=registry)
-    registry.register(_FileDescriptors())
-    return registry
-
-
-class _FileDescriptors(Collector):
-    """The limits that etcd tells beside those of every process."""
-
-    def collect(self) -> Iterable[Metric]:
-        limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        used = sum(1 for _ in Path("/proc/self/fd").iterdir())
-        memory, _ = resource.getrlimit(resource.RLIMIT_AS)
-        most = memory if memory != resource.RLIM_INFINITY else (1 << 64) - 1
-        yield family("os_fd_limit", limit)
-        yield family("os_fd_used", used)
-        yield family("process_virtual_memory_max_bytes", most)
+def _process() -> Iterator[Metric]:
+    """What the library knows of processes and of Python, and the limits that etcd adds."""
+    for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
+        yield from collector.collect()
+    memory, _ = resource.getrlimit(resource.RLIMIT_AS)
+    most = memory if memory != resource.RLIM_INFINITY else (1 << 64) - 1
+    yield family("os_fd_limit", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    yield family("os_fd_used", sum(1 for _ in Path("/proc/self/fd").iterdir()))
+    yield family("process_virtual_memory_max_bytes", most)
 
 
 def family(name: str, values: Value | Labelled, *labels: str) -> Metric:
@@ -105,25 +94,6 @@ def family(name: str, values: Value | Labelled, *labels: str) -> Metric:
         else:
             made.add_metric(labelled, value)
     return cast(Metric, made)
-
-
-class _Families(Collector):
-    """All metrics of a member, in the order of their names within each part."""
-
-    def __init__(self, service: Service) -> None:
-        self._service = service
-
-    def collect(self) -> Iterable[Metric]:
-        service, node = self._service, self._service.replica
-        return chain(
-            _store(node.store),
-            _disk(node),
-            _requests(service),
-            _network(node),
-            _server(service),
-            own_families(node),
-            *(more() for more in service.more_metrics),
-        )
 
 
 def _store(store: Store) -> Iterator[Metric]:

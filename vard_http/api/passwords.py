@@ -97,7 +97,7 @@ class Shares:
 
 
 def of_v3(name: bytes, stored: bytes) -> User:
-    """A user of v3, whom nothing that is remembered takes for the one of v2 with this name."""
+    """A user of v3, named so that his cached checks never count for v2's user of that name."""
     return User(b"v3 " + name, stored)
 
 
@@ -126,7 +126,8 @@ class Passwords:
     async def hash(self, password: bytes) -> bytes:
         """What is stored for a password."""
         loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self._executor, _hash, password)
+        work = partial(bcrypt.hashpw, password[:MAX_LENGTH], bcrypt.gensalt(COST, prefix=b"2a"))
+        return await loop.run_in_executor(self._executor, work)
 
     def check(self, user: User, password: bytes, then: Then, address: str = "") -> None:
         """Call `then` with whether `password` is the user's, at once if that is known.
@@ -197,10 +198,6 @@ def _put(known: dict[bytes, T], key: bytes, value: T, limit: int) -> None:
     if len(known) >= limit:
         del known[next(iter(known))]
     known[key] = value
-
-
-def _hash(password: bytes) -> bytes:
-    return bcrypt.hashpw(password[:MAX_LENGTH], bcrypt.gensalt(COST, prefix=b"2a"))
 
 
 def _check(stored: bytes, password: bytes) -> tuple[bool, float]:

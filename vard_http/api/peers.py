@@ -6,12 +6,10 @@ from typing import Final
 
 import orjson
 
-from vard_http.api.request import JSON, Answer, method_not_allowed, not_found
+from vard_http.api.request import CONTENT_JSON, Answer, method_not_allowed, not_found
 from vard_http.config.identity import format_id
 from vard_http.node import ServerReplica
 from vard_http.wire import BrokenBody, Cors, Head, Reply, Site
-
-_JSON: Final = (b"Content-Type", JSON)
 
 MAX_POSTED: Final = 1 << 20
 """Bytes of what a member may post."""
@@ -63,25 +61,21 @@ class PeerSite(Site):
                 entry |= {"name": member.name, "clientURLs": member.client_urls}
             listed.append(entry)
         cluster = (b"X-Etcd-Cluster-Id", format_id(self._node.cluster_id).encode())
-        return Answer(200, (_JSON, cluster), orjson.dumps(listed) + b"\n")
+        return Answer(200, (CONTENT_JSON, cluster), orjson.dumps(listed) + b"\n")
 
     async def _version(self) -> Answer:
         cluster = self._node.cluster.version or "not_decided"
         version = self._node.settings.claimed_version
         body = orjson.dumps({"etcdserver": version, "etcdcluster": cluster})
-        return Answer(200, (_JSON,), body)
+        return Answer(200, (CONTENT_JSON,), body)
 
     async def _state(self) -> Answer:
         node = self._node
         async with self._one_at_a_time:
-            body: dict[str, object] = {
-                "raft_index": node.applied,
-                "raft_term": node.term,
-                "etcd_index": node.store.index,
-            }
+            raft = {"raft_index": node.applied, "raft_term": node.term}
+            position = {**raft, "etcd_index": node.store.index}
             digest = ""
             for part in node.machine.digest_in_slices():
                 digest += part
                 await asyncio.sleep(0)
-            body["digest"] = digest
-        return Answer(200, (_JSON,), orjson.dumps(body))
+        return Answer(200, (CONTENT_JSON,), orjson.dumps({**position, "digest": digest}))

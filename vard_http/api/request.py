@@ -1,7 +1,6 @@
 """A request of an endpoint beside /v2/keys, read to its end, and answers given in many places."""
 
 from collections.abc import Awaitable, Callable, Mapping
-from html import escape
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -17,15 +16,14 @@ if TYPE_CHECKING:
 
 JSON: Final = b"application/json"
 TEXT: Final = b"text/plain; charset=utf-8"
+CONTENT_JSON: Final = (b"Content-Type", JSON)
+TOO_LARGE: Final = "http: request body too large"
 
 
 def plain_error(status: int, text: bytes, *headers: tuple[bytes, bytes]) -> Answer:
     """What Go's http.Error sends."""
-    return Answer(
-        status,
-        (*headers, (b"Content-Type", TEXT), (b"X-Content-Type-Options", b"nosniff")),
-        text + b"\n",
-    )
+    plain = (b"Content-Type", TEXT), (b"X-Content-Type-Options", b"nosniff")
+    return Answer(status, (*headers, *plain), text + b"\n")
 
 
 def bare(answer: Answer) -> Answer:
@@ -40,17 +38,6 @@ def not_found() -> Answer:
 def method_not_allowed(allowed: bytes) -> Answer:
     """The path exists, but not for this method; `allowed` as etcd spells it."""
     return plain_error(405, b"Method Not Allowed", (b"Allow", allowed))
-
-
-def moved(method: bytes, location: bytes, shown: bytes) -> Answer:
-    """A redirect to the cleaned path; `shown` is what the page for browsers links to."""
-    headers: Headers = ((b"Location", location),)
-    if method in (b"GET", b"HEAD"):
-        headers = ((b"Content-Type", b"text/html; charset=utf-8"), *headers)
-    if method != b"GET":
-        return Answer(301, headers)
-    link = escape(shown.decode("latin-1")).replace("&quot;", "&#34;").replace("&#x27;", "&#39;")
-    return Answer(301, headers, f'<a href="{link}">Moved Permanently</a>.\n\n'.encode("latin-1"))
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -82,10 +69,6 @@ class Request(msgspec.Struct, frozen=True):
 
 
 Handler = Callable[["Service", Request], Awaitable[Answer]]
-
-TOO_LARGE = "http: request body too large"
-
-CONTENT_JSON = (b"Content-Type", JSON)
 
 
 def message(status: int, text: str | bytes, *headers: tuple[bytes, bytes]) -> Answer:

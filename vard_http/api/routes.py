@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping
+from html import escape
 from typing import Final
 
 import msgspec
@@ -14,15 +15,7 @@ from vard_http.api.keys import MAX_FORM_BYTES
 from vard_http.api.keys import METHODS as KEYS_METHODS
 from vard_http.api.members import machines, members
 from vard_http.api.metrics import metrics
-from vard_http.api.request import (
-    Answer,
-    Handler,
-    bare,
-    method_not_allowed,
-    moved,
-    not_found,
-    plain_error,
-)
+from vard_http.api.request import Answer, Handler, bare, method_not_allowed, not_found, plain_error
 from vard_http.api.service import Service
 from vard_http.api.stats import stats_leader, stats_self, stats_store
 from vard_http.api.urls import clean, escape_non_ascii, escape_path, split_target, without_port
@@ -98,24 +91,23 @@ def route(service: Service, method: bytes, target: bytes, host: bytes | None) ->
         if method not in KEYS_METHODS:
             return method_not_allowed(b",".join(KEYS_METHODS))
         return Keys(path, query)
-    return _other(method, path, query, service.v2)
-
-
-def redirect(method: bytes, cleaned: bytes, query: bytes) -> Answer:
-    """To the same place under its cleaned path."""
-    location = escape_path(cleaned)
-    if query:
-        location += b"?" + query
-    return moved(method, escape_non_ascii(location), location)
-
-
-def _other(method: bytes, path: bytes, query: bytes, v2: bool) -> Route:
-    endpoint = find_endpoint(path, v2=v2)
+    endpoint = find_endpoint(path, v2=service.v2)
     if endpoint is None:
         return not_found()
     if endpoint.methods and method not in endpoint.methods:
         return method_not_allowed(b",".join(endpoint.methods))
     return Other(endpoint.handler, path, query, endpoint.max_body)
+
+
+def redirect(method: bytes, cleaned: bytes, query: bytes) -> Answer:
+    """To the same place under its cleaned path; for GET with a page that links to it."""
+    location = escape_path(cleaned) + (b"?" + query if query else b"")
+    headers = [(b"Location", escape_non_ascii(location))]
+    if method in (b"GET", b"HEAD"):
+        headers.insert(0, (b"Content-Type", b"text/html; charset=utf-8"))
+    link = escape(location.decode("latin-1")).replace("&quot;", "&#34;").replace("&#x27;", "&#39;")
+    page = f'<a href="{link}">Moved Permanently</a>.\n\n' if method == b"GET" else ""
+    return Answer(301, tuple(headers), page.encode("latin-1"))
 
 
 class Endpoint(msgspec.Struct, frozen=True):

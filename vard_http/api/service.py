@@ -34,7 +34,7 @@ class Service(KeysService):
     ) -> None:
         """`replica` is this member itself, for its metrics, statistics, backups and page.
 
-        A gateway has none, nor what asks for it.
+        A gateway has no replica, and none of those endpoints.
         """
         super().__init__(backend, limits)
         self._replica = replica
@@ -42,7 +42,7 @@ class Service(KeysService):
         self.health: Counter[bool] = Counter()
         """How often /health was answered with yes and with no."""
         self.more_metrics: list[Callable[[], Iterable[Metric]]] = []
-        """What is mounted tells its own."""
+        """Further sources for /metrics, such as the v3 API."""
         self.administration = Administration(backend, backend.accounts, self.guard.passwords)
         self.cors = Cors(cors)
         self.clock = DateClock()

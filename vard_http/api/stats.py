@@ -26,7 +26,7 @@ async def stats_self(service: Service, _: Request) -> Answer:
         "startTime": local_time(node.started),
         "leaderInfo": {
             "leader": format_id(leader) if leader != NOBODY else "",
-            "uptime": since(node.leadership.noticed),
+            "uptime": duration(max(0, time.time_ns() - node.leadership.noticed)),
             "startTime": local_time(node.leadership.noticed),
         },
         "recvAppendRequestCnt": traffic.received,
@@ -75,25 +75,15 @@ async def stats_store(service: Service, _: Request) -> Answer:
 
 def go_float(value: float) -> orjson.Fragment:
     """The shortest digits that read back as `value`; an exponent below 1e-6 and from 1e21 on."""
-    size = abs(value)
-    if value and not 1e-6 <= size < 1e21:
-        digits, _, exponent = f"{Decimal(repr(value)):e}".partition("e")
-        return orjson.Fragment(f"{_shortest(digits)}e{int(exponent):+d}")
-    return orjson.Fragment(_shortest(f"{Decimal(repr(value)):f}"))
-
-
-def _shortest(digits: str) -> str:
-    return digits.rstrip("0").rstrip(".") if "." in digits else digits
+    form = "f" if not value or 1e-6 <= abs(value) < 1e21 else "e"
+    return orjson.Fragment(format(Decimal(repr(value)).normalize(), form))
 
 
 def local_time(nanoseconds: int) -> str:
     """RFC 3339 in the local zone, the fraction without trailing zeros."""
     seconds, fraction = divmod(nanoseconds, _NANOSECONDS)
-    moment = datetime.fromtimestamp(seconds).astimezone()
-    digits = f"{fraction:09d}".rstrip("0")
-    zone = moment.strftime("%z")
-    offset = "Z" if zone in ("+0000", "-0000") else f"{zone[:3]}:{zone[3:]}"
-    return moment.strftime("%Y-%m-%dT%H:%M:%S") + (f".{digits}" if digits else "") + offset
+    moment = datetime.fromtimestamp(seconds).astimezone().isoformat().replace("+00:00", "Z")
+    return moment[:19] + _decimal(fraction, _NANOSECONDS).removeprefix("0") + moment[19:]
 
 
 def duration(nanoseconds: int) -> str:
@@ -114,8 +104,3 @@ def _decimal(number: int, unit: int) -> str:
     whole, fraction = divmod(number, unit)
     digits = str(fraction).zfill(len(str(unit)) - 1).rstrip("0")
     return f"{whole}.{digits}" if digits else str(whole)
-
-
-def since(start: int) -> str:
-    """How long ago `start` (nanoseconds since 1970) was."""
-    return duration(max(0, time.time_ns() - start))

@@ -114,18 +114,12 @@ class Form:
     def __init__(self, body: bytes, query: bytes) -> None:
         self.values: dict[bytes, bytes] = {}
         self.error: str | None = None
-        for text in (body, query):
-            if text:
-                self._read(text)
-
-    def _read(self, text: bytes) -> None:
-        error = None
-        for name, value in parameters(text):
-            if isinstance(value, UrlError):
-                error = error or str(value)
-            else:
-                self.values.setdefault(name, value)
-        self.error = self.error or error
+        for text in filter(None, (body, query)):
+            for name, value in parameters(text):
+                if isinstance(value, UrlError):
+                    self.error = self.error or str(value)
+                else:
+                    self.values.setdefault(name, value)
 
 
 def parameters(text: bytes) -> Iterator[tuple[bytes, bytes | UrlError]]:

@@ -1,14 +1,21 @@
-"""From the command line, the environment and a file to one Config."""
+"""From the command line, the environment or a YAML file to one Config (contract 16.1).
 
-from collections.abc import Container, Mapping, Sequence
+A file has flag names as keys, and TLS in two sections. Each value is turned into the text that the
+flag would have, so that a file and a command line with the same settings give the same Config.
+"""
+
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
+import yaml
+
 from vard_http.config import table
-from vard_http.config.config_file import settings_from_file
 from vard_http.config.model import Config
 from vard_http.config.setting import (
+    DURATION,
+    TEXT,
     ConfigError,
     Given,
     InformationRequested,
@@ -16,16 +23,24 @@ from vard_http.config.setting import (
     failed_verification,
     parse_given,
 )
+from vard_http.config.table import ETCD_SETTINGS
 from vard_http.config.validation import advice, may_be_proxy, validate
 from vard_http.config.vard_form import translate
 from vard_http.govalues import parse_bool, quote
 
-_DEFAULT_SNAPSHOT_COUNT = 100_000
+_DEFAULTS = Config()
 
 Values = Mapping[str, Given]
 
 Flags = dict[str, list[Given]]
 """The values of each flag given, in the order given; the last one counts."""
+
+_SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
+"""With what the names of their flags begin."""
+
+_SECTION_KEYS = ("cert-file", "key-file", "client-cert-auth", "trusted-ca-file", "auto-tls")
+
+_TYPES = {str: "text", int: "a number", bool: "true or false", list: "a list of texts"}
 
 PREFIXES = ("ETCD_", "VARD_")
 
@@ -50,14 +65,24 @@ def load(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
 
 def _from_file(file: Given, others: Sequence[str]) -> Config:
     """What `file` says, and a warning if there are other flags and variables."""
-    given, warnings = settings_from_file(file.text, file.where)
+    path = file.text
+    try:
+        with open(path, encoding="utf-8") as opened:
+            given, warnings = _read_document(yaml.safe_load(opened), path)
+    except OSError as error:
+        reason = (error.strerror or str(error)).lower()
+        raise failed_verification(f"open {path}: {reason} ({file.where} names the file)") from None
+    except (yaml.YAMLError, ValueError, RecursionError) as error:
+        # ValueError is for what is no UTF-8, and for numbers of thousands of digits.
+        reason = " ".join(str(error).split())
+        raise failed_verification(f"{path}: error converting YAML: {reason}") from None
     if ignored := [one for one in others if one not in ("--config-file", file.where)]:
         warnings.insert(
             0,
-            f"the configuration file {file.text} is used: all other command line flags and"
+            f"the configuration file {path} is used: all other command line flags and"
             f" environment variables are ignored, here {', '.join(ignored)}",
         )
-    return _finish(_follow_cluster_defaults(_parsed(given), given), given, warnings)
+    return _finish(_parsed(given), given, warnings)
 
 
 def _from_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Config:
@@ -65,14 +90,14 @@ def _from_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Con
     given = {name: values[-1] for name, values in flags.items()} | told_by_variables
     for name, told in translate(flags).items():
         # vard's own form and etcd's flags may meet only where they mean the same.
-        setting, other = table.ETCD_SETTINGS[name], given.get(name, told)
+        setting, other = ETCD_SETTINGS[name], given.get(name, told)
         if parse_given(setting, told) != parse_given(setting, other):
             raise failed_verification(
                 f"{told.where} and {other.where} contradict each other: {told.where} makes {name}"
                 f" {quote(told.text)}, but {other.where} is {quote(other.text)}; give one of them"
             )
         given[name] = told
-    config = _follow_cluster_defaults(_parsed(given), given)
+    config = _parsed(given)
     missing = "listen-client-urls" in given and "advertise-client-urls" not in given
     if missing and not may_be_proxy(config):
         config = replace(config, advertise_client_urls=())
@@ -80,53 +105,40 @@ def _from_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Con
 
 
 def _parsed(given: Values) -> Config:
+    """The initial cluster is none with discovery, and else follows a changed name."""
     fields: dict[str, Any] = {}
-    for name, setting in table.ETCD_SETTINGS.items():
+    for name, setting in ETCD_SETTINGS.items():
         if name in given:
             value = parse_given(setting, given[name])
             if not setting.no_effect:
                 fields[name.replace("-", "_")] = value
-    return Config(**fields)
-
-
-def _follow_cluster_defaults(config: Config, given: Values) -> Config:
-    """The initial cluster is none with discovery, and else follows a changed name."""
-    if (
-        config.discovery or config.discovery_srv or config.discovery_srv_name
-    ) and "initial-cluster" not in given:
+    config = Config(**fields)
+    discovers = config.discovery or config.discovery_srv or config.discovery_srv_name
+    if discovers and "initial-cluster" not in given:
         return replace(config, initial_cluster=MappingProxyType({}))
-    untouched = config.initial_cluster == Config().initial_cluster
-    if config.name != Config().name and untouched:
-        name = config.name or Config().name
-        return replace(
-            config, initial_cluster=MappingProxyType({name: config.initial_advertise_peer_urls})
-        )
+    if config.name != _DEFAULTS.name and config.initial_cluster == _DEFAULTS.initial_cluster:
+        alone = {config.name or _DEFAULTS.name: config.initial_advertise_peer_urls}
+        return replace(config, initial_cluster=MappingProxyType(alone))
     return config
 
 
 def _finish(config: Config, given: Values, warnings: list[str]) -> Config:
     validate(config, given)
-    default_directory = config.data_dir in ("", Config().data_dir)
+    default_directory = config.data_dir in ("", _DEFAULTS.data_dir)
     return replace(
         config,
         data_dir=f"{config.name}.vard" if default_directory else config.data_dir,
-        snapshot_count=config.snapshot_count or _DEFAULT_SNAPSHOT_COUNT,
+        snapshot_count=config.snapshot_count or _DEFAULTS.snapshot_count,
         warnings=(*warnings, *_without_effect(given), *advice(config)),
     )
 
 
-def _without_effect(given: Values) -> list[str]:
-    inert = [
-        f"{given[name].where} has no effect: {setting.no_effect}"
-        for name, setting in table.ETCD_SETTINGS.items()
-        if name in given and setting.no_effect
-    ]
-    ignored = [
-        f'flag "-{name}" is no longer supported - ignoring.'
-        for name in table.IGNORED_SETTINGS
-        if name in given
-    ]
-    return inert + ignored
+def _without_effect(given: Values) -> Iterator[str]:
+    for name, setting in table.VARIABLE_SETTINGS.items():
+        if name in given and setting.no_effect:
+            yield f"{given[name].where} has no effect: {setting.no_effect}"
+        elif name in given and name in table.IGNORED_SETTINGS:
+            yield f'flag "-{name}" is no longer supported - ignoring.'
 
 
 def parse_command_line(argv: Sequence[str]) -> Flags:
@@ -163,8 +175,7 @@ def _read_flag(text: str, rest: list[str]) -> tuple[Setting, str]:
     if (setting := table.FLAG_SETTINGS.get(name)) is None:
         if name in ("h", "help"):
             raise InformationRequested(table.usage())
-        nearest = table.nearest_setting(name, table.FLAG_SETTINGS)
-        hint = f" (did you mean --{nearest}?)" if nearest else ""
+        hint = table.hint(name, table.FLAG_SETTINGS, "--{}".format)
         raise ConfigError(f"flag provided but not defined: -{name}{hint}", exit_code=2)
     if equals or setting.kind.is_boolean:
         return setting, value if equals else "true"
@@ -189,11 +200,9 @@ def settings_from_variables(
         name = by_suffix.get(suffix)
         if name is None:
             # Without the value, which may be a password meant for somebody else.
-            nearest = table.nearest_setting(
-                suffix.lower().replace("_", "-"), table.VARIABLE_SETTINGS
-            )
-            meant = prefix + nearest.upper().replace("-", "_")
-            hint = f" (did you mean {meant}?)" if nearest else ""
+            asked = suffix.lower().replace("_", "-")
+            names = {name: prefix + suffix for suffix, name in by_suffix.items()}
+            hint = table.hint(asked, names, names.__getitem__)
             warnings.append(f"unrecognized environment variable {variable}{hint}")
         elif name in flags:
             raise ConfigError(
@@ -206,3 +215,57 @@ def settings_from_variables(
                 " values; unset one of them"
             )
     return found, warnings
+
+
+def _read_document(document: object, path: str) -> tuple[dict[str, Given], list[str]]:
+    """The values by setting name, and a warning about each key without a meaning."""
+    found: dict[str, Given | None] = {}
+    warnings: list[str] = []
+    for key, value in _entries(document, path):
+        at = f"{path}: {key}"
+        if key in _SECTIONS:
+            for name, inner in _entries(value, at):
+                if name in _SECTION_KEYS:
+                    setting = ETCD_SETTINGS[_SECTIONS[key] + name]
+                    found[setting.name] = _given(setting, inner, f"{at}.{name}")
+                elif inner not in (None, ""):
+                    # A server must not run without a security setting that it was given.
+                    raise failed_verification(
+                        f"{at}: unknown key {name} ({key} takes {', '.join(_SECTION_KEYS)}; other"
+                        " TLS settings have the names of their flags and stand outside)"
+                    )
+        elif key in ETCD_SETTINGS:
+            found[key] = _given(ETCD_SETTINGS[key], value, at)
+        else:
+            warnings.append(f"{path}: unknown key {key} is ignored{table.hint(key, ETCD_SETTINGS)}")
+    return {name: given for name, given in found.items() if given is not None}, warnings
+
+
+def _entries(mapping: object, at: str) -> Iterator[tuple[str, object]]:
+    """Keys are compared without case, as Go's decoder does."""
+    if mapping is None:
+        return
+    if not isinstance(mapping, dict):
+        raise failed_verification(f"{at}: what is needed is a mapping of keys to values")
+    for key, value in mapping.items():
+        yield str(key).lower(), value
+
+
+def _given(setting: Setting, value: object, at: str) -> Given | None:
+    """What the flag would be given; None where nothing is said. Raises ConfigError."""
+    takes = setting.kind.yaml_types
+    if value is None or (value == "" and setting.kind is not TEXT and str in takes):
+        return None
+    items = value if isinstance(value, list) else []
+    if type(value) not in takes or not all(isinstance(item, str) for item in items):
+        wanted = " or ".join(_TYPES[one] for one in takes)
+        advice = "; quote it to make it text" if str in takes else ""
+        raise failed_verification(
+            f"{at}: expected {wanted}, not {type(value).__name__}{advice} ({setting.takes})"
+        )
+    if isinstance(value, list):
+        return Given(",".join(value), at)
+    if isinstance(value, bool):
+        return Given("true" if value else "false", at)
+    unit = "ns" if setting.kind is DURATION and isinstance(value, int) else ""
+    return Given(f"{value}{unit}", at)

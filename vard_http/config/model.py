@@ -13,9 +13,6 @@ from vard_http.config.table import ETCD_SETTINGS
 MAX_REQUEST_BYTES = int(ETCD_SETTINGS["max-request-bytes"].default)
 """What etcd allows a write of v3 to be, if it is told nothing else."""
 
-MAX_ELECTION_TIMEOUT = 50_000
-"""Milliseconds; etcd refuses longer election timeouts."""
-
 
 def _default(name: str) -> Any:
     """A field that is the setting `name`."""

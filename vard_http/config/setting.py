@@ -39,9 +39,7 @@ class InformationRequested(Exception):
 
 def failed_verification(reason: str, exit_code: int = 1) -> ConfigError:
     """The error for a configuration that parses but may not be used, worded as etcd's log line."""
-    return ConfigError(
-        f"error verifying flags, {reason}. See 'vard-http --help'.", exit_code=exit_code
-    )
+    return ConfigError(f"error verifying flags, {reason}. See 'vard-http --help'.", exit_code)
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,9 +89,7 @@ def _sorted_once(texts: Iterable[str]) -> list[str]:
 
 
 def _parse_origins(text: str) -> tuple[str, ...]:
-    if text == "*":
-        return ("*",)
-    return tuple(_sorted_once(parse_urls(text.split(","))))
+    return ("*",) if text == "*" else tuple(_sorted_once(parse_urls(text.split(","))))
 
 
 def _parse_cluster(text: str) -> Mapping[str, tuple[str, ...]]:
@@ -130,8 +126,9 @@ def _parse_retention(text: str) -> int | Nanoseconds:
         return Nanoseconds(parse_duration(text))
 
 
-CIPHERS = frozenset(Path(__file__).with_name("ciphers.txt").read_text("utf-8").split())
-"""The cipher suites that `--cipher-suites` takes, as Go names them."""
+_CIPHERS = Path(__file__).with_name("ciphers.txt").read_text("utf-8").splitlines()
+CIPHERS = {name: openssl for name, *openssl in map(str.split, _CIPHERS)}
+"""What `--cipher-suites` takes: Go's name of each suite, and below TLS 1.3 OpenSSL's."""
 
 
 def _parse_cipher_suites(text: str) -> tuple[str, ...]:
@@ -233,10 +230,9 @@ def parse_given(setting: Setting, given: Given, *, by_flag_parser: bool = False)
     if setting.kind.empty_is_default and not given.text:
         return setting.kind.parse(setting.default)
     try:
-        value: object = setting.kind.parse(given.text)
+        return setting.kind.parse(given.text)
     except ValueError as error:
         told = f"invalid value {quote(given.text)} for {given.where}: {error} ({setting.takes})"
         if by_flag_parser:
             raise ConfigError(told, exit_code=2) from None
         raise failed_verification(told, setting.late_status or 1) from None
-    return value

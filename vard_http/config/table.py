@@ -3,7 +3,7 @@
 import platform
 import sys
 import tomllib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from difflib import get_close_matches
 from pathlib import Path
 
@@ -44,12 +44,6 @@ VARD_SETTINGS = {name: _ALL.pop(name) for name in ("me", "node", "port", "dbpath
 ETCD_SETTINGS = _ALL
 """What a configuration file may hold, by name."""
 
-ACTIVE = tuple(one for one in ETCD_SETTINGS.values() if not one.no_effect)
-"""Those that Config carries."""
-
-INERT = tuple(one for one in ETCD_SETTINGS.values() if one.no_effect)
-"""Each is accepted with any value, and gives one warning when it is given."""
-
 _NO_LONGER_SUPPORTED = (
     "cluster-active-size cluster-remove-delay cluster-sync-interval config force max-result-buffer"
     " max-retry-attempts peer-election-timeout peer-heartbeat-interval retry-interval snapshot"
@@ -71,10 +65,10 @@ FLAG_SETTINGS = {**VARIABLE_SETTINGS, **VARD_SETTINGS}
 """What a flag may hold, by name."""
 
 
-def nearest_setting(name: str, settings: Iterable[str]) -> str:
-    """The name among `settings` most like `name`, or an empty text if none is near."""
-    candidates = [known for known in settings if known not in IGNORED_SETTINGS]
-    return next(iter(get_close_matches(name, candidates, n=1)), "")
+def hint(name: str, settings: Iterable[str], spell: Callable[[str], str] = str) -> str:
+    """A question that names the one of `settings` most like `name`; empty if none is near."""
+    near = get_close_matches(name, [one for one in settings if one not in IGNORED_SETTINGS], n=1)
+    return f" (did you mean {spell(near[0])}?)" if near else ""
 
 
 _TEXT = Path(__file__).with_name("usage.txt").read_text("utf-8")
@@ -91,12 +85,12 @@ _WITHOUT_EFFECT = (
 def usage() -> str:
     """The whole help text: every setting with its default, by group, those with an effect first."""
     settings = (*ETCD_SETTINGS.values(), *VARD_SETTINGS.values())
-    groups = (
-        _titled(group, [one for one in settings if one.group == group and not one.no_effect])
-        for group in dict.fromkeys(one.group for one in settings)
-    )
-    without_effect = _titled(_WITHOUT_EFFECT, [one for one in settings if one.no_effect])
-    return _TEXT.replace("{settings}", "\n".join((*filter(None, groups), without_effect)))
+    groups = dict.fromkeys([*(one.group for one in settings), _WITHOUT_EFFECT], "")
+    for one in settings:
+        title = _WITHOUT_EFFECT if one.no_effect else one.group
+        groups[title] += f"  --{one.name} '{one.default}'\n    {one.help}\n"
+    titled = (f"{title}:\n{entries}" for title, entries in groups.items() if entries)
+    return _TEXT.replace("{settings}", "\n".join(titled))
 
 
 def version_text() -> str:
@@ -107,11 +101,3 @@ def version_text() -> str:
         f"Python Version: {platform.python_version()}\n"
         f"OS/Arch: {sys.platform}/{platform.machine()}\n"
     )
-
-
-def _titled(title: str, settings: Sequence[Setting]) -> str:
-    """Nothing if there are no settings."""
-    if not settings:
-        return ""
-    entries = (f"  --{one.name} '{one.default}'\n    {one.help}" for one in settings)
-    return "\n".join((f"{title}:", *entries, ""))

@@ -79,9 +79,14 @@ def why_not_bound(url: str) -> str:
 
 
 def _parse_url(text: str, schemes: Sequence[str]) -> str:
-    scheme, rest = _split_scheme(text)
-    if not rest.startswith("//"):
-        _check_relative(text, scheme, rest)
+    if _CONTROL.search(text):
+        raise _unparsable(text, "net/url: invalid control character in URL")
+    if text.startswith(":"):
+        raise _unparsable(text, "missing protocol scheme")
+    scheme, _, rest = text.partition(":") if _SCHEME.match(text) else ("", "", text)
+    scheme = scheme.lower()
+    if not scheme and ":" in _authority(rest)[0]:
+        raise _unparsable(text, "first path segment in URL cannot contain colon")
     host, tail = _authority(rest[2:]) if rest.startswith("//") else ("", "")
     credentials, at, address = host.rpartition("@")
     _check_host(text, address)
@@ -95,23 +100,6 @@ def _parse_url(text: str, schemes: Sequence[str]) -> str:
     if tail.startswith("/"):
         raise ValueError(f"URL must not contain a path: {text}")
     return f"{scheme}://{credentials}{at}{percent_encode(address, safe=_KEPT)}{tail}"
-
-
-def _split_scheme(text: str) -> tuple[str, str]:
-    if _CONTROL.search(text):
-        raise _unparsable(text, "net/url: invalid control character in URL")
-    if text.startswith(":"):
-        raise _unparsable(text, "missing protocol scheme")
-    match = _SCHEME.match(text)
-    if match is None:
-        return "", text
-    return text[: match.end() - 1].lower(), text[match.end() :]
-
-
-def _check_relative(text: str, scheme: str, rest: str) -> None:
-    path = re.split(r"[?#]", rest, maxsplit=1)[0]
-    if not scheme and ":" in path.partition("/")[0]:
-        raise _unparsable(text, "first path segment in URL cannot contain colon")
 
 
 def _authority(rest: str) -> tuple[str, str]:

@@ -3,18 +3,17 @@
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from vard_http.config.model import (
-    MAX_ELECTION_TIMEOUT,
-    Config,
-    TlsSettings,
-    tls_among_peers,
-    tls_for_clients,
-)
+from vard_http.config.model import Config, TlsSettings, tls_among_peers, tls_for_clients
 from vard_http.config.setting import ConfigError, Given, failed_verification
 from vard_http.config.table import ETCD_SETTINGS
 from vard_http.config.urls import address_of, host_and_port, resolved, scheme_of, why_not_bound
 from vard_http.govalues import quote
 
+MAX_ELECTION_TIMEOUT = 50_000
+"""Milliseconds; etcd refuses longer election timeouts."""
+
+_LISTENED = ("listen-peer-urls", "listen-client-urls", "listen-metrics-urls", "listen-vard-urls")
+_ADVERTISED = ("initial-advertise-peer-urls", "advertise-client-urls")
 _TLS_SCHEMES = ("https", "unixs", "tls")
 
 Broken = tuple[str, ...]
@@ -41,14 +40,8 @@ def advice(config: Config) -> Iterator[str]:
     yield from _ignored_tls(config)
     if config.listen_vard_urls and config.proxy != "off":
         yield "a proxy does not speak vard's protocol: --listen-vard-urls has no effect on it"
-    for name, listened, advertised in (
-        (
-            "initial-advertise-peer-urls",
-            config.listen_peer_urls,
-            config.initial_advertise_peer_urls,
-        ),
-        ("advertise-client-urls", config.listen_client_urls, config.advertise_client_urls),
-    ):
+    for listening, name in zip(_LISTENED, _ADVERTISED, strict=False):
+        listened, advertised = _urls(config, listening), _urls(config, name)
         everywhere = any(address_of(url).startswith(("0.0.0.0:", "[::]:")) for url in listened)
         if everywhere and all(address_of(url).startswith("localhost:") for url in advertised):
             yield (
@@ -93,30 +86,24 @@ def _broken_rules(config: Config) -> Iterator[Broken]:
     yield from _missing_certificates(config)
 
 
+def _urls(config: Config, name: str) -> Sequence[str]:
+    """All that a setting lists."""
+    value = getattr(config, name.replace("-", "_"))
+    return sum(value.values(), ()) if isinstance(value, Mapping) else tuple(value)
+
+
 def _broken_urls(config: Config) -> Iterator[Broken]:
-    for name, urls in (
-        ("listen-peer-urls", config.listen_peer_urls),
-        ("listen-client-urls", config.listen_client_urls),
-        ("listen-metrics-urls", config.listen_metrics_urls),
-        ("listen-vard-urls", config.listen_vard_urls),
-    ):
-        for url in urls:
+    for name in _LISTENED:
+        for url in _urls(config, name):
             if reason := why_not_bound(url):
                 yield reason, name
-    for name, urls in (
-        ("initial-advertise-peer-urls", config.initial_advertise_peer_urls),
-        ("advertise-client-urls", config.advertise_client_urls),
-    ):
-        for url in urls:
+    for name in _ADVERTISED:
+        for url in (urls := _urls(config, name)):
             if not host_and_port(address_of(url))[0]:
                 reason = f'must be "host:port" (unexpected empty host ({url}))'
                 yield f"--{name} {quote(','.join(urls))} {reason}", name
-    for name, urls in (
-        ("listen-peer-urls", config.listen_peer_urls),
-        ("initial-advertise-peer-urls", config.initial_advertise_peer_urls),
-        ("initial-cluster", sum(config.initial_cluster.values(), ())),
-    ):
-        if any(scheme_of(url) in ("unix", "unixs") for url in urls):
+    for name in ("listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"):
+        if any(scheme_of(url) in ("unix", "unixs") for url in _urls(config, name)):
             yield "unix sockets are for clients, members reach each other by TCP", name
 
 
@@ -143,8 +130,8 @@ def _broken_times(heartbeat: int, election: int) -> Iterator[Broken]:
 def _missing_certificates(config: Config) -> Iterator[Broken]:
     """Why TLS listeners cannot serve."""
     for _, prefix, tls, listed in _sides(config):
-        for flag, urls in listed.items():
-            url = next((url for url in urls if scheme_of(url) in _TLS_SCHEMES), None)
+        for flag in listed:
+            url = next((url for url in _urls(config, flag) if scheme_of(url) in _TLS_SCHEMES), None)
             if url is None:
                 continue
             if bool(tls.cert_file) != bool(tls.key_file):
@@ -166,7 +153,7 @@ def _ignored_tls(config: Config) -> Iterator[str]:
                 f"--{prefix}auto-tls verifies nobody: the settings of the {name} side"
                 " that ask for certificates are ignored"
             )
-        for url in listed[f"listen-{name}-urls"]:
+        for url in _urls(config, listed[0]):
             if scheme_of(url) not in _TLS_SCHEMES:
                 if tls.cert_file or tls.key_file:
                     yield f"{url} is plain: --{prefix}cert-file has no effect on it"
@@ -174,16 +161,10 @@ def _ignored_tls(config: Config) -> Iterator[str]:
                     yield f"{url} is plain: --{prefix}client-cert-auth has no effect on it"
 
 
-def _sides(config: Config) -> Iterator[tuple[str, str, TlsSettings, Mapping[str, Sequence[str]]]]:
-    """Peers and clients: name, prefix of the flags, TLS, and URLs by the flags that list them."""
-    peer_urls = {"listen-peer-urls": config.listen_peer_urls}
-    yield "peer", "peer-", tls_among_peers(config), peer_urls
-    urls = {
-        "listen-client-urls": config.listen_client_urls,
-        "listen-metrics-urls": config.listen_metrics_urls,
-        "listen-vard-urls": config.listen_vard_urls,
-    }
-    yield "client", "", tls_for_clients(config), urls
+def _sides(config: Config) -> Iterator[tuple[str, str, TlsSettings, Sequence[str]]]:
+    """Peers and clients: name, prefix of the flags, TLS, and the flags that list their URLs."""
+    yield "peer", "peer-", tls_among_peers(config), _LISTENED[:1]
+    yield "client", "", tls_for_clients(config), _LISTENED[1:]
 
 
 def check_bootstrap(config: Config, resolve: Callable[[str], str] = str) -> None:

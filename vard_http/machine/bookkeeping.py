@@ -42,34 +42,23 @@ def raft_attributes(peer_urls: Iterable[str], *, learner: bool = False) -> bytes
 
 def read_cluster(store: Store) -> Cluster:
     """The bookkeeping as it stands in the store."""
-    members = store.peek(MEMBERS)
-    removed = store.peek(REMOVED)
-    version = store.peek(VERSION)
+    members, removed = _children(store.peek(MEMBERS)), _children(store.peek(REMOVED))
+    changes = [_children(member).get(b"raftAttributes") for member in members.values()]
+    changes += removed.values()
     return Cluster(
         members=dict(sorted(_members(members))),
-        removed=frozenset(int(name, 16) for name in _children(removed)),
-        version=value.decode() if (value := _value(version)) else None,
-        changed_at=max(_change_indexes(members, removed), default=0),
+        removed=frozenset(int(name, 16) for name in removed),
+        version=value.decode() if (value := _value(store.peek(VERSION))) else None,
+        changed_at=max((node.modified for node in changes if isinstance(node, Node)), default=0),
     )
-
-
-def _change_indexes(
-    members: Node | Directory | None, removed: Node | Directory | None
-) -> Iterable[int]:
-    for directory in _children(members).values():
-        if isinstance(node := _children(directory).get(b"raftAttributes"), Node):
-            yield node.modified
-    for tombstone in _children(removed).values():
-        if isinstance(tombstone, Node):
-            yield tombstone.modified
 
 
 def _children(node: Node | Directory | None) -> Mapping[bytes, Node | Directory]:
     return node.children if isinstance(node, Directory) else {}
 
 
-def _members(directory: Node | Directory | None) -> Iterable[tuple[int, Member]]:
-    for name, node in _children(directory).items():
+def _members(members: Mapping[bytes, Node | Directory]) -> Iterable[tuple[int, Member]]:
+    for name, node in members.items():
         raft = _json(_children(node).get(b"raftAttributes"))
         own = _json(_children(node).get(b"attributes"))
         member = Member(
@@ -102,22 +91,18 @@ def apply_change(store: Store, change: Change) -> None:
     reason = decode_reason(change.context)
     peer_urls = raft_attributes(reason.peer_urls, learner=reason.learner)
     count_lookups(store)
-    place = b"%b/%b/raftAttributes" % (MEMBERS, format_id(change.node).encode())
+    name = format_id(change.node).encode()
+    path, tombstone = b"%b/%b" % (MEMBERS, name), b"%b/%b" % (REMOVED, name)
+    place = path + b"/raftAttributes"
     if change.operation == "remove":
-        _remove(store, change.node)
+        if store.peek(path) is not None:
+            store.delete(path, directory=True, recursive=True, now=0)
+        if store.peek(tombstone) is None:
+            store.create(tombstone, b"", now=0)
     elif store.peek(place) is None:
         store.create(place, peer_urls, now=0)
     else:
         store.update(place, peer_urls, now=0)
-
-
-def _remove(store: Store, member: int) -> None:
-    name = format_id(member).encode()
-    path, tombstone = b"%b/%b" % (MEMBERS, name), b"%b/%b" % (REMOVED, name)
-    if store.peek(path) is not None:
-        store.delete(path, directory=True, recursive=True, now=0)
-    if store.peek(tombstone) is None:
-        store.create(tombstone, b"", now=0)
 
 
 def count_lookups(store: Store) -> None:

@@ -32,10 +32,6 @@ _USER: Final = "user/"
 _ROLE: Final = "role/"
 
 
-def _ignore(*_: str) -> None:
-    """For a member that serves nobody yet."""
-
-
 class Access:
     """What the log says of users and roles; requests are its own messages.
 
@@ -50,7 +46,7 @@ class Access:
         """The revision at which it was enabled."""
         self.users: dict[str, pb.User] = {}
         self.roles: dict[str, pb.Role] = {}
-        self.on_session: Callable[[str, str], None] = _ignore
+        self.on_session: Callable[[str, str], None] = lambda _user, _token: None
         self._keep = keep
         self._rights: dict[str, Rights] = {}
 
@@ -101,9 +97,12 @@ class Access:
         if ROOT in known.roles:
             return
         if wanted is None:
-            if not self._is_about_himself(known, request):
-                raise errors.DENIED
-            return
+            # Without role root one may still look at oneself and at one's own roles.
+            if isinstance(request, pb.AuthRoleGetRequest) and request.role in known.roles:
+                return
+            if isinstance(request, pb.AuthUserGetRequest) and request.name == user:
+                return
+            raise errors.DENIED
         rights = self._rights.get(user)
         if rights is None:
             roles = (self.roles[name] for name in known.roles if name in self.roles)
@@ -111,12 +110,6 @@ class Access:
             self._rights[user] = rights
         if not all(map(rights.allow, wanted)):
             raise errors.DENIED
-
-    @staticmethod
-    def _is_about_himself(user: pb.User, request: Message) -> bool:
-        if isinstance(request, pb.AuthRoleGetRequest):
-            return request.role in user.roles
-        return isinstance(request, pb.AuthUserGetRequest) and request.name == user.name
 
     def carry_out(self, request: Message) -> pb.Headed:
         """The answer, without a header. Raises StatusError if nothing was done."""

@@ -11,13 +11,8 @@ They are kept as facts beside the store's rows, `alarm/TYPE/MEMBER`.
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from vard_http.etcdpb.messages import (
-    AlarmAction,
-    AlarmMember,
-    AlarmRequest,
-    AlarmResponse,
-    AlarmType,
-)
+from vard_http.etcdpb import messages
+from vard_http.etcdpb.messages import AlarmAction, AlarmMember, AlarmResponse
 from vard_http.mvcc.errors import TOO_MANY_REQUESTS
 
 MAX_ALARMS: Final = 1000
@@ -44,11 +39,11 @@ class Alarms:
         """All that is kept."""
         return {f"{_ALARM}{kind}/{member}": b"" for kind, member in self.raised}
 
-    def has(self, kind: AlarmType) -> bool:
+    def has(self, kind: messages.AlarmType) -> bool:
         """Whether some member has this alarm."""
         return any(kind == raised for raised, _ in self.raised)
 
-    def carry_out(self, request: AlarmRequest) -> AlarmResponse:
+    def carry_out(self, request: messages.AlarmRequest) -> AlarmResponse:
         """The alarms that are asked for, or the one that is raised or taken back.
 
         Raises StatusError if there are too many: nobody checks whose they are.
@@ -65,8 +60,7 @@ class Alarms:
             self.raised.discard(one)
             self._keep(f"{_ALARM}{one[0]}/{one[1]}", None)
         else:
-            kinds = {kind for kind, _ in self.raised} if not request.alarm else {request.alarm}
-            found = sorted(each for each in self.raised if each[0] in kinds)
+            found = sorted(each for each in self.raised if request.alarm in (0, each[0]))
         return AlarmResponse(
             alarms=[AlarmMember(memberID=member, alarm=kind) for kind, member in found]
         )

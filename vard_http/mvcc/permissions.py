@@ -21,6 +21,7 @@ ANYBODY: Final = (
 )
 """Requests of any user that there is."""
 
+_KV = (messages.RangeRequest, messages.PutRequest, messages.DeleteRangeRequest, messages.TxnRequest)
 _END: Final = (1, b"")
 """Behind all keys; a key is (0, key) beside it."""
 
@@ -40,13 +41,11 @@ def needs(request: Message, leases: Leases) -> Iterator[Need] | None:
 
     In a transaction that of every comparison and operation, whichever are carried out.
     """
+    if isinstance(request, _KV):
+        return _of_keys(request, leases)
     match request:
-        case messages.RangeRequest():
-            return iter((Need(False, request.key, request.range_end),))
         case messages.WatchCreateRequest():
             return iter((Need(False, request.key or b"\0", request.range_end),))
-        case messages.PutRequest() | messages.DeleteRangeRequest() | messages.TxnRequest():
-            return _of_writes(request, leases)
         case messages.LeaseRevokeRequest() | messages.LeaseKeepAliveRequest():
             return _of_lease(request.ID, leases, write=True)
         case messages.LeaseTimeToLiveRequest():
@@ -61,7 +60,7 @@ def _of_lease(lease: int, leases: Leases, *, write: bool) -> Iterator[Need]:
     return iter(()) if found is None else (Need(write, key) for key in found.keys)
 
 
-def _of_writes(request: Message | None, leases: Leases) -> Iterator[Need]:
+def _of_keys(request: Message | None, leases: Leases) -> Iterator[Need]:
     """Of an operation of a transaction, too."""
     match request:
         case messages.RangeRequest():
@@ -81,7 +80,7 @@ def _of_writes(request: Message | None, leases: Leases) -> Iterator[Need]:
                 yield Need(False, compare.key, compare.range_end)
             for one in (*request.success, *request.failure):
                 for name in one.ONEOF:
-                    yield from _of_writes(getattr(one, name), leases)
+                    yield from _of_keys(getattr(one, name), leases)
 
 
 class Spans:

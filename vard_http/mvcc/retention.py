@@ -1,18 +1,11 @@
 """When the leader compacts by itself: --auto-compaction-mode and -retention (contract 8.3)."""
 
 from collections import deque
-from typing import Final, Protocol
+from typing import Final
 
 HOUR: Final = 3600.0
 REVISIONS_EVERY: Final = 300.0
 """Seconds between looks at the number of revisions."""
-
-
-class Retention(Protocol):
-    """How much history is kept; times are in seconds."""
-
-    def due(self, now: float, revision: int) -> int:
-        """To what revision to compact now, `revision` being the newest; 0: not now."""
 
 
 class KeepRevisions:
@@ -51,3 +44,7 @@ class KeepTime:
             return 0
         self._next = now + self._every
         return seen[0][1]
+
+
+Retention = KeepRevisions | KeepTime
+"""`due` gets the time in seconds and the newest revision, and says to which to compact, or 0."""

@@ -34,21 +34,6 @@ class MemberConflict(MembershipError):
 class MemberRemoved(MembershipError):
     """The id belonged to a member that was removed; it never comes back."""
 
-    def __init__(self) -> None:
-        super().__init__("membership: ID removed")
-
 
 class MemberUnknown(MembershipError):
     """No member has this id."""
-
-    def __init__(self) -> None:
-        super().__init__("membership: ID not found")
-
-
-class NotInSync(MembershipError):
-    """A learner lacks so much of the log that its vote would not help."""
-
-    def __init__(self) -> None:
-        super().__init__(
-            "etcdserver: can only promote a learner member which is in sync with leader"
-        )

@@ -3,6 +3,7 @@
 import http.client
 import ssl
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import closing
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -40,9 +41,6 @@ class RemoteCluster(msgspec.Struct, frozen=True):
 
     id: int
     members: Sequence[RemoteMember]
-
-
-_decode_members = msgspec.json.Decoder(list[RemoteMember]).decode
 
 
 def join(
@@ -117,13 +115,11 @@ def _ask(url: str, timeout: float, make_context: MakeContext) -> RemoteCluster:
         if parts.scheme == "https"
         else http.client.HTTPConnection(host, parts.port, timeout=timeout)
     )
-    try:
+    with closing(connection):
         connection.request("GET", "/members")
         response = connection.getresponse()
-        members = _decode_members(response.read(MAX_ANSWER))
+        members = msgspec.json.decode(response.read(MAX_ANSWER), type=list[RemoteMember])
         cluster = int(response.getheader("X-Etcd-Cluster-Id", ""), 16)
-    finally:
-        connection.close()
     if not members:
         raise ValueError("it lists no members")
     if not all(0 < id < 1 << 64 for id in (cluster, *(member.id for member in members))):

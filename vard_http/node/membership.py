@@ -1,12 +1,12 @@
 """Which changes of members may be made: etcd's guard and its validation (contract 13.2 to 13.4)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from vard_http.machine import Cluster, decode_reason
 from vard_http.node.errors import MemberConflict, MemberRemoved, MembershipError, MemberUnknown
 from vard_http.raft import CONFIGURATION, Change, Proposal, decode_change
+
+_TOO_FEW_STARTED = "etcdserver: re-configuration failed due to not enough started members"
 
 Connected = Callable[[int], bool]
 """Whether a member has been connected to this one for long enough to count on it."""
@@ -22,9 +22,7 @@ def check_add(cluster: Cluster, connected: Connected, *, learner: bool = False) 
     started = sum(bool(member.name) for member in members)
     alone = started == len(members) == 1
     if not learner and started < _quorum(len(members) + 1) and not alone:
-        raise MembershipError(
-            "etcdserver: re-configuration failed due to not enough started members"
-        )
+        raise MembershipError(_TOO_FEW_STARTED)
     if not all(connected(member.id) for member in members):
         raise MembershipError("etcdserver: unhealthy cluster")
 
@@ -40,9 +38,7 @@ def check_remove(cluster: Cluster, member: int, connected: Connected, *, reachab
         return  # a learner
     started = sum(bool(other.name) for other in others)
     if started < _quorum(len(others)):
-        raise MembershipError(
-            "etcdserver: re-configuration failed due to not enough started members"
-        )
+        raise MembershipError(_TOO_FEW_STARTED)
     if not reachable:
         return
     active = sum(connected(other.id) for other in voters)
@@ -60,12 +56,12 @@ def validate(cluster: Cluster, change: Change) -> None:
     Raises MemberConflict, MemberRemoved, MemberUnknown, or MembershipError about learners.
     """
     if change.node in cluster.removed:
-        raise MemberRemoved
+        raise MemberRemoved("membership: ID removed")
     known = change.node in cluster.members
     if change.operation == "learn" and known:
         raise MemberConflict("membership: ID exists")
     if change.operation != "learn" and not known:
-        raise MemberUnknown
+        raise MemberUnknown("membership: ID not found")
     reason = decode_reason(change.context)
     wanted = reason.peer_urls
     others = (other for other in cluster.members.values() if other.id != change.node)

@@ -5,20 +5,20 @@ import contextlib
 import random
 from typing import TYPE_CHECKING, Final
 
-import msgspec
 import structlog
 
 from vard_http.config.identity import format_id, member_id
-from vard_http.machine import Member, Reason, decode_reason, encode_reason
-from vard_http.node.errors import MembershipError, NotInSync, ReplicaError
+from vard_http.machine import Machine, Member, Reason, decode_reason, encode_reason
+from vard_http.node.errors import MembershipError, ReplicaError
 from vard_http.node.membership import check_add, check_remove, validate
 from vard_http.raft import Change, ChangeRefused, Operation
 
 if TYPE_CHECKING:
-    from vard_http.machine import Machine
     from vard_http.node.replica import Replica
 
 log = structlog.get_logger("membership")
+
+_NOT_IN_SYNC: Final = "etcdserver: can only promote a learner member which is in sync with leader"
 
 HEALTH_SECONDS: Final = 5.0
 """For how long a member must have been connected to count as healthy (etcd's HealthInterval)."""
@@ -53,9 +53,8 @@ class Reconfiguration:
         It becomes a learner, whom no quorum counts, so that the members there are can commit that.
         Unless it shall be a `learner` until `promote`, the leader then makes it a voter at once.
         """
-        clock = self._replica.clock
-        added = Member(member_id(peer_urls, str(clock.time_ns() // 1_000_000_000)), peer_urls)
-        added = msgspec.structs.replace(added, learner=learner)
+        seconds = self._replica.clock.time_ns() // 1_000_000_000
+        added = Member(member_id(peer_urls, str(seconds)), peer_urls, learner=learner)
         if self._strict:
             check_add(self._replica.cluster, self._connected, learner=learner)
         await self._change("learn", added.id, peer_urls, learner=learner)
@@ -119,12 +118,7 @@ class Reconfiguration:
         return since is not None and self._replica.clock.monotonic() - since > HEALTH_SECONDS
 
     async def _change(
-        self,
-        operation: Operation,
-        member: int,
-        peer_urls: tuple[str, ...],
-        *,
-        learner: bool = False,
+        self, operation: Operation, member: int, peer_urls: tuple[str, ...], learner: bool = False
     ) -> None:
         """Have a change made and applied here."""
         number = random.getrandbits(63) + 1
@@ -145,13 +139,13 @@ class Reconfiguration:
                     validate(replica.cluster, change)
                     lags = replica.is_leader and not replica.raft.is_in_sync(member)
                     if operation == "add" and lags:
-                        raise NotInSync
+                        raise MembershipError(_NOT_IN_SYNC)
                     replica.propose_change(change)
                     await asyncio.wait((applied,), timeout=RETRY_SECONDS)
                 applied.result()
         except TimeoutError:
             if operation == "add":
-                raise NotInSync from None
+                raise MembershipError(_NOT_IN_SYNC) from None
             raise MembershipError("etcdserver: request timed out") from None
         except ReplicaError as error:
             raise MembershipError(str(error)) from None

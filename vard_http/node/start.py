@@ -69,8 +69,9 @@ def start_replica(
 
     Raises StartError or ConfigError, and StorageError for a directory that must not be used.
     """
-    existed = exists(Path(config.data_dir))
-    storage = _open(config, make_context)
+    data_dir = Path(config.data_dir)
+    existed = exists(data_dir)
+    storage = open_storage(data_dir, None if existed else _identity(config, make_context))
     recovered = storage.recover()
     if recovered.hard_state.term == 0:
         _begin(config, storage)
@@ -120,18 +121,12 @@ def resume(
     Raises StorageError if the snapshot cannot be read.
     """
     machine = ServerMachine((V3(storage.revisions), History(storage.history)))
-    snapshot = NOTHING
+    snapshot = recovered.snapshot or NOTHING
     if recovered.snapshot is not None:
-        snapshot = recovered.snapshot
         machine.restore(storage.read_snapshot(snapshot))
     identity = storage.identity
-    raft = Raft(
-        identity.node_id,
-        Recovered(recovered.hard_state, snapshot, recovered.entries),
-        core,
-        chance,
-        int(clock.monotonic() * 1000),
-    )
+    state = Recovered(recovered.hard_state, snapshot, recovered.entries)
+    raft = Raft(identity.node_id, state, core, chance, int(clock.monotonic() * 1000))
     log.info(
         "member",
         id=format_id(identity.node_id),
@@ -159,20 +154,9 @@ def _members(config: Config) -> dict[int, tuple[str, ...]]:
     return {member_id(urls, token): urls for urls in config.initial_cluster.values()}
 
 
-def _open(config: Config, make_context: MakeContext) -> Storage:
-    """The data directory as it is, or a new one for a member that has none.
-
-    Raises StartError, ConfigError, StorageError.
-    """
-    data_dir = Path(config.data_dir)
-    if exists(data_dir):
-        return open_storage(data_dir, None)
-    check_bootstrap(config, resolve=_resolve)
-    return open_storage(data_dir, _identity(config, make_context))
-
-
 def _identity(config: Config, make_context: MakeContext) -> Identity:
-    """Who a member without data is. Raises StartError."""
+    """Who a member without data is. Raises StartError, ConfigError."""
+    check_bootstrap(config, resolve=_resolve)
     cluster = config.initial_cluster
     if config.initial_cluster_state == "existing":
         return Identity(*join(cluster, config.name, _resolve, make_context), config.name)
@@ -228,7 +212,12 @@ def force_new_cluster(storage: Storage, recovered: Durable) -> None:
     have been acknowledged. Raises StartError if this member is none of its cluster.
     """
     me = storage.identity.node_id
-    configuration, index = _end_of(recovered)
+    snapshot = recovered.snapshot or NOTHING
+    configuration, index = snapshot.configuration, snapshot.index
+    for entry in recovered.entries:
+        if entry.index > index and entry.kind == CONFIGURATION:
+            configuration = decode_data(entry.data).configuration
+        index = max(index, entry.index)
     if me not in configuration.voters + configuration.learners:
         raise StartError("cannot force a new cluster: this member's data do not show it in any")
     state = recovered.hard_state
@@ -246,14 +235,3 @@ def force_new_cluster(storage: Storage, recovered: Durable) -> None:
         entries.append(Entry(index, state.term, CONFIGURATION, data))
     storage.append(entries, HardState(state.term, state.vote, index))
     log.warning("forcing a new cluster", member=format_id(me), commit_index=index)
-
-
-def _end_of(recovered: Durable) -> tuple[Configuration, int]:
-    """The configuration at the end of the log, and where that is."""
-    configuration, index = Configuration(()), 0
-    if recovered.snapshot is not None:
-        configuration, index = recovered.snapshot.configuration, recovered.snapshot.index
-    for entry in recovered.entries:
-        if entry.index > index and entry.kind == CONFIGURATION:
-            configuration = decode_data(entry.data).configuration
-    return configuration, max(index, recovered.entries[-1].index if recovered.entries else 0)

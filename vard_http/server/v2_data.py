@@ -30,8 +30,8 @@ _OWN: Final = "own"
 class OwnV3:
     """following.Etcd: this member's v3 API, asked as its JSON is, but without a connection."""
 
-    def __init__(self) -> None:
-        self.api: V3Api | None = None
+    api: V3Api
+    """Set once it is made, before the first request."""
 
     async def call(self, call: Call[T]) -> T:
         """Make a call; raises what it raises."""
@@ -47,7 +47,6 @@ class OwnV3:
             yield line
 
     async def _ask(self, request: Request) -> Any:
-        assert self.api is not None
         path = request.target.removeprefix("/v3/")
         return await self.api.ask(path, request.body or b"", request.token or "")
 

@@ -43,7 +43,9 @@ def open_storage(
             raise StorageError(
                 f"{data_dir} holds no {DATABASE}; check the path of the data directory"
             )
-        _make_directory(data_dir)
+        if not data_dir.is_dir():
+            data_dir.mkdir(mode=0o700, parents=True)
+            fsync_directory(data_dir.parent)
         lock = DirectoryLock(data_dir)
         try:
             return _open_locked(data_dir / DATABASE, lock, identity, migrations)
@@ -62,12 +64,6 @@ def _refuse_etcd(data_dir: Path) -> None:
                 f"it is; `vard-http import --data-dir {data_dir} --into DIR` makes a data "
                 "directory of what it holds, to be given here instead"
             )
-
-
-def _make_directory(data_dir: Path) -> None:
-    if not data_dir.is_dir():
-        data_dir.mkdir(mode=0o700, parents=True)
-        fsync_directory(data_dir.parent)
 
 
 def _open_locked(

@@ -6,10 +6,8 @@ tree is walked from the root downwards, each directory before its children and c
 insertion.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, count
 from typing import Any, Final, TypeAlias, TypeVar
 from zlib import crc32
 
@@ -98,22 +96,20 @@ _decoder: msgspec.msgpack.Decoder[_Chunk] = msgspec.msgpack.Decoder(_Chunk)
 
 def write_image(image: Image) -> Iterator[bytes]:
     """The chunks of `image`, each of about 64 KiB (more only for a single larger value)."""
-    number = 0
+    numbers = count()
 
     def seal(body: _Body) -> bytes:
-        nonlocal number
-        number += 1
         encoded = _encoder.encode(body)
         return crc32(encoded).to_bytes(4, "big") + encoded
 
-    yield seal(_Head(number, _VERSION, image.index, image.stats))
+    yield seal(_Head(next(numbers), _VERSION, image.index, image.stats))
     for events in _batches(_event_entries(image.history)):
-        yield seal(_Events(number, events))
+        yield seal(_Events(next(numbers), events))
     for clients in _batches((entry.size, entry) for entry in image.clients):
-        yield seal(_Clients(number, clients))
+        yield seal(_Clients(next(numbers), clients))
     for entries in _batches(_tree_entries(image.root)):
-        yield seal(_Nodes(number, entries))
-    yield seal(_End(number))
+        yield seal(_Nodes(next(numbers), entries))
+    yield seal(_End(next(numbers)))
 
 
 def read_image(chunks: Iterable[bytes]) -> StoreContent:

@@ -11,7 +11,8 @@ from prometheus_client.core import Metric
 from vard_http.api import Service
 from vard_http.api.metrics import family
 from vard_http.api.passwords import Passwords
-from vard_http.api.request import JSON, Answer, Request, moved, not_found, plain_error
+from vard_http.api.request import JSON, Answer, Request, not_found, plain_error
+from vard_http.api.routes import redirect
 from vard_http.config import Config
 from vard_http.config.setting import Nanoseconds
 from vard_http.mvcc.access import ROOT
@@ -157,7 +158,7 @@ class V3Api:
         if not self._gateway:
             return not_found()
         if request.path == b"/v3":
-            return moved(request.method, b"/v3/", b"/v3/")
+            return redirect(request.method, b"/v3/", b"")
         method = self._by_path.get(request.path)
         if method is None:
             known = request.path.startswith((b"/v3/", b"/v3beta/"))

@@ -4,8 +4,6 @@ What is refused may have been allowed meanwhile, through another member: so this
 once it has all that was acknowledged anywhere, and only then refuses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from vard_http.etcdpb.protobuf import Message
@@ -74,11 +72,8 @@ class Door:
 
     async def allow(self, call: Call, request: Message) -> None:
         """Raises StatusError unless the call may have `request` carried out."""
-
-        def begin(told: Told) -> None:
-            self.judge(call, request, told)
-
-        if (refusal := await later(begin)) is not None:
+        refusal: StatusError | None = await later(lambda told: self.judge(call, request, told))
+        if refusal is not None:
             raise refusal
 
     def allow_here(self, call: Call, request: Message) -> None:

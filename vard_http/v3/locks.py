@@ -7,43 +7,17 @@ with his lease or otherwise, he is told so, and never that he has what he lost.
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from typing import Any, Final
 
 from vard_http.etcdpb import administration as pb
-from vard_http.etcdpb.messages import (
-    Compare,
-    CompareTarget,
-    DeleteRangeRequest,
-    Event,
-    EventType,
-    LeaseGrantRequest,
-    PutRequest,
-    RangeRequest,
-    RequestOp,
-    ResponseHeader,
-    SortOrder,
-    SortTarget,
-    TxnRequest,
-    TxnResponse,
-    WatchCreateRequest,
-    WatchRequest,
-    WatchResponse,
-)
+from vard_http.etcdpb import messages
+from vard_http.etcdpb.messages import RangeRequest, RequestOp, TxnRequest, TxnResponse
 from vard_http.etcdpb.protobuf import Message, decode
 from vard_http.mvcc.errors import UNKNOWN, StatusError
-from vard_http.mvcc.keyvalue import fields_of, key_of
-from vard_http.v3.calls import (
-    ALONE,
-    Call,
-    Method,
-    Methods,
-    OneAsked,
-    Single,
-    Streaming,
-    Unary,
-    ask,
-    in_task,
-)
+from vard_http.mvcc.keyvalue import Fields, fields_of, key_of
+from vard_http.v3 import calls
+from vard_http.v3.calls import ALONE, Call, OneAsked, Single, Streaming, Unary, ask, in_task
 from vard_http.v3.services import Services
 
 LEASE_SECONDS: Final = 60
@@ -64,10 +38,10 @@ class Locks:
     def __init__(self, services: Services) -> None:
         self._services = services
 
-    def methods(self) -> Methods:
+    def methods(self) -> calls.Methods:
         """All of them, by their path."""
         election = "v3electionpb.Election"
-        named: dict[str, Method] = {
+        named: dict[str, calls.Method] = {
             "v3lockpb.Lock/Lock": Unary(pb.LockRequest, in_task(self.lock)),
             "v3lockpb.Lock/Unlock": Unary(pb.UnlockRequest, in_task(self.unlock)),
             f"{election}/Campaign": Unary(pb.CampaignRequest, in_task(self.campaign)),
@@ -86,25 +60,22 @@ class Locks:
         return pb.LockResponse(header=header, key=key)
 
     async def unlock(self, call: Call, request: pb.UnlockRequest) -> pb.Headed:
-        deleted = await self._ask(call, DeleteRangeRequest(key=request.key))
+        deleted = await self._ask(call, messages.DeleteRangeRequest(key=request.key))
         return pb.Headed(header=deleted.header)
 
     async def campaign(self, call: Call, request: pb.CampaignRequest) -> pb.CampaignResponse:
         key, lease, entered = await self._enter(call, request, request.value)
         created = _created(entered)
         leader = pb.LeaderKey(name=request.name, key=key, rev=created, lease=lease)
-        if not entered.succeeded:
-            held = entered.responses[0].response_range
-            assert held is not None
-            if fields_of(held.kvs[0]).value != request.value:
-                await self.proclaim(call, pb.ProclaimRequest(leader=leader, value=request.value))
+        if not entered.succeeded and _found(entered, 0).value != request.value:
+            await self.proclaim(call, pb.ProclaimRequest(leader=leader, value=request.value))
         await self._first(call, key, entered, _NOT_LEADER)
         return pb.CampaignResponse(header=entered.header, leader=leader)
 
     async def proclaim(self, call: Call, request: pb.ProclaimRequest) -> pb.Headed:
         if (leader := request.leader) is None:
             raise _NO_KEY
-        put = PutRequest(key=leader.key, value=request.value, lease=leader.lease)
+        put = messages.PutRequest(key=leader.key, value=request.value, lease=leader.lease)
         changed = await self._ask(call, _if_created(leader, RequestOp(request_put=put)))
         if not changed.succeeded:
             raise _NOT_LEADER
@@ -113,7 +84,7 @@ class Locks:
     async def resign(self, call: Call, request: pb.ResignRequest) -> pb.Headed:
         if (leader := request.leader) is None:
             raise _NO_KEY
-        delete = RequestOp(request_delete_range=DeleteRangeRequest(key=leader.key))
+        delete = RequestOp(request_delete_range=messages.DeleteRangeRequest(key=leader.key))
         changed = await self._ask(call, _if_created(leader, delete))
         return pb.Headed(header=changed.header)
 
@@ -130,19 +101,19 @@ class Locks:
             found = await self._ask(call, _oldest(prefix))
             since = found.header.revision + 1
             if not found.kvs:
-                async with _Watching(self._services, call) as watch:
+                with closing(_Watching(self._services, call)) as watch:
                     watch.begin(prefix, since, _behind(prefix))
                     await watch.next()
                 continue
             await client.send(pb.LeaderResponse(header=found.header, kv=found.kvs[0]))
-            async with _Watching(self._services, call) as watch:
+            with closing(_Watching(self._services, call)) as watch:
                 watch.begin(key_of(found.kvs[0]), since)
                 ended = False
                 while not ended:
                     response = await watch.next()
                     ended = response.canceled
-                    for event in (decode(Event, data) for data in response.events):
-                        if ended := event.type == EventType.DELETE:
+                    for event in (decode(messages.Event, data) for data in response.events):
+                        if ended := event.type == messages.EventType.DELETE:
                             break
                         await client.send(pb.LeaderResponse(header=response.header, kv=event.kv))
 
@@ -153,8 +124,8 @@ class Locks:
         handles: Mapping[type[Message], Callable[[Call, Any], None]] = {
             TxnRequest: self._services.txn,
             RangeRequest: self._services.range,
-            DeleteRangeRequest: self._services.delete_range,
-            LeaseGrantRequest: self._services.grant,
+            messages.DeleteRangeRequest: self._services.delete_range,
+            messages.LeaseGrantRequest: self._services.grant,
         }
         try:
             return await ask(call, handles[type(request)], request)
@@ -167,61 +138,50 @@ class Locks:
         """Put the caller's key, unless it is there; its name, its lease, and what came of it."""
         lease = request.lease
         if not lease:
-            lease = (await self._ask(call, LeaseGrantRequest(TTL=LEASE_SECONDS))).ID
+            lease = (await self._ask(call, messages.LeaseGrantRequest(TTL=LEASE_SECONDS))).ID
         prefix = request.name + b"/"
         key = prefix + f"{lease:x}".encode()
-        put = PutRequest(key=key, value=value, lease=lease)
+        put = messages.PutRequest(key=key, value=value, lease=lease)
         oldest = RequestOp(request_range=_oldest(prefix))
-        entered = await self._ask(
-            call,
-            TxnRequest(
-                compare=[Compare(key=key, target=CompareTarget.CREATE, create_revision=0)],
-                success=[RequestOp(request_put=put), oldest],
-                failure=[RequestOp(request_range=RangeRequest(key=key)), oldest],
-            ),
-        )
-        return key, lease, entered
+        enter = _if_created(pb.LeaderKey(key=key, rev=0), RequestOp(request_put=put), oldest)
+        enter.failure = [RequestOp(request_range=RangeRequest(key=key)), oldest]
+        return key, lease, await self._ask(call, enter)
 
     async def _first(
         self, call: Call, key: bytes, entered: TxnResponse, gone: StatusError
-    ) -> ResponseHeader | None:
+    ) -> messages.ResponseHeader | None:
         """Wait until the caller's key is the oldest; the header of what told so.
 
         Raises `gone` if the key goes meanwhile. If the caller does, it is deleted.
         """
-        created, oldest = _created(entered), entered.responses[1].response_range
-        assert oldest is not None
-        if fields_of(oldest.kvs[0]).created == created:
+        created = _created(entered)
+        if _found(entered, 1).created == created:
             return entered.header
         try:
             return await self._wait(call, key, created, gone)
         except asyncio.CancelledError:
             left = Single(call.metadata, call.peer, call.names)
             left.answered.add_done_callback(lambda done: done.cancelled() or done.exception())
-            self._services.delete_range(left, DeleteRangeRequest(key=key))
+            self._services.delete_range(left, messages.DeleteRangeRequest(key=key))
             raise
 
     async def _wait(
         self, call: Call, key: bytes, created: int, gone: StatusError
-    ) -> ResponseHeader | None:
+    ) -> messages.ResponseHeader | None:
         prefix = key[: key.rindex(b"/") + 1]
         before = _oldest(prefix)
-        before.sort_order, before.max_create_revision = SortOrder.DESCEND, created - 1
-        look = TxnRequest(
-            success=[
-                RequestOp(request_range=RangeRequest(key=key, min_create_revision=created)),
-                RequestOp(request_range=before),
-            ]
-        )
+        before.sort_order, before.max_create_revision = messages.SortOrder.DESCEND, created - 1
+        mine = RangeRequest(key=key, min_create_revision=created)
+        look = TxnRequest(success=[RequestOp(request_range=one) for one in (mine, before)])
         while True:
             found = await self._ask(call, look)
             own, older = (one.response_range for one in found.responses)
             if not own.kvs:
                 raise gone
             if not older.kvs:
-                header: ResponseHeader = found.header
+                header: messages.ResponseHeader = found.header
                 return header
-            async with _Watching(self._services, call) as watch:
+            with closing(_Watching(self._services, call)) as watch:
                 for watched in (key, key_of(older.kvs[0])):
                     watch.begin(watched, found.header.revision + 1, deletions=True)
                 await watch.next()
@@ -237,8 +197,8 @@ def _oldest(prefix: bytes) -> RangeRequest:
         key=prefix,
         range_end=_behind(prefix),
         limit=1,
-        sort_order=SortOrder.ASCEND,
-        sort_target=SortTarget.CREATE,
+        sort_order=messages.SortOrder.ASCEND,
+        sort_target=messages.SortTarget.CREATE,
     )
 
 
@@ -247,15 +207,21 @@ def _created(entered: TxnResponse) -> int:
     if entered.succeeded:
         assert entered.header is not None
         return entered.header.revision
-    held = entered.responses[0].response_range
-    assert held is not None
-    return fields_of(held.kvs[0]).created
+    return _found(entered, 0).created
 
 
-def _if_created(leader: pb.LeaderKey, operation: RequestOp) -> TxnRequest:
-    target = CompareTarget.CREATE
-    mine = Compare(key=leader.key, target=target, create_revision=leader.rev)
-    return TxnRequest(compare=[mine], success=[operation])
+def _found(entered: TxnResponse, number: int) -> Fields:
+    """The key that operation `number` of a transaction has read."""
+    answer = entered.responses[number].response_range
+    assert answer is not None
+    return fields_of(answer.kvs[0])
+
+
+def _if_created(leader: pb.LeaderKey, *operations: RequestOp) -> TxnRequest:
+    """They are carried out if the key was created at `leader.rev`; 0: if there is none."""
+    target = messages.CompareTarget.CREATE
+    mine = messages.Compare(key=leader.key, target=target, create_revision=leader.rev)
+    return TxnRequest(compare=[mine], success=list(operations))
 
 
 class _Watching(Single):
@@ -263,31 +229,30 @@ class _Watching(Single):
 
     def __init__(self, services: Services, call: Call) -> None:
         super().__init__(call.metadata, call.peer, call.names)
-        self._responses: asyncio.Queue[WatchResponse] = asyncio.Queue()
+        self._responses: asyncio.Queue[messages.WatchResponse] = asyncio.Queue()
         self._receiver = services.watch(self)
 
     @property
     def busy(self) -> bool:
         return self._responses.qsize() >= _UNREAD
 
-    async def __aenter__(self) -> "_Watching":
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
+    def close(self) -> None:
         self._receiver.close()
 
     def begin(self, key: bytes, since: int, end: bytes = b"", *, deletions: bool = False) -> None:
         """Watch one more key, or range."""
         filters = [0] if deletions else []
-        create = WatchCreateRequest(key=key, range_end=end, start_revision=since, filters=filters)
-        self._receiver.receive(WatchRequest(create_request=create))
+        create = messages.WatchCreateRequest(
+            key=key, range_end=end, start_revision=since, filters=filters
+        )
+        self._receiver.receive(messages.WatchRequest(create_request=create))
 
     def send(self, response: Message, _: Sequence[bytes] = ALONE) -> None:
-        assert isinstance(response, WatchResponse)
+        assert isinstance(response, messages.WatchResponse)
         if response.events or response.canceled:
             self._responses.put_nowait(response)
 
-    async def next(self) -> WatchResponse:
+    async def next(self) -> messages.WatchResponse:
         """The next events; none if what was asked for is compacted. Raises StatusError."""
         response = await self._responses.get()
         if self._responses.empty():

@@ -2,17 +2,16 @@
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Final
+from dataclasses import dataclass, field
+from typing import Final
 
 from prometheus_client.core import Metric
 
 from vard_http.api.metrics import family
+from vard_http.mvcc.part import V3
 from vard_http.v3.calls import Method, Methods, Unary
 
-if TYPE_CHECKING:
-    from vard_http.mvcc.part import V3
-
-_CODES: Final = (
+CODE_NAMES: Final = (
     "OK",
     "Canceled",
     "Unknown",
@@ -36,19 +35,17 @@ _CODES: Final = (
 _SERVER_STREAMS: Final = frozenset({b"Snapshot", b"Observe"})
 
 
+@dataclass(slots=True)
 class Calls:
     """Those of one method that came over gRPC; `received` and `sent` are messages of streams."""
 
-    __slots__ = ("handled", "received", "received_bytes", "sent", "sent_bytes", "started")
-
-    def __init__(self) -> None:
-        self.started = 0
-        self.handled: Counter[int] = Counter()
-        """By the code of the status."""
-        self.received = 0
-        self.sent = 0
-        self.received_bytes = 0
-        self.sent_bytes = 0
+    started: int = 0
+    handled: Counter[int] = field(default_factory=Counter)
+    """By the code of the status."""
+    received: int = 0
+    sent: int = 0
+    received_bytes: int = 0
+    sent_bytes: int = 0
 
 
 def of_calls(methods: Methods, calls: Mapping[bytes, Calls]) -> Iterator[Metric]:
@@ -60,7 +57,7 @@ def of_calls(methods: Methods, calls: Mapping[bytes, Calls]) -> Iterator[Metric]
         started[labels] = counted.started
         received[labels] = counted.started if unary else counted.received
         sent[labels] = counted.handled[0] if unary else counted.sent
-        for code, name in enumerate(_CODES):
+        for code, name in enumerate(CODE_NAMES):
             handled[name, *labels] = counted.handled[code]
     names = ("grpc_method", "grpc_service", "grpc_type")
     yield family("grpc_server_started_total", started, *names)
@@ -79,7 +76,7 @@ def _labels(path: bytes, method: Method) -> tuple[str, str, str]:
     return name.decode(), service.decode(), "unary" if isinstance(method, Unary) else kind
 
 
-def of_store(part: "V3") -> Iterator[Metric]:
+def of_store(part: V3) -> Iterator[Metric]:
     """Of keys, leases and watches."""
     revisions, hub, done = part.store.revisions, part.hub, part.store.done
     for name, value in (
@@ -95,11 +92,7 @@ def of_store(part: "V3") -> Iterator[Metric]:
         ("server_lease_expired_total", done.expired),
     ):
         yield family(f"etcd_debugging_{name}", value)
-    for operation, count in (
-        ("delete", done.deletes),
-        ("put", done.puts),
-        ("range", done.ranges),
-        ("txn", done.txns),
-    ):
+    counts = {"delete": done.deletes, "put": done.puts, "range": done.ranges, "txn": done.txns}
+    for operation, count in counts.items():
         yield family(f"etcd_debugging_mvcc_{operation}_total", count)
         yield family(f"etcd_mvcc_{operation}_total", count)

@@ -94,12 +94,11 @@ class Relay:
         if leader is None or not leader.peer_urls:
             return None
         url = leader.peer_urls[0]
-        context = self._make_context() if url.startswith("https") else None
         try:
             async with self._session.post(
                 url + PATH.decode(),
                 data=encode_answers(questions),
-                ssl=context if context is not None else True,
+                ssl=self._make_context() if url.startswith("https") else True,
                 timeout=aiohttp.ClientTimeout(self._node.settings.election_timeout),
             ) as response:
                 return _decode_answers(await response.read()) if response.status == 200 else None

@@ -4,43 +4,25 @@ import asyncio
 import functools
 import random
 from collections.abc import Sequence
-from typing import Final
 
 import structlog
 
-from vard_http.etcdpb.messages import (
-    LeaseKeepAliveRequest,
-    LeaseKeepAliveResponse,
-    ResponseHeader,
-    WatchRequest,
-    WatchResponse,
-)
-from vard_http.mvcc.errors import (
-    INTERNAL,
-    INVALID_ARGUMENT,
-    PERMISSION_DENIED,
-    UNAUTHENTICATED,
-    StatusError,
-)
+from vard_http.etcdpb import messages
+from vard_http.etcdpb.messages import WatchRequest, WatchResponse
+from vard_http.mvcc.errors import INTERNAL, StatusError
 from vard_http.mvcc.watches import WatchStream
 from vard_http.v3.calls import ALONE, Call
 from vard_http.v3.door import Door
 from vard_http.v3.host import MORE_THAN_REQUEST, Host, ServiceLimits
+from vard_http.v3.metrics import CODE_NAMES
 
 log = structlog.get_logger("v3")
-
-_CODES: Final = {
-    INVALID_ARGUMENT: "InvalidArgument",
-    PERMISSION_DENIED: "PermissionDenied",
-    UNAUTHENTICATED: "Unauthenticated",
-}
-"""In the words of Go, by which watches tell why they are refused."""
 
 
 class KeepAlive:
     """A stream of keepalives: each request is answered, in their order."""
 
-    request = LeaseKeepAliveRequest
+    request = messages.LeaseKeepAliveRequest
 
     def __init__(self, member: Host, door: Door, call: Call) -> None:
         self._member = member
@@ -49,7 +31,7 @@ class KeepAlive:
         self._waiting = 0
         self._half_closed = False
 
-    def receive(self, request: LeaseKeepAliveRequest) -> None:
+    def receive(self, request: messages.LeaseKeepAliveRequest) -> None:
         self._waiting += 1
         renewed = functools.partial(self._renewed, request.ID)
         self._door.admit(self._call, request, lambda: self._member.renew(request.ID, renewed))
@@ -58,9 +40,9 @@ class KeepAlive:
         if isinstance(seconds, StatusError):
             self._call.end(seconds)
             return
-        header = ResponseHeader(revision=self._member.store.revisions.revision)
+        header = messages.ResponseHeader(revision=self._member.store.revisions.revision)
         self._member.fill(header)
-        self._call.send(LeaseKeepAliveResponse(header=header, ID=lease, TTL=seconds))
+        self._call.send(messages.LeaseKeepAliveResponse(header=header, ID=lease, TTL=seconds))
         self._waiting -= 1
         self._end_if_done()
 
@@ -124,7 +106,7 @@ class WatchCall:
             self._stream.receive(request)
             self._member.catch_up()
         elif not self._call.over:
-            reason = f"rpc error: code = {_CODES[refusal.code]} desc = {refusal.text}"
+            reason = f"rpc error: code = {CODE_NAMES[refusal.code]} desc = {refusal.text}"
             self._stream.refuse(reason)
 
     def half_close(self) -> None:

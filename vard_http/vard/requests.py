@@ -2,7 +2,6 @@
 
 import functools
 from collections.abc import Callable, Iterable
-from typing import Final
 
 import msgspec
 
@@ -14,9 +13,6 @@ from vard_http.vard.codec import Request, error, not_leader, response
 
 Reply = Callable[[bytes | None], None]
 """Takes the answer's frame; empty: there is none; None: what became of the request is unknown."""
-
-_UNAUTHORIZED: Final = b"it requires user authentication"
-_NO_SPACE: Final = b"there is no space left"
 
 
 class Asked(msgspec.Struct, eq=False):
@@ -44,25 +40,17 @@ class Requests:
             return
         asked = msgspec.structs.astuple(request)
         command = ClientRequest(node.clock.time_ns(), client, *asked)
-        reason = self._refusal(request, command)
-        if reason:
-            reply(error(request.number, request.key, reason))
+        if node.store.auth_enabled():
+            guest, key = self._accounts.role(GUEST), command.path[2:] or b"/"
+            if guest is None or not allows(guest, key, write=request.writes, recursive=False):
+                reply(error(request.number, request.key, b"it requires user authentication"))
+                return
+        if node.quota.refuses(command.added_bytes):
+            reply(error(request.number, request.key, b"there is no space left"))
             return
         waiting = Asked(client, request.number, reply)
         self._waiting.add(waiting)
         node.propose_as_leader(command, functools.partial(self._done, waiting))
-
-    def _refusal(self, request: Request, command: ClientRequest) -> bytes:
-        """Why nothing is proposed; empty if there is no reason."""
-        store = self._node.store
-        if store.auth_enabled():
-            guest = self._accounts.role(GUEST)
-            key = command.path[2:] or b"/"
-            if guest is None or not allows(guest, key, write=request.writes, recursive=False):
-                return _UNAUTHORIZED
-        if self._node.quota.refuses(command.added_bytes):
-            return _NO_SPACE
-        return b""
 
     def _done(self, waiting: Asked, outcome: object) -> None:
         if isinstance(outcome, NotLeader):

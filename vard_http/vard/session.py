@@ -125,7 +125,12 @@ class Session(asyncio.Protocol):
             self.abort()
         finally:
             self._working = False
-        self._regulate()
+        if self._transport is not None:
+            if len(self._buffer) <= MAX_AHEAD:
+                self._transport.resume_reading()
+            else:
+                self._transport.pause_reading()
+            self._note_held()
 
     @property
     def _has_room(self) -> bool:
@@ -162,16 +167,6 @@ class Session(asyncio.Protocol):
             self._transport.write(frame)
         if self._buffer:
             self._work()
-
-    def _regulate(self) -> None:
-        transport = self._transport
-        if transport is None:
-            return
-        if len(self._buffer) <= MAX_AHEAD:
-            transport.resume_reading()
-        else:
-            transport.pause_reading()
-        self._note_held()
 
     def _note_held(self) -> None:
         """Tell the crowd what is kept for the client, and until when it has to go on, if it has."""

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from vard_http.config import ConfigError, InformationRequested, check_bootstrap, load
-from vard_http.config.table import ETCD_SETTINGS, INERT
+from vard_http.config.table import ETCD_SETTINGS
 
 # Variables and flags. What is wrong with them we say in our own words.
 COMMAND_LINES = """
@@ -152,7 +152,7 @@ def told(words: str = "") -> set[str]:
 
 def test_each_flag_is_told_and_which_have_no_effect() -> None:
     assert {name for name, _ in flags_of_etcd()} <= told()
-    assert told("no effect") == {setting.name for setting in INERT}
+    assert told("no effect") == {one.name for one in ETCD_SETTINGS.values() if one.no_effect}
 
 
 def test_each_flag_with_an_effect_is_tried_on_a_server() -> None:

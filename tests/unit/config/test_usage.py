@@ -5,7 +5,9 @@ import re
 import pytest
 
 from vard_http.config import usage, version_text
-from vard_http.config.table import ACTIVE, ETCD_SETTINGS, USAGE_LINE
+from vard_http.config.table import ETCD_SETTINGS, USAGE_LINE
+
+ACTIVE = [one for one in ETCD_SETTINGS.values() if not one.no_effect]
 
 
 @pytest.mark.parametrize("name", [*ETCD_SETTINGS, "me", "node", "port", "dbpath"])

@@ -134,5 +134,5 @@ def test_a_key_for_another_method_is_refused(
 
 
 def test_only_who_wants_signed_tokens_loads_what_makes_them() -> None:
-    told = "import sys, vard_http.server.roles; print('jwt' in sys.modules)"
+    told = "import sys, vard_http.cli; print('jwt' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", told]) == b"False\n"

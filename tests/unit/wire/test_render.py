@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from vard_http.api.request import TEXT, method_not_allowed, moved, not_found
+from vard_http.api.request import TEXT, method_not_allowed, not_found
+from vard_http.api.routes import redirect
 from vard_http.wire.answers import MAX_MEASURED_BODY, PHRASES, Answer, header_block, header_pairs
 from vard_http.wire.http1 import Fields, Head
 from vard_http.wire.render import Cors, DateClock, chunk, render, render_stream
@@ -189,11 +190,11 @@ def test_fixed_answers() -> None:
 
 def test_a_redirect_has_a_page_for_browsers_only() -> None:
     html = (b"Content-Type", b"text/html; charset=utf-8")
-    location = (b"Location", b"/a?b&c")
-    assert moved(b"GET", b"/a?b&c", b"/a?b&c<\"'>") == Answer(
+    location = (b"Location", b"/a?b&c<\"'>")
+    assert redirect(b"GET", b"/a", b"b&c<\"'>") == Answer(
         301,
         (html, location),
         b'<a href="/a?b&amp;c&lt;&#34;&#39;&gt;">Moved Permanently</a>.\n\n',
     )
-    assert moved(b"HEAD", b"/a?b&c", b"/a?b&c") == Answer(301, (html, location))
-    assert moved(b"PUT", b"/a?b&c", b"/a?b&c") == Answer(301, (location,))
+    assert redirect(b"HEAD", b"/a", b"b&c<\"'>") == Answer(301, (html, location))
+    assert redirect(b"PUT", b"/a", b"b&c<\"'>") == Answer(301, (location,))

@@ -4,6 +4,7 @@ import asyncio
 import random
 import time
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -30,14 +31,10 @@ class ClusterFile(msgspec.Struct):
     peer_urls: tuple[str, ...] = msgspec.field(name="PeerURLs", default=())
 
 
-_decode_file = msgspec.json.Decoder(ClusterFile).decode
-_decode_members = msgspec.json.Decoder(list[RemoteMember]).decode
-
-
 def read_peer_urls(path: Path) -> tuple[str, ...] | None:
     """None if there is no file. Raises OSError, also for a file that holds something else."""
     try:
-        return _decode_file(path.read_bytes()).peer_urls
+        return msgspec.json.decode(path.read_bytes(), type=ClusterFile).peer_urls
     except FileNotFoundError:
         return None
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -50,6 +47,7 @@ def write_peer_urls(path: Path, peer_urls: Sequence[str]) -> None:
         file.write(msgspec.json.encode(ClusterFile(tuple(peer_urls))))
 
 
+@dataclass(eq=False)
 class Upstreams:
     """The client URLs of the members, in a random order that changes whenever they are asked anew.
 
@@ -57,22 +55,12 @@ class Upstreams:
     the file that keeps `peer_urls` up to date.
     """
 
-    def __init__(
-        self,
-        config: Config,
-        peer_urls: Iterable[str],
-        path: Path,
-        session: aiohttp.ClientSession,
-        security: Security,
-    ) -> None:
-        self._failure_wait = config.proxy_failure_wait / 1000
-        self._interval = config.proxy_refresh_interval / 1000
-        self._peer_urls = tuple(peer_urls)
-        self._path = path
-        self._session = session
-        self._security = security
-        self._rest_until: dict[str, float] = {}
-        self._told = False
+    config: Config
+    peer_urls: Sequence[str]
+    path: Path
+    session: aiohttp.ClientSession
+    security: Security
+    _rest_until: dict[str, float] = field(default_factory=dict)
 
     def available(self) -> list[str]:
         """Those that do not rest, in the order in which to try them."""
@@ -82,7 +70,7 @@ class Upstreams:
     def failed(self, url: str) -> None:
         """Let an endpoint rest, unless it does already."""
         if url in self.available():
-            self._rest_until[url] = time.monotonic() + self._failure_wait
+            self._rest_until[url] = time.monotonic() + self.config.proxy_failure_wait / 1000
             log.warning(f"marked endpoint {url} unavailable")
 
     def replace(self, urls: Iterable[str]) -> None:
@@ -92,10 +80,11 @@ class Upstreams:
 
     async def follow(self) -> None:
         """Refresh until cancelled."""
+        told = False
         while True:
-            interval, available = self._interval, self.available()
-            if available and not self._told:
-                self._told = True
+            interval, available = self.config.proxy_refresh_interval / 1000, self.available()
+            if available and not told:
+                told = True
                 log.info("endpoints found", urls=available)
             if not available and interval >= DEFAULT_INTERVAL:
                 interval = IMPATIENT_INTERVAL
@@ -110,24 +99,24 @@ class Upstreams:
         if not peer_urls:
             return
         try:
-            write_peer_urls(self._path, peer_urls)
+            write_peer_urls(self.path, peer_urls)
         except OSError as error:
             log.warning(f"error on writing urls: {error}")
             return
-        if peer_urls != self._peer_urls:
-            log.info("updated peer urls in cluster file", old=self._peer_urls, new=peer_urls)
-        self._peer_urls = peer_urls
+        if peer_urls != self.peer_urls:
+            log.info("updated peer urls in cluster file", old=self.peer_urls, new=peer_urls)
+        self.peer_urls = peer_urls
 
     async def _members(self) -> list[RemoteMember]:
-        for url in self._peer_urls:
+        for url in self.peer_urls:
             try:
-                async with self._session.get(
+                async with self.session.get(
                     f"{url}/members",
-                    ssl=self._security.client_context(),
+                    ssl=self.security.client_context(),
                     timeout=aiohttp.ClientTimeout(total=ASK_SECONDS),
                     raise_for_status=True,
                 ) as response:
-                    return _decode_members(await response.read())
+                    return msgspec.json.decode(await response.read(), type=list[RemoteMember])
             except (aiohttp.ClientError, OSError, TimeoutError, msgspec.MsgspecError) as error:
                 log.warning(f"could not get cluster response from {url}: {error}")
         log.warning("could not retrieve cluster information from the given URLs")

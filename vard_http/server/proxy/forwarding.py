@@ -11,7 +11,6 @@ import msgspec
 import structlog
 from multidict import CIMultiDict
 from prometheus_client.core import Metric
-from prometheus_client.registry import Collector
 from yarl import URL
 
 from vard_http.api.metrics import exposition, family
@@ -23,7 +22,7 @@ from vard_http.node import Histogram
 from vard_http.node.measures import REQUEST_SECONDS
 from vard_http.server.proxy.endpoints import Upstreams
 from vard_http.wire import BadRequest, BrokenBody, Cors, Head, Reply, Site
-from vard_http.wire.answers import PHRASES, header_pairs
+from vard_http.wire.answers import PHRASES, header_block, header_pairs
 from vard_http.wire.http1 import all_fields
 from vard_http.wire.render import LAST_CHUNK, chunk
 from vard_http.wire.tls import Security
@@ -42,10 +41,8 @@ METRICS_PATH: Final = b"/metrics"
 _ADDED: Final = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
 """Headers that aiohttp would add of its own."""
 
-_NOT_IMPLEMENTED: Final = Answer(501, (), cors=False)
 
-
-class ProxyMetrics(Collector):
+class ProxyMetrics:
     """Counts requests by method; families without a sample are left out, as in etcd."""
 
     def __init__(self) -> None:
@@ -111,7 +108,7 @@ class ProxySite(Site):
         if path == METRICS_PATH:
             return path
         if self._readonly and method != b"GET":
-            return _NOT_IMPLEMENTED
+            return Answer(501, (), cors=False)
         if method == b"OPTIONS":
             return Answer(200, ())
         if path == CONFIG_PATH and method != b"GET":
@@ -124,7 +121,7 @@ class ProxySite(Site):
     def serve(self, head: Head, place: bytes, body: bytes | BrokenBody, reply: Reply) -> None:
         if place == METRICS_PATH:
             accepted = head.fields.get(b"accept-encoding")
-            reply.respond(bare(exposition(self._metrics, accepted)))
+            reply.respond(bare(exposition(self._metrics.collect(), accepted)))
         elif place == CONFIG_PATH:
             text = msgspec.json.encode({"endpoints": self._endpoints.available()}) + b"\n"
             reply.respond(Answer(200, (), text, guessed=TEXT))
@@ -236,8 +233,7 @@ def response_block(received: Pairs, ours: Pairs) -> bytes:
         for name, value in received
         if name.lower() not in SINGLE_HOP
     ]
-    together = sorted([*ours, *theirs], key=lambda pair: pair[0])
-    return b"".join(b"%b: %b\r\n" % pair for pair in together)
+    return header_block(tuple(sorted([*ours, *theirs], key=lambda pair: pair[0])))
 
 
 MEASURED: Final = 512

@@ -26,11 +26,6 @@ IDLE_SECONDS: Final = 90.0
 """For how long unused connections to endpoints stay open, as in Go."""
 
 
-def is_proxy_directory(data_dir: Path) -> bool:
-    """Whether a proxy has been run there before."""
-    return (data_dir / DIRECTORY).exists()
-
-
 async def run_proxy(config: Config) -> signal.Signals:
     """Serve until a signal comes, which is returned.
 
@@ -43,11 +38,12 @@ async def run_proxy(config: Config) -> signal.Signals:
     own = for_clients.settings
     to_members = for_clients if own.cert_file or own.trusted_ca_file else among_peers
     listening = bind(config.listen_client_urls)
-    path = _directory(config) / "cluster"
+    path = Path(config.data_dir, DIRECTORY, "cluster")
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     peer_urls = await _peer_urls(config, path)
     async with AsyncExitStack() as stack:
         session = await stack.enter_async_context(_session())
-        endpoints = Upstreams(config, peer_urls, path, session, among_peers)
+        endpoints = Upstreams(config, tuple(peer_urls), path, session, among_peers)
         await unless_stopped(endpoints.refresh())
         following = asyncio.ensure_future(endpoints.follow())
         stack.callback(following.cancel)
@@ -76,13 +72,6 @@ def _session() -> aiohttp.ClientSession:
         max_line_size=1 << 20,
         max_field_size=1 << 20,
     )
-
-
-def _directory(config: Config) -> Path:
-    """The proxy's own directory, which is made. Raises OSError."""
-    directory = Path(config.data_dir, DIRECTORY)
-    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    return directory
 
 
 async def _peer_urls(config: Config, path: Path) -> Sequence[str]:

@@ -3,9 +3,10 @@
 import contextlib
 import ssl
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final
+from typing import Any, Final
 
 from vard_http.config.model import TlsSettings
+from vard_http.config.setting import CIPHERS
 
 Check = Callable[[ssl.SSLObject], None]
 """Raises HandshakeFailed if the other end's certificate will not do."""
@@ -62,15 +63,8 @@ class Context(ssl.SSLContext):
     sslobject_class = TlsSession
     check: Check | None = None
 
-    def wrap_bio(
-        self,
-        incoming: ssl.MemoryBIO,
-        outgoing: ssl.MemoryBIO,
-        server_side: bool = False,
-        server_hostname: str | bytes | None = None,
-        session: ssl.SSLSession | None = None,
-    ) -> TlsSession:
-        made = super().wrap_bio(incoming, outgoing, server_side, server_hostname, session)
+    def wrap_bio(self, incoming: Any, outgoing: Any, *args: Any, **kwargs: Any) -> TlsSession:
+        made = super().wrap_bio(incoming, outgoing, *args, **kwargs)
         assert isinstance(made, TlsSession)
         made.outgoing, made.check = outgoing, self.check
         return made
@@ -122,8 +116,6 @@ def read(path: str) -> bytes:
 def describe(error: Exception) -> str:
     if isinstance(error, ssl.SSLCertVerificationError) and error.verify_message:
         return f"certificate verify failed: {error.verify_message}"
-    if isinstance(error, HandshakeFailed):
-        return str(error)
     # Python's own errors of this class, not from OpenSSL, have no reason.
     reason = getattr(error, "reason", None)
     if isinstance(reason, str):
@@ -179,17 +171,4 @@ def openssl_names(suites: Iterable[str]) -> list[str]:
 
     The suites of TLS 1.3 are left out: neither Go nor Python's ssl lets one choose among them.
     """
-    return [_openssl_name(suite) for suite in suites if "_WITH_" in suite]
-
-
-def _openssl_name(suite: str) -> str:
-    exchange, _, cipher = suite.removeprefix("TLS_").partition("_WITH_")
-    parts = [] if exchange == "RSA" else exchange.split("_")
-    if cipher.startswith("CHACHA20"):
-        return "-".join([*parts, "CHACHA20-POLY1305"])
-    if cipher.startswith("3DES"):
-        return "-".join([*parts, "DES-CBC3-SHA"])
-    # OpenSSL writes AES128 in one word, and leaves out the mode it once had only one of.
-    name, size, *mode = [*cipher.replace("RC4_128", "RC4").split("_"), ""]
-    joined = f"{name}{size}" if name == "AES" else f"{name}-{size}"
-    return "-".join([*parts, joined, *(part for part in mode if part not in ("", "CBC"))])
+    return [name for suite in suites for name in CIPHERS[suite]]

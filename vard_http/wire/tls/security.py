@@ -1,8 +1,16 @@
-"""The TLS of one side: contexts for those who call and those who are called, kept up to date."""
+"""The TLS of one side: its contexts, kept up to date, and whose certificates it accepts.
 
+The rules for names are those of Go's crypto/x509 and of etcd's pkg/transport.
+"""
+
+import asyncio
+import contextlib
+import ipaddress
 import os
+import socket
 import ssl
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import Any
 
 import structlog
@@ -10,17 +18,13 @@ from cryptography import x509
 
 from vard_http.config.model import TlsSettings
 from vard_http.govalues import quote
-from vard_http.wire.tls.contexts import (
-    Context,
-    HandshakeFailed,
-    TlsError,
-    client_context,
-    read,
-    server_context,
-)
-from vard_http.wire.tls.names import common_name, is_valid_for
+from vard_http.wire.tls import contexts
+from vard_http.wire.tls.contexts import Context, HandshakeFailed, TlsError, read
 
 log = structlog.get_logger("tls")
+
+Certificate = Mapping[str, Any]
+"""As `ssl.SSLObject.getpeercert()` gives it; empty if there is none."""
 
 Version = tuple[int, int, int, int] | None
 
@@ -39,7 +43,6 @@ class Security:
                 "AllowedCN and AllowedHostname are mutually exclusive"
                 f" (cn={quote(settings.allowed_cn)}, hostname={quote(settings.allowed_hostname)})"
             )
-        self._revocations = RevocationList(settings.crl_file) if settings.crl_file else None
         self._versions = self._read_versions()
         try:
             ca_file = settings.trusted_ca_file
@@ -76,20 +79,21 @@ class Security:
     def _build(self) -> tuple[Context, Context]:
         settings, authorities = self.settings, self._authorities
         return (
-            server_context(settings, authorities, self._check_caller),
-            client_context(settings, authorities, self._check_name),
+            contexts.server_context(settings, authorities, self._check_caller),
+            contexts.client_context(settings, authorities, self._check_name),
         )
 
     def _check_caller(self, session: ssl.SSLObject) -> None:
         self._check_name(session)
-        if self._revocations is None:
+        if not (path := self.settings.crl_file):
             return
         try:
-            serial = self._revocations.revoked(presented_serials(session))
+            serials, listed = presented_serials(session), _revocations(path, version_of(path))
         except (OSError, ValueError) as error:
             raise HandshakeFailed(f"no usable revocation list: {error.args[-1]}") from error
-        if serial is not None:
-            raise HandshakeFailed(f"certificate serial {serial:x} revoked")
+        for serial in serials:  # as in etcd, whoever has issued it
+            if listed.get_revoked_certificate_by_serial_number(serial) is not None:
+                raise HandshakeFailed(f"certificate serial {serial:x} revoked")
 
     def _check_name(self, session: ssl.SSLObject) -> None:
         certificate = session.getpeercert() or {}
@@ -100,49 +104,24 @@ class Security:
             raise HandshakeFailed(f"the certificate is not valid for {quote(hostname)}")
 
 
-class RevocationList:
-    """The list in a file, which may be replaced at any time, used as in etcd: by serial alone."""
-
-    def __init__(self, path: str) -> None:
-        self._path = path
-        self._version: Version = None
-        self._list: x509.CertificateRevocationList | None = None
-
-    def revoked(self, serials: Iterable[int]) -> int | None:
-        """The first of `serials` that is on the list; OSError or ValueError if it is unusable."""
-        current = self._current()
-        for serial in serials:
-            if current.get_revoked_certificate_by_serial_number(serial) is not None:
-                return serial
-        return None
-
-    def _current(self) -> x509.CertificateRevocationList:
-        version = version_of(self._path)
-        if self._list is None or version != self._version:
-            data = read(self._path)
-            is_pem = data.lstrip().startswith(b"-----BEGIN")
-            load = x509.load_pem_x509_crl if is_pem else x509.load_der_x509_crl
-            self._list, self._version = load(data), version
-        return self._list
+@lru_cache(maxsize=4)
+def _revocations(path: str, _: Version) -> x509.CertificateRevocationList:
+    """The list in a file, read once for each version of it. Raises OSError, ValueError."""
+    data = read(path)
+    is_pem = data.lstrip().startswith(b"-----BEGIN")
+    return x509.load_pem_x509_crl(data) if is_pem else x509.load_der_x509_crl(data)
 
 
 def presented_serials(session: ssl.SSLObject) -> list[int]:
     """The serial numbers of all certificates that the other end has sent."""
-    chain: list[Any]
     if hasattr(session, "get_unverified_chain"):
         chain = session.get_unverified_chain()
     else:
         # Python 3.13 made public, as bytes, what the versions before it have on the inner object.
         inner: Any = session._sslobj  # type: ignore[attr-defined]
-        chain = inner.get_unverified_chain() or []
-    return [_serial(one) for one in chain]
-
-
-def _serial(certificate: Any) -> int:
-    if isinstance(certificate, bytes):
-        return x509.load_der_x509_certificate(certificate).serial_number
-    pem: str = certificate.public_bytes()
-    return x509.load_pem_x509_certificate(pem.encode()).serial_number
+        sent = inner.get_unverified_chain() or []
+        chain = [ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in sent]
+    return [x509.load_der_x509_certificate(one).serial_number for one in chain]
 
 
 def version_of(path: str) -> Version:
@@ -152,3 +131,66 @@ def version_of(path: str) -> Version:
     except OSError:
         return None
     return found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
+
+
+def common_name(certificate: Certificate) -> str:
+    """The subject's CN, the last if there are several; empty without one."""
+    subject = dict(pair for part in certificate.get("subject", ()) for pair in part)
+    return str(subject.get("commonName", ""))
+
+
+def caller_names(transport: asyncio.BaseTransport) -> tuple[bytes, ...]:
+    """The CN of the verified certificate at the other end, if one with a name was shown there."""
+    name = common_name(transport.get_extra_info("peercert") or {})
+    return (name.encode(),) if name else ()
+
+
+def is_valid_for(certificate: Certificate, host: str) -> bool:
+    """Whether the certificate's alternative names include `host`, a name or an IP address."""
+    with contextlib.suppress(ValueError):
+        wanted = ipaddress.ip_address(host.strip("[]"))
+        return any(ipaddress.ip_address(own) == wanted for own in _names(certificate, "IP Address"))
+    name = host.lower().removesuffix(".")
+    return any(_matches(pattern.lower(), name) for pattern in _names(certificate, "DNS"))
+
+
+async def names_address(certificate: Certificate, address: str) -> bool:
+    """Whether a caller from IP `address` may show this certificate.
+
+    He may if the certificate names no host at all, the address itself, or a name that belongs to
+    the address: one it resolves to, or one that resolves to it.
+    """
+    names = list(_names(certificate, "DNS"))
+    if not names and not any(_names(certificate, "IP Address")):
+        return True
+    return is_valid_for(certificate, address) or await _belongs(address, names)
+
+
+def _names(certificate: Certificate, kind: str) -> Iterable[str]:
+    names = certificate.get("subjectAltName", ())
+    return (value.strip() for found, value in names if found == kind)
+
+
+def _matches(pattern: str, name: str) -> bool:
+    """A `*` stands for the whole first label, and for no other."""
+    pattern = pattern.removesuffix(".")
+    first, dot, rest = pattern.partition(".")
+    if first == "*" and dot:
+        label, _, others = name.partition(".")
+        return bool(label) and others == rest
+    return bool(name) and pattern == name
+
+
+async def _belongs(address: str, names: Iterable[str]) -> bool:
+    loop = asyncio.get_running_loop()
+    suffixes = [name[1:] for name in names if name.startswith("*.")]
+    plain = [name for name in names if not name.startswith("*.")]
+    with contextlib.suppress(OSError):
+        found, _ = await loop.getnameinfo((address, 0), socket.NI_NAMEREQD)
+        if found in plain or any(found.endswith(suffix) for suffix in suffixes):
+            return True
+    for name in plain:
+        with contextlib.suppress(OSError):
+            if any(one[4][0] == address for one in await loop.getaddrinfo(name, None)):
+                return True
+    return False

@@ -80,6 +80,7 @@ def self_signed(directory: Path, hosts: Iterable[str]) -> tuple[Path, Path]:
 def _certificate(key: ec.EllipticCurvePrivateKey, hosts: Iterable[str]) -> x509.Certificate:
     """What etcd makes: a year for a server, in the name of an organization."""
     name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "vard-http")])
+    names = [_general_name(host) for host in dict.fromkeys(hosts)]
     now = datetime.now(UTC)
     return (
         x509.CertificateBuilder()
@@ -92,10 +93,7 @@ def _certificate(key: ec.EllipticCurvePrivateKey, hosts: Iterable[str]) -> x509.
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_KEY_USAGE, critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-        .add_extension(
-            x509.SubjectAlternativeName([_general_name(host) for host in dict.fromkeys(hosts)]),
-            critical=False,
-        )
+        .add_extension(x509.SubjectAlternativeName(names), critical=False)
         .sign(key, hashes.SHA256())
     )
 

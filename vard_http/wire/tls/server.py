@@ -9,9 +9,8 @@ from typing import Final, cast
 import structlog
 
 from vard_http.govalues import quote
-from vard_http.wire.tls.contexts import HandshakeFailed, describe
-from vard_http.wire.tls.names import names_address
-from vard_http.wire.tls.security import Security
+from vard_http.wire.tls.contexts import HandshakeFailed
+from vard_http.wire.tls.security import Security, names_address
 
 log = structlog.get_logger("tls")
 
@@ -85,7 +84,7 @@ class TlsServer:
                 task.add_done_callback(lambda task: _shaking.pop(task, None))
                 if len(_shaking) > MAX_HANDSHAKES:
                     oldest = next(iter(_shaking))
-                    # Now, as it ends only later: the next one has another to end.
+                    # Removed at once: cancelling takes a turn, and it must not be picked twice.
                     del _shaking[oldest]
                     oldest.cancel()
 
@@ -97,33 +96,28 @@ class TlsServer:
             connection.close()
             self._rejections.note(address, str(error))
             return
+        transport = None
         with spare:
-            transport = await self._past_handshake(connection, spare, address)
+            try:
+                async with asyncio.timeout(HANDSHAKE_SECONDS):
+                    transport = await self._secured(connection, spare, address[0])
+            except HandshakeFailed as error:
+                self._rejections.note(address, str(error))
+                await _say_farewell(spare, error.alert)
+            except TimeoutError:
+                self._rejections.note(address, f"no handshake within {HANDSHAKE_SECONDS:g} s")
+            except OSError:
+                self._rejections.note(address, "the connection ended within the handshake")
         if transport is not None and not transport.is_closing():
             protocol = self._make_protocol()
             transport.set_protocol(protocol)
             protocol.connection_made(transport)
             transport.resume_reading()
 
-    async def _past_handshake(
-        self, connection: socket.socket, spare: socket.socket, address: tuple[str, int]
-    ) -> asyncio.Transport | None:
-        """The transport of decrypted bytes; None if it was rejected or has its protocol already."""
-        try:
-            async with asyncio.timeout(HANDSHAKE_SECONDS):
-                return await self._secured(connection, spare, address[0])
-        except HandshakeFailed as error:
-            self._rejections.note(address, describe(error))
-            await _say_farewell(spare, error.alert)
-        except TimeoutError:
-            self._rejections.note(address, f"no handshake within {HANDSHAKE_SECONDS:g} s")
-        except OSError:
-            self._rejections.note(address, "the connection ended within the handshake")
-        return None
-
     async def _secured(
         self, connection: socket.socket, spare: socket.socket, host: str
     ) -> asyncio.Transport | None:
+        """The transport of decrypted bytes; None for a plain one, which has its protocol."""
         loop = asyncio.get_running_loop()
         if self._plain and await _first_byte(spare) != HANDSHAKE_RECORD:
             await loop.connect_accepted_socket(self._make_protocol, connection)
@@ -149,18 +143,13 @@ class _Threshold(asyncio.Protocol):
 async def _first_byte(connection: socket.socket) -> bytes:
     """What a connection begins with, left for others to read; empty if it has ended."""
     loop = asyncio.get_running_loop()
-    readable: asyncio.Future[None] = loop.create_future()
-    loop.add_reader(connection, _done, readable)
+    readable = asyncio.Event()
+    loop.add_reader(connection, readable.set)
     try:
-        await readable
+        await readable.wait()
     finally:
         loop.remove_reader(connection)
     return connection.recv(1, socket.MSG_PEEK)
-
-
-def _done(future: asyncio.Future[None]) -> None:
-    if not future.done():
-        future.set_result(None)
 
 
 async def _say_farewell(connection: socket.socket, alert: bytes) -> None:
@@ -189,14 +178,8 @@ class Rejections:
         if now > self._until:
             self._until = now + PERIOD_SECONDS
             self._logged.clear()
-        if (address[0], reason) not in self._logged and len(self._logged) < MAX_KINDS:
-            self._logged.add((address[0], reason))
-            log.warning(
-                f'rejected connection from "{format_address(address)}" (error {quote(reason)})'
-            )
-
-
-def format_address(address: tuple[str, int]) -> str:
-    """`host:port`, IPv6 in brackets."""
-    host, port = address
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        host, port = address
+        if (host, reason) not in self._logged and len(self._logged) < MAX_KINDS:
+            self._logged.add((host, reason))
+            shown = f"[{host}]" if ":" in host else host
+            log.warning(f'rejected connection from "{shown}:{port}" (error {quote(reason)})')

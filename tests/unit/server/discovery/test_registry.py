@@ -13,7 +13,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from tests.harness.patience import PATIENCE
-from vard_http.server.discovery.registry import ClusterFull, DiscoveryError, Registry
+from vard_http.server.discovery import ClusterFull, DiscoveryError, Registry
 
 READ = "quorum=false&recursive=false&sorted=false"
 T = "/v2/keys/d/t"

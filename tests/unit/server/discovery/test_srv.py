@@ -14,8 +14,7 @@ import dns.rrset
 import pytest
 
 from vard_http.config import Config
-from vard_http.server.discovery.finding import members_in_dns
-from vard_http.server.discovery.registry import DiscoveryError
+from vard_http.server.discovery import DiscoveryError, members_in_dns
 
 PLAIN = "_etcd-server._tcp.example.com."
 SECURE = "_etcd-server-ssl._tcp.example.com."
@@ -59,7 +58,7 @@ async def resolver(
     asking.nameservers = ["127.0.0.1"]
     asking.port = transport.get_extra_info("sockname")[1]
     monkeypatch.setattr("dns.asyncresolver.default_resolver", asking)
-    monkeypatch.setattr("vard_http.server.discovery.finding.resolve_address", resolve)
+    monkeypatch.setattr("vard_http.server.discovery.resolve_address", resolve)
     yield asking
     transport.close()
 

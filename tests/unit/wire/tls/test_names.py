@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.wire.tls.names import common_name, is_valid_for, names_address
+from vard_http.wire.tls.security import common_name, is_valid_for, names_address
 
 
 def certificate(*names: str) -> dict[str, object]:

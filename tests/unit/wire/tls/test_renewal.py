@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 
 from tests.unit.wire.tls.support import Pair, handshake, issue, trusting
 from vard_http.wire.tls import Security, TlsSettings
-from vard_http.wire.tls.names import common_name
+from vard_http.wire.tls.security import common_name
 
 
 @pytest.fixture

@@ -1,24 +1,33 @@
-"""Finding the members of a new cluster below a token of a discovery service (contract 17)."""
+"""Finding the other members of a new cluster: by a discovery service, or in DNS (contract 17)."""
 
 import asyncio
 import posixpath
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from itertools import count
+from types import MappingProxyType
 from typing import Final
 from urllib.parse import quote as percent_encode
 from urllib.parse import unquote, urlencode, urlsplit, urlunsplit
 
 import aiohttp
+import dns.asyncresolver
+import dns.exception
 import structlog
 from yarl import URL
 
 from vard_http.client import ClientError, EtcdError, Node, Response, Result
 from vard_http.client.model import read_result
+from vard_http.config import Config, check_bootstrap, member_id
 from vard_http.config.identity import format_id
 from vard_http.config.setting import CLUSTER
+from vard_http.config.urls import address_of, host_and_port, scheme_of
 from vard_http.govalues import quote
 
 log = structlog.get_logger("discovery")
+
+SERVICES: Final = (("etcd-server-ssl", "https"), ("etcd-server", "http"))
 
 NODE_EXISTS: Final = 105
 WATCH_ERRORS: Final = frozenset({400, 401})
@@ -30,6 +39,7 @@ MAX_DOUBLINGS: Final = 8
 """Waits between tries grow from 2 to 256 seconds, and there is no last try, as in etcd."""
 
 _WRONG_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
+_DUPLICATE_ID: Final = "discovery: found duplicate id"
 _READING: Final = "quorum=false&recursive=false&sorted=false"
 
 Members = Mapping[str, tuple[str, ...]]
@@ -44,17 +54,6 @@ class DiscoveryError(Exception):
 
 class ClusterFull(DiscoveryError):
     """As many members as the cluster is to have have registered before this one."""
-
-    def __init__(self) -> None:
-        super().__init__("discovery: cluster is full")
-
-
-class ServiceRefused(DiscoveryError):
-    """The service answered with an error of the v2 API."""
-
-    def __init__(self, error: EtcdError) -> None:
-        super().__init__(str(error))
-        self.code = error.code
 
 
 class ServiceDown(Exception):
@@ -98,38 +97,25 @@ class Registry:
         try:
             created = await self._ask("PUT", self._own, "prevExist=false", form)
             await self._watch(self._own, created.node.created_index, recursive=False)
-        except ServiceRefused as refused:
-            if refused.code == NODE_EXISTS:
-                raise DiscoveryError("discovery: found duplicate id") from refused
-            raise
         except ServiceDown as error:
             raise DiscoveryError(str(error)) from error
-        return await self._complete()
+        return await self.members(full_is_fine=False)
 
-    async def members(self) -> Members:
+    async def members(self, *, full_is_fine: bool = True) -> Members:
         """Wait until the cluster is complete; raises DiscoveryError."""
-        return await self._complete(full_is_fine=True)
-
-    async def _complete(self, *, full_is_fine: bool = False) -> Members:
         while True:
             nodes, size, index = await self._listed(full_is_fine=full_is_fine)
             try:
-                nodes = await self._wait(nodes[:size], size, index)
+                while len(nodes) < size:
+                    log.info(f"found {len(nodes)} peer(s), waiting for {size - len(nodes)} more")
+                    event = await self._watch("", index + 1, recursive=True)
+                    index = event.node.modified_index
+                    nodes.append(event.node)
             except ServiceDown as error:
                 await self._pause("waiting for other nodes", error)
             else:
-                return members_of(nodes, size)
-
-    async def _wait(self, nodes: Sequence[Node], size: int, index: int) -> list[Node]:
-        """The nodes and those that come after `index`, up to `size` of them."""
-        found = list(nodes)
-        while len(found) < size:
-            log.info(f"found {len(found)} peer(s), waiting for {size - len(found)} more")
-            event = await self._watch("", index + 1, recursive=True)
-            index = event.node.modified_index
-            found.append(event.node)
-        log.info(f"found {size} needed peer(s)")
-        return found
+                log.info(f"found {size} needed peer(s)")
+                return members_of(nodes[:size], size)
 
     async def _listed(self, *, full_is_fine: bool = False) -> tuple[list[Node], int, int]:
         """Who has registered, in that order; how many there shall be; and X-Etcd-Index."""
@@ -146,7 +132,7 @@ class Registry:
             )
             taken = [_name(node) for node in nodes[:size]]
             if len(taken) == size and self._own not in taken and not full_is_fine:
-                raise ClusterFull
+                raise ClusterFull("discovery: cluster is full")
             return nodes, size, found.etcd_index
 
     async def _pause(self, step: str, reason: Exception) -> None:
@@ -160,22 +146,13 @@ class Registry:
     async def _watch(self, key: str, index: int, *, recursive: bool) -> Result:
         """The first event at or below `key` that is not before `index`, whenever it comes."""
         query = f"recursive={str(recursive).lower()}&wait=true&waitIndex={index}"
-        try:
-            return await self._ask("GET", key, query, seconds=None)
-        except ServiceRefused as refused:
-            if refused.code in WATCH_ERRORS:
-                raise ServiceDown(str(refused)) from refused
-            raise
+        return await self._ask("GET", key, query, waits=True)
 
     async def _ask(
-        self,
-        method: str,
-        key: str,
-        query: str,
-        form: str | None = None,
-        seconds: float | None = REQUEST_SECONDS,
+        self, method: str, key: str, query: str, form: str | None = None, *, waits: bool = False
     ) -> Result:
-        """The answer about `key`. Raises ServiceDown, ServiceRefused, DiscoveryError."""
+        """The answer about `key`. Raises ServiceDown, DiscoveryError."""
+        seconds = None if waits else REQUEST_SECONDS
         path = percent_encode(posixpath.join(self._token, key) if key else self._token)
         try:
             async with self._session.request(
@@ -200,7 +177,10 @@ class Registry:
         try:
             return read_result(response)
         except EtcdError as error:
-            raise ServiceRefused(error) from error
+            if waits and error.code in WATCH_ERRORS:
+                raise ServiceDown(str(error)) from error
+            taken = method == "PUT" and error.code == NODE_EXISTS
+            raise DiscoveryError(_DUPLICATE_ID if taken else str(error)) from error
         except ClientError as error:
             raise DiscoveryError("discovery: bad discovery endpoint") from error
 
@@ -234,3 +214,127 @@ def _proxy_url(text: str) -> str | None:
     if not text:
         return None
     return text if urlsplit(text).scheme.startswith("http") else f"http://{text}"
+
+
+async def discovered(config: Config) -> Config:
+    """`config` with the cluster that its settings lead to, after registering with a service.
+
+    A configuration without discovery stays as it is. With --discovery the URL is the cluster's
+    token, as in etcd. Raises ConfigError, DiscoveryError, and ClusterFull if nobody else may join.
+    """
+    if config.discovery:
+        check_bootstrap(config)
+        own = member_id(config.initial_advertise_peer_urls, config.discovery)
+        try:
+            members = await _registered(config, own)
+        except ClusterFull:
+            raise
+        except DiscoveryError as error:
+            advice = "generate a new discovery token and try to bootstrap again"
+            if str(error) == _DUPLICATE_ID:
+                lost = f"there is no data of this member in {config.data_dir}; if it is lost"
+                advice = f"{lost}, {advice}"
+            raise DiscoveryError(f"failed to join discovery cluster ({error}); {advice}") from error
+        return replace(_stated(config, members), initial_cluster_token=config.discovery)
+    if config.discovery_srv:
+        members = await members_in_dns(config)
+        if config.name not in members:
+            raise DiscoveryError(
+                "error setting up initial cluster: cannot find local etcd member"
+                f" {quote(config.name)} in SRV records"
+            )
+        return _stated(config, members)
+    return config
+
+
+async def peer_urls_of(config: Config) -> list[str]:
+    """All peer URLs of the cluster, for one who will be no member. Raises DiscoveryError."""
+    members = config.initial_cluster
+    if config.discovery:
+        members = await _registered(config, 0)
+    elif config.discovery_srv:
+        members = await members_in_dns(config)
+    return sorted(url for urls in members.values() for url in urls)
+
+
+async def _registered(config: Config, own: int) -> Members:
+    """Who is registered with the service, this member too unless its id `own` is 0."""
+    async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
+        registry = Registry(session, config.discovery, own, config.discovery_proxy)
+        if not own:
+            return await registry.members()
+        return await registry.join(config.name, config.initial_advertise_peer_urls)
+
+
+def _stated(config: Config, members: Members) -> Config:
+    return replace(
+        config, discovery="", discovery_srv="", initial_cluster=MappingProxyType(dict(members))
+    )
+
+
+async def members_in_dns(config: Config) -> Members:
+    """The members that SRV records name; those of which we do not know the name have numbers.
+
+    Secure and plain services are asked for, and either will do. Raises DiscoveryError if neither
+    is there.
+    """
+    own, name = config.initial_advertise_peer_urls, config.name
+    suffix = f"-{config.discovery_srv_name}" if config.discovery_srv_name else ""
+    found: dict[str, list[str]] = {}
+    failures: list[str] = []
+    try:
+        schemes = {await resolve_address(address_of(url)): scheme_of(url) for url in own}
+    except OSError as error:
+        raise DiscoveryError(f"error setting up initial cluster: {error}") from error
+    for service, scheme in SERVICES:
+        full = f"_{service}{suffix}"
+        try:
+            urls = await _urls(f"{full}._tcp.{config.discovery_srv}", scheme, schemes)
+        except LookupError as error:
+            failures.append(f"error querying DNS SRV records for {full} {error}")
+            continue
+        for url, is_own in urls.items():
+            log.info(f"got bootstrap from DNS for {service} at {url}")
+            unused = next(str(n) for n in count() if str(n) not in (*found, name))
+            found.setdefault(name if is_own else unused, []).append(url)
+    if not found:
+        raise DiscoveryError(f"error setting up initial cluster: {'; '.join(failures)}")
+    return {member: tuple(sorted(urls)) for member, urls in found.items()}
+
+
+async def _urls(name: str, scheme: str, own: Mapping[str, str]) -> dict[str, bool]:
+    """Where the SRV records of `name` lead, best first, and whether that is us.
+
+    `own` are the schemes of our peer URLs by their resolved addresses. Targets that no address is
+    known of are left out. Raises LookupError if there are none left.
+    """
+    try:
+        records = await dns.asyncresolver.resolve(name, "SRV")
+    except dns.exception.DNSException as error:
+        raise LookupError(f"lookup {name}: {error}") from error
+    urls: dict[str, bool] = {}
+    reason = "no such host"
+    for record in sorted(records, key=lambda record: (record.priority, -record.weight)):
+        address = f"{str(record.target).removesuffix('.')}:{record.port}"
+        try:
+            expected = own.get(await resolve_address(address))
+        except OSError as error:
+            reason = str(error)
+            continue
+        if expected in (None, scheme):
+            urls[f"{scheme}://{address}"] = expected is not None
+        else:
+            reason = (
+                f"bootstrap at {scheme}://{address} from DNS has scheme mismatch"
+                f" with expected peer {expected}"
+            )
+    if not urls:
+        raise LookupError(reason)
+    return urls
+
+
+async def resolve_address(address: str) -> str:
+    """`host:port` with the host's IP address, as the system has it. Raises OSError."""
+    host, port = host_and_port(address)
+    found = await asyncio.get_running_loop().getaddrinfo(host, port)
+    return f"{found[0][4][0]}:{port}"
