@@ -25,7 +25,7 @@ from vard_http.store import Store
 from vard_http.transfer import TransferError
 from vard_http.transfer.etcd.directory import read_data_directory
 from vard_http.transfer.etcd.messages import EtcdSnapshot, Position, SnapshotFile, SnapshotMetadata
-from vard_http.transfer.etcd.requests import Replay
+from vard_http.transfer.etcd.requests import replay_log
 from vard_http.transfer.etcd.snapshot import restore_snapshot
 from vard_http.transfer.etcd.wal import read_wal, wal_files
 
@@ -144,7 +144,7 @@ def check_log(entries: list[tuple[int, bytes]]) -> None:
     with contextlib.suppress(TransferError):
         for entry, (kind, _) in zip(read.entries, entries, strict=True):
             entry.kind = kind
-        Replay(store, V3(MemoryRows())).run(read.entries)
+        replay_log(store, V3(MemoryRows()), read.entries)
     digest(store)
 
 

@@ -50,21 +50,13 @@ class Head(msgspec.Struct, frozen=True):
     etcd_index: int
 
 
-_decode_head = msgspec.msgpack.Decoder(Head).decode
-
-
 def write_archive(head: Head, chunks: Iterable[bytes]) -> Iterator[bytes]:
     """The bytes of a backup file, in parts."""
     running = sha256()
-
-    def counted(data: bytes) -> bytes:
-        running.update(data)
-        return data
-
-    yield counted(MAGIC + _part(msgspec.msgpack.encode(head)))
-    for chunk in chunks:
-        yield counted(_part(chunk))
-    yield counted(bytes(_LENGTH))
+    beginning = MAGIC + _part(msgspec.msgpack.encode(head))
+    for part in chain([beginning], map(_part, chunks), [bytes(_LENGTH)]):
+        running.update(part)
+        yield part
     yield running.digest()
 
 
@@ -83,7 +75,7 @@ class ArchiveReader:
         if self._take(len(MAGIC)) != MAGIC:
             raise TransferError(f"{name} is not a backup made by `vard-http backup`")
         try:
-            self.head = _decode_head(self._take_part())
+            self.head = msgspec.msgpack.decode(self._take_part(), type=Head)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise self._damaged(f"its head is unreadable ({error})") from error
         if self.head.version not in VERSIONS:
@@ -133,9 +125,9 @@ def _part(data: bytes) -> bytes:
 class Content(msgspec.Struct, frozen=True):
     """The state of a cluster, its id, and Raft's position and term there.
 
-    Of `machine` only what version 0.1 knew counts; `later` are the chunks of the rest, the state of
-    the v3 API. `seed` is the same for the same content; it tells the clusters apart that are made
-    of it. `notes` are for its operator.
+    `machine` has the state of the v2 API, `later` the chunks of all else, such as the v3 API's.
+    `seed` is the same for the same content, and goes into the id of a cluster that is made of it.
+    `notes` are for the operator.
     """
 
     machine: ServerMachine
@@ -164,11 +156,11 @@ class Content(msgspec.Struct, frozen=True):
 def read_backup(path: Path) -> Content:
     """The content of a backup file, which is read to its end. Raises TransferError, OSError."""
     with path.open("rb") as file:
-        return _read(ArchiveReader(file, str(path)), str(path))
+        return _read(file, str(path))
 
 
-def _read(reader: ArchiveReader, name: str) -> Content:
-    machine = ServerMachine()
+def _read(file: BinaryIO, name: str) -> Content:
+    reader, machine = ArchiveReader(file, name), ServerMachine()
     later: list[bytes] = []
 
     def own(chunks: Iterable[bytes]) -> Iterator[bytes]:
@@ -196,7 +188,7 @@ def read_nodes(backup: bytes, name: str, top: bytes) -> tuple[Head, list[tuple[b
     If nothing is at `top` there are none. `name` is what errors call the backup.
     Raises TransferError if it is damaged.
     """
-    content = _read(ArchiveReader(io.BytesIO(backup), name), name)
+    content = _read(io.BytesIO(backup), name)
     top = top.rstrip(b"/")
     waiting = [(top, content.store.peek(b"/1" + top))]
     found = []
@@ -278,11 +270,9 @@ def write_whole(path: Path, parts: Iterable[bytes], progress: Progress) -> Head:
     Nobody but its owner may read it. Raises TransferError if `parts` are not a whole one.
     """
     with replacing(path) as file:
-        size = 0
         for part in parts:
             file.write(part)
-            size += len(part)
-            progress(size)
+            progress(file.tell())
         file.seek(0)
         reader = ArchiveReader(file, "what was received")
         reader.check()

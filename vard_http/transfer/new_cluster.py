@@ -9,6 +9,7 @@ import secrets
 import shutil
 import tempfile
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from dataclasses import replace
 from itertools import chain
 from pathlib import Path
@@ -110,7 +111,7 @@ def make_data_directory(data_dir: Path, plan: ClusterPlan, content: Content) -> 
 
 
 def _hand_over(directory: Path) -> None:
-    """Give what root has made to the owner of the place: the service runs as him, not as root."""
+    """If we are root, give `directory` to its parent's owner, as whom the service will run."""
     if os.geteuid() != 0:
         return
     owner = directory.parent.stat()
@@ -133,16 +134,13 @@ def refuse_existing(data_dir: Path) -> None:
 def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
     configuration = Configuration(tuple(sorted(plan.members)))
     meta = SnapshotMeta(content.index, content.term, configuration)
-    storage = open_storage(data_dir, plan.identity)
-    try:
+    with closing(open_storage(data_dir, plan.identity)) as storage:
         image = rebased(content.machine.image(), plan.members)
         for number, chunk in enumerate(chain(write_image(image), content.later)):
             storage.receive_chunk(meta, number, chunk)
         storage.install_snapshot(meta, HardState(content.term, 0, content.index))
         chunks = storage.read_snapshot(meta)
         Store().restore(chunk for chunk in chunks if not share_of(chunk))
-    finally:
-        storage.close()
 
 
 def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence[str]:

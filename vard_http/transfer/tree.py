@@ -2,13 +2,14 @@
 
 import posixpath
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from typing import Final
 
 import msgspec
 
 from vard_http.client import Client, KeyNotFound, Node
 
-_REPLACEMENT: Final = "\ufffd".encode()
+REPLACEMENT: Final = "\ufffd".encode()
 
 
 class TreeEntry(msgspec.Struct, frozen=True):
@@ -39,10 +40,8 @@ def read_listing(client: Client, key: bytes, hidden: Iterable[bytes]) -> tuple[T
     result = client.get(text_of(key), recursive=True, quorum=True)
     tree = tree_of(result.node)
     for path in hidden:
-        try:
+        with suppress(KeyNotFound):
             tree |= tree_of(client.get(text_of(path), recursive=True, quorum=True).node)
-        except KeyNotFound:
-            continue
     return tree, result.etcd_index
 
 
@@ -66,7 +65,7 @@ def doubtful(tree: Tree) -> list[bytes]:
     return [
         path
         for path, entry in tree.items()
-        if _REPLACEMENT in path or _REPLACEMENT in (entry.value or b"")
+        if REPLACEMENT in path or REPLACEMENT in (entry.value or b"")
     ]
 
 
@@ -108,14 +107,8 @@ def moved(tree: Tree, top: bytes, to: bytes) -> Tree:
 
 def hidden_tops(tree: Tree) -> list[bytes]:
     """The hidden nodes of a tree, and what is hidden within them: what no listing shows unasked."""
-    found: set[bytes] = set()
-    for path in tree:
-        found.update(
-            each
-            for each in (path, *parents(path))
-            if posixpath.basename(each).startswith(b"_") and each not in found
-        )
-    return sorted(found)
+    paths = {each for path in tree for each in (path, *parents(path))}
+    return sorted(path for path in paths if posixpath.basename(path).startswith(b"_"))
 
 
 def readable(path: bytes) -> str:

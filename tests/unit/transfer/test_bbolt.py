@@ -34,7 +34,7 @@ def written(buckets: dict[bytes, Pairs]) -> bytes:
 def test_what_was_written_is_read(name: str) -> None:
     data = written({b"b": BUCKETS[name], b"a": [(b"other", b"")]})
     reader = DatabaseReader(io.BytesIO(data), "file")
-    assert reader.names == (b"a", b"b")
+    assert tuple(reader.buckets) == (b"a", b"b")
     assert list(reader.bucket(b"b")) == BUCKETS[name]
     assert list(reader.bucket(b"a")) == [(b"other", b"")]
     assert list(reader.bucket(b"unknown")) == []

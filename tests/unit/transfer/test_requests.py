@@ -25,7 +25,7 @@ from vard_http.store import (
 )
 from vard_http.transfer import TransferError
 from vard_http.transfer.etcd.messages import EtcdEntry, EtcdRequest
-from vard_http.transfer.etcd.requests import CONFIGURATION, NORMAL, Replay, command_of
+from vard_http.transfer.etcd.requests import CONFIGURATION, NORMAL, command_of, replay_log
 
 K = b"/1/k"
 
@@ -68,11 +68,13 @@ def test_an_unknown_method_is_refused() -> None:
 
 def replayed(*entries: tuple[int, bytes]) -> tuple[Store, V3]:
     store, part = Store(), V3(MemoryRows())
-    Replay(store, part).run(
+    replay_log(
+        store,
+        part,
         [
             EtcdEntry(index=i, term=1, kind=kind, data=data)
             for i, (kind, data) in enumerate(entries, 1)
-        ]
+        ],
     )
     return store, part
 
@@ -96,7 +98,7 @@ def test_writes_of_the_v3_api_go_to_its_store_in_which_some_are_already() -> Non
     puts = [(NORMAL, message(f1=4, f4=message(f1=b"k", f2=b"%d" % number))) for number in range(3)]
     store, part = replayed(*puts)
     assert (store.index, part.store.applied, part.store.revisions.revision) == (0, 3, 4)
-    Replay(store, part).run([EtcdEntry(index=3, term=1, data=puts[0][1])])
+    replay_log(store, part, [EtcdEntry(index=3, term=1, data=puts[0][1])])
     assert part.store.revisions.revision == 4
 
 

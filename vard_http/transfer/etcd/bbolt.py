@@ -10,6 +10,7 @@ stand before the keys and values that they point to. All numbers are little-endi
 
 import struct
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from typing import BinaryIO, Final
 
 from vard_http.transfer import TransferError
@@ -45,7 +46,7 @@ class DatabaseWriter:
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
         self._next = 2
-        self._buckets: list[tuple[bytes, int]] = []
+        self._buckets: list[tuple[bytes, bytes]] = []
         self._waiting: list[tuple[bytes, bytes]] = []
         self._size = _PageHead.size
         self._pages: list[tuple[bytes, int]] = []
@@ -62,13 +63,11 @@ class DatabaseWriter:
 
     def end_bucket(self, name: bytes) -> None:
         """What was put since the last one is the bucket `name`."""
-        self._buckets.append((name, self._end_tree()))
+        self._buckets.append((name, _Bucket.pack(self._end_tree(), 0)))
 
     def finish(self) -> None:
-        """Write what tells where all is."""
-        for name, root in sorted(self._buckets):
-            self._waiting.append((name, _Bucket.pack(root, 0)))
-        root = self._write(_LEAF, *_leaf(self._waiting, _IS_BUCKET))
+        """Write the list of buckets, and the meta pages."""
+        root = self._write_leaf(sorted(self._buckets), _IS_BUCKET)
         free = self._write(_FREELIST, 0, b"")
         for number in (0, 1):
             fields = (_MAGIC, _VERSION, PAGE, 0, root, 0, free, self._next, number)
@@ -78,7 +77,7 @@ class DatabaseWriter:
             self._file.write(page)
 
     def _end_leaf(self) -> None:
-        page = self._write(_LEAF, *_leaf(self._waiting, 0))
+        page = self._write_leaf(self._waiting)
         self._pages.append((self._waiting[0][0] if self._waiting else b"", page))
         self._waiting, self._size = [], _PageHead.size
 
@@ -88,18 +87,31 @@ class DatabaseWriter:
             self._end_leaf()
         level, self._pages = self._pages, []
         while len(level) > 1:
-            above: list[tuple[bytes, int]] = []
-            group: list[tuple[bytes, int]] = []
+            groups: list[list[tuple[bytes, int]]] = [[]]
             size = 0
-            for child in level:
-                size += _BranchElement.size + len(child[0])
-                if size > PAGE - _PageHead.size and len(group) > 1:
-                    above.append((group[0][0], self._write(_BRANCH, *_branch(group))))
-                    group, size = [], _BranchElement.size + len(child[0])
-                group.append(child)
-            above.append((group[0][0], self._write(_BRANCH, *_branch(group))))
-            level = above
+            for key, page in level:
+                size += _BranchElement.size + len(key)
+                if size > PAGE - _PageHead.size and len(groups[-1]) > 1:
+                    groups.append([])
+                    size = _BranchElement.size + len(key)
+                groups[-1].append((key, page))
+            level = [(group[0][0], self._write_branch(group)) for group in groups]
         return level[0][1]
+
+    def _write_leaf(self, pairs: Sequence[tuple[bytes, bytes]], flags: int = 0) -> int:
+        elements, position = [], len(pairs) * _LeafElement.size
+        for key, value in pairs:
+            elements.append(_LeafElement.pack(flags, position, len(key), len(value)))
+            position += len(key) + len(value) - _LeafElement.size
+        return self._write(_LEAF, len(pairs), b"".join(chain(elements, *pairs)))
+
+    def _write_branch(self, children: Sequence[tuple[bytes, int]]) -> int:
+        elements, position = [], len(children) * _BranchElement.size
+        for key, page in children:
+            elements.append(_BranchElement.pack(position, len(key), page))
+            position += len(key) - _BranchElement.size
+        keys = [key for key, _ in children]
+        return self._write(_BRANCH, len(children), b"".join(elements + keys))
 
     def _write(self, kind: int, count: int, body: bytes) -> int:
         number = self._next
@@ -121,18 +133,14 @@ class DatabaseReader:
         if not metas:
             raise TransferError(f"{name} is not a database of etcd")
         _, self._page_size, root = max(metas)
-        self._buckets = dict(self._walk(root, 0))
-
-    @property
-    def names(self) -> Sequence[bytes]:
-        return tuple(self._buckets)
+        self.buckets = dict(self._walk(root, 0))
 
     def bucket(self, name: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Its keys, in their order, with their values; none if there is no such bucket.
 
         Raises TransferError on the way if the file is damaged.
         """
-        head = self._buckets.get(name)
+        head = self.buckets.get(name)
         if head is None:
             return
         if len(head) < _Bucket.size:
@@ -194,28 +202,6 @@ class DatabaseReader:
 
     def _damaged(self, what: str) -> TransferError:
         return TransferError(f"{self._name} is damaged: {what}")
-
-
-def _leaf(pairs: Sequence[tuple[bytes, bytes]], flags: int) -> tuple[int, bytes]:
-    """How many elements, and a leaf's bytes after its head."""
-    elements: list[bytes] = []
-    data: list[bytes] = []
-    position = len(pairs) * _LeafElement.size
-    for key, value in pairs:
-        elements.append(_LeafElement.pack(flags, position, len(key), len(value)))
-        data += (key, value)
-        position += len(key) + len(value) - _LeafElement.size
-    return len(pairs), b"".join(elements + data)
-
-
-def _branch(children: Sequence[tuple[bytes, int]]) -> tuple[int, bytes]:
-    elements, data = [], []
-    position = len(children) * _BranchElement.size
-    for key, page in children:
-        elements.append(_BranchElement.pack(position, len(key), page))
-        data.append(key)
-        position += len(key) - _BranchElement.size
-    return len(children), b"".join(elements + data)
 
 
 def _fnv(data: bytes) -> int:

@@ -31,10 +31,8 @@ def scratch_part() -> Iterator[V3]:
     """An empty store of the v3 API, whose rows are in a directory that goes with it."""
     with tempfile.TemporaryDirectory(prefix="vard-http-") as directory:
         storage = open_storage(Path(directory), Identity(1, 1, "import"))
-        try:
+        with contextlib.closing(storage):
             yield V3(storage.revisions)
-        finally:
-            storage.close()
 
 
 def read_database(path: Path, part: V3) -> None:

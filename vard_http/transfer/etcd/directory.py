@@ -1,14 +1,13 @@
 """A stopped member's data directory: its newest snapshot, and the log behind that."""
 
-import errno
 import fcntl
 import hashlib
 import os
 import struct
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Sequence
+from contextlib import ExitStack
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from vard_http.auth import TAKEN_HASH
 from vard_http.config.identity import format_id
@@ -21,13 +20,12 @@ from vard_http.transfer import TransferError
 from vard_http.transfer.backup import Content
 from vard_http.transfer.etcd.database import read_database, scratch_part
 from vard_http.transfer.etcd.messages import Position
-from vard_http.transfer.etcd.requests import Replay
-from vard_http.transfer.etcd.snapshot import newest_snapshot, restore_snapshot
+from vard_http.transfer.etcd.requests import replay_log
+from vard_http.transfer.etcd.snapshot import restore_snapshot
 from vard_http.transfer.etcd.wal import entries_after, read_wal, wal_files
 
 _READ_LOCK: Final = struct.pack("hhqqi0q", fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
 _PAGE: Final = 4096
-_HELD: Final = (errno.EAGAIN, errno.EACCES)
 
 
 def read_data_directory(data_dir: Path, wal_dir: Path | None = None) -> Content:
@@ -40,7 +38,9 @@ def read_data_directory(data_dir: Path, wal_dir: Path | None = None) -> Content:
     if not logs.is_dir():
         raise TransferError(f"{data_dir} is not a data directory of etcd: there is no {logs}")
     files = wal_files(logs)
-    with _not_running(files), scratch_part() as part:
+    with ExitStack() as held, scratch_part() as part:
+        for path in files:
+            _lock(held.enter_context(path.open("rb")))
         return _read(data_dir, files, part)
 
 
@@ -67,15 +67,18 @@ def _read(data_dir: Path, files: Sequence[Path], part: V3) -> Content:
     wal = read_wal(files)
     committed = {position for position in wal.snapshots if position.index <= wal.state.commit}
     machine, start = ServerMachine(), Position(0, 0)
-    store = machine.store
-    if (found := newest_snapshot(data_dir / "member" / "snap", committed)) is not None:
-        path, start = found
-        restore_snapshot(store, path, start)
-    if (database := data_dir / "member" / "snap" / "db").exists():
+    store, snapshots = machine.store, data_dir / "member" / "snap"
+    # etcd writes a snapshot before the log's record of it: one without that may be incomplete.
+    for position in sorted(committed, reverse=True):
+        path = snapshots / f"{position.term:016x}-{position.index:016x}.snap"
+        if path.exists():
+            restore_snapshot(store, path, position)
+            start = position
+            break
+    if (database := snapshots / "db").exists():
         read_database(database, part)
     log = entries_after(wal.entries, start.index)
-    replay = Replay(store, part)
-    replay.run(log)
+    replay_log(store, part, log)
     last = Position(log[-1].index, log[-1].term) if log else start
     if last.index < wal.state.commit:
         raise TransferError(
@@ -84,10 +87,7 @@ def _read(data_dir: Path, files: Sequence[Path], part: V3) -> Content:
         )
     if _is_empty(store) and part.store.revisions.revision == FIRST_REVISION:
         raise TransferError(f"{data_dir} holds no keys")
-    notes = [
-        *_notes(store, wal.member.node, last, wal.state.commit),
-        *without_costly_hashes(part),
-    ]
+    notes = _notes(store, wal.member.node, last, wal.state.commit) + without_costly_hashes(part)
     later = list(ServerMachine((part,)).freeze_later())
     term = max(wal.state.term, last.term)
     return Content(machine, wal.member.cluster, last.index, term, f"{last.index:x}", later, notes)
@@ -108,12 +108,12 @@ def _notes(store: Store, member: int, last: Position, commit: int) -> list[str]:
 
 
 def is_taken(password: bytes) -> bool:
-    """Whether a hash may come along: to check one that costs more would take seconds."""
+    """Whether a hash is imported; with too high a bcrypt cost each check would take seconds."""
     return TAKEN_HASH.fullmatch(password.decode("latin-1")) is not None
 
 
 def left_out(names: Iterable[str]) -> str:
-    """What is said of users whose hash may not come along."""
+    """The note about users whose hash is not imported."""
     return (
         f"{', '.join(sorted(names))}: the password did not come, as its bcrypt cost is above 14:"
         " `etcdctl user passwd` sets a new one"
@@ -121,7 +121,7 @@ def left_out(names: Iterable[str]) -> str:
 
 
 def without_costly_hashes(part: V3) -> list[str]:
-    """Take the hashes that may not come along from their users; what is to be said of that.
+    """Remove the hashes that are not imported; returns notes for the operator.
 
     Those of v2's users always cost the same.
     """
@@ -141,22 +141,11 @@ def _is_empty(store: Store) -> bool:
     )
 
 
-@contextmanager
-def _not_running(files: Sequence[Path]) -> Iterator[None]:
-    """Hold read locks on the log, which an etcd at work has locked. Raises TransferError."""
-    held = []
+def _lock(file: BinaryIO) -> None:
+    """Take a read lock on a file of the log. Raises TransferError if a running etcd has it."""
     try:
-        for path in files:
-            held.append(fd := os.open(path, os.O_RDONLY | os.O_CLOEXEC))
-            try:
-                # etcd uses locks of open files, and flock(2) where the kernel lacks them.
-                fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _READ_LOCK)
-                fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            except OSError as error:
-                if error.errno in _HELD:
-                    raise TransferError(f"{path} is in use: stop its etcd first") from None
-                raise
-        yield
-    finally:
-        for fd in held:
-            os.close(fd)
+        # etcd uses locks of open files, and flock(2) where the kernel lacks them.
+        fcntl.fcntl(file, fcntl.F_OFD_SETLK, _READ_LOCK)
+        fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except (BlockingIOError, PermissionError):
+        raise TransferError(f"{file.name} is in use: stop its etcd first") from None

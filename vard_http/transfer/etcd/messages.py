@@ -29,7 +29,7 @@ class WalMetadata(Message):
     cluster: Annotated[int, 2, UINT64] = 0
 
 
-class Position(msgspec.Struct, frozen=True):
+class Position(msgspec.Struct, frozen=True, order=True):
     """Where a snapshot stands in the log."""
 
     index: int

@@ -41,10 +41,12 @@ from vard_http.transfer import TransferError
 from vard_http.transfer.etcd.database import replay
 from vard_http.transfer.etcd.messages import (
     Attributes,
+    AttributesSet,
     ConfChange,
     EtcdEntry,
     EtcdRequest,
     InternalRequest,
+    VersionSet,
 )
 from vard_http.transfer.tree import clean
 
@@ -58,42 +60,31 @@ _ADD, _REMOVE, _UPDATE, _LEARN = range(4)
 """Kinds of ConfChange."""
 
 
-class Replay:
-    """Applies the entries of a log to both stores, as the etcd that wrote it did."""
+def replay_log(store: Store, part: V3, entries: Sequence[EtcdEntry]) -> None:
+    """Apply the entries to both stores as etcd did. Raises TransferError for what none writes.
 
-    def __init__(self, store: Store, part: V3) -> None:
-        self._store = store
-        self._part = part
-
-    def run(self, entries: Sequence[EtcdEntry]) -> None:
-        """Apply them all. Raises TransferError for what no etcd up to 3.7 writes.
-
-        When an event happened is told only by the log's next SYNC, 0.5 s later at most while
-        something has a TTL. From it the TTLs are counted that watchers see in the history, and
-        nothing else.
-        """
-        read = [_understood(entry) for entry in entries]
-        for entry, request, now in zip(entries, read, _times(read), strict=True):
-            try:
-                if isinstance(request, ConfChange):
-                    _change(self._store, request)
-                elif isinstance(request, EtcdRequest):
-                    _apply(self._store, command_of(request, now))
-                elif request is not None:
-                    self._apply_later(entry.index, request, now)
-            except ValueError as error:
-                raise _unknown(entry, str(error)) from error
-
-    def _apply_later(self, index: int, request: InternalRequest, now: int) -> None:
-        """Carry out what etcd 3.x writes beside requests of the v2 API."""
-        replay(self._part, index, request)
-        if request.version_set is not None:
-            self._store.set(VERSION, request.version_set.version, now=now)
-        elif (published := request.attributes_set) is not None:
-            told = decode(Attributes, published.attributes)
-            urls = [url.decode() for url in told.client_urls]
-            value = attributes(told.name.decode(), urls)
-            _apply(self._store, Set(now, attributes_path(published.member), value))
+    The log tells the time of an event only by its next SYNC, at most 0.5 s later while something
+    has a TTL. That time is used only for the TTLs that watchers see in the history.
+    """
+    read = [_understood(entry) for entry in entries]
+    for entry, request, now in zip(entries, read, _times(read), strict=True):
+        try:
+            match request:
+                case ConfChange():
+                    _change(store, request)
+                case EtcdRequest():
+                    _apply(store, command_of(request, now))
+                case InternalRequest(version_set=VersionSet(version=version)):
+                    store.set(VERSION, version, now=now)
+                case InternalRequest(attributes_set=AttributesSet() as published):
+                    told = decode(Attributes, published.attributes)
+                    urls = [url.decode() for url in told.client_urls]
+                    value = attributes(told.name.decode(), urls)
+                    _apply(store, Set(now, attributes_path(published.member), value))
+                case InternalRequest():
+                    replay(part, entry.index, request)
+        except ValueError as error:
+            raise _unknown(entry, str(error)) from error
 
 
 def _understood(entry: EtcdEntry) -> ConfChange | EtcdRequest | InternalRequest | None:

@@ -5,8 +5,7 @@ store wrote of itself. (Source: etcd, snap/snapshotter.go, store/store.go: Save 
 """
 
 import re
-from collections.abc import Collection
-from datetime import UTC, datetime
+from datetime import datetime
 from pathlib import Path
 from typing import Final
 
@@ -19,12 +18,10 @@ from vard_http.transfer import TransferError
 from vard_http.transfer.etcd.messages import EtcdSnapshot, Position, SnapshotFile, SnapshotMetadata
 from vard_http.transfer.etcd.wal import damaged
 
-_NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snap")
 _TIME: Final = re.compile(
     r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d)", re.ASCII
 )
 _NEVER: Final = "0001-01-01T00:00:00Z"
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _NANOSECONDS: Final = 1_000_000_000
 _REMOVALS: Final = frozenset({"delete", "expire", "compareAndDelete"})
 
@@ -79,30 +76,8 @@ class _Store(msgspec.Struct, rename="pascal"):
     stats: Stats
 
 
-_decode_store = msgspec.json.Decoder(_Store).decode
-
-
-def newest_snapshot(directory: Path, known: Collection[Position]) -> tuple[Path, Position] | None:
-    """The newest file whose position is among those that the log knows of; None without any.
-
-    etcd makes the file before the log's record of it: a file that is not known may be incomplete.
-    """
-    if not directory.is_dir():
-        return None
-    found = []
-    for path in directory.iterdir():
-        if match := _NAME.fullmatch(path.name):
-            position = Position(index=int(match[2], 16), term=int(match[1], 16))
-            if position in known:
-                found.append((position.index, path, position))
-    if not found:
-        return None
-    _, path, position = max(found)
-    return path, position
-
-
-def read_snapshot(path: Path, position: Position) -> Image:
-    """The store in a snapshot file. Raises TransferError."""
+def restore_snapshot(store: Store, path: Path, position: Position) -> None:
+    """Fill `store` from a snapshot file. Raises TransferError."""
     try:
         file = decode(SnapshotFile, path.read_bytes())
         if not file.data or extend(0, file.data) != file.crc:
@@ -111,7 +86,9 @@ def read_snapshot(path: Path, position: Position) -> Image:
         metadata = decode(SnapshotMetadata, snapshot.metadata)
         if Position(metadata.index, metadata.term) != position:
             raise damaged(path, "it is not the snapshot that its name says")
-        return read_store(snapshot.data)
+        store.restore(write_image(read_store(snapshot.data)))
+    except OverflowError:
+        raise damaged(path, "it has a number of more than 64 bits") from None
     except DecodeError as error:
         raise damaged(path, str(error)) from error
     except RecursionError:
@@ -123,17 +100,9 @@ def read_snapshot(path: Path, position: Position) -> Image:
         ) from error
 
 
-def restore_snapshot(store: Store, path: Path, position: Position) -> None:
-    """Fill `store` from a snapshot file. Raises TransferError."""
-    try:
-        store.restore(write_image(read_snapshot(path, position)))
-    except OverflowError:
-        raise damaged(path, "it has a number of more than 64 bits") from None
-
-
 def read_store(text: bytes) -> Image:
-    """The store that wrote `text` of itself. Raises msgspec.DecodeError, ValueError."""
-    stored = _decode_store(text)
+    """The v2 store in etcd's JSON. Raises msgspec.DecodeError, ValueError."""
+    stored = msgspec.json.decode(text, type=_Store)
     queue = stored.watcher_hub.event_history.queue
     ring = queue.events
     places = range(queue.front, queue.front + queue.size)
@@ -141,12 +110,8 @@ def read_store(text: bytes) -> Image:
     root = _directory(stored.root)
     for name in (b"0", b"1"):
         root.children.setdefault(name, Directory(Node(None, 0, 0, 0), {}, 0))
-    return Image(
-        index=stored.current_index,
-        stats=stored.stats,
-        history=_unbroken([_read_event(event) for event in events], stored.current_index),
-        root=root,
-    )
+    history = _unbroken([_read_event(event) for event in events], stored.current_index)
+    return Image(stored.current_index, stored.stats, history, root)
 
 
 def read_time(text: str) -> int:
@@ -155,8 +120,7 @@ def read_time(text: str) -> int:
     if match is None:
         raise ValueError(f"{text!r} is not a time")
     seconds, fraction, zone = match.groups()
-    elapsed = datetime.fromisoformat(seconds + zone.replace("Z", "+00:00")) - _EPOCH
-    whole = elapsed.days * 86_400 + elapsed.seconds
+    whole = int(datetime.fromisoformat(seconds + zone).timestamp())
     nanoseconds = whole * _NANOSECONDS + int((fraction or "0").ljust(9, "0"))
     if not -(1 << 63) <= nanoseconds < 1 << 63:
         raise ValueError(f"{text!r} is further from 1970 than etcd can count")

@@ -32,7 +32,6 @@ _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 _FRAME_HEADER: Final = 8
 _SECTOR: Final = 512
 _MAX_RECORD: Final = 1 << 26
-_unpack_length = struct.Struct("<Q").unpack_from
 
 
 class Wal(msgspec.Struct, frozen=True):
@@ -154,7 +153,7 @@ def _frames(path: Path, content: bytes) -> Iterator[tuple[Record, bool]]:
     while position < end:
         if end - position < _FRAME_HEADER:
             raise _Torn
-        (length,) = _unpack_length(content, position)
+        (length,) = struct.unpack_from("<Q", content, position)
         if not length:
             return
         size = length & ((1 << 56) - 1)
