@@ -22,6 +22,8 @@ from vard_http.transport.handshake import MAX_HEAD, HandshakeRefused, parse_requ
 _PIECE: Final = 1 << 16
 _STRANGER: Final = 0
 """The source of a connection that is no peer's: somebody who asks for /members or /version."""
+_ENDS: Final = (OSError, EOFError, asyncio.LimitOverrunError, asyncio.CancelledError)
+"""What ends a connection quietly; asyncio would report a cancelled one as an error."""
 
 
 class Links:
@@ -36,44 +38,34 @@ class Links:
         """Pass on what comes to each node's socket, for as long as the event loop runs."""
         for endpoint, listening in sockets.items():
             self._numbers[endpoint.peer_url] = endpoint.number
-            await asyncio.start_server(partial(self._accept, endpoint), sock=listening)
+            await asyncio.start_server(partial(self._serve, endpoint), sock=listening)
 
     def follow(self) -> None:
         """Take note that the matrix has changed."""
         self._changed.set()
         self._changed = asyncio.Event()
 
-    async def _accept(
-        self, endpoint: Endpoint, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-    ) -> None:
-        try:
-            await self._serve(endpoint, reader, writer)
-        except (OSError, EOFError, asyncio.LimitOverrunError, asyncio.CancelledError):
-            pass  # asyncio reports a cancelled connection as an error
-        finally:
-            writer.transport.abort()
-
     async def _serve(
         self, endpoint: Endpoint, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         """Until one side ends the connection, or it has lost something."""
-        head = await reader.readuntil(b"\r\n\r\n")
-        if len(head) > MAX_HEAD:
-            return
-        link = self._source(head), endpoint.number
-        if self._matrix.is_cut(*link):
-            await self._healed(link)
-            return
-        there, onward = await asyncio.open_connection("127.0.0.1", endpoint.private_port)
-        onward.write(head)
-        ways = (self._carry(link, reader, onward), self._carry(link, there, writer))
-        tasks = [asyncio.ensure_future(way) for way in ways]
-        try:
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        finally:
+        with contextlib.suppress(*_ENDS), contextlib.ExitStack() as end:
+            end.callback(writer.transport.abort)
+            head = await reader.readuntil(b"\r\n\r\n")
+            if len(head) > MAX_HEAD:
+                return
+            link = self._source(head), endpoint.number
+            if self._matrix.is_cut(*link):
+                await self._healed(link)
+                return
+            there, onward = await asyncio.open_connection("127.0.0.1", endpoint.private_port)
+            end.callback(onward.transport.abort)
+            onward.write(head)
+            ways = (self._carry(link, reader, onward), self._carry(link, there, writer))
+            tasks = [asyncio.create_task(way) for way in ways]
             for task in tasks:
-                task.cancel()
-            onward.transport.abort()
+                end.callback(task.cancel)
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
 
     def _source(self, head: bytes) -> int:
         try:

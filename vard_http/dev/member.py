@@ -6,6 +6,8 @@ import ctypes
 import os
 import signal
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -23,45 +25,37 @@ _LIBC: Final = ctypes.CDLL(None)
 _LONGEST_LINE: Final = 1 << 24
 
 
+@dataclass(kw_only=True)
 class MemberProcess(NodeView):
     """`on_line` gets each line of its log, `on_change` is called when the process has begun,
     paused, gone on or ended. It dies with the thread that started it, even while it is paused.
     """
 
-    def __init__(
-        self,
-        endpoint: Endpoint,
-        command: Sequence[str],
-        log: Path,
-        on_line: "Callable[[MemberProcess, str], None]",
-        on_change: "Callable[[MemberProcess], None]",
-    ) -> None:
-        super().__init__(endpoint.member_id)
-        self.endpoint = endpoint
-        self.log = log
-        self.pid = 0
-        self.status = 0
-        """How the last process ended: its exit status, or minus the signal."""
-        self.asked = False
-        """Whether the end of the process was asked for."""
-        self._command = command
-        self._on_line = on_line
-        self._on_change = on_change
-        self._life: asyncio.Task[None] | None = None
-        self._restarting = asyncio.Lock()
+    endpoint: Endpoint
+    command: Sequence[str]
+    log: Path
+    on_line: "Callable[[MemberProcess, str], None]"
+    on_change: "Callable[[MemberProcess], None]"
+    pid: int = 0
+    status: int = 0
+    """How the last process ended: its exit status, or minus the signal."""
+    asked: bool = False
+    """Whether the end of the process was asked for."""
+    _life: asyncio.Task[None] | None = None
+    _restarting: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def start(self) -> None:
         """Start the process, which must not run. Raises OSError."""
         log = self.log.open("ab", buffering=0)
         child = await asyncio.create_subprocess_exec(
-            *self._command,
+            *self.command,
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
             limit=_LONGEST_LINE,
             env=environment(os.environ),
             start_new_session=True,  # or Ctrl-C would reach it before us
-            preexec_fn=_dying_with(os.getpid()),
+            preexec_fn=partial(_die_with, os.getpid()),
         )
         self.pid, self.asked = child.pid, False
         self.turned(Process.RUNNING)
@@ -97,7 +91,7 @@ class MemberProcess(NodeView):
 
     def turned(self, process: Process) -> None:
         super().turned(process)
-        self._on_change(self)
+        self.on_change(self)
 
     async def _follow(self, child: asyncio.subprocess.Process, log: BinaryIO) -> None:
         """Keep what it writes, pass it on line by line, and see its end."""
@@ -106,20 +100,13 @@ class MemberProcess(NodeView):
             async for line in child.stdout:
                 with contextlib.suppress(OSError):  # a full disk; the lines are still shown
                     log.write(line)
-                self._on_line(self, line.decode(errors="replace").removesuffix("\n"))
+                self.on_line(self, line.decode(errors="replace").removesuffix("\n"))
         self.status = await child.wait()
         self.turned(Process.DOWN)
 
 
-def _dying_with(parent: int) -> Callable[[], None]:
-    """For the child before it becomes a node: the kernel kills it when `parent` has died.
-
-    Nothing that a node does itself would work while it is paused.
-    """
-
-    def in_child() -> None:
-        _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-        if os.getppid() != parent:
-            os._exit(1)
-
-    return in_child
+def _die_with(parent: int) -> None:
+    """Have the kernel kill this process when `parent` dies: a paused node cannot see to that."""
+    _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    if os.getppid() != parent:
+        os._exit(1)

@@ -71,11 +71,12 @@ class Session:
         self._stop = stop
         self._members = {
             one.number: MemberProcess(
-                one,
-                plan.command(one, data_dir, flags),
-                data_dir / f"{one.name}.log",
-                self._line,
-                self._turned,
+                one.member_id,
+                endpoint=one,
+                command=plan.command(one, data_dir, flags),
+                log=data_dir / f"{one.name}.log",
+                on_line=self._line,
+                on_change=self._turned,
             )
             for one in plan.endpoints
         }
@@ -121,7 +122,7 @@ class Session:
         return 1 if self._failed else 0
 
     def end(self) -> None:
-        """End all in good order, when called again at once."""
+        """End all nodes in good order; a second call kills them."""
         if self._stop.is_set():
             self.kill()
         self._stop.set()
@@ -140,7 +141,7 @@ class Session:
                         raft = RaftStatus.parse((await client.request("GET", "/debug/vars")).body)
                     except (ClientError, ValueError):
                         raft = None
-                    # What the last words of one that is being ended mean, its end tells.
+                    # The answer of a process that is gone or being ended is out of date.
                     if member.process is Process.RUNNING and member.pid == pid and not member.asked:
                         member.raft = raft
                         self._news()

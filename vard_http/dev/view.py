@@ -1,8 +1,7 @@
 """What is known of the nodes and the links between them, what follows from it, and how it is told:
 who leads, and whether all is well. Pure.
 
-A node is believed what it says of itself only as far as it can act on it: one that was killed,
-paused or cut off from the majority leads nobody, whatever it said last.
+A node that was killed, paused or cut off from the majority leads nobody, whatever it said last.
 """
 
 import re
@@ -65,14 +64,14 @@ class Process(Enum):
 
 @dataclass
 class NodeView:
-    """What is known of one node; `raft` is what it said last since its process is what it is."""
+    """What is known of one node; `raft` is its last answer since `process` changed."""
 
     id: str
     process: Process = Process.DOWN
     raft: RaftStatus | None = None
 
     def turned(self, process: Process) -> None:
-        """Its process is something else now, so what the node said is no longer so."""
+        """Note the new state of its process, which makes its last answer out of date."""
         self.process, self.raft = process, None
 
 
