@@ -1,6 +1,5 @@
 """etcdctl's commands for users, roles and authentication."""
 
-import posixpath
 from collections.abc import Callable, Container
 from http import HTTPStatus
 from typing import Any
@@ -15,6 +14,7 @@ from vard_http.ctl.console import Exit, Failed, ask_password, say
 from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.options import options
 from vard_http.ctl.session import Session
+from vard_http.transfer.tree import path_of, text_of
 
 _the_user = only("Please provide a username")
 _the_role = only("Please provide a role name")
@@ -22,7 +22,7 @@ _the_role = only("Please provide a role name")
 
 @click.group(cls=GoGroup)
 def auth() -> None:
-    """Have the cluster ask who asks, or not."""
+    """Turn authentication on or off."""
 
 
 @auth.command()
@@ -161,7 +161,7 @@ _changes_permissions(
 
 
 def _canonical(path: str) -> str:
-    clean = posixpath.normpath("/" + path.lstrip("/"))
+    clean = text_of(path_of(path))
     return clean + "/" if path.endswith("/") and clean != "/" else clean
 
 

@@ -8,10 +8,9 @@ import click
 
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import Exit, Failed, failed
+from vard_http.ctl.options import Command
 from vard_http.ctl.session import pass_session
 from vard_http.transfer.tree import path_of, text_of
-
-Command = Callable[..., Any]
 
 
 def takes(
@@ -21,6 +20,8 @@ def takes(
 
     Without a `metavar` there may be none.
     """
+    if not metavar:
+        read = only("No arguments accepted", 0)
     argument = click.argument(
         name,
         nargs=-1,
@@ -28,14 +29,9 @@ def takes(
         metavar=metavar,
         shell_complete=complete_key if "KEY" in metavar else None,
         expose_value=bool(metavar),
-        callback=lambda _ctx, _parameter, given: read(given) if metavar else _refuse(given),
+        callback=lambda _ctx, _parameter, given: read(given),
     )
     return lambda command: argument(pass_session(command))
-
-
-def _refuse(given: Sequence[str]) -> None:
-    if given:
-        raise Failed(Exit.BAD_ARGUMENTS, "No arguments accepted")
 
 
 def only(complaint: str, count: int = 1) -> Callable[[Sequence[str]], Any]:

@@ -53,7 +53,7 @@ class Contexts:
 def options_of(ctx: click.Context) -> Options:
     """The global options of a command line. Raises Failed for a context that is not kept.
 
-    Where a context is named only flags come before it. The one in use holds where neither a flag
+    A context overrides variables, but not flags. The one in use applies only if neither a flag
     nor a variable names a cluster.
     """
     said = {name: ctx.get_parameter_source(name) for name in ctx.params}

@@ -17,9 +17,9 @@ from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import Exit, complain, failed, say
 from vard_http.ctl.options import options
 from vard_http.ctl.session import Session, pass_session
-from vard_http.transfer.tree import path_of, text_of
+from vard_http.transfer.tree import REPLACEMENT, path_of, text_of
 
-_REPLACEMENT = "\ufffd"
+CONFLICTS = (CompareFailed, KeyNotFound, NodeExists, v3.Conflict)
 
 
 @click.command()
@@ -35,8 +35,10 @@ def edit(session: Session, key: str, ttl: int | None, force: bool, of_v3: bool) 
     """
     key = key if of_v3 else text_of(path_of(key))
     client = session.v3 if of_v3 else session.client
-    base = _read(client, key)
-    if _REPLACEMENT in base.value and not force and not of_v3:
+    base = look_up(client, key)
+    if base.is_directory:
+        raise failed(Exit.SERVER_ERROR, f"{key} is a directory, which has no value to edit")
+    if REPLACEMENT in base.text and not force and not of_v3:
         raise failed(
             Exit.SERVER_ERROR,
             f"{key} has U+FFFD in its value, which servers show in place of bytes that are not"
@@ -59,60 +61,61 @@ def edit(session: Session, key: str, ttl: int | None, force: bool, of_v3: bool) 
 
 
 @dataclass(frozen=True)
-class _Base:
-    """What was in the cluster when it was read, `index` 0 if nothing; `read` is a moment.
+class Found:
+    """A key of either API as it was read, at the moment `read`; `index` is 0 if there was none.
 
     A key of v3 has its revision for an index, and a lease in place of a TTL.
     """
 
-    value: str = ""
+    value: bytes | None = None
     index: int = 0
     ttl: int | None = None
     read: float = 0.0
     lease: int = 0
+    is_directory: bool = False
 
     @property
     def text(self) -> bytes:
         """What the editor is given: it ends the last line, which the value does not have to."""
-        return self.value.encode(errors="surrogateescape") + b"\n" * bool(self.value)
+        return self.value + b"\n" if self.value else b""
 
     def ttl_left(self) -> int | None:
         """What is left of the TTL: a swap without one would make the key last for ever."""
         return None if self.ttl is None else max(1, round(self.ttl - time.monotonic() + self.read))
 
 
-def _read(client: Client | v3.Client, key: str) -> _Base:
+def look_up(client: Client | v3.Client, key: str) -> Found:
     if isinstance(client, v3.Client):
         found = client.get(key)
-        return _Base(found.text, found.revision, lease=found.lease) if found else _Base()
+        return Found(found.value, found.revision, lease=found.lease) if found else Found()
     moment = time.monotonic()
     try:
         node = client.get(key, quorum=True).node
     except KeyNotFound:
-        return _Base()
-    if node.dir:
-        raise failed(Exit.SERVER_ERROR, f"{key} is a directory, which has no value to edit")
-    return _Base(node.value or "", node.modified_index, node.ttl, moment)
+        return Found()
+    value = None if node.dir else (node.value or "").encode(errors="surrogateescape")
+    return Found(value, node.modified_index, node.ttl, moment, is_directory=node.dir)
 
 
-def _edited(client: Client | v3.Client, key: str, ttl: int | None, base: _Base, path: Path) -> str:
+def swap(client: Client | v3.Client, key: str, base: Found, value: bytes, ttl: int | None) -> int:
+    """Write a key if it is still `base`; returns its new index. Raises one of CONFLICTS."""
+    if isinstance(client, v3.Client):
+        lease = client.grant(ttl) if ttl else base.lease
+        return client.put(key, value, lease=lease, if_revision=base.index)
+    there = {"prev_index": base.index} if base.index else {"prev_exist": False}
+    return client.set(key, text_of(value), ttl=ttl or base.ttl_left(), **there).node.modified_index
+
+
+def _edited(client: Client | v3.Client, key: str, ttl: int | None, base: Found, path: Path) -> str:
     """Let the user edit the file, and write it; returns what was done."""
     with _interrupts_for_the_editor():
         click.edit(filename=path)
     text = path.read_bytes()
     if text == base.text:
         return "not changed, nothing written"
-    value = text_of(text.removesuffix(b"\n"))
     try:
-        if isinstance(client, v3.Client):
-            lease = client.grant(ttl) if ttl else base.lease
-            index = client.put(key, value, lease=lease, if_revision=base.index)
-        else:
-            # Without an index there must be no key, else that one.
-            there = {"prev_index": base.index} if base.index else {"prev_exist": False}
-            written = client.set(key, value, ttl=ttl or base.ttl_left(), **there)
-            index = written.node.modified_index
-    except (CompareFailed, KeyNotFound, NodeExists, v3.Conflict) as conflict:
+        index = swap(client, key, base, text.removesuffix(b"\n"), ttl)
+    except CONFLICTS as conflict:
         message = f"{key}: somebody else changed it meanwhile ({conflict})"
         raise failed(Exit.SERVER_ERROR, message) from None
     return f"{'written' if base.index else 'created'}, index {index}"
@@ -120,7 +123,7 @@ def _edited(client: Client | v3.Client, key: str, ttl: int | None, base: _Base, 
 
 @contextlib.contextmanager
 def _interrupts_for_the_editor() -> Iterator[None]:
-    """What is typed to interrupt the editor does not end us, who have its text."""
+    """Ctrl-C in the editor must not end this process, which has yet to save the text."""
     typed = (signal.SIGINT, signal.SIGQUIT)
     # A handler, unlike SIG_IGN, is not handed down to the editor.
     before = {number: signal.signal(number, lambda *_: None) for number in typed}

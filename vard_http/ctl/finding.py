@@ -4,7 +4,7 @@ import json
 import re
 import shutil
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import click
 
@@ -33,8 +33,7 @@ def find(session: Session, text: str, under: str) -> int:
     sought = text.encode(errors="surrogateescape").lower()
     found = 0
     failures = []
-    searches: dict[str, Callable[[Session, str], Keys]] = {"v2": _v2, "v3": _v3}
-    for api, search in searches.items():
+    for api, search in (("v2", _v2), ("v3", _v3)):
         try:
             for key, value in search(session, under):
                 if sought in key.lower() or sought in value.lower():
@@ -70,11 +69,6 @@ def _show(session: Session, api: str, key: bytes, value: bytes, text: str) -> No
     name = f"{api}  {readable(key)} = "
     width = shutil.get_terminal_size().columns if sys.stdout.isatty() else PIPE_WIDTH
     behind = max(line.lower().find(sought) - width // 4, 0)  # so that what was sought is seen
-    shown = (
-        name
-        + "..." * bool(behind)
-        + shortened(line[behind:].strip(), max(width - len(name) - 3, 20))
-    )
-    click.echo(
-        re.sub(re.escape(text), lambda found: click.style(found[0], bold=True), shown, flags=re.I)
-    )
+    part = shortened(line[behind:].strip(), max(width - len(name) - 3, 20))
+    shown = name + "..." * bool(behind) + part
+    click.echo(re.sub(re.escape(text), click.style(r"\g<0>", bold=True), shown, flags=re.I))

@@ -10,7 +10,7 @@ What is read here becomes a line that click reads: `--flag=value ... -- argument
 
 import difflib
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, TypeVar
 
 import click
@@ -32,16 +32,18 @@ class GoCommand(click.Command):
     keeps_dashes = False
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        return super().parse_args(ctx, for_click(self, ctx, args))
+        try:
+            args = _for_click(self, ctx, list(args))
+        except ValueError as error:
+            if not ctx.resilient_parsing:  # a line that a shell completes may be unfinished
+                raise click.UsageError(str(error), ctx) from error
+        return super().parse_args(ctx, args)
 
 
-class GoGroup(click.Group):
+class GoGroup(GoCommand, click.Group):
     """A command that others are below, read by Go's rules; one of them is `help`, or `h`."""
 
     command_class = GoCommand
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        return super().parse_args(ctx, for_click(self, ctx, args))
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         return _help if cmd_name in ("help", "h") else super().get_command(ctx, cmd_name)
@@ -104,21 +106,8 @@ GO_DURATION = GoValue("duration", lambda text: parse_duration(text) / 1e9)
 """A duration as Go writes it, such as `1m30s` or `500ms`; becomes seconds."""
 
 
-def for_click(command: click.Command, ctx: click.Context, args: Sequence[str]) -> list[str]:
-    """The same command line as click writes it. Raises click.UsageError with Go's reason.
-
-    While a shell completes it, a line that is not finished is left as it is.
-    """
-    try:
-        return _read(command, ctx, list(args))
-    except ValueError as error:
-        if ctx.resilient_parsing:
-            return list(args)
-        raise click.UsageError(str(error), ctx) from error
-
-
-def _read(command: click.Command, ctx: click.Context, rest: list[str]) -> list[str]:
-    """Flags with their values behind `=`, those that are on, and the arguments. ValueError."""
+def _for_click(command: GoCommand, ctx: click.Context, rest: list[str]) -> list[str]:
+    """The same command line as click reads it. Raises ValueError with Go's reason."""
     options = [one for one in command.get_params(ctx) if isinstance(one, click.Option)]
     known = {name.lstrip("-"): (name, option) for option in options for name in option.opts}
     values: list[str] = []
@@ -128,14 +117,13 @@ def _read(command: click.Command, ctx: click.Context, rest: list[str]) -> list[s
     while rest:
         text = rest.pop(0)
         if text == "--":
-            kept = isinstance(command, GoCommand) and command.keeps_dashes and arguments
-            arguments += ["--", *rest] if kept else rest
+            arguments += ["--", *rest] if command.keeps_dashes and arguments else rest
             break
         body = text[2:] if text.startswith("--") else text[1:]
         name, equals, value = body.partition("=")
         if len(text) < 2 or text[0] != "-" or (arguments and name not in known):
             arguments.append(text)
-            if isinstance(command, GoCommand):
+            if not isinstance(command, GoGroup):
                 continue
             arguments += rest
             break

@@ -4,19 +4,19 @@ import difflib
 import json
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 
 import click
 
-from vard_http.client import CompareFailed, KeyNotFound, NodeExists
+from vard_http.client import Client, v3
 from vard_http.client import history as calls
-from vard_http.client.v3 import Conflict
 from vard_http.client.v3.keys import changed_at, commit, span
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import Exit, complain, failed, say
 from vard_http.ctl.drawing import shortened
+from vard_http.ctl.editing import CONFLICTS, Found, look_up, swap
 from vard_http.ctl.session import Session, pass_session
 from vard_http.govalues import parse_duration
 from vard_http.transfer.tree import counted, path_of, readable, text_of
@@ -108,12 +108,11 @@ def restore(session: Session, moment: str, yes: bool, dry_run: bool, of_v3: bool
         if not sys.stdin.isatty():
             raise failed(Exit.BAD_ARGUMENTS, "there is nobody to ask: give --yes, or --dry-run")
         click.confirm(f"Restore {counted(len(found), 'key', 'keys')}?", abort=True, err=True)
-    write: Callable[[Session, _Then], None] = _write_v3 if of_v3 else _write_v2
     missed = 0
     for one in found:
         try:
-            write(session, one)
-        except (CompareFailed, Conflict, KeyNotFound, NodeExists):
+            _put_back(session.v3 if of_v3 else session.client, one)
+        except CONFLICTS:
             missed += 1
             complain(f"{readable(one.key)}: somebody has changed it meanwhile, nothing written")
     if missed:
@@ -122,16 +121,16 @@ def restore(session: Session, moment: str, yes: bool, dry_run: bool, of_v3: bool
 
 
 def _changed(session: Session, moment: str, of_v3: bool) -> Iterator[_Then]:
-    """What is another value now. Raises Failed for a moment that cannot be read."""
+    """The keys whose values differ now. Raises Failed for a moment that cannot be read."""
     key, at, when = moment.rpartition("@")
     if not (key and at and when):
         raise failed(Exit.BAD_ARGUMENTS, "say since when: KEY@INDEX, KEY@TIME or KEY@1h")
     client, api = (session.v3, 3) if of_v3 else (session.client, 2)
     name = key if of_v3 else text_of(path_of(key))
     for path, was in client.call(calls.was(name, **_read(when), api=api)).items():
-        now, index = (_now_v3 if of_v3 else _now_v2)(session, text_of(path))
-        if now != was:
-            yield _Then(path, was, now, index)
+        now = look_up(client, text_of(path))
+        if now.value != was:
+            yield _Then(path, was, now.value, now.index)
 
 
 def _read(when: str) -> Mapping[str, Any]:
@@ -147,36 +146,14 @@ def _read(when: str) -> Mapping[str, Any]:
         raise failed(Exit.BAD_ARGUMENTS, f"{when!r} is no index, time or duration") from None
 
 
-def _now_v2(session: Session, key: str) -> tuple[bytes | None, int]:
-    try:
-        node = session.client.get(key, quorum=True).node
-    except KeyNotFound:
-        return None, 0
-    value = None if node.dir else (node.value or "").encode(errors="surrogateescape")
-    return value, node.modified_index
-
-
-def _now_v3(session: Session, key: str) -> tuple[bytes | None, int]:
-    kv = session.v3.get(key)
-    return (None, 0) if kv is None else (kv.value, kv.revision)
-
-
-def _write_v2(session: Session, one: _Then) -> None:
-    client, key = session.client, text_of(one.key)
-    if one.was is None:
-        client.delete(key, prev_index=one.since)
-    elif one.since:
-        client.set(key, text_of(one.was), prev_index=one.since)
-    else:
-        client.set(key, text_of(one.was), prev_exist=False)
-
-
-def _write_v3(session: Session, one: _Then) -> None:
+def _put_back(client: Client | v3.Client, one: _Then) -> None:
     if one.was is not None:
-        session.v3.put(one.key, one.was, if_revision=one.since)
-    else:
+        swap(client, text_of(one.key), Found(one.now, one.since), one.was, ttl=None)
+    elif isinstance(client, v3.Client):
         wanted = {"request_delete_range": span(one.key, False)}
-        session.v3.call(commit([changed_at(one.key, one.since)], [wanted]))
+        client.call(commit([changed_at(one.key, one.since)], [wanted]))
+    else:
+        client.delete(text_of(one.key), prev_index=one.since)
 
 
 def _show(key: bytes, old: bytes | None, new: bytes | None, old_at: str, new_at: str) -> None:
@@ -187,7 +164,5 @@ def _show(key: bytes, old: bytes | None, new: bytes | None, old_at: str, new_at:
         for value, at in ((old, old_at), (new, new_at))
     )
     for line in difflib.unified_diff(was, now, before, after, lineterm=""):
-        colour = (
-            {"+": "green", "-": "red"}.get(line[:1]) if line[:3] not in ("+++", "---") else None
-        )
+        colour = None if line[:3] in ("+++", "---") else {"+": "green", "-": "red"}.get(line[:1])
         click.secho(line.encode(errors="surrogateescape").decode(errors="replace"), fg=colour)

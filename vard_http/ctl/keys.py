@@ -1,6 +1,7 @@
 """etcdctl's commands for keys and directories, but for watching them."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from typing import Any
 
 import click
 
@@ -32,18 +33,16 @@ def ls(session: Session, sort: bool, recursive: bool, slash: bool, quorum: bool,
     event = ask(session, keys.get(key, recursive=recursive, sorted=sort, quorum=quorum))
     if session.options.output != "simple":
         show(session, event)
-        return
-    if not event.node.get("dir"):
+    elif event.node.get("dir"):
+        _list(event.node.get("nodes") or (), slash)
+    else:
         say(event.node["key"])
-    for node in event.node.get("nodes") or ():
-        for line in _lines(node, slash):
-            say(line)
 
 
-def _lines(node: Node, slash: bool) -> Iterator[str]:
-    yield node["key"] + ("/" if slash and node.get("dir") else "")
-    for child in node.get("nodes") or ():
-        yield from _lines(child, slash)
+def _list(nodes: Sequence[Node], slash: bool) -> None:
+    for node in nodes:
+        say(node["key"] + ("/" if slash and node.get("dir") else ""))
+        _list(node.get("nodes") or (), slash)
 
 
 @click.command("set", cls=GoCommand)
@@ -55,7 +54,7 @@ def set(session: Session, ttl: int, value: str, index: int, arguments: Sequence[
     Without VALUE it is read from standard input. Write `set -- KEY VALUE` where VALUE begins with
     a dash.
     """
-    _write(session, arguments, ttl, value=value, index=index)
+    _write(session, arguments, ttl, prev_value=value or None, prev_index=_unsigned(index))
 
 
 put = set
@@ -71,7 +70,7 @@ def mk(session: Session, in_order: bool, ttl: int, arguments: Sequence[str]) -> 
     Without VALUE it is read from standard input.
     """
     if not in_order:
-        _write(session, arguments, ttl, exists=False)
+        _write(session, arguments, ttl, prev_exist=False)
         return
     key, value = first_key(arguments), value_of(arguments)
     show(session, ask(session, keys.create_in_order(key, value, ttl=_given(ttl))))
@@ -85,26 +84,11 @@ def update(session: Session, ttl: int, arguments: Sequence[str]) -> None:
 
     Without VALUE it is read from standard input.
     """
-    _write(session, arguments, ttl, exists=True)
+    _write(session, arguments, ttl, prev_exist=True)
 
 
-def _write(
-    session: Session,
-    arguments: Sequence[str],
-    ttl: int,
-    *,
-    value: str = "",
-    index: int = 0,
-    exists: bool | None = None,
-) -> None:
-    call = keys.set(
-        first_key(arguments),
-        value_of(arguments),
-        ttl=_given(ttl),
-        prev_value=value or None,
-        prev_index=_unsigned(index),
-        prev_exist=exists,
-    )
+def _write(session: Session, arguments: Sequence[str], ttl: int, **conditions: Any) -> None:
+    call = keys.set(first_key(arguments), value_of(arguments), ttl=_given(ttl), **conditions)
     show(session, ask(session, call))
 
 

@@ -84,12 +84,6 @@ def _with_examples(command: click.Command, name: str) -> click.Command:
     return command
 
 
-def _show_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None:
-    if wanted and not ctx.resilient_parsing:
-        say(f"vardctl version: {__version__}\nAPI version: 2")
-        ctx.exit()
-
-
 @click.group(
     cls=Table,
     context_settings={"help_option_names": ["--help", "-h"]},
@@ -97,13 +91,8 @@ def _show_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None:
     " command has examples: `vardctl help COMMAND`.",
 )
 @options("vardctl")
-@click.option(
-    *("--version", "-v"),
-    is_flag=True,
-    is_eager=True,
-    expose_value=False,
-    callback=_show_version,
-    help="Show the version and exit.",
+@click.version_option(
+    __version__, "--version", "-v", message="vardctl version: %(version)s\nAPI version: 2"
 )
 @click.pass_context
 def vardctl(ctx: click.Context, /, **_: Any) -> None:
@@ -113,23 +102,24 @@ def vardctl(ctx: click.Context, /, **_: Any) -> None:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line, given without the program's name; returns the exit status."""
-    args = list(sys.argv[1:] if argv is None else argv)
     try:
-        return _run(args)
+        return _run(argv)
     except (click.Abort, KeyboardInterrupt):
         return _INTERRUPTED
     except OSError as error:
         if not isinstance(error, BrokenPipeError):
             complain(f"Error:  {error}")
-        _stop_writing()
+        # Drop what could not be written, or Python complains of it at its end.
+        with contextlib.suppress(OSError):  # standard output may have no descriptor
+            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return Exit.BAD_ARGUMENTS
 
 
-def _run(args: list[str]) -> int:
+def _run(argv: Sequence[str] | None) -> int:
     try:
-        status = vardctl.main(args, prog_name="vardctl", standalone_mode=False)
+        status = vardctl.main(argv, prog_name="vardctl", standalone_mode=False)
     except click.exceptions.NoArgsIsHelpError as error:
-        say(_help_of(error))
+        say(error.ctx.get_help())
         return Exit.SUCCESS
     except click.UsageError as error:
         return _refuse(error)
@@ -146,21 +136,10 @@ def _run(args: list[str]) -> int:
 
 def _refuse(error: click.UsageError) -> int:
     """A command line that cannot be read: etcdctl's commands show their help page with it."""
-    command = error.ctx.command if error.ctx is not None else None
-    if isinstance(command, click.Group | GoCommand):
-        mark = "." if isinstance(command, click.Group) else ":"
-        say(f"Incorrect Usage{mark} {error.message}\n\n{_help_of(error)}")
+    if error.ctx is not None and isinstance(error.ctx.command, GoCommand):
+        mark = "." if isinstance(error.ctx.command, GoGroup) else ":"
+        say(f"Incorrect Usage{mark} {error.message}\n\n{error.ctx.get_help()}")
         complain(error.message)
     else:
         error.show()
     return Exit.BAD_ARGUMENTS
-
-
-def _help_of(error: click.UsageError) -> str:
-    return error.ctx.get_help() if error.ctx is not None else ""
-
-
-def _stop_writing() -> None:
-    """Drops what could not be written, of which Python would complain at its end."""
-    with contextlib.suppress(OSError):  # what is no file has no number
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

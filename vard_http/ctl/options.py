@@ -7,7 +7,7 @@ import tomllib
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 from click.shell_completion import CompletionItem
@@ -16,7 +16,7 @@ from vard_http.ctl.goflags import GO_DURATION, GO_INT
 
 DEFAULT_ENDPOINTS: Final = "http://127.0.0.1:2379,http://127.0.0.1:4001"
 
-_Decorated = TypeVar("_Decorated", bound=Callable[..., Any])
+Command = Callable[..., Any]
 
 _TYPES: Final = {
     "number": GO_INT,
@@ -53,10 +53,10 @@ class Options:
     total_timeout: float = 5.0
 
 
-def options(command: str) -> Callable[[_Decorated], _Decorated]:
+def options(command: str) -> Callable[[Command], Command]:
     """Gives a command the options of options.toml; `vardctl` has the defaults of Options."""
 
-    def decorated(function: _Decorated) -> _Decorated:
+    def decorated(function: Command) -> Command:
         for names, settings in reversed(_TABLE[command].items()):
             one = {"is_flag": not settings.keys() & {"metavar", "choice"}, **settings}
             if "choice" in one:

@@ -1,4 +1,4 @@
-"""A command as a child process: it ends when we do, and is told what we are told."""
+"""A command as a child process: it ends when we do, and gets the signals that we get."""
 
 import contextlib
 import ctypes
@@ -80,7 +80,7 @@ class Command:
                 signal.pidfd_send_signal(descriptor, number)
 
     def _all_end(self, seconds: float) -> bool:
-        """Whether all end in so many seconds that a signal was sent to."""
+        """Whether all processes that were sent a signal end within `seconds`."""
         deadline = time.monotonic() + seconds
         for descriptor in list(self._told):
             poll = select.poll()
@@ -151,10 +151,7 @@ class Signals:
 def _is_foreground() -> bool:
     """Whether what is typed at a terminal comes to us."""
     try:
-        terminal = os.open("/dev/tty", os.O_RDWR | os.O_NOCTTY)
+        with open("/dev/tty", "rb", buffering=0) as terminal:
+            return os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
     except OSError:
         return False
-    try:
-        return os.tcgetpgrp(terminal) == os.getpgrp()
-    finally:
-        os.close(terminal)

@@ -9,15 +9,7 @@ from typing import Final, TypeVar
 
 import click
 
-from vard_http.client import (
-    ApiError,
-    AsyncClient,
-    Client,
-    ClientError,
-    ClusterUnavailable,
-    Tls,
-    v3,
-)
+from vard_http.client import ApiError, Client, ClientError, ClusterUnavailable, Tls, v3
 from vard_http.client.exchange import Operation
 from vard_http.client.requests import Call
 from vard_http.ctl.console import Exit, Failed, ask_password, complain, failed
@@ -28,8 +20,6 @@ _OF_THE_SYSTEM: Final = frozenset(map(os.strerror, errno.errorcode))
 """Reasons such as `Connection refused`."""
 
 T = TypeVar("T")
-
-_Client = TypeVar("_Client")
 
 
 class Session:
@@ -58,13 +48,13 @@ class Session:
 
     @cached_property
     def client(self) -> Client:
-        """A client of the cluster with this run's credentials and certificates. Raises Failed."""
-        return self._made(_ToldClient if self.options.debug else Client)
+        """The client of the v2 API. Raises Failed."""
+        return self.new_client(_ToldClient if self.options.debug else Client)
 
     @cached_property
     def v3(self) -> v3.Client:
         """The same for the v3 API."""
-        return self._made(v3.Client)
+        return self.new_client(v3.Client)
 
     @cached_property
     def cluster(self) -> Client:
@@ -97,11 +87,8 @@ class Session:
                 reason = error.message if error.status in told else unexpected
             raise Failed(Exit.BAD_ARGUMENTS, what + reason) from error
 
-    def async_client(self) -> AsyncClient:
-        """A new client for the running event loop; for the rest as `client`. Raises Failed."""
-        return self._made(AsyncClient)
-
-    def _made(self, kind: Callable[..., _Client]) -> _Client:
+    def new_client(self, kind: Callable[..., T]) -> T:
+        """With this run's endpoints, credentials and certificates. Raises Failed."""
         options = self.options
         endpoints, tls = self.endpoints, _tls(options)
         name, password = self.credentials or (None, None)

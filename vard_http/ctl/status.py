@@ -10,13 +10,14 @@ import click
 from rich.live import Live
 from rich.text import Text
 
+from vard_http.client import AsyncClient
 from vard_http.ctl.console import Exit, console, failed, interruptible, say
 from vard_http.ctl.goflags import GoCommand
 from vard_http.ctl.options import options
 from vard_http.ctl.session import Session, pass_session
 from vard_http.observe import figures
 from vard_http.observe.finding import Finding, Level, document, worst
-from vard_http.observe.poll import Poller, Questions, observe
+from vard_http.observe.poll import Observer, Questions, observe
 from vard_http.observe.rules import judge
 from vard_http.observe.snapshot import Sample, Silence, Snapshot
 
@@ -40,7 +41,7 @@ def status(session: Session, watch: bool, interval: float) -> int:
     if watch:
         with interruptible():
             _ask(session, lambda questions: _watch(session, questions, interval))
-    snapshot = _ask(session, lambda questions: Poller(questions, session.endpoints).poll())
+    snapshot = _ask(session, lambda questions: Observer(questions, session.endpoints).poll())
     if snapshot.nobody:
         raise failed(Exit.BAD_CONNECTION, snapshot.nobody)
     _print(session, snapshot)
@@ -70,7 +71,7 @@ def check(session: Session, output: str | None) -> int:
 
 def _ask(session: Session, ask: Callable[[Questions], Coroutine[Any, Any, T]]) -> T:
     async def run() -> T:
-        async with session.async_client() as client:
+        async with session.new_client(AsyncClient) as client:
             patience = session.options.timeout or session.options.total_timeout
             return await ask(Questions(client, patience))
 
@@ -79,14 +80,14 @@ def _ask(session: Session, ask: Callable[[Questions], Coroutine[Any, Any, T]]) -
 
 async def _watch(session: Session, questions: Questions, interval: float) -> None:
     """On a terminal the table stays in its place; elsewhere one follows the other."""
-    poller = Poller(questions, session.endpoints)
+    observer = Observer(questions, session.endpoints)
     if session.options.output == "json" or not console().is_terminal:
         while True:
-            _print(session, await poller.poll())
+            _print(session, await observer.poll())
             await asyncio.sleep(interval)
     with Live(console=console(), auto_refresh=False) as display:
         while True:
-            display.update(table(await poller.poll()), refresh=True)
+            display.update(table(await observer.poll()), refresh=True)
             await asyncio.sleep(interval)
 
 

@@ -1,6 +1,5 @@
 """`vardctl dump` and `load`: a subtree as a file, and the file in a cluster again."""
 
-import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -92,16 +91,12 @@ def _read_backup(client: Client, key: bytes, answer: Response) -> Subtree:
     if not nodes and key != b"/":
         client.get(text_of(key), quorum=True)  # raises the reason
     now = _server_time(answer)
+    expired = {path for path, node in nodes if node.expires and node.expires <= now}
     found: Tree = {}
-    expired: set[bytes] = set()
     for path, node in nodes:
-        ttl = -((now - node.expires) // 1_000_000_000) if node.expires else None
-        if ttl is not None and ttl <= 0:
-            expired.add(path)
-        else:
+        if not expired or expired.isdisjoint((path, *parents(path))):
+            ttl = -((now - node.expires) // 1_000_000_000) if node.expires else None
             found[path] = TreeEntry(node.value, ttl, node.modified)
-    if expired:
-        found = {p: e for p, e in found.items() if not any(is_within(p, top) for top in expired)}
     return Subtree(found, head.etcd_index)
 
 
@@ -153,8 +148,7 @@ def dump(
         exact = not reading.why_not_exact
         text = write_document(Document(top, reading.tree, reading.index, taken, exact), form)
     if output is None:
-        sys.stdout.buffer.write(text)
-        sys.stdout.buffer.flush()
+        click.echo(text, nl=False)
     else:
         try:
             with replacing(output) as file:

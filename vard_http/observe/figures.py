@@ -7,13 +7,13 @@ import json
 import math
 from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Any, Final, Literal, Self
+from dataclasses import dataclass, replace
+from typing import Final, Literal, Self
 
 from prometheus_client.parser import text_string_to_metric_families
 
 FSYNCS: Final = 20
-"""Fewer say nothing of the slowest in a hundred."""
+"""With fewer observations the 99th percentile means nothing."""
 
 
 class Exposition:
@@ -45,8 +45,7 @@ class Exposition:
         return next(iter(self.by(name, label)), "")
 
     def slowest(self, name: str) -> float | None:
-        """What 99 % of the observations in the histogram `name` are below, reckoned as Prometheus
-        does; None if there are fewer than FSYNCS."""
+        """The 99th percentile of the histogram `name`, by Prometheus's rule; see FSYNCS."""
         counts = self.by(f"{name}_bucket", "le")
         buckets = sorted((float(bound), count) for bound, count in counts.items())
         if not buckets or buckets[-1][1] < FSYNCS:
@@ -69,7 +68,7 @@ _ROLES: Mapping[str, Role] = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class RaftStatus:
     """`raft.status` of /debug/vars; ids are hexadecimal, `match` is known to the leader only."""
 
@@ -78,7 +77,7 @@ class RaftStatus:
     commit: int
     applied: int
     leader: str
-    state: str
+    role: Role
     match: Mapping[str, int]
 
     @classmethod
@@ -88,10 +87,8 @@ class RaftStatus:
         if not isinstance(document, dict):
             raise ValueError("/debug/vars is no JSON object")
         status = document.get("raft.status")
-        return cls._of(status) if isinstance(status, dict) and status else None
-
-    @classmethod
-    def _of(cls, status: Mapping[str, Any]) -> Self:
+        if not (status and isinstance(status, dict)):
+            return None
         try:
             progress = status.get("progress") or {}
             return cls(
@@ -100,27 +97,20 @@ class RaftStatus:
                 commit=int(status["commit"]),
                 applied=int(status["applied"]),
                 leader=NOBODY if status["lead"] == "0" else status["lead"],
-                state=status["raftState"],
+                role=_ROLES.get(status["raftState"], "follower"),
                 match={id: int(one["match"]) for id, one in progress.items()},
             )
         except (KeyError, TypeError) as error:
             raise ValueError(f"raft.status without {error}") from error
 
 
-@dataclass(frozen=True, slots=True)
-class Figures:
-    """Sizes are bytes, times are seconds; counters count since the process started.
+@dataclass(frozen=True)
+class Figures(RaftStatus):
+    """With those of /metrics: bytes, seconds, and counts since the process started.
 
     `fsync_seconds` is what 99 % of them take at most; `connected` is by the id of the other member.
     """
 
-    id: str
-    role: Role
-    term: int
-    commit: int
-    applied: int
-    leader: str
-    match: Mapping[str, int]
     leader_changes: float | None
     fsync_seconds: float | None
     started: float | None
@@ -139,17 +129,12 @@ class Figures:
 
 
 def figures(metrics: Exposition, raft: RaftStatus) -> Figures:
-    """What the two say together."""
-    is_learner = metrics.value("etcd_server_is_learner")
+    """Raft's status together with the metrics."""
+    if metrics.value("etcd_server_is_learner"):
+        raft = replace(raft, role="learner")
     peers = metrics.by("etcd_network_active_peers", "Remote")
     return Figures(
-        id=raft.id,
-        role="learner" if is_learner else _ROLES.get(raft.state, "follower"),
-        term=raft.term,
-        commit=raft.commit,
-        applied=raft.applied,
-        leader=raft.leader,
-        match=raft.match,
+        **vars(raft),
         leader_changes=metrics.value("etcd_server_leader_changes_seen_total"),
         fsync_seconds=metrics.slowest("etcd_disk_wal_fsync_duration_seconds"),
         started=metrics.value("process_start_time_seconds"),

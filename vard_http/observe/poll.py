@@ -74,7 +74,6 @@ class Questions:
                 return answer
             answers.append(answer)
         status, metrics, members = answers
-        at, now = time.monotonic(), time.time()
         if sum(len(answer.body) for answer in answers) > MAX_BYTES:
             return Silence("it tells too much")
         for path, answer in (("/debug/vars", status), ("/metrics", metrics)):
@@ -87,7 +86,7 @@ class Questions:
             return Silence(f"not understood: {error}")
         if raft is None:
             return Silence("it has only just started")
-        return Sample(at, now, address, figures(exposition, raft), _listing(members))
+        return Sample(time.time(), address, figures(exposition, raft), _listing(members))
 
 
 def _listing(answer: Response) -> Listing | None:
@@ -103,32 +102,31 @@ def _listing(answer: Response) -> Listing | None:
     return Listing(answer.headers.get(CLUSTER_ID, ""), tuple(by_name))
 
 
-class Poller:
+class Observer:
     """Follows the members of the cluster that `endpoints` belong to.
 
     They are asked at the URLs they advertise, and at `endpoints`.
     """
 
     def __init__(self, questions: Questions, endpoints: Sequence[str]) -> None:
-        self.found: Mapping[str, Answer] = {}
+        self._found: Mapping[str, Answer] = {}
         """What came of the last look, by URL."""
         self._questions = questions
         self._endpoints = endpoints
         self._known = Listing("", ())
+        self._before: Snapshot | None = None
 
     async def poll(self) -> Snapshot:
-        """One look at all members, as the one lists them who has come furthest."""
+        """Ask all members; their list is taken from the one with the highest commit index."""
         at = time.monotonic()
         known = _urls(self._known.members)
         found = await self._questions.samples([*self._endpoints, *known])
         told = [one for one in found.values() if isinstance(one, Sample) and one.listing]
         if told:
-            latest = max(told, key=lambda one: one.figures.commit).listing
-            assert latest is not None
-            self._known = latest
-            more = [url for url in _urls(latest.members) if url not in found]
+            self._known = max(told, key=lambda one: one.figures.commit).listing or self._known
+            more = [url for url in _urls(self._known.members) if url not in found]
             found |= await self._questions.samples(more)
-        self.found = found
+        self._found = found
         members = self._known.members
         samples = {one.figures.id: one for one in found.values() if isinstance(one, Sample)}
         answers = {
@@ -140,6 +138,23 @@ class Poller:
             if not members
         }
         return Snapshot(at, self._known.cluster_id, members, answers, nobody_at)
+
+    async def look(self) -> Observed:
+        """Everything there is to judge, as it is now and as it was at the look before."""
+        after = await self.poll()
+        before, self._before = self._before or after, after
+        questions, there = self._questions, after.samples()
+        health = await asyncio.gather(*(_health(questions, one.address) for one in there.values()))
+        clocks = {id: questions.offsets.get(one.address) for id, one in there.items()}
+        return Observed(
+            endpoints=self._endpoints,
+            before=before,
+            after=after,
+            health=dict(zip(there, health, strict=True)),
+            listings={id: one.listing for id, one in there.items() if one.listing},
+            offsets={id: one for id, one in clocks.items() if one},
+            urls=self._found,
+        )
 
 
 def _urls(members: Iterable[Member]) -> list[str]:
@@ -160,7 +175,7 @@ def _silence(places: Sequence[str], found: Mapping[str, Answer]) -> Silence:
 async def observe(questions: Questions, endpoints: Sequence[str]) -> Observed:
     """Everything there is to judge, and the clocks to some milliseconds; takes some two seconds.
 
-    Who looks again and again keeps an `Observer`.
+    To look repeatedly, keep an `Observer`.
     """
     observer = Observer(questions, endpoints)
     members = (await observer.look()).after.samples().values()
@@ -169,33 +184,6 @@ async def observe(questions: Questions, endpoints: Sequence[str]) -> Observed:
         await asyncio.gather(*(questions.get(one.address, "/version") for one in members))
         await asyncio.sleep(begun + (number + 1) * PAUSE_SECONDS - time.monotonic())
     return await observer.look()
-
-
-class Observer:
-    """Looks at one cluster time after time; each look is judged beside the one before."""
-
-    def __init__(self, questions: Questions, endpoints: Sequence[str]) -> None:
-        self._questions = questions
-        self._endpoints = endpoints
-        self._poller = Poller(questions, endpoints)
-        self._before: Snapshot | None = None
-
-    async def look(self) -> Observed:
-        """Everything there is to judge, as it is now."""
-        after = await self._poller.poll()
-        before, self._before = self._before or after, after
-        questions, found, there = self._questions, self._poller.found, after.samples()
-        health = await asyncio.gather(*(_health(questions, one.address) for one in there.values()))
-        clocks = {id: questions.offsets.get(one.address) for id, one in there.items()}
-        return Observed(
-            endpoints=self._endpoints,
-            before=before,
-            after=after,
-            health=dict(zip(there, health, strict=True)),
-            listings={id: one.listing for id, one in there.items() if one.listing},
-            offsets={id: one for id, one in clocks.items() if one},
-            urls=found,
-        )
 
 
 async def _health(questions: Questions, url: str) -> Health:

@@ -12,7 +12,7 @@ from vard_http.observe import figures as shown
 from vard_http.observe.clocks import largest_skew
 from vard_http.observe.figures import NOBODY, Figures
 from vard_http.observe.finding import Finding, Level, found
-from vard_http.observe.snapshot import Observed, Sample, Silence, Snapshot
+from vard_http.observe.snapshot import Observed, Sample, Silence
 
 LAG_ENTRIES: Final = 1000
 """A member that lacks more entries than this is behind."""
@@ -25,8 +25,8 @@ CHANGES_AN_HOUR: Final = 3.0
 """More changes of leader than both, for a member's whole life, are no accidents any more."""
 
 SKEW_SECONDS: Final = (0.5, 5.0)
-"""TTLs are points in time that the member reckons which is asked, and that the leader's clock
-ends: clocks apart by so much make them wrong by so much."""
+"""An expiry is set by the clock of the member that is asked and carried out by the leader's, so
+TTLs are wrong by as much as the clocks differ."""
 
 FSYNC_SECONDS: Final = (0.010, 0.100)
 """etcd's guide wants 99 % of the fsyncs below 10 ms; 100 ms is a whole heartbeat interval."""
@@ -55,9 +55,8 @@ def _sick(seen: Observed) -> Iterator[Finding]:
         elif isinstance(answer, Silence):
             yield found("health", "unreachable", name, reason=answer.reason)
         elif told is None or not told.healthy:
-            yield found(
-                "health", "sick", name, reason=told.reason if told else "no answer to /health"
-            )
+            reason = told.reason if told else "no answer to /health"
+            yield found("health", "sick", name, reason=reason)
 
 
 def quorum(seen: Observed) -> Iterator[Finding]:
@@ -68,18 +67,12 @@ def quorum(seen: Observed) -> Iterator[Finding]:
     if not voters:
         return
     needed = len(voters) // 2 + 1
-    here = sum(_takes_part(seen.after, id) for id in voters)
+    # A member that answers here but does not follow the leader may be cut off from it.
+    followed = [samples[id].figures.leader for id in voters if id in samples]
+    here = sum(seen.after.leader in (NOBODY, one) for one in followed)
     margin = here - needed
     what = "lost" if margin < 0 else "bare" if margin == 0 and len(voters) > 1 else "there"
     yield found("quorum", what, here=here, voters=len(voters), needed=needed, margin=margin)
-
-
-def _takes_part(shot: Snapshot, id: str) -> bool:
-    """It answers here and follows the leader, if there is one: others may be cut off from it."""
-    sample = shot.sample(id)
-    if sample is None:
-        return False
-    return shot.leader in (NOBODY, sample.figures.leader)
 
 
 def leader(seen: Observed) -> Iterator[Finding]:
@@ -125,11 +118,9 @@ def term(seen: Observed) -> Iterator[Finding]:
 def raft_lag(seen: Observed) -> Iterator[Finding]:
     """Who answers has nearly all of the leader's log, and has applied what is committed."""
     most = 0
-    for id, one in seen.after.samples().items():
-        missing = seen.after.lag(id) or 0
-        unapplied = max(0, one.figures.commit - one.figures.applied)
+    for name, one in seen.after.figures():
+        missing, unapplied = seen.after.lag(one), one.commit - one.applied
         most = max(most, missing, unapplied)
-        name = seen.after.name(id)
         if missing > LAG_ENTRIES:
             level = Level.FAIL if missing > SNAPSHOT_ENTRIES else Level.WARN
             yield found("lag", "lacks", name, level=level, missing=missing)
@@ -188,7 +179,7 @@ def urls(seen: Observed) -> Iterator[Finding]:
 
 def _wrong_urls(seen: Observed) -> Iterator[Finding]:
     for member in seen.after.members:
-        name, answering = seen.after.name(member.id), seen.after.sample(member.id)
+        name, answering = seen.after.name(member.id), seen.after.samples().get(member.id)
         for url in member.client_urls:
             answer = seen.urls.get(url)
             if isinstance(answer, Sample) and answer.figures.id != member.id:
@@ -205,19 +196,19 @@ def _wrong_urls(seen: Observed) -> Iterator[Finding]:
 
 def learners(seen: Observed) -> Iterator[Finding]:
     """Nobody stays a learner."""
-    for id, one in seen.after.samples().items():
-        if one.figures.role == "learner":
-            yield found("members", "learner", seen.after.name(id))
+    for name, one in seen.after.figures():
+        if one.role == "learner":
+            yield found("members", "learner", name)
 
 
 def versions(seen: Observed) -> Iterator[Finding]:
     """All run the same version."""
-    told = {id: one.figures for id, one in seen.after.samples().items() if one.figures.version}
-    if len({one.version for one in told.values()}) > 1:
-        mix = sorted(f"{seen.after.name(id)} {one.version}" for id, one in told.items())
+    told = [(name, one) for name, one in seen.after.figures() if one.version]
+    if len({one.version for _, one in told}) > 1:
+        mix = sorted(f"{name} {one.version}" for name, one in told)
         yield found("version", "differs", mix=", ".join(mix))
     elif told:
-        one = next(iter(told.values()))
+        _, one = told[0]
         yield found("version", "same", version=one.version, cluster=one.cluster_version)
 
 
@@ -238,8 +229,8 @@ def clocks(seen: Observed) -> Iterator[Finding]:
 
 def disk(seen: Observed) -> Iterator[Finding]:
     """The log becomes durable fast."""
-    told = ((one.figures.fsync_seconds, id) for id, one in seen.after.samples().items())
-    fsyncs = sorted((p99, seen.after.name(id)) for p99, id in told if p99 is not None)
+    told = seen.after.figures()
+    fsyncs = sorted((p99, name) for name, one in told if (p99 := one.fsync_seconds) is not None)
     for p99, name in fsyncs:
         if level := _level(p99, FSYNC_SECONDS):
             yield found("disk", "slow", name, level=level, time=shown.seconds(p99))
@@ -250,12 +241,11 @@ def disk(seen: Observed) -> Iterator[Finding]:
 
 def room(seen: Observed) -> Iterator[Finding]:
     """There is room for more data, in the quota and on the disk."""
-    told = seen.after.samples()
-    wanting = [one for id in told for one in _room(told[id].figures, seen.after.name(id))]
+    told = seen.after.figures()
+    wanting = [finding for name, one in told for finding in _room(one, name)]
     yield from wanting
     if told and not wanting:
-        stored = (one.figures.stored for one in told.values())
-        most = max((size for size in stored if size is not None), default=None)
+        most = max((one.stored for _, one in told if one.stored is not None), default=None)
         yield found("space", "left", stored=shown.size(most))
 
 

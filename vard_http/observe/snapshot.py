@@ -21,10 +21,9 @@ class Listing:
 class Sample:
     """What a member told at the URL `address`; `listing` is None if it lists no members.
 
-    `at` is when, in seconds of a clock that only grows, and `time` in seconds since 1970.
+    `time` is when, in seconds since 1970.
     """
 
-    at: float
     time: float
     address: str
     figures: Figures
@@ -54,14 +53,13 @@ class Snapshot:
     answers: Mapping[str, Answer]
     nobody_at: Mapping[str, str] = field(default_factory=dict)
 
-    def sample(self, id: str) -> Sample | None:
-        """None if that member did not answer."""
-        answer = self.answers.get(id)
-        return answer if isinstance(answer, Sample) else None
-
     def samples(self) -> dict[str, Sample]:
-        """Those there are, by id, in the order of the members."""
+        """Of the members that answered, by id, in their order."""
         return {id: answer for id, answer in self.answers.items() if isinstance(answer, Sample)}
+
+    def figures(self) -> list[tuple[str, Figures]]:
+        """The name and the figures of each member that answered."""
+        return [(self.name(id), one.figures) for id, one in self.samples().items()]
 
     def name(self, id: str) -> str:
         """What to call the member `id`: its name, or its id before it has one."""
@@ -82,31 +80,24 @@ class Snapshot:
     def leader(self) -> str:
         """The id of the leader of the highest term; NOBODY if no member knows one.
 
-        It counts who says to lead, then whom most others follow.
+        That is the member that says it leads, else the one that most others follow.
         """
-        newest = [one.figures for one in self.samples().values() if one.figures.term == self.term]
+        newest = [one for _, one in self.figures() if one.term == self.term]
         for figures in newest:
             if figures.role == "leader":
                 return figures.id
         named = Counter(figures.leader for figures in newest if figures.leader)
         return named.most_common(1)[0][0] if named else NOBODY
 
-    def lag(self, id: str) -> int | None:
-        """How many entries of the leader's log the member `id` lacks; None if nobody knows.
+    def lag(self, member: Figures) -> int:
+        """How many committed entries a member lacks; 0 if no leader answered.
 
-        As the leader knows it, so that both numbers are of one moment and there is one even for a
-        member that does not answer. Where the leader does not tell: by what the two have committed.
+        The leader's count is preferred to the member's own: then both numbers are of one moment.
         """
-        leader = self.sample(self.leader)
-        if leader is None:
-            return None
-        if id == self.leader:
+        leader = self.samples().get(self.leader)
+        if leader is None or member.id == self.leader:
             return 0
-        known = leader.figures.match.get(id)
-        if known is None:
-            sample = self.sample(id)
-            known = sample.figures.commit if sample is not None else None
-        return None if known is None else max(0, leader.figures.commit - known)
+        return max(0, leader.figures.commit - leader.figures.match.get(member.id, member.commit))
 
 
 @dataclass(frozen=True, slots=True)

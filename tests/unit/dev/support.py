@@ -11,7 +11,7 @@ IDS = ("a1", "b2", "c3")
 def says(view: ClusterView, number: int, leader: int | None, term: int, commit: int) -> None:
     """Node `number` tells whom it follows, in what term, and what is committed."""
     id, followed = IDS[number - 1], IDS[leader - 1] if leader else ""
-    view.nodes[number].raft = RaftStatus(id, term, commit, commit, followed, "", {})
+    view.nodes[number].raft = RaftStatus(id, term, commit, commit, followed, "follower", {})
 
 
 def whole_view() -> ClusterView:

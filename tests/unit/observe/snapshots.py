@@ -52,7 +52,7 @@ def told(number: int, **changes: Any) -> Figures:
 
 def sample(figures: Figures, *, at: float = 0.0) -> Sample:
     """From where n1, n2, ... advertise that they are."""
-    return Sample(at, START + HOUR + at, f"http://n{figures.id[0]}:2379", figures)
+    return Sample(START + HOUR + at, f"http://n{figures.id[0]}:2379", figures)
 
 
 def snapshot(*answers: Figures | str, at: float = 0.0) -> Snapshot:

@@ -9,7 +9,7 @@ import pytest
 from tests.unit.observe.asking import Members, members, metrics, response, variables
 from tests.unit.observe.snapshots import CLUSTER, member
 from vard_http.client import AsyncClient, Member, Response
-from vard_http.observe.poll import MAX_BYTES, Poller, Questions
+from vard_http.observe.poll import MAX_BYTES, Observer, Questions
 from vard_http.observe.snapshot import Silence
 
 N1, N2, N3 = (f"http://n{number}:2379" for number in (1, 2, 3))
@@ -31,8 +31,8 @@ def cluster(*listed: Member) -> Members:
     )
 
 
-def poller(told: Members, *endpoints: str) -> Poller:
-    return Poller(Questions(told, patience=1.0), endpoints or (N1,))
+def poller(told: Members, *endpoints: str) -> Observer:
+    return Observer(Questions(told, patience=1.0), endpoints or (N1,))
 
 
 async def test_one_endpoint_leads_to_all_members() -> None:
@@ -59,7 +59,7 @@ async def test_one_who_is_down_has_a_reason_and_is_found_when_it_returns() -> No
     watching = poller(told)
     assert (await watching.poll()).answers["2a"] == Silence("connection refused")
     told.answers[N2] = away
-    assert (await watching.poll()).sample("2a") is not None
+    assert (await watching.poll()).samples().get("2a") is not None
 
 
 async def test_members_are_known_while_nobody_answers() -> None:
@@ -83,7 +83,7 @@ async def test_a_member_is_asked_where_it_answers_if_that_is_not_where_it_says()
     told = cluster()
     told.answers["http://127.0.0.1:1"] = told.answers.pop(N1)
     shot = await poller(told, "http://127.0.0.1:1").poll()
-    found = shot.sample("1a")
+    found = shot.samples().get("1a")
     assert found is not None
     assert found.address == "http://127.0.0.1:1"
 
@@ -107,7 +107,7 @@ async def test_a_member_added_meanwhile_is_asked_at_once() -> None:
     watching = poller(told)
     await watching.poll()
     told.answers = cluster().answers
-    assert (await watching.poll()).sample("3a") is not None
+    assert (await watching.poll()).samples().get("3a") is not None
 
 
 @pytest.mark.parametrize(
