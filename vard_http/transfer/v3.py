@@ -8,6 +8,7 @@ import contextlib
 import json
 from base64 import b64decode
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any, BinaryIO, Final, TypeVar
 
@@ -50,7 +51,7 @@ class Side:
 
     @property
     def has_users(self) -> bool:
-        """Whether it asks who calls, and has let us in."""
+        """Whether authentication is on there, and we are logged in."""
         return bool(self._client.api.token)
 
     @property
@@ -98,44 +99,40 @@ def copy_v3(
     copying = _Copying(source, target, progress, overwrite=overwrite)
     for _ in range(PASSES):
         try:
-            copied = copying.run()
+            if report := copying.run():
+                return report
         except Refused as refusal:
-            if refusal.code != COMPACTED:
+            if refusal.code != COMPACTED:  # after a compaction the next pass reads a newer revision
                 raise
-            continue  # the source has compacted the revision that was being read
-        if copied:
-            return copied
     raise TransferError(
         f"{source.url} changes faster than it can be copied; stop its writers, then run this again"
     )
 
 
+@dataclass
 class _Copying:
-    """Passes over both sides; each writes what was different when it came by."""
+    """Passes over both sides; each pass writes the keys that it finds different."""
 
-    def __init__(
-        self, source: Side, target: Side, progress: Callable[[int], None], *, overwrite: bool
-    ) -> None:
-        self._source = source
-        self._target = target
-        self._progress = progress
-        self._overwrite = overwrite
-        self._written = 0
-        self._ours: set[int] = set()
-        """Revisions of the target that this copy made."""
-        self._leases: dict[int, bool] = {}
-        """Of the source: whether the target has it now."""
-        self._batch: list[tuple[KeyValue, int]] = []
-        """What is to be put next, each with the revision of what it replaces."""
+    source: Side
+    target: Side
+    progress: Callable[[int], None]
+    overwrite: bool
+    _written: int = 0
+    _ours: set[int] = field(default_factory=set)
+    """Revisions of the target that this copy made."""
+    _leases: dict[int, bool] = field(default_factory=dict)
+    """For each lease of the source, whether the target has it now."""
+    _batch: list[tuple[KeyValue, int]] = field(default_factory=list)
+    """What is to be put next, each with the revision of what it replaces."""
 
     def run(self) -> Sequence[str]:
-        """Compare all keys; says nothing if not all were equal, and some were written."""
+        """One pass; returns the report, or nothing if it had to write and another must follow."""
         keys = extra = different = 0
         in_the_way: list[bytes] = []
-        found = self._target.all_keys()
+        found = self.target.all_keys()
         theirs = next(found, None)
-        revision = self._source.revision()
-        for wanted in self._source.all_keys():
+        revision = self.source.revision()
+        for wanted in self.source.all_keys():
             keys += 1
             while theirs is not None and theirs.key < wanted.key:
                 extra += 1
@@ -145,7 +142,7 @@ class _Copying:
                 there, theirs = theirs, next(found, None)
             if there is not None and there[:3] == wanted[:3]:
                 continue
-            if there is None or self._overwrite or there.revision in self._ours:
+            if there is None or self.overwrite or there.revision in self._ours:
                 different += 1
                 self._put(wanted, 0 if there is None else there.revision)
             else:
@@ -153,7 +150,7 @@ class _Copying:
         self._flush()
         if different:
             return ()
-        target = self._target.url
+        target = self.target.url
         if in_the_way:
             raise TransferError(
                 f"{len(in_the_way)} keys are different in {target}, and were left alone:"
@@ -162,7 +159,7 @@ class _Copying:
             )
         extra += (theirs is not None) + sum(1 for _ in found)
         told = (
-            f"{target} has all {keys} keys that the v3 API of {self._source.url} has at revision"
+            f"{target} has all {keys} keys that the v3 API of {self.source.url} has at revision"
             f" {revision}; {self._written} were written"
         )
         return [told, f"{extra} more keys are only in {target}"] if extra else [told]
@@ -182,19 +179,19 @@ class _Copying:
         compare = [keys.changed_at(kv.key, replaces) for kv, replaces in self._batch]
         wanted = [keys.written(kv.key, kv.value, kv.lease) for kv, _ in self._batch]
         with contextlib.suppress(Conflict):
-            self._ours.add(self._target.call(keys.commit(compare, wanted).repeatable()))
+            self._ours.add(self.target.call(keys.commit(compare, wanted).repeatable()))
             self._written += len(self._batch)
-            self._progress(self._written)
+            self.progress(self._written)
         self._batch = []
 
     def _has_lease(self, lease: int) -> bool:
         """Give the target a lease of the source, with its full time; False if it has ended."""
         if lease not in self._leases:
-            left = self._source.ask("kv/lease/timetolive", ID=lease)
+            left = self.source.ask("kv/lease/timetolive", ID=lease)
             self._leases[lease] = "grantedTTL" in left
             if self._leases[lease]:
                 try:
-                    self._target.ask("lease/grant", ID=lease, TTL=left["grantedTTL"])
+                    self.target.ask("lease/grant", ID=lease, TTL=left["grantedTTL"])
                 except Refused as refusal:
                     if not refusal.lease_exists:
                         raise
