@@ -60,7 +60,7 @@ def _told(outcome: Outcome, directory: Path) -> tuple[int, str]:
     """Status and stdout; on stderr are times."""
     text = "".join(outcome.stdout).replace(str(directory), "<directory>")
     return outcome.status, re.sub(
-        r'\b[0-9a-f]{8}, |"(?:hash|totalSize)":\d+', "<of this file>", text
+        r'^[0-9a-f]{1,8}, |"(?:hash|totalSize)":\d+', "<of this file>", text
     )
 
 
