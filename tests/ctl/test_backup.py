@@ -63,7 +63,6 @@ def test_a_data_directory_of_etcd_becomes_one_of_ours(tmp_path: Path) -> None:
         ([], "Give a FILE, or --data-dir and --backup-dir"),
         (["--data-dir", "a"], "Give a FILE, or --data-dir and --backup-dir"),
         (["f", "--data-dir", "a", "--backup-dir", "b"], "Give a FILE"),
-        (["--data-dir", "a", "--backup-dir", "b", "--with-v3"], "--with-v3 is not for"),
         (
             ["--data-dir", "a", "--backup-dir", "b", "--backup-wal-dir", "c"],
             "--backup-wal-dir is not for",

@@ -56,6 +56,14 @@ def test_the_page_prints_what_is_printed() -> None:
             assert moment.sub("", printed) == moment.sub("", textwrap.dedent(answer)), command
 
 
+def test_a_key_that_is_put_back_keeps_its_ttl(server: Server, client: Client) -> None:
+    good = client.set("/brief", "good", ttl=1000).node.modified_index
+    client.set("/brief", "bad", ttl=1000)
+    run(server, "restore", "--yes", f"/brief@{good}")
+    node = client.get("/brief").node
+    assert (node.value, bool(node.ttl)) == ("good", True)
+
+
 def test_an_old_value_is_put_back_once_it_was_shown(server: Server, client: Client) -> None:
     good = client.set("/port", "80\n").node.modified_index
     client.set("/port", "81\n")

@@ -30,16 +30,15 @@ def backup(
     last events. `vard-http restore` makes a new cluster of FILE.
 
     With --data-dir and --backup-dir nothing is asked over the network, as with etcdctl. What is
-    made begins a new cluster of one member. A log of its own and data of etcd's v3 API are not
-    there to be had: vard_http has one file, and the v2 API only.
+    made begins a new cluster of one member. It has the data of both APIs in one file, and no
+    log apart from that.
     """
     from vard_http.transfer import TransferError  # the server's code, which others do without
     from vard_http.transfer.backup import back_up_node
     from vard_http.transfer.new_cluster import copy_directory
 
-    if backup_wal_dir or with_v3:
-        flag = "--backup-wal-dir" if backup_wal_dir else "--with-v3"
-        reason = f"{flag} is not for vard_http: it has nothing to put there"
+    if backup_wal_dir:
+        reason = "--backup-wal-dir is not for vard_http: it has nothing to put there"
         raise Failed(Exit.BAD_ARGUMENTS, reason)
     if arguments and not data_dir and not backup_dir:
         file = Path(arguments[0])

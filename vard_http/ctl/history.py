@@ -66,12 +66,11 @@ def _row(one: calls.Change) -> tuple[str, ...]:
 
 
 class _Then(NamedTuple):
-    """A key as it was, and as it is from index `since` on, 0 if it does not exist; None: no key."""
+    """A key as it was, None if there was none, and as it is."""
 
     key: bytes
     was: bytes | None
-    now: bytes | None
-    since: int
+    now: Found
 
 
 @click.command()
@@ -85,7 +84,7 @@ def diff(session: Session, moment: str, of_v3: bool) -> None:
     is, such as 1h30m.
     """
     for one in _changed(session, moment, of_v3):
-        _show(one.key, one.was, one.now, moment.rpartition("@")[2], "now")
+        _show(one.key, one.was, one.now.value, moment.rpartition("@")[2], "now")
 
 
 @click.command()
@@ -101,7 +100,7 @@ def restore(session: Session, moment: str, yes: bool, dry_run: bool, of_v3: bool
     """
     found = list(_changed(session, moment, of_v3))
     for one in found:
-        _show(one.key, one.now, one.was, "now", moment.rpartition("@")[2])
+        _show(one.key, one.now.value, one.was, "now", moment.rpartition("@")[2])
     if dry_run or not found:
         return
     if not yes:
@@ -130,7 +129,7 @@ def _changed(session: Session, moment: str, of_v3: bool) -> Iterator[_Then]:
     for path, was in client.call(calls.was(name, **_read(when), api=api)).items():
         now = look_up(client, text_of(path))
         if now.value != was:
-            yield _Then(path, was, now.value, now.index)
+            yield _Then(path, was, now)
 
 
 def _read(when: str) -> Mapping[str, Any]:
@@ -148,12 +147,12 @@ def _read(when: str) -> Mapping[str, Any]:
 
 def _put_back(client: Client | v3.Client, one: _Then) -> None:
     if one.was is not None:
-        swap(client, text_of(one.key), Found(one.now, one.since), one.was, ttl=None)
+        swap(client, text_of(one.key), one.now, one.was, ttl=None)
     elif isinstance(client, v3.Client):
         wanted = {"request_delete_range": span(one.key, False)}
-        client.call(commit([changed_at(one.key, one.since)], [wanted]))
+        client.call(commit([changed_at(one.key, one.now.index)], [wanted]))
     else:
-        client.delete(text_of(one.key), prev_index=one.since)
+        client.delete(text_of(one.key), prev_index=one.now.index)
 
 
 def _show(key: bytes, old: bytes | None, new: bytes | None, old_at: str, new_at: str) -> None:
