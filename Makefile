@@ -145,6 +145,8 @@ bench-etcd: $(VENV)/.run
 bench-compare: $(VENV)/.loadtest
 	@command -v wrk >/dev/null || $(call debian,wrk)
 	@command -v etcd >/dev/null || $(call debian,etcd-server)
+	@command -v h2load >/dev/null || $(call debian,nghttp2-client)
+	@test -d /usr/share/gocode/src/go.etcd.io/etcd || $(call debian,golang-go golang-etcd-server-dev)
 	@$(BIN)/python -m loadtest compare --out docs/benchmarks --page docs/benchmarks.md \
 	    $(or $(FLAGS),--rows all)
 

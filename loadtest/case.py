@@ -22,9 +22,9 @@ Axis = Literal["connections", "value bytes", "keys", "members"]
 class Row:
     """One line of the report. `higher` tells whether more is better.
 
-    `limit` is the most that the value may be, `times` by how much it is to be better than etcd's. A
-    row with `of` and `versus` is not measured: it compares two other rows of our own. `at` is the
-    place in a chart: the axis, and where on it.
+    `limit` is the most that the value may be, `times` by how much it is to be better than etcd's,
+    `p99` how many times etcd's its p99 may be. A row with `of` and `versus` is not measured: it
+    compares two other rows of our own. `at` is the place in a chart: the axis, and where on it.
     """
 
     name: str
@@ -33,6 +33,7 @@ class Row:
     higher: bool = True
     limit: float | None = None
     times: float = 1.0
+    p99: float | None = None
     of: str | None = None
     versus: str | None = None
     at: tuple[Axis, int] | None = None
@@ -45,7 +46,7 @@ class Case:
     name: str
     rows: tuple[Row, ...]
     run: Callable[[Bench], list[Cell]]
-    group: Literal["main", "sweeps", "v3", "gateways"] = "main"
+    group: Literal["main", "sweeps", "v3", "gateways", "history"] = "main"
 
 
 @dataclass

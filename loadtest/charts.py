@@ -1,4 +1,4 @@
-"""Charts of a comparison as SVG and PNG; needs matplotlib."""
+"""Charts of a comparison as SVG; needs matplotlib."""
 
 from __future__ import annotations
 
@@ -15,17 +15,22 @@ from matplotlib import pyplot
 from loadtest.case import Row
 from loadtest.cases import rows
 from loadtest.figures import ratio
-from loadtest.report import as_wanted, both
+from loadtest.report import both
 from loadtest.results import Results, Summary
 from loadtest.servers import SIDES, Side
 
 _NAMES = {"vard": "vard_http", "etcd": "etcd"}
-_COLOURS = {"vard": "tab:blue", "etcd": "tab:orange"}
+_COLOURS = {"vard": "#3f51b5", "etcd": "#6b7280"}
+_STYLE = {"axes.spines.top": False, "axes.spines.right": False, "svg.fonttype": "none"}
+
+_LONGEST = 8.0
+"""A bar ends there, whatever its number says."""
 
 
 def draw(results: Results, out: Path) -> list[Path]:
     """One chart of all ratios, and one for each axis that has points; the SVG files."""
     matplotlib.rcParams["svg.hashsalt"] = "vard_http"  # the same figures make the same file
+    matplotlib.rcParams.update(_STYLE)
     drawn = _ratios(results, out)
     axes = dict.fromkeys(row.at[0] for row in rows() if row.at)
     for axis in axes:
@@ -36,63 +41,58 @@ def draw(results: Results, out: Path) -> list[Path]:
 
 
 def _ratios(results: Results, out: Path) -> list[Path]:
-    bars = [
-        (row.title, quotient, as_wanted(row, *both(results, row)))
+    bars = {
+        row.title: quotient
         for row in reversed(rows())
         if row.at is None and row.versus is None
-        if (quotient := _quotient(results, row)) is not None
-    ]
+        if (quotient := _times_as_good(results, row)) is not None
+    }
     if not bars:
         return []
-    figure, plot = pyplot.subplots(figsize=(9, 1.2 + 0.35 * len(bars)))
-    titles = [title for title, _, _ in bars]
-    lengths = [quotient - 1 for _, quotient, _ in bars]
-    colours = ["tab:green" if good else "tab:red" for _, _, good in bars]
-    plot.barh(titles, lengths, left=1, color=colours)
+    figure, plot = pyplot.subplots(figsize=(9, 1.0 + 0.24 * len(bars)))
+    colours = [_COLOURS["vard"] if times >= 1 else "#c2410c" for times in bars.values()]
+    drawn = plot.barh(list(bars), [min(times, _LONGEST) for times in bars.values()], color=colours)
+    labels = [f"{times:.{2 if times < 10 else 0}f}" for times in bars.values()]
+    plot.bar_label(drawn, labels, padding=3, bbox={"color": "white", "pad": 0})
     plot.axvline(1, color="black", linewidth=1)
-    plot.set_xscale("log")
-    plot.set_xlabel("vard_http / etcd; green: as wanted")
+    plot.set_xticks([1], ["etcd"])
+    plot.margins(x=0.1, y=0.01)
+    plot.set_title("How many times as good as etcd", loc="left")
     return _save(figure, out / "ratios")
 
 
-def _quotient(results: Results, row: Row) -> float | None:
+def _times_as_good(results: Results, row: Row) -> float | None:
     ours, theirs = both(results, row)
-    return ratio(ours.value, theirs.value) if ours and theirs else None
+    if ours is None or theirs is None:
+        return None
+    return ratio(ours.value, theirs.value) if row.higher else ratio(theirs.value, ours.value)
 
 
 def _sweep(results: Results, axis: str, along: Sequence[Row], out: Path) -> list[Path]:
-    figure, plots = pyplot.subplots(2, 2, figsize=(10, 7), sharex=True, squeeze=False)
+    figure, plots = pyplot.subplots(2, 2, figsize=(9, 5.5))
     for column, method in enumerate(("PUT", "GET")):
         chosen = [row for row in along if row.title.startswith(method)]
-        for side in SIDES:
-            _throughput(plots[0][column], results, chosen, side)
-            _latency(plots[1][column], results, chosen, side)
-        plots[0][column].set_title(method)
+        for line, (name, unit) in enumerate((("value", "requests/s"), ("p99_ms", "p99 in ms"))):
+            _lines(plots[line][column], results, chosen, name)
+            plots[line][column].set_title(f"{method}: {unit}", loc="left")
         plots[1][column].set_xlabel(axis)
-        plots[1][column].set_yscale("log")
-        for plot in (plots[0][column], plots[1][column]):
-            plot.set_xscale("linear" if axis == "members" else "log")
-            plot.grid(visible=True, alpha=0.3)
-            plot.legend()
-    plots[0][0].set_ylabel("requests/s")
-    plots[1][0].set_ylabel("ms")
-    for plot in plots[0]:
-        plot.set_ylim(bottom=0)
     return _save(figure, out / f"by-{axis.replace(' ', '-')}")
 
 
-def _throughput(plot: Any, results: Results, chosen: Sequence[Row], side: Side) -> None:
-    places, summaries = _points(results, chosen, side)
-    values = [summary.value for summary in summaries]
-    plot.plot(places, values, "o-", label=_NAMES[side], color=_COLOURS[side])
-
-
-def _latency(plot: Any, results: Results, chosen: Sequence[Row], side: Side) -> None:
-    places, summaries = _points(results, chosen, side)
-    for style, name in (("o-", "p50_ms"), ("^--", "p99_ms")):
-        values = [getattr(summary, name) for summary in summaries]
-        label = f"{_NAMES[side]} {name.removesuffix('_ms')}"
-        plot.plot(places, values, style, label=label, color=_COLOURS[side])
+def _lines(plot: Any, results: Results, chosen: Sequence[Row], name: str) -> None:
+    """One figure of both sides at the places that were measured, with their names at the ends."""
+    ends = []
+    for side in SIDES:
+        places, summaries = _points(results, chosen, side)
+        labels = [f"{place:,}" for place in places]
+        values = [getattr(summary, name) or 0 for summary in summaries]
+        plot.plot(labels, values, "o-", color=_COLOURS[side])
+        ends += [(values[-1], labels[-1], side)] if values else []
+    for (value, label, side), anchor in zip(sorted(ends), ("top", "bottom"), strict=False):
+        plot.text(label, value, f"  {_NAMES[side]}", color=_COLOURS[side], va=anchor)
+    plot.set_ylim(bottom=0)
+    plot.yaxis.set_major_formatter("{x:,g}")
+    plot.grid(axis="y", alpha=0.3)
 
 
 def _points(results: Results, chosen: Sequence[Row], side: Side) -> tuple[list[int], list[Summary]]:
@@ -107,6 +107,5 @@ def _points(results: Results, chosen: Sequence[Row], side: Side) -> tuple[list[i
 def _save(figure: Any, path: Path) -> list[Path]:
     figure.tight_layout()
     figure.savefig(path.with_suffix(".svg"), metadata={"Date": None})
-    figure.savefig(path.with_suffix(".png"), dpi=110)
     pyplot.close(figure)
     return [path.with_suffix(".svg")]

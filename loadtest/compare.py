@@ -22,7 +22,7 @@ from loadtest.cases import CASES, UnknownRow, choose
 from loadtest.figures import number
 from loadtest.progress import Progress
 from loadtest.results import Missing, Results, describe_machine, now
-from loadtest.servers import SIDES, Side
+from loadtest.servers import OTHER_ETCD, SIDES, Side
 from loadtest.watchers import raise_file_limit
 from loadtest.wrk import WrkFailed
 
@@ -47,7 +47,14 @@ class Step:
 def plan(cases: Sequence[Case], sides: Sequence[Side], rounds: int) -> list[Step]:
     """All steps: sides alternate within a case, and a round ends before the next begins."""
     numbers = range(1, rounds + 1)
-    return [Step(case, side, n) for n in numbers for case in cases for side in sides]
+    return [Step(case, side, n) for n in numbers for case in cases for side in _of(case, sides)]
+
+
+def _of(case: Case, sides: Sequence[Side]) -> Sequence[Side]:
+    """Those of `sides` on which a case is measured."""
+    if case.group == "history":
+        return [side for side in sides if side == "vard"]
+    return [*sides, "other"] if OTHER_ETCD and case.group == "v3" and "etcd" in sides else sides
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

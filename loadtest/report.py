@@ -16,16 +16,25 @@ from loadtest.case import Row
 from loadtest.cases import CASES, rows
 from loadtest.figures import number, ratio
 from loadtest.results import Cell, Results, Summary
+from loadtest.servers import Side
 
 BEGIN = "<!-- results: begin (python -m loadtest.report writes what follows) -->"
-V3_BEGIN = BEGIN.replace("results", "v3 results")
-GATEWAYS_BEGIN = BEGIN.replace("results", "gateways' results")
 END = "<!-- results: end -->"
 
-_HEAD = (
-    "| | unit | vard_http | etcd | ratio | as wanted | p50 ms | p99 ms | CPU µs a request |"
-    " fsync ms |"
+_BOTH = ("vard_http", "etcd")
+_SECTIONS: Sequence[tuple[str, str, Side, tuple[str, str]]] = (
+    ("The v2 API", "main", "etcd", _BOTH),
+    ("The v3 API", "v3", "etcd", _BOTH),
+    ("The v3 API beside {}", "v3", "other", _BOTH),
+    ("v2 on the keys of v3", "gateways", "etcd", ("vard_http", "etcd's own v2")),
+    ("The history of keys", "history", "vard", ("with it", "without")),
+    ("Along one axis", "sweeps", "etcd", _BOTH),
 )
+"""Title, group of cases, the side beside ours, and what the two are called."""
+
+_HEAD = ("ratio", "as wanted", "p50 ms", "p99 ms", "CPU µs a request", "fsync ms")
+_RULE = ["---", "---", *["---:"] * 3, "---", *["---:"] * 4]
+_SHORT = (0, 1, 2, 3, 4, 5, 7, 8)
 _COLUMNS = (
     "row,side,round,value,unit,p50_ms,p99_ms,requests,errors,cpu_us_per_request,"
     "fsync_p50_ms,fsync_p99_ms,load_average,extra\n"
@@ -39,46 +48,45 @@ class NoPlace(ValueError):
 def write(results: Results, out: Path, page: Path | None = None) -> None:
     """Writes report.md, results.csv and, if matplotlib is there, charts into `out`.
 
-    A comparison of v3 alone, or of gateways, has a place of its own in the page. Raises NoPlace if
-    there is none.
+    `page` gets the tables in short. Raises NoPlace if it has no place for them.
     """
     results.save(out / "results.json")
     write_csv(results, out / "results.csv")
     text, drawn = markdown(results), _charts(results, out)
     (out / "report.md").write_text(f"# vard_http beside etcd\n\n{text}{_links(drawn, out)}")
     if page is not None:
-        text += _links(drawn, page.parent)
-        filled = between_markers(page.read_text(), text, _place(results))
-        page.write_text(filled)
+        text = markdown(results, short=True) + _links(drawn, page.parent)
+        page.write_text(between_markers(page.read_text(), text))
 
 
-def _place(results: Results) -> str:
-    """Where the tables begin in a page."""
-    groups = {row.name: case.group for case in CASES for row in case.rows}
-    taken = {str(groups.get(cell.row)) for cell in results.cells}
-    return {"v3": V3_BEGIN, "gateways": GATEWAYS_BEGIN}.get(" ".join(taken), BEGIN)
+def markdown(results: Results, *, short: bool = False) -> str:
+    """A table for each of _SECTIONS, then where they were measured.
 
-
-def markdown(results: Results) -> str:
-    """Where and how it was measured, one table for the rows and one for the sweeps."""
-    parts = [*_preamble(results)]
-    for title, chosen in _sections():
-        if lines := list(_lines(results, chosen)):
-            parts.append(f"\n**{title}**\n\n{_HEAD}\n{_rule()}\n" + "\n".join(lines))
+    In `short` there are fewer columns, and points along an axis are left to the charts.
+    """
+    parts = []
+    for title, group, side, columns in _SECTIONS:
+        chosen = [row for case in CASES if case.group == group for row in case.rows]
+        lines = list(_lines(results, chosen, side))
+        if lines and not (short and group == "sweeps"):
+            table = [["", "unit", *columns, *_HEAD], _RULE, *lines]
+            shown = [[line[at] for at in _SHORT] if short else line for line in table]
+            title = title.format(results.machine.get("other etcd", "").replace(" Version:", ""))
+            parts += [f"\n### {title}\n", *(f"| {' | '.join(line)} |" for line in shown)]
     if slower := _not_as_wanted(results):
         parts.append("\nNot as wanted: " + "; ".join(slower) + ".")
     for gap in results.missing:
         last = (gap.why.splitlines() or ["no reason given"])[-1]
         parts.append(f"\nNot measured: {gap.case}, {gap.side}, round {gap.round}: {last}")
-    return "\n".join(parts) + "\n"
+    return "\n".join([*parts, "", *_preamble(results)]).lstrip() + "\n"
 
 
-def both(results: Results, row: Row) -> tuple[Summary | None, Summary | None]:
+def both(results: Results, row: Row, side: Side = "etcd") -> tuple[Summary | None, Summary | None]:
     """Our figures, and what they are compared with: etcd's, or another row of our own."""
     ours = results.summary(row.of or row.name, "vard")
     if row.versus is not None:
         return ours, results.summary(row.versus, "vard")
-    return ours, results.summary(row.name, "etcd")
+    return ours, results.summary(row.name, side)
 
 
 def as_wanted(row: Row, ours: Summary | None, theirs: Summary | None) -> bool | None:
@@ -89,6 +97,8 @@ def as_wanted(row: Row, ours: Summary | None, theirs: Summary | None) -> bool | 
         return ours.value <= row.limit
     if theirs is None:
         return None
+    if row.p99 and ours.p99_ms and theirs.p99_ms and ours.p99_ms > row.p99 * theirs.p99_ms:
+        return False
     better = (ours, theirs) if row.higher else (theirs, ours)
     return better[0].value >= row.times * better[1].value
 
@@ -102,13 +112,13 @@ def write_csv(results: Results, path: Path) -> None:
         lines.writerows(_csv_line(cell, units.get(cell.row, "")) for cell in results.cells)
 
 
-def between_markers(page: str, text: str, begin: str = BEGIN) -> str:
-    """The page with `text` in place of what is between `begin` and END. Raises NoPlace."""
-    before, found, rest = page.partition(begin)
+def between_markers(page: str, text: str) -> str:
+    """The page with `text` in place of what is between BEGIN and END. Raises NoPlace."""
+    before, found, rest = page.partition(BEGIN)
     _, end, after = rest.partition(END)
     if not found or not end:
-        raise NoPlace(f"the page needs the lines {begin} and {END}")
-    return f"{before}{begin}\n\n{text}\n{END}{after}"
+        raise NoPlace(f"the page needs the lines {BEGIN} and {END}")
+    return f"{before}{BEGIN}\n\n{text}\n{END}{after}"
 
 
 def _charts(results: Results, out: Path) -> list[Path]:
@@ -132,41 +142,32 @@ def _preamble(results: Results) -> Iterator[str]:
     yield from (f"- {name}: {value}" for name, value in results.machine.items())
 
 
-def _sections() -> list[tuple[str, list[Row]]]:
-    return [
-        ("Rows", [row for row in rows() if row.at is None]),
-        ("Along one axis", [row for row in rows() if row.at is not None]),
-    ]
-
-
-def _lines(results: Results, chosen: Sequence[Row]) -> Iterator[str]:
+def _lines(results: Results, chosen: Sequence[Row], side: Side) -> Iterator[list[str]]:
     for row in chosen:
-        ours, theirs = both(results, row)
-        if ours or theirs:
+        ours, theirs = both(results, row, side)
+        shown = {"etcd": ours or theirs, "other": theirs, "vard": row.versus and ours}
+        if shown[side]:
             yield _line(row, ours, theirs)
 
 
-def _line(row: Row, ours: Summary | None, theirs: Summary | None) -> str:
+def _line(row: Row, ours: Summary | None, theirs: Summary | None) -> list[str]:
     good = {True: "yes", False: "**no**", None: ""}[as_wanted(row, ours, theirs)]
     limit = f" (≤ {row.limit:g})" if row.limit is not None else ""
-    limit += f" (≥ {row.times:g} x)" if row.times != 1 else ""
+    if row.times != 1:
+        bound = f"≥ {row.times:g}" if row.higher else f"≤ {1 / row.times:g}"
+        limit += f" ({bound} x{f', p99 ≤ {row.p99:g} x' if row.p99 else ''})"
     quotient = ratio(_get(ours, "value"), _get(theirs, "value"))
     pairs = [
         _pair(_get(ours, name), _get(theirs, name))
         for name in ("p50_ms", "p99_ms", "cpu_us", "fsync_p50_ms")
     ]
     times = f"{quotient:.2f}" if quotient is not None else ""
-    cells = [row.title, row.unit, _value(ours), _value(theirs), times, good + limit, *pairs]
-    return f"| {' | '.join(cells)} |"
+    return [row.title, row.unit, _value(ours), _value(theirs), times, good + limit, *pairs]
 
 
 def _get(summary: Summary | None, name: str) -> float | None:
     value: float | None = getattr(summary, name) if summary else None
     return value
-
-
-def _rule() -> str:
-    return "| --- | --- |" + " ---: |" * 3 + " --- |" + " ---: |" * 4
 
 
 def _not_as_wanted(results: Results) -> list[str]:

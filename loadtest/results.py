@@ -16,7 +16,7 @@ import msgspec
 
 from loadtest import procfs, wrk
 from loadtest.figures import median
-from loadtest.servers import Side
+from loadtest.servers import OTHER_ETCD, Side
 
 
 class Cell(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -125,6 +125,7 @@ def describe_machine(data: Path) -> dict[str, str]:
         "vard_http": _first_line([sys.executable, "-m", "vard_http", "--version"]),
         "commit": _first_line(["git", "rev-parse", "--short", "HEAD"]),
         "etcd": _first_line(["etcd", "--version"]),
+        **({"other etcd": _first_line([OTHER_ETCD, "--version"])} if OTHER_ETCD else {}),
         "wrk": wrk.version(),
     }
 

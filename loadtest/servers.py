@@ -16,12 +16,15 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Literal, Self, get_args
+from typing import Literal, Self
 
 from loadtest.client import RequestFailed, request
 
-Side = Literal["vard", "etcd"]
-SIDES: tuple[Side, ...] = get_args(Side)
+Side = Literal["vard", "etcd", "other"]
+SIDES: tuple[Side, ...] = ("vard", "etcd")
+
+OTHER_ETCD = os.environ.get("OTHER_ETCD", "")
+"""The program of a second etcd, the side `other`: the rows of v3 are measured beside it, too."""
 
 START_SECONDS = 30.0
 
@@ -102,7 +105,8 @@ class Member:
             time.sleep(step)
 
     def _command(self, initial_cluster: str) -> list[str]:
-        program = ["etcd"] if self.side == "etcd" else [sys.executable, "-m", "vard_http"]
+        ours = [sys.executable, "-m", "vard_http"]
+        program = {"vard": ours, "etcd": ["etcd"], "other": [OTHER_ETCD]}[self.side]
         flags = {
             "name": self.name,
             "data-dir": str(self.data),

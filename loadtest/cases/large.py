@@ -19,7 +19,7 @@ MILLION = 1_000_000
 LISTED = 100_000
 SNAPSHOT_COUNT = 100_000  # the default of both sides
 RESTART_SECONDS = 300.0
-IDLE_SECONDS = 20
+IDLE_SECONDS = 10
 
 
 def watchers(bench: Bench) -> list[Cell]:
@@ -32,8 +32,11 @@ def watchers(bench: Bench) -> list[Cell]:
         bench.tell(f"opening {count:,} watchers")
         with watching(leader.port, "/v2/keys/watched", count) as clients:
             grown = procfs.resident_mib(leader.pid) - before
-            with bench.watched(cluster) as spent:
-                started = _send_put(leader.port)
+            with (
+                bench.watched(cluster) as spent,
+                socket.create_connection(("127.0.0.1", leader.port)) as writer,
+            ):
+                started = _send_put(writer)
                 times = clients.events()
         waits = [(at - started) * 1000 for at in times]
         told = bench.cell("watchers-time", waits[-1])
@@ -44,7 +47,7 @@ def watchers(bench: Bench) -> list[Cell]:
         return [told, memory]
 
 
-def _send_put(port: int) -> float:
+def _send_put(connection: socket.socket) -> float:
     """Sends a PUT of the watched key without reading its answer; when (perf_counter) it left."""
     body = b"value=1"
     head = (
@@ -52,10 +55,8 @@ def _send_put(port: int) -> float:
         f"Content-Type: {FORM['Content-Type']}\r\nContent-Length: {len(body)}\r\n"
         "Connection: close\r\n\r\n"
     )
-    with socket.create_connection(("127.0.0.1", port)) as connection:
-        started = time.perf_counter()
-        connection.sendall(head.encode() + body)
-        connection.recv(4096)
+    started = time.perf_counter()
+    connection.sendall(head.encode() + body)
     return started
 
 
@@ -79,7 +80,7 @@ def million(bench: Bench) -> list[Cell]:
 
 
 def _longest_pause(bench: Bench, cluster: Cluster, writes: int) -> Cell:
-    """The longest answer to GETs sent each millisecond while 4 connections write.
+    """The longest answer to GETs sent each millisecond while 16 connections write.
 
     More than SNAPSHOT_COUNT writes make every member take a snapshot and compact its log.
     """
@@ -88,7 +89,7 @@ def _longest_pause(bench: Bench, cluster: Cluster, writes: int) -> Cell:
     must(leader.port, "PUT", path, "value=x", FORM)
     bench.tell(f"looking for pauses during {writes:,} writes")
     with PauseProbe(leader.port, path) as probe:
-        bench.load(leader, "load", writes, 100, 1000, connections=4)
+        bench.load(leader, "load", writes, 100, 1000, connections=16)
     if probe.broken:
         raise ConnectionError("the probe's connection broke: its server stood still or ended")
     cell = bench.cell("million-pause", probe.longest_ms)
@@ -154,7 +155,13 @@ CASES = (
     Case(
         "watchers",
         (
-            Row("watchers-time", "10,000 watchers of a key: all have one event", "ms", False),
+            Row(
+                "watchers-time",
+                "10,000 watchers of a key: all have one event",
+                "ms",
+                False,
+                times=1.25,
+            ),
             Row("watchers-memory", "10,000 watchers: memory they take", "MiB", False),
         ),
         watchers,

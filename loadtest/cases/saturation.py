@@ -18,7 +18,14 @@ _ROOT_PASSWORD = "benchmark"
 Measure = Callable[[Bench, Cluster, str], Cell]
 
 
-def simple(name: str, title: str, measure: Measure, members: int = 3) -> Case:
+def simple(
+    name: str,
+    title: str,
+    measure: Measure,
+    times: float = 1.0,
+    p99: float | None = None,
+    members: int = 3,
+) -> Case:
     """A case of one row: fresh members that hold the keys, then one measurement."""
 
     def run(bench: Bench) -> list[Cell]:
@@ -26,14 +33,14 @@ def simple(name: str, title: str, measure: Measure, members: int = 3) -> Case:
             bench.load(cluster.leader(), "bench", KEYS, BYTES)
             return [measure(bench, cluster, name)]
 
-    return Case(name, (Row(name, title),), run)
+    return Case(name, (Row(name, title, times=times, p99=p99),), run)
 
 
-def put(connections: int) -> Measure:
-    """PUTs of 100 bytes through the leader."""
+def put(connections: int, size: int = BYTES) -> Measure:
+    """PUTs of `size` bytes through the leader."""
 
     def measure(bench: Bench, cluster: Cluster, row: str) -> Cell:
-        return bench.saturate(row, cluster, "put.lua", KEYS, BYTES, connections=connections)
+        return bench.saturate(row, cluster, "put.lua", KEYS, size, connections=connections)
 
     return measure
 
@@ -96,13 +103,16 @@ def _prove_password(cluster: Cluster, header: str) -> None:
 
 CASES = (
     simple("put-1", "PUT, 1 connection", put(1)),
-    simple("put-64", "PUT, 64 connections", put(64)),
-    simple("put-256", "PUT, 256 connections", put(256)),
-    simple("get-64", "GET, 64 connections", get),
-    simple("get-quorum-64", "GET quorum=true, 64 connections", quorum_get),
-    simple("mix-64", "half GET quorum=true, half PUT, 64 connections", half_and_half),
+    simple("put-64", "PUT, 64 connections", put(64), 2.0),
+    simple("put-256", "PUT, 256 connections", put(256), 1.8, p99=0.7),
+    simple("get-64", "GET, 64 connections", get, 1.6),
+    simple("get-quorum-64", "GET quorum=true, 64 connections", quorum_get, 3.5),
+    simple("mix-64", "half GET quorum=true, half PUT, 64 connections", half_and_half, 2.0),
     simple("put-follower-64", "PUT through a follower, 64 connections", put_through_follower),
-    simple("put-one-node-64", "PUT, one member, 64 connections", put(64), members=1),
+    simple("put-one-node-1", "one member: PUT, 1 connection", put(1), 1.1, members=1),
+    simple("put-one-node-64", "one member: PUT, 64 connections", put(64), 1.4, members=1),
+    simple("kib-one-node-64", "one member: PUT of 1 KiB, 64", put(64, 1024), 1.2, members=1),
+    simple("get-one-node-64", "one member: GET, 64 connections", get, 1.5, members=1),
     simple("put-dirs-64", "PUT of 1 KiB in directories, 64 connections", put_in_directories),
     Case(
         "put-auth",

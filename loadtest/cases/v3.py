@@ -159,13 +159,20 @@ def _json_keys() -> list[str]:
     return [base64.b64encode(b"k%d" % number).decode() for number in range(KEYS)]
 
 
-def _by_tool(tool: str, ask: Callable[[int, str, int, int], Figures], puts: float) -> Case:
+def _by_tool(
+    tool: str, ask: Callable[[int, str, int, int], Figures], puts: float, p99: float | None = None
+) -> Case:
     """All measurements with one load generator, on the same members.
 
-    `puts` says by how much Puts are to be better where many are under way.
+    `puts` says by how much Puts are to be better where many are under way, `p99` is theirs.
     """
     rows = {
-        Row(f"v3-{load[0]}-{load[1]}-{tool}", f"v3 {title}, {tool}", times=times or puts): load
+        Row(
+            f"v3-{load[0]}-{load[1]}-{tool}",
+            f"v3 {title}, {tool}",
+            times=times or puts,
+            p99=None if times else p99,
+        ): load
         for load, title, times in _MEASUREMENTS
     }
 
@@ -208,7 +215,7 @@ def watchers(bench: Bench) -> list[Cell]:
 
 
 CASES = (
-    _by_tool("clientv3", _clientv3, 1.5),
+    _by_tool("clientv3", _clientv3, 1.5, p99=1.0),
     _by_tool("h2load", _h2load, 2.0),
     Case(
         "v3-json",

@@ -127,7 +127,7 @@ def test_rows_and_cases_are_chosen_by_name(names: list[str], chosen: list[str]) 
 
 def test_groups_are_chosen_by_name() -> None:
     assert tuple(choose(["all"])) == CASES
-    assert tuple(choose(["main", "sweeps", "v3", "gateways"])) == CASES
+    assert tuple(choose(["main", "sweeps", "v3", "gateways", "history"])) == CASES
 
 
 def test_unknown_rows_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from loadtest import report
 from loadtest.case import Row
-from loadtest.report import BEGIN, END, GATEWAYS_BEGIN, V3_BEGIN, NoPlace, between_markers, markdown
+from loadtest.report import BEGIN, END, NoPlace, between_markers, markdown
 from loadtest.results import Missing, Results, summarise
 from tests.unit.loadtest.builders import cells, results
 
@@ -33,15 +33,17 @@ def test_a_row_shows_medians_extremes_and_the_ratio() -> None:
         "20,000 (10,000 to 30,000)",
         "10,000 (9,000 to 11,000)",
         "2.00",
-        "yes",
+        "yes (≥ 2 x)",
     ]
 
 
 @pytest.mark.parametrize(
     ("row", "ours", "theirs", "wanted"),
     [
-        ("get-64", 10.0, 9.0, "yes"),
-        ("get-64", 9.0, 10.0, "**no**"),
+        ("put-1", 10.0, 9.0, "yes"),
+        ("put-1", 9.0, 10.0, "**no**"),
+        ("get-64", 15.0, 10.0, "**no** (≥ 1.6 x)"),
+        ("watchers-time", 7.0, 10.0, "yes (≤ 0.8 x)"),
         ("idle-cpu", 9.0, 10.0, "yes"),
         ("idle-cpu", 10.0, 9.0, "**no**"),
         ("million-pause", 49.0, 10.0, "yes (≤ 50)"),
@@ -84,8 +86,8 @@ def test_a_cut_run_shows_what_it_has_and_why_the_rest_is_missing() -> None:
 def test_points_along_an_axis_have_a_table_of_their_own() -> None:
     text = markdown(results(cells("put-by-members-5", "vard", 1.0)))
 
-    assert "**Rows**" not in text
-    assert line(text.partition("**Along one axis**")[2], "PUT, members: 5")[2] == "1"
+    assert "### The v2 API" not in text
+    assert line(text.partition("### Along one axis")[2], "PUT, members: 5")[2] == "1"
 
 
 def test_errors_stand_beside_the_figure() -> None:
@@ -121,27 +123,21 @@ def test_files_are_made_again_from_the_json(tmp_path: Path) -> None:
     assert "old" not in page.read_text()
 
 
-def test_figures_of_gateways_have_a_place_of_their_own(tmp_path: Path) -> None:
-    page = tmp_path / "page.md"
-    page.write_text(f"{BEGIN}\nold\n{END}\n{GATEWAYS_BEGIN}\nold, too\n{END}\n")
+def test_many_requests_do_not_make_up_for_a_long_tail() -> None:
+    ours, theirs = cells("put-256", "vard", 3.0), cells("put-256", "etcd", 1.0)
+    ours[0].p99_ms = theirs[0].p99_ms = 10.0
 
-    report.write(results(cells("gateway-put-64", "vard", 1.5)), tmp_path, page)
-
-    main, gateways = page.read_text().split(GATEWAYS_BEGIN)
-    assert "old" in main
-    assert "PUT, 64 connections, through a gateway" in gateways
+    assert line(markdown(results(ours, theirs)), "PUT, 256 connections")[5].startswith("**no**")
 
 
-def test_figures_of_v3_alone_leave_the_others_in_the_page(tmp_path: Path) -> None:
-    page = tmp_path / "page.md"
-    page.write_text(f"{BEGIN}\nold\n{END}\n{V3_BEGIN}\nold v3\n{END}\n")
+def test_another_etcd_has_a_table_of_its_own() -> None:
+    row = "v3-put-64-h2load"
+    kept = results(cells(row, "vard", 6.0), cells(row, "etcd", 3.0), cells(row, "other", 2.0))
+    kept.machine["other etcd"] = "etcd Version: 3.5.1"
 
-    report.write(results(cells("v3-put-64-h2load", "vard", 1.5)), tmp_path, page)
+    tables = markdown(kept).split("### The v3 API beside etcd 3.5.1")
 
-    main, v3 = page.read_text().split(V3_BEGIN)
-    assert "old" in main
-    assert "old" not in v3
-    assert "v3 Put, 64 at once, h2load" in v3
+    assert [line(table, "v3 Put, 64 at once, h2load")[4] for table in tables] == ["2.00", "3.00"]
 
 
 def test_the_page_needs_markers() -> None:
@@ -169,7 +165,5 @@ def test_charts_are_drawn_from_the_same_results(tmp_path: Path) -> None:
     assert drawn == {
         "report.md",
         "ratios.svg",
-        "ratios.png",
         "by-connections.svg",
-        "by-connections.png",
     }
