@@ -10,7 +10,7 @@ there, for who looks with other tools; keys and values that are not UTF-8 are bl
 import sqlite3
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice
+from itertools import chain, islice
 from time import monotonic
 from typing import Final
 from zlib import crc32
@@ -36,6 +36,9 @@ _ROW_BYTES: Final = 60
 
 IDLE_SECONDS: Final = 1.0
 """After so long without a write there is time."""
+
+_REST: Final = 0.09
+"""Of that time, between two values that become rows in some 3 ms each: reads want the rest."""
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(list[Change]).decode
@@ -64,6 +67,7 @@ class KeptHistory:
         self._long = 0
         """How many of them are iterators."""
         self._most_bytes, self._most_age = HISTORY_BYTES, HISTORY_AGE
+        self.wanted = True
         self._measure()
 
     def _measure(self) -> None:
@@ -87,12 +91,9 @@ class KeptHistory:
         0 of either keeps none.
         """
         self._most_bytes, self._most_age = size if age else 0, age
+        self.wanted = self._most_bytes > 0
         if not self.wanted and self._spans:
             self.replace(())
-
-    @property
-    def wanted(self) -> bool:
-        return self._most_bytes > 0
 
     @property
     def latest(self) -> int:
@@ -232,7 +233,8 @@ class KeptHistory:
         if not changes:
             return
         self._next += len(changes)
-        self._wrote, last, packed = monotonic(), self._next - 1, _encode(changes)
+        self._wrote = monotonic()
+        last, packed = self._next - 1, _encode(changes)
         row = (last, changes[-1].at, packed, crc32(packed, last & 0xFFFFFFFF))
         connection.execute("INSERT INTO history_packed VALUES (?, ?, ?, ?)", row)
         self._packed += 1
@@ -270,6 +272,7 @@ class KeptHistory:
         changes = self._unpacked((last, last))
         connection.execute("DELETE FROM history_packed WHERE last = ?", (last,))
         self._packed -= 1
+        self._wrote = monotonic() - IDLE_SECONDS * (1 - _REST)
         self._write_rows(connection, last - len(changes) + 1, changes)
 
 
@@ -287,7 +290,7 @@ def insert_rows(
     many = f"INSERT INTO {table} VALUES {', '.join([row] * _AT_ONCE)}"
     for start in range(0, whole, _AT_ONCE):
         some = rows[start : start + _AT_ONCE]
-        connection.execute(many, [value for one in some for value in one])
+        connection.execute(many, [*chain.from_iterable(some)])
     connection.executemany(f"INSERT INTO {table} VALUES {row}", rows[whole:])
 
 

@@ -63,8 +63,10 @@ class LogTable:
                 raise ValueError(f"{len(entries)} entries from {first} to {last}")
         if hard_state is not None and hard_state.commit > last:
             raise ValueError(f"commit index {hard_state.commit} is beyond the log's end, {last}")
-        rows = [_batch_row(batch) for batch in batches(entries, BATCH_BYTES)]
-        size = sum(len(row[2]) for row in rows)
+        rows, size = [], 0
+        for batch in batches(entries, BATCH_BYTES):
+            rows.append(_batch_row(batch))
+            size += len(rows[-1][2])
         due = self._kept.due
         if len(rows) == 1 and first > self.last_index and hard_state is None and not due:
             self._database.write(_INSERT_BATCH, rows[0], size)

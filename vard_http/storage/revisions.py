@@ -19,7 +19,7 @@ it changes nothing here, and does not wait for a disk that may hang.
 import sqlite3
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
-from operator import attrgetter
+from operator import itemgetter
 from typing import Any, Final
 from zlib import crc32
 
@@ -39,9 +39,6 @@ WAITING_BYTES: Final = 1 << 20
 SLICE_ROWS: Final = 4096
 SLICE_BYTES: Final = 4 << 20
 """At most so many are written at once, or one row: some 20 ms."""
-
-_number: Final = attrgetter("number")
-_kv: Final = attrgetter("kv")
 
 _PAGE: Final = 256
 _PAGE_BYTES: Final = 1 << 20
@@ -102,10 +99,11 @@ class KeptRevisions:
     # Rows.
 
     def add(self, rows: Sequence[Row]) -> None:
-        self._rows.update(zip(map(_number, rows), rows, strict=True))
-        size = sum(map(len, map(_kv, rows)))
-        if rows:
-            self._last = rows[-1].number
+        waiting, size = self._rows, 0
+        for row in rows:
+            self._last = row.number
+            waiting[row.number] = row
+            size += len(row.kv)
         self._waiting_bytes += size
         self.size += size
 
@@ -121,7 +119,7 @@ class KeptRevisions:
         if kv is None:
             kv = self.row(number).kv
         self._old.pop(number, None)
-        self._remember(number, kv)
+        self._remember([(number, kv)])
         return kv
 
     def row(self, number: int) -> Row:
@@ -153,9 +151,11 @@ class KeptRevisions:
     def read(self, number: int) -> Iterator[Row]:
         last, most = self._last, 16
         while rows := self._page(number, last, most):
-            yield from (row for row in rows if row.number not in self._dropped)
+            for row in rows:
+                if row.number not in self._dropped:
+                    yield row
             number = rows[-1].number + 1
-            large = sum(len(row.kv) for row in rows) > _PAGE_BYTES
+            large = sum([len(row.kv) for row in rows]) > _PAGE_BYTES
             most = max(1, most // 2) if large else min(_PAGE, most * 2)
 
     def _page(self, number: int, last: int, most: int) -> list[Row]:
@@ -187,20 +187,24 @@ class KeptRevisions:
             f"SELECT * FROM change WHERE {where} ORDER BY number LIMIT ?", (*numbers, limit)
         )
         found = []
-        for columns in rows:
-            row = _row(columns)
-            if columns[-1] != _checksum(row):
+        for number, revision, position, deleted, kv, at, by, crc in rows:
+            row = Row(number, revision, position, deleted != 0, kv, at, by)
+            if crc != _checksum(row):
                 raise damaged(self._database.path, f"the change {row.number} fails its checksum")
             found.append(row)
         return found
 
-    def _remember(self, number: int, kv: bytes) -> None:
-        if number not in self._young:
-            self._young_bytes += len(kv) + _OVERHEAD
-            if self._young_bytes > self._cache_bytes // 2:
-                self._old, self._young = self._young, {}
-                self._young_bytes = len(kv) + _OVERHEAD
-        self._young[number] = kv
+    def _remember(self, kvs: Sequence[tuple[int, bytes]]) -> int:
+        """Keep values by their numbers, which are not among the young ones; returns their bytes."""
+        size = sum(map(len, map(itemgetter(1), kvs)))
+        taken, half = size + len(kvs) * _OVERHEAD, len(kvs) // 2
+        if self._young_bytes + taken > self._cache_bytes // 2:
+            if half:
+                return self._remember(kvs[:half]) + self._remember(kvs[half:])
+            self._old, self._young, self._young_bytes = self._young, {}, 0
+        self._young_bytes += taken
+        self._young.update(kvs)
+        return size
 
     # Facts.
 
@@ -278,8 +282,22 @@ class KeptRevisions:
 
     def write(self, connection: sqlite3.Connection) -> None:
         """Write what waits, or a slice of it, in the caller's transaction."""
-        self._slice = list(self._next_slice())
-        rows = [(*_columns(row), _checksum(row)) for row in self._slice]
+        few = len(self._rows) <= SLICE_ROWS and self._waiting_bytes <= SLICE_BYTES
+        self._slice = list(self._rows.values() if few else self._next_slice())
+        # sqlite3 takes an int and a bytearray as they are; for bool and bytes it seeks an adapter.
+        rows = [
+            (
+                r.number,
+                r.revision,
+                r.position,
+                +r.deleted,
+                bytearray(r.kv),
+                r.at,
+                r.by,
+                _checksum(r),
+            )
+            for r in self._slice
+        ]
         insert_rows(connection, "change", rows)
         self._history.write(connection)
         if len(self._slice) < len(self._rows):
@@ -320,11 +338,9 @@ class KeptRevisions:
 
     def written(self) -> None:
         """Take note that what `write` wrote is durable."""
+        self._waiting_bytes -= self._remember([(row.number, row.kv) for row in self._slice])
         for row in self._slice:
             del self._rows[row.number]
-            self._waiting_bytes -= len(row.kv)
-            if not row.deleted:
-                self._remember(row.number, row.kv)
         self._slice = []
         if not self._rows:
             self._undone = []
@@ -335,16 +351,11 @@ def _now(fact: Fact) -> bytes | None:
     return fact() if callable(fact) else fact
 
 
-def _columns(row: Row) -> tuple[int | bytes | str, ...]:
-    """All but the checksum."""
-    return row.number, row.revision, row.position, row.deleted, row.kv, row.at, row.by
-
-
 def _row(columns: tuple[Any, ...]) -> Row:
     number, revision, position, deleted, kv, at, by, _ = columns
     return Row(number, revision, position, bool(deleted), kv, at, by)
 
 
 def _checksum(row: Row) -> int:
-    fields = f"{row.number} {row.revision} {row.position} {row.deleted:d} {row.at} {row.by}"
+    fields = f"{row.number} {row.revision} {row.position} {+row.deleted} {row.at} {row.by}"
     return crc32(row.kv, crc32(fields.encode()))

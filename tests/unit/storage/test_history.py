@@ -108,6 +108,22 @@ def test_a_change_that_a_crash_has_cut_is_written_anew(opened: Database) -> None
     assert revisions(kept) == [1, 7]
 
 
+def test_between_two_values_that_become_rows_there_is_a_rest(
+    opened: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now = 0.0
+    monkeypatch.setattr(history, "monotonic", lambda: now)
+    kept = KeptHistory(opened, Worker())
+    write(kept, opened, change(2))
+    write(kept, opened, change(3))
+    now += 2
+    with opened.transaction() as connection:
+        kept.unpack(connection)
+    at_once = kept.has_time
+    now += 0.1
+    assert (at_once, kept.has_time) == (False, True)
+
+
 def test_sqlite_utils_shows_keys_and_values_as_text(
     opened: Database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
