@@ -24,6 +24,7 @@ from vard_http.machine.state import MachineState
 from vard_http.raft import Change
 from vard_http.store import Command as StoreCommand
 from vard_http.store import Set, StoreError, Sync, apply, decode, encode
+from vard_http.store.command import rooted
 
 Command: TypeAlias = StoreCommand | Authored | ClientRequest | PartCommand
 
@@ -70,10 +71,10 @@ class ServerMachine(MachineState):
         return clients.encode(command) if type(command) is ClientRequest else encode(command)
 
     def decode(self, data: bytes) -> Command:
-        if data[:1] != parts.MARK:
-            return clients.decode(data) if data[1:6] == clients.TAG else decode(data)
         if data.startswith(history.PREFIX):
             return history.decode(data)
+        if data[:1] != parts.MARK:
+            return clients.decode(data) if data[1:6] == clients.TAG else decode(data)
         command = parts.decode(data)
         if command.kind not in self._by_kind:
             raise parts.unknown(command.kind)
@@ -81,7 +82,9 @@ class ServerMachine(MachineState):
 
     def check(self, data: bytes) -> None:
         command = self.decode(data)
-        if isinstance(command, PartCommand):
+        if isinstance(command, Authored):
+            rooted(command.command)
+        elif isinstance(command, PartCommand):
             self.require_everywhere(command.kind)
             self._by_kind[command.kind].check(command.kind, command.body)
 
@@ -97,19 +100,24 @@ class ServerMachine(MachineState):
 
     def apply(self, index: int, command: Command) -> object:
         """Machine.apply. The outcome of a command of the store is its Event, None or StoreError."""
-        self.store.by = ""
+        store = self.store
         if type(command) is Authored:
-            self.store.by, command = command.by, command.command
-        if type(command) is PartCommand:
+            store.by, command = command.by, command.command
+        elif type(command) is PartCommand:
             answer = self._by_kind[command.kind].apply(index, command.kind, command.body)
             return UNFINISHED if answer is None else answer
-        if type(command) is ClientRequest:
-            self.store.by = command.client.hex()
-            self.clients.apply(self.store, command)
+        elif type(command) is ClientRequest:
+            store.by = command.client.hex()
+            self.clients.apply(store, command)
             return None
+        else:
+            store.by = ""
         outcome: object
         try:
-            outcome = apply(self.store, command)
+            if type(command) is not Set or command.directory or command.expires or command.refresh:
+                outcome = apply(store, command)
+            else:
+                outcome = store.overwrite(command.path, command.value, command.now)
         except StoreError as error:
             outcome = error
         if type(command) is Set:

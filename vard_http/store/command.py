@@ -1,7 +1,7 @@
 """Replicated commands: what the log holds and how it is applied."""
 
 from collections.abc import Callable, Mapping
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final, TypeAlias, final
 
 import msgspec
 
@@ -87,6 +87,7 @@ class QuorumGet(_Timed, frozen=True, tag="get"):
     sorted: bool = False
 
 
+@final
 class Sync(_Timed, frozen=True, tag="sync"):
     """Expire everything that is due at `now`."""
 
@@ -119,17 +120,21 @@ def encode(command: Command) -> bytes:
 def decode(data: bytes) -> Command:
     """The command that was encoded as `data`. Raises CommandError."""
     try:
-        command = _decoder.decode(data)
+        return rooted(_decoder.decode(data))
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise CommandError(f"not a command: {error}") from error
-    if not isinstance(command, Sync) and not command.path.startswith(b"/"):
+
+
+def rooted(command: Command) -> Command:
+    """Raises CommandError for one whose path no store could follow."""
+    if type(command) is not Sync and command.path[:1] != b"/":
         raise CommandError("not a command: its path does not begin at the root")
     return command
 
 
 def added_bytes(command: Command) -> int:
     """What `command` may add to Store.size. Deletes, reads and refreshes add nothing."""
-    if not isinstance(command, _ADDING) or (not isinstance(command, Create) and command.refresh):
+    if not isinstance(command, _ADDING) or getattr(command, "refresh", False):
         return 0
     return len(command.path) + len(command.value) + NODE_BYTES
 

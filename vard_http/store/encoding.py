@@ -10,7 +10,11 @@ import msgspec
 KEYS_PREFIX: Final = b"/1"
 """Where user keys live in the tree; cut from every path a client sees."""
 
-_PLAIN: Final = bytes(byte for byte in range(0x20, 0x80) if byte not in b'"\\<>&')
+_PLAIN: Final = bytes(
+    byte if 0x20 <= byte < 0x80 and byte not in b'"\\<>&' else 0x20 for byte in range(256)
+)
+"""A translation that changes just what needs escaping: faster than any regular expression."""
+
 _ESCAPED_BY_GO_ONLY: Final = tuple(
     (character, character.encode(), b"\\u%04x" % ord(character)) for character in "<>&\u2028\u2029"
 )
@@ -37,14 +41,12 @@ def escape(value: bytes) -> bytes:
     Each byte that is not part of valid UTF-8 becomes `\\ufffd`, as Go decodes it: overlong forms,
     encoded surrogates and cut-off sequences count byte by byte.
     """
-    # Deleting all plain characters is faster than any regular expression, and leaves nothing in
-    # the usual case.
-    return _escape(value) if value.translate(None, _PLAIN) else value
+    return value if value.translate(_PLAIN) == value else _escape(value)
 
 
 def is_plain(value: bytes) -> bool:
     """Whether `escape` leaves `value`, and whatever part of it, as it is."""
-    return not value.translate(None, _PLAIN)
+    return value.translate(_PLAIN) == value
 
 
 def _escape(value: bytes) -> bytes:

@@ -4,7 +4,7 @@ from typing import Final
 
 import msgspec
 
-from vard_http.store.encoding import escape, public_path, rfc3339
+from vard_http.store.encoding import KEYS_PREFIX, escape, rfc3339
 from vard_http.store.tree import Node
 from vard_http.store.ttl import remaining
 
@@ -62,8 +62,7 @@ class Event(msgspec.Struct, gc=False):
         return self.to_json()
 
     def _render(self) -> bytes:
-        key = escape(public_path(self.path))
-        prev = self.prev
+        key, prev = escape(self.path.removeprefix(KEYS_PREFIX)), self.prev
         if self.node is not None:
             node = render_node(key, self.node, self.now)
         else:

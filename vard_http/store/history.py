@@ -37,18 +37,24 @@ class EventHistory:
 
     def add(self, event: Event) -> None:
         """Append the event that comes right after the last one."""
-        events = self._events
-        self.start_index = self.start_index or event.index
+        events, node, prev = self._events, event.node, event.prev
         if events:
             # All who were to hear of it have: its body need not be kept beside it.
             events[-1].rendered = None
+        else:
+            self.start_index = self.start_index or event.index
         events.append(event)
-        size = _size(event)
+        size = len(event.path)
+        if node is not None and node.value:
+            size += len(node.value)
+        if prev is not None and prev.value:
+            size += len(prev.value)
         self._sizes.append(size)
-        self.size += size
-        while len(events) > CAPACITY or (self.size > HISTORY_BYTES and events[0] is not event):
+        size += self.size
+        while len(events) > CAPACITY or (size > HISTORY_BYTES and events[0] is not event):
             self.start_index = events.popleft().index + 1
-            self.size -= self._sizes.popleft()
+            size -= self._sizes.popleft()
+        self.size = size
 
     def since(self, index: int) -> Iterator[Event]:
         """The kept events from `index` on, to be read before the next one is added."""
@@ -78,11 +84,3 @@ class EventHistory:
             ):
                 return event
         return None
-
-
-def _size(event: Event) -> int:
-    size = len(event.path)
-    for node in (event.node, event.prev):
-        if node is not None and node.value is not None:
-            size += len(node.value)
-    return size

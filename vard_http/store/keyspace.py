@@ -27,6 +27,7 @@ from vard_http.store.tree import (
     Node,
     Tree,
     expiry,
+    find,
     join,
     locate,
     new_root,
@@ -77,19 +78,10 @@ class Keyspace:
         self.recursive_gets += recursive
         found = self._find(path)
         self.stats.gets_success += 1
-        if not isinstance(found, Directory):
+        if isinstance(found, Node):
             return Event(GET, path, self.index, found, None, now)
-        return Listing(
-            action=GET,
-            path=path,
-            index=self.index,
-            node=found.node,
-            prev=None,
-            now=now,
-            directory=found,
-            recursive=recursive,
-            ordered=sorted,
-        )
+        event = GET, path, self.index, found.node, None, now
+        return Listing(*event, directory=found, recursive=recursive, ordered=sorted)
 
     def set(
         self,
@@ -121,6 +113,20 @@ class Keyspace:
             prev = found
         self.stats.sets_success += 1
         return self._place(SET, path, names, value, directory, expires, prev, now, refresh)
+
+    def overwrite(self, path: bytes, value: bytes, now: int) -> Event:
+        """`set` of a value and no more, in few steps where a file without a TTL is there."""
+        tree, (above, _, name) = self._tree, path.rpartition(b"/")
+        parent = find(tree.root, above)
+        if type(parent) is Directory and parent.epoch == tree.epoch:
+            prev = parent.children.get(name)
+            if type(prev) is Node and not prev.expires:
+                index = self.index = self.index + 1
+                node = parent.children[name] = Node(value, index, index, 0)
+                tree.size += len(value) - len(prev.value or b"")
+                self.stats.sets_success += 1
+                return self._publish(Event(SET, path, index, node, prev, now))
+        return self.set(path, value, now=now)
 
     def create(
         self,
@@ -233,11 +239,11 @@ class Keyspace:
 
     def _find(self, path: bytes) -> Node | Directory:
         """The node at `path`. Raises 100, 104."""
-        names = split(path)
-        node, depth = locate(self._tree.root, names)
-        if depth < len(names):
-            self._refuse_walk(names, node, depth)
-        return node
+        found = find(self._tree.root, path)
+        if found is None:
+            names = split(path)
+            self._refuse_walk(names, *locate(self._tree.root, names))
+        return found
 
     def _remove(self, action: str, path: bytes, now: int) -> Event:
         """Remove a node with all below it."""

@@ -23,18 +23,17 @@ class Removed:
         self._levels: list[tuple[bytes, dict[bytes, Node | Directory]]] = []
         self._epoch = 0
 
-    def __bool__(self) -> bool:
-        return bool(self._levels or self._waiting)
-
     def add(self, path: bytes, directory: Directory, *, stays: bool = False) -> None:
         """Have `directory`, which was at `path` until now, taken apart; it `stays` for others."""
         if directory.children:
             self._waiting.append((path, directory, -1 if stays else self._tree.epoch))
 
-    def sweep(self, count: int) -> None:
-        """Take the next `count` nodes apart."""
+    def sweep(self, count: int) -> bool:
+        """Take the next `count` nodes apart; whether there are more."""
         levels = self._levels
-        while count > 0 and self:
+        while levels or self._waiting:
+            if not count:
+                return True
             if not levels:
                 path, directory, self._epoch = self._waiting.pop()
                 self._open(path, directory)
@@ -52,6 +51,7 @@ class Removed:
                     self._ttl.discard(path)
             if isinstance(child, Directory):
                 self._open(name, child)
+        return False
 
     def _open(self, name: bytes, directory: Directory) -> None:
         """What was older than the epoch may be a frozen tree's, too, and stays as it is."""

@@ -11,11 +11,11 @@ from vard_http.store.history import EventHistory
 from vard_http.store.image import Image, StoreContent, read_image
 from vard_http.store.keyspace import Keyspace
 from vard_http.store.removed import Removed
-from vard_http.store.tree import Directory, Node, Tree, locate, split
+from vard_http.store.tree import Directory, Node, Tree, find
 from vard_http.store.watch import Deliver, Ended, Watcher, WatcherHub
 
 _AUTH: Final = b"2"
-_AUTH_SWITCH: Final = b"enabled"
+_AUTH_SWITCH: Final = b"/2/enabled"
 
 SWEPT_AT_ONCE: Final = 4000
 """Nodes; some milliseconds' work."""
@@ -68,9 +68,7 @@ class Store(Keyspace):
 
     def peek(self, path: bytes) -> Node | Directory | None:
         """The node at `path`, or None; counts as nothing. For reading within this turn only."""
-        names = split(path)
-        node, depth = locate(self._tree.root, names)
-        return node if depth == len(names) else None
+        return find(self._tree.root, path)
 
     def look_up(self, path: bytes) -> Node | Directory | None:
         """What `peek` does, counted as a get."""
@@ -81,11 +79,11 @@ class Store(Keyspace):
 
     def auth_enabled(self) -> bool:
         """Whether auth is on; every keys request asks, which counts as a get (contract 12.1)."""
-        auth = self._tree.root.children.get(_AUTH)
-        switch = auth.children.get(_AUTH_SWITCH) if isinstance(auth, Directory) else None
-        self.stats.gets_fail += switch is None
-        self.stats.gets_success += switch is not None
-        return switch is not None and isinstance(switch, Node) and switch.value == b"true"
+        if _AUTH not in self._tree.root.children:
+            self.stats.gets_fail += 1
+            return False
+        switch = self.look_up(_AUTH_SWITCH)
+        return isinstance(switch, Node) and switch.value == b"true"
 
     def cutoff(self, now: int, limit: int) -> int:
         """`now`, or an earlier time so that `delete_expired` removes about `limit` nodes."""
@@ -93,8 +91,7 @@ class Store(Keyspace):
 
     def sweep(self) -> bool:
         """Do a little of what removed directories have left to do; whether there is more."""
-        self._removed.sweep(SWEPT_AT_ONCE)
-        return bool(self._removed)
+        return self._removed.sweep(SWEPT_AT_ONCE)
 
     def watch(
         self,
@@ -117,14 +114,7 @@ class Store(Keyspace):
         index = self.index
         since = since or index + 1
         found = self.history.scan(path, recursive, since, index)
-        watcher = Watcher(
-            path,
-            recursive=recursive,
-            stream=stream,
-            since=since,
-            deliver=deliver,
-            ended=ended,
-        )
+        watcher = Watcher(path, recursive, stream, since, deliver, ended)
         if found is None:
             self._hub.add(watcher)
         else:

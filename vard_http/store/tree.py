@@ -6,7 +6,7 @@ deeper than Python recurses.
 """
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -61,13 +61,23 @@ def locate(root: Directory, names: Sequence[bytes]) -> tuple[Node | Directory, i
     return here, depth
 
 
+def find(root: Directory, path: bytes) -> Node | Directory | None:
+    """What is at a clean absolute path, if anything."""
+    here: Any = root
+    try:
+        for name in path[1:].split(b"/"):
+            here = here.children[name]
+    except (KeyError, AttributeError):  # a file has no children
+        return root if path == b"/" else None
+    found: Node | Directory = here
+    return found
+
+
 def expiry(root: Directory, path: bytes) -> int:
     """When the node at `path` expires; 0 if never, or if there is none."""
-    names = split(path)
-    found, depth = locate(root, names)
-    if depth < len(names):
-        return 0
-    return found.node.expires if isinstance(found, Directory) else found.expires
+    found = find(root, path)
+    node = found.node if isinstance(found, Directory) else found
+    return node.expires if node else 0
 
 
 def weight(name: bytes, node: Node) -> int:

@@ -21,6 +21,7 @@ from tests.unit.node.support import (
     settled,
     until,
 )
+from vard_http.machine.history import Authored
 from vard_http.node import ServerReplica, snapshotting
 from vard_http.raft import (
     AnyMessage,
@@ -34,7 +35,7 @@ from vard_http.raft import (
 )
 from vard_http.raft.messages import NORMAL, RequestVoteReply
 from vard_http.storage import SnapshotWriter, Storage, database, open_storage
-from vard_http.store import Event, encode, history
+from vard_http.store import Delete, Event, encode, history
 
 
 def leader_of(nodes: list[ServerReplica]) -> ServerReplica:
@@ -114,6 +115,8 @@ async def test_what_a_peer_proposes_is_dropped_if_nobody_could_apply_it(
 ) -> None:
     leader = leader_of(trio)
     junk = [Proposal(kind, b"x" * size) for kind in range(-1, 4) for size in (0, 8, 20)]
+    rootless = Authored("me", Delete(1, b"1", recursive=True))
+    junk.append(Proposal(NORMAL, bytes(8) + leader.machine.encode(rootless)))
     sound = Proposal(NORMAL, bytes(8) + encode(put(b"sound")))
     index = leader.store.index
     leader.receive(next(node.me for node in trio if node is not leader), Propose((*junk, sound)))
