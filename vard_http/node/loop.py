@@ -120,7 +120,7 @@ class TurnLoop:
         return (
             raft.is_leader
             and raft.applied_position().term == raft.term
-            and not self.execution.is_behind
+            and not self.execution.behind
         )
 
     def _fail(self, error: BaseException) -> None:
@@ -151,12 +151,12 @@ class TurnLoop:
         raft.tick(self.core_time())
         inbox, self._inbox = self._inbox, []
         for source, message in inbox:
-            if isinstance(message, AppendEntries):
+            if type(message) is AppendEntries:
                 received = replica.transport.received_bytes.get(source, 0)
                 replica.traffic.arrived(source, message, received, now)
-            elif isinstance(message, AppendEntriesReply):
+            elif type(message) is AppendEntriesReply:
                 replica.traffic.answered(source, message, now)
-            if isinstance(message, Propose):
+            if type(message) is Propose:
                 replica.admission.receive(source, message, now)
             else:
                 raft.step(source, message)
@@ -195,7 +195,8 @@ class TurnLoop:
     def _proceed(self) -> None:
         """Do what the core wants done, until it wants nothing more."""
         started = self._clock.monotonic()
-        self.execution.go_on()
+        if self.execution.behind:
+            self.execution.go_on()
         for _ in carry_out(self._raft, self.execution):
             if self._clock.monotonic() - started > TURN_SECONDS:
                 self.schedule()
@@ -214,7 +215,11 @@ class TurnLoop:
             return
         try:
             finish(self._raft, ready, self.execution)
-            self._proceed()
+            # With messages a turn follows at once, and finds what more there is.
+            if ready.more and not self._inbox:
+                self._proceed()
+            else:
+                self._after_turn()
         except Exception as failure:
             self._fail(failure)
         self._begin()
@@ -229,24 +234,26 @@ class TurnLoop:
     def _after_turn(self) -> None:
         """Serve reads, notice a change of leader, and see to what is due off the hot path."""
         replica = self._replica
-        if replica.reconfiguration.admit():
+        state = self._raft.state
+        if state.log.configuration.learners and replica.reconfiguration.admit():
             self.schedule()
         if replica.reads:
             for read in list(replica.reads.ready(self.execution.applied)):
                 answer(read.done, None)
-        if self._raft.leader_id != replica.leadership.leader:
+        if state.leader_id != replica.leadership.leader:
             replica.leadership.changed()
         waits = replica.proposals.own or replica.admission.passed_on
         if waits and replica.leadership.in_reach:
             self.schedule()
         if replica.machine.tidy():
             self.schedule()
-        if self.execution.is_behind:
+        if self.execution.behind:
             self.schedule()
         elif self._snapshotting.due:
             self.writer.run(self._snapshotting.work, self._worked)
         took = self._clock.monotonic() - self._turn_began
-        self._deaf += max(0.0, took - LONG_TURN_SECONDS)
+        if took > LONG_TURN_SECONDS:
+            self._deaf += took - LONG_TURN_SECONDS
         self._alarm.set(self._raft.deadline() / 1000 + self._deaf)
 
     def _time_out(self, now: float) -> None:

@@ -4,7 +4,7 @@ Observing is on the hot path and costs an addition or two; reading does the arit
 """
 
 from bisect import bisect_left
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import sqrt
 from typing import Final
@@ -82,17 +82,6 @@ class Metrics:
     NOBODY; the time of a loss is when the lost one was last heard.
     """
 
-    __slots__ = (
-        "backend_commit",
-        "leader_changes",
-        "leaders",
-        "proposals_failed",
-        "reads_failed",
-        "round_trips",
-        "snapshot_save",
-        "wal_fsync",
-    )
-
     def __init__(self) -> None:
         self.leader_changes = 0
         self.leaders: deque[tuple[int, int, int]] = deque(maxlen=LEADERS_KEPT)
@@ -130,8 +119,8 @@ class Latency:
         """An append was answered after so long."""
         self.current = current = seconds * 1000
         self.success += 1
-        self.minimum = min(self.minimum, current)
-        self.maximum = max(self.maximum, current)
+        if not self.minimum <= current <= self.maximum:
+            self.minimum, self.maximum = min(self.minimum, current), max(self.maximum, current)
         self._total += current
         self._squares += current * current
 
@@ -160,14 +149,12 @@ class Traffic:
         self.sent_rate = Rate()
         self._active_since = active_since
         self._received_bytes: dict[int, int] = {}
-        self._latencies: dict[int, Latency] = {}
-        self._under_way: dict[int, deque[tuple[int, float]]] = {}
+        self._latencies = defaultdict[int, Latency](Latency)
+        self._under_way = defaultdict[int, deque[tuple[int, float]]](lambda: deque(maxlen=1024))
 
     def latency(self, follower: int) -> Latency:
         """The figures of one follower; all zero for one that was never reached."""
-        if (latency := self._latencies.get(follower)) is None:
-            latency = self._latencies[follower] = Latency()
-        return latency
+        return self._latencies[follower]
 
     def forget_all_but(self, members: Iterable[int]) -> None:
         """Members that were removed are no followers any more."""
@@ -195,8 +182,7 @@ class Traffic:
             if self._active_since(follower) is None:
                 self.latency(follower).fail += 1
             else:
-                waiting = self._under_way.setdefault(follower, deque(maxlen=1024))
-                waiting.append((message.entries[-1].index, now))
+                self._under_way[follower].append((message.entries[-1].index, now))
         self.sent += appends
         return appends
 

@@ -23,6 +23,7 @@ Done = Callable[[Any], None]
 """Gets what the machine made of a command, or a ReplicaError."""
 
 _COUNTER_BITS = 48
+_COUNTER_MASK = (1 << _COUNTER_BITS) - 1
 
 
 def answer(done: Done, outcome: object) -> None:
@@ -50,7 +51,7 @@ async def outcome_of(ask: Callable[[Done], None]) -> Any:
     return await told
 
 
-class Waiting(msgspec.Struct):
+class Waiting(msgspec.Struct, gc=False):
     """A proposal on its way; times are time.monotonic() seconds."""
 
     command: Any
@@ -78,9 +79,8 @@ class Pending(dict[bytes, Waiting]):
 
     def add(self, command: Any, done: Done, now: float) -> bytes:
         """Remember a proposal; returns its request number."""
-        self._next += 1
-        number = self._prefix | (self._next & ((1 << _COUNTER_BITS) - 1))
-        key = number.to_bytes(REQUEST_NUMBER_BYTES, "big")
+        self._next = count = self._next + 1 & _COUNTER_MASK
+        key = (self._prefix | count).to_bytes(REQUEST_NUMBER_BYTES, "big")
         self[key] = Waiting(command, done, now)
         return key
 
@@ -122,7 +122,8 @@ class Proposals:
         self._replica.schedule()
 
     def _gather(self) -> None:
-        self.own += [self._numbered(command, done) for command, done in self.more()]
+        for command, done in self.more():
+            self.own.append(self._numbered(command, done))
 
     def _numbered(self, command: Any, done: Done) -> Proposal:
         data = self._machine.encode(command)

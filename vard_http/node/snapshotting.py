@@ -80,7 +80,8 @@ class Snapshotting:
         return self._snapshot_due()
 
     def _snapshot_due(self) -> bool:
-        new = self._raft.last_applied - self._raft.snapshot_index
+        state = self._raft.state
+        new = state.last_applied - state.snapshot.index
         if new >= self._count or (self._received and new > 0):
             return True
         appended = self._storage.appended_bytes

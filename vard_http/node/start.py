@@ -6,6 +6,7 @@ import socket
 import ssl
 import time
 from collections.abc import Iterable, Mapping
+from functools import cached_property
 from pathlib import Path
 
 import structlog
@@ -55,7 +56,7 @@ class ServerReplica(Replica[ServerMachine]):
         """The keys of v2."""
         return self.machine.store
 
-    @property
+    @cached_property
     def v3(self) -> V3:
         """The store of v3."""
         (part,) = (part for part in self.machine.parts if isinstance(part, V3))

@@ -17,7 +17,6 @@ hands, each with a disk, a network and a machine of its own.
 """
 
 import asyncio
-import contextlib
 import functools
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -119,8 +118,8 @@ class Execution:
     ) -> None:
         """`written` is called with each Ready that a thread has made durable."""
         self.applied = applied
-        self._committed: deque[Entry] = deque()
-        """Entries that the machine does not have yet, or not all of."""
+        self.behind: deque[Entry] = deque()
+        """Entries that the machine does not have yet: it has a long command in hand."""
         self.sending = Sending(replica.storage, replica.machine)
         self._replica = replica
         self._machine = replica.machine
@@ -139,12 +138,12 @@ class Execution:
 
     def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> None:
         """Hands.send."""
-        filled = ((to, self._filled(to, message)) for to, message in messages)
-        self._replica.transport.send([(to, message) for to, message in filled if message])
+        filled = [(to, whole) for to, message in messages if (whole := self._filled(to, message))]
+        self._replica.transport.send(filled)
 
     def _filled(self, to: int, message: AnyMessage) -> AnyMessage | None:
         """Put the data into a chunk that leaves; None if there is none."""
-        if not isinstance(message, InstallSnapshot):
+        if type(message) is not InstallSnapshot:
             return message
         now = self._replica.clock.monotonic()
         chunk = self.sending.chunk(to, message.meta, message.chunk, now)
@@ -155,7 +154,7 @@ class Execution:
 
     def install(self, meta: SnapshotMeta) -> None:
         """Hands.install."""
-        self._committed.clear()
+        self.behind.clear()
         self._snapshotting.abandon()
         self._machine.restore(self._replica.storage.read_snapshot(meta))
         self.applied = meta.index
@@ -165,20 +164,15 @@ class Execution:
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Hands.apply."""
-        self._committed.extend(entries)
+        self.behind.extend(entries)
         self.go_on()
-
-    @property
-    def is_behind(self) -> bool:
-        """Whether the machine has a long command in hand, behind which others wait."""
-        return bool(self._committed)
 
     def go_on(self) -> None:
         """Give the machine each entry, and its outcome to who waits for it here.
 
         One that takes long is carried out a slice at a time: the next turn goes on with it.
         """
-        replica, machine, committed = self._replica, self._machine, self._committed
+        replica, machine, committed = self._replica, self._machine, self.behind
         pending, decode = replica.proposals.pending, machine.decode
         while committed:
             entry = committed[0]
@@ -238,9 +232,10 @@ class Writer:
     def _tell(
         self, ended: Callable[[BaseException | None], None], error: BaseException | None
     ) -> None:
-        # The loop is closed if the process ended without waiting for this.
-        with contextlib.suppress(RuntimeError):
+        try:
             self._loop.call_soon_threadsafe(self._ended, ended, error)
+        except RuntimeError:
+            return  # the loop is closed: the process has ended without waiting for this
 
     def _ended(
         self, ended: Callable[[BaseException | None], None], error: BaseException | None

@@ -77,7 +77,7 @@ class Raft:
 
     @property
     def configuration(self) -> Configuration:
-        return self.state.configuration
+        return self.state.log.configuration
 
     @property
     def accepts_proposals(self) -> bool:
@@ -127,7 +127,7 @@ class Raft:
                 except ChangeRefused:
                     continue
             else:
-                state.append_own(proposal.kind, proposal.data)
+                state.log.append_own(state.current_term, proposal.kind, proposal.data)
         return True
 
     def propose_change(self, change: Change) -> int:
@@ -195,7 +195,7 @@ class Raft:
     def step(self, source: int, message: AnyMessage) -> None:
         """Raft.v `handleMessage`: a message from another server."""
         assert not self._handing_out
-        if isinstance(message, Propose):
+        if type(message) is Propose:
             self.propose(message.proposals)
             if (progress := self.state.progress.get(source)) is not None:
                 progress.proposed = self.state.log.last_index
@@ -206,21 +206,22 @@ class Raft:
         """All that is to be done now, or None (Raft.v `doLeader`, `doGenericServer`)."""
         assert not self._handing_out
         state = self.state
-        take_waiting_chunk(state)
+        if state.more_chunks:
+            take_waiting_chunk(state)
         step_down_if_removed(state)
+        voted = (state.current_term, state.voted_for) == state.durable_term_vote
         appends: list[tuple[int, AnyMessage]] = []
         if state.is_leader:
             # A leader may speak before its entries are durable, but never before its term is: the
             # only voter, elected this very turn, could come back and lead the same term anew.
-            elected = (state.current_term, state.voted_for) == state.durable_term_vote
-            (appends if elected else state.messages).extend(do_leader(state))
+            (appends if voted else state.messages).extend(do_leader(state))
         entries = state.log.unstable()
-        hard_state = self._hard_state(entries)
-        committed = self._newly_committed()
+        hard_state = self._hard_state(entries) if entries or not voted else None
+        committed = self._newly_committed() if state.commit_index > state.last_applied else []
         messages, read_states, chunk = state.messages, state.read_states, state.chunk
         if not (appends or chunk or hard_state or entries or messages or committed or read_states):
             return None
-        more = bool(chunk or hard_state or entries or messages)
+        more = bool(chunk or hard_state or (state.is_leader and (entries or messages)))
         more = more or state.commit_index > state.last_applied
         ready = Ready(appends, chunk, hard_state, entries, messages, committed, read_states, more)
         state.messages, state.read_states, state.chunk = [], [], None
@@ -239,8 +240,6 @@ class Raft:
             # Storage may install before it appends, and then the log ends with the snapshot.
             commit = state.snapshot.index
         same = (state.current_term, state.voted_for) == state.durable_term_vote
-        if same and not entries:
-            return None
         may_lag = 0 if state.log.configuration_index >= state.log.unstable_from else COMMIT_LAG
         if same and commit - state.durable_commit <= may_lag:
             return None
@@ -248,8 +247,6 @@ class Raft:
 
     def _newly_committed(self) -> list[Entry]:
         state = self.state
-        if state.commit_index == state.last_applied:
-            return []
         last = min(state.commit_index, state.last_applied + MAX_COMMITTED)
         committed = state.log.slice(state.last_applied + 1, last + 1)
         state.last_applied = last

@@ -2,6 +2,7 @@
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from operator import attrgetter
 from typing import TypeVar
 
 from vard_http.raft.configuration import decode_data
@@ -12,9 +13,19 @@ ITEM_BYTES = 32
 
 Item = TypeVar("Item", Entry, Proposal)
 
+_FEW = 1024
+_DATA = attrgetter("data")
+
+
+def data_bytes(items: Sequence[Item]) -> int:
+    return sum(map(len, map(_DATA, items)))
+
 
 def fitting(items: Sequence[Item], start: int, max_bytes: int) -> int:
     """Where a message that begins with item `start` ends: one too large for any goes alone."""
+    count = len(items) - start
+    if count == 1 or (count < _FEW and count * ITEM_BYTES + data_bytes(items[start:]) <= max_bytes):
+        return len(items)
     size = 0
     for position in range(start, len(items)):
         size += ITEM_BYTES + len(items[position].data)
@@ -93,12 +104,9 @@ class Log:
 
     def term_at(self, index: int) -> int | None:
         """The term of the entry at `index`; None if it is compacted or not there yet."""
-        position = index - self.offset
-        if position == 0:
-            return self.offset_term
-        if 0 < position <= len(self._entries):
-            return self._entries[position - 1].term
-        return None
+        if self.offset < index <= self.last_index:
+            return self._entries[index - self.offset - 1].term
+        return self.offset_term if index == self.offset else None
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
         """Whether a log ending so is as complete as this one (Raft.v `moreUpToDate`)."""
@@ -121,6 +129,11 @@ class Log:
             if entry.kind == CONFIGURATION and entry.index > self._configurations[-1][0]:
                 configuration = decode_data(entry.data).configuration
                 self._configurations.append((entry.index, configuration))
+
+    def append_own(self, term: int, kind: int, data: bytes) -> None:
+        """Add one that is no configuration."""
+        self.last_index = index = self.last_index + 1
+        self._entries.append(Entry(index, term, kind, data))
 
     def merge(self, entries: Sequence[Entry]) -> None:
         """Add a leader's entries, cutting off what conflicts with them and nothing else.
@@ -145,8 +158,6 @@ class Log:
 
     def unstable(self) -> list[Entry]:
         """What is not durable yet."""
-        if self.unstable_from > self.last_index:
-            return []
         return self._entries[self.unstable_from - self.offset - 1 :]
 
     def conflict_hint(self, index: int, term: int) -> tuple[int, int]:

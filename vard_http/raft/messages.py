@@ -8,7 +8,7 @@ Whatever is decoded has its numbers within these bounds, so that nothing grows o
 that storage has for it.
 """
 
-from typing import Annotated, Final
+from typing import Annotated, Final, final
 
 import msgspec
 
@@ -154,18 +154,21 @@ class Proposal(msgspec.Struct, array_like=True, frozen=True, gc=False):
     data: bytes
 
 
+@final
 class Propose(Message, frozen=True, tag="P"):
     """A follower passes proposals on to the leader."""
 
     proposals: tuple[Proposal, ...]
 
 
+@final
 class ReadIndex(Message, frozen=True, tag="R"):
     """A follower asks from which index on a read is linearizable; `context` is its own number."""
 
     context: int
 
 
+@final
 class ReadIndexReply(Message, frozen=True, tag="r"):
     """The answer to a follower's ReadIndex."""
 

@@ -1,7 +1,9 @@
 """What a leader knows of one other server (Raft.v `nextIndex`, `matchIndex`)."""
 
 from collections import deque
-from typing import Literal, NamedTuple
+from typing import Literal
+
+import msgspec
 
 from vard_http.raft.messages import SnapshotMeta
 
@@ -10,7 +12,7 @@ Mode = Literal["probe", "replicate", "snapshot"]
 MAX_INFLIGHT = 256
 
 
-class Sent(NamedTuple):
+class Sent(msgspec.Struct, frozen=True, gc=False):
     """An unanswered message: the last entry or the chunk in it, and the bytes of its data."""
 
     number: int

@@ -1,6 +1,7 @@
 """Log replication: Raft.v handleAppendEntries, handleAppendEntriesReply, doLeader."""
 
 from vard_http.raft.configuration import quorum_value
+from vard_http.raft.log import data_bytes
 from vard_http.raft.messages import (
     AnyMessage,
     AppendEntries,
@@ -77,7 +78,7 @@ def advance_commit_index(state: State) -> None:
         return
     matched = {node: p.match_index for node, p in state.progress.items()}
     matched[state.me] = state.log.durable_index
-    index = quorum_value(state.configuration, matched)
+    index = quorum_value(state.log.configuration, matched)
     if index > state.commit_index and state.log.term_at(index) == state.current_term:
         state.commit_index = index
         release_postponed(state)
@@ -160,7 +161,7 @@ def append_message(state: State, progress: Progress, *, entries: bool = True) ->
     size = 0
     if entries:
         batch = tuple(log.batch(progress.next_index, state.settings.max_append_bytes))
-        size = sum(len(entry.data) for entry in batch)
+        size = data_bytes(batch)
     term = log.term_at(previous)
     assert term is not None
     if progress.mode == "replicate":
@@ -172,23 +173,18 @@ def append_message(state: State, progress: Progress, *, entries: bool = True) ->
         if size > MAX_PROBE_BYTES:
             # It may be refused or repeated: what is large follows once the logs agree.
             batch = ()
-    return stamped(state, progress, AppendEntries(state.current_term, previous, term, batch, 0))
+    return stamped(state, progress, previous, term, batch)
 
 
 def bare_heartbeat(state: State, progress: Progress) -> AppendEntries:
     """A sign of life that may overtake entries and chunks: it agrees with the empty log."""
-    return stamped(state, progress, AppendEntries(state.current_term, 0, 0, (), 0))
+    return stamped(state, progress, 0, 0, ())
 
 
-def stamped(state: State, progress: Progress, m: AppendEntries) -> AppendEntries:
+def stamped(
+    state: State, progress: Progress, previous: int, term: int, entries: tuple[Entry, ...]
+) -> AppendEntries:
     """Add what every AppendEntries carries, and note that this server was told."""
-    progress.commit_sent = state.commit_index
-    progress.read_sent = state.reads.round
-    return AppendEntries(
-        m.term,
-        m.prev_log_index,
-        m.prev_log_term,
-        m.entries,
-        state.commit_index,
-        state.reads.round,
-    )
+    commit = progress.commit_sent = state.commit_index
+    read_round = progress.read_sent = state.reads.round
+    return AppendEntries(state.current_term, previous, term, entries, commit, read_round)

@@ -42,9 +42,9 @@ _OF_LEADERS: Final = (AppendEntries, CommitIndex, InstallSnapshot, TimeoutNow)
 
 def handle_message(state: State, source: int, message: HandledMessage) -> None:
     """Raft.v `handleMessage`, but for proposals."""
-    if isinstance(message, ReadIndex):
+    if type(message) is ReadIndex:
         handle_read_index(state, source, message)
-    elif isinstance(message, ReadIndexReply):
+    elif type(message) is ReadIndexReply:
         handle_read_index_reply(state, message)
     elif message.term < state.current_term:
         _refuse_old_term(state, source, message)
@@ -75,11 +75,11 @@ def _refuse_old_term(state: State, source: int, message: HandledMessage) -> None
 
 def _dispatch(state: State, source: int, message: HandledMessage) -> None:
     """Handle a message of this term; entries and snapshots come from its leader."""
-    if isinstance(message, _OF_LEADERS):
+    if type(message) in _OF_LEADERS:
         if state.leader_id not in (NOBODY, source):
             # A term has one leader: whoever says this lies.
             return
-        if not isinstance(message, TimeoutNow):
+        if type(message) is not TimeoutNow:
             if state.leader_id != source:
                 state.become_follower(state.current_term, source)
             state.hear_leader()

@@ -20,10 +20,8 @@ class FrameError(Exception):
 
 def encode_frame(messages: Sequence[AnyMessage]) -> bytes:
     """One frame that holds `messages` in order."""
-    buffer = bytearray(4)
-    _encoder.encode_into(messages, buffer, 4)
-    buffer[:4] = (len(buffer) - 4).to_bytes(4, "big")
-    return bytes(buffer)
+    body = _encoder.encode(messages)
+    return len(body).to_bytes(4, "big") + body
 
 
 class FrameDecoder:
@@ -37,6 +35,9 @@ class FrameDecoder:
     def feed(self, data: bytes) -> Iterator[AnyMessage]:
         """The messages that `data` completes. Raises FrameError."""
         buffer = self._buffer
+        if not buffer and 0 < len(data) - 4 == int.from_bytes(data[:4], "big") <= MAX_FRAME:
+            yield from _messages(data[4:])  # one whole frame, as mostly
+            return
         buffer += data
         start = 0
         while len(buffer) - start >= 4:
@@ -70,7 +71,7 @@ def _check(message: AnyMessage) -> None:
 
     Whoever leads decides what is in the log, but no message may leave one that nobody could have.
     """
-    if isinstance(message, AppendEntries):
+    if type(message) is AppendEntries:
         index, term = message.prev_log_index, message.prev_log_term
         for entry in message.entries:
             index += 1
@@ -81,7 +82,7 @@ def _check(message: AnyMessage) -> None:
                 raise FrameError("a configuration has no voters")
         if term > message.term:
             raise FrameError("an entry is of a later term than its leader")
-    elif isinstance(message, InstallSnapshot):
+    elif type(message) is InstallSnapshot:
         meta = message.meta
         if not (meta.index and meta.term <= message.term and meta.configuration.voters):
             raise FrameError("a snapshot that nobody can have taken")

@@ -83,9 +83,9 @@ class _Connection(asyncio.Protocol):
 
 def _may_be_large(m: AnyMessage) -> bool:
     """Whether `m` keeps its place among entries, chunks and proposals."""
-    if isinstance(m, AppendEntries):
+    if type(m) is AppendEntries:
         return bool(m.entries or m.prev_log_index)
-    return isinstance(m, InstallSnapshot | Propose)
+    return type(m) is InstallSnapshot or type(m) is Propose
 
 
 def _takes_more(line: asyncio.Transport) -> bool:
