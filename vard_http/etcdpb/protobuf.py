@@ -110,8 +110,8 @@ def varint(number: int) -> bytes:
     Remembered, as most are lengths, ids of members, and revisions that are told more than once.
     """
     if number < 0x80:
-        return bytes((number,))
-    return bytes((number & 0x7F | 0x80,)) + varint(number >> 7)
+        return number.to_bytes()
+    return (number & 0x7F | 0x80).to_bytes() + varint(number >> 7)
 
 
 def encode(message: Message) -> bytes:
@@ -135,7 +135,7 @@ def _encoder(message: type[Message]) -> Callable[[Message], bytes]:
         elif field.is_number:
             write = f"value = b''.join([varint(one & {_MASK64}) for one in value]); {write}"
         elif is_message(field.kind):
-            write = f"value = encode(value); {write}"
+            write = f"value = of(type(value))(value); {write}"
         elif field.kind is str:
             write = f"value = value.encode('utf-8', 'surrogateescape'); {write}"
         each = field.repeated and not field.is_number
@@ -144,7 +144,7 @@ def _encoder(message: type[Message]) -> Callable[[Message], bytes]:
             f"        {'for value in' if each else 'value ='} message.{field.name}"
             f"{':' if each else ';'} {write}",
         )
-    namespace: dict[str, Any] = {"encode": encode, "varint": varint}
+    namespace: dict[str, Any] = {"of": _encoder, "varint": varint}
     exec("\n".join((*lines, "    return b''.join(out)")), namespace)
     encoder: Callable[[Message], bytes] = namespace["encoder"]
     return encoder

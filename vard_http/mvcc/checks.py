@@ -60,12 +60,11 @@ def check_grant(request: LeaseGrantRequest) -> None:
 
 def added_bytes(request: object) -> int:
     """What a request may add to the store, as etcd reckons it before it looks at its fields."""
-    if isinstance(request, PutRequest):
+    if type(request) is PutRequest:
         return 256 + len(request.key) + len(request.value)
-    if isinstance(request, TxnRequest):
-        branches = request.success, request.failure
-        return max(sum(_added(operation) for operation in branch) for branch in branches)
-    return 64 if isinstance(request, LeaseGrantRequest) else 0
+    if type(request) is TxnRequest:
+        return max(sum(map(_added, request.success)), sum(map(_added, request.failure)))
+    return 64 if type(request) is LeaseGrantRequest else 0
 
 
 def _added(operation: RequestOp) -> int:
@@ -74,11 +73,11 @@ def _added(operation: RequestOp) -> int:
 
 def check_txn(request: TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> None:
     """`limit` is that of compares, and of operations in each branch."""
-    _check_fields(request, limit)
-    if sum(1 for _ in operations(request)) > MAX_NESTED_OPERATIONS:
+    if _check_fields(request, limit) > MAX_NESTED_OPERATIONS:
         raise TOO_MANY_OPERATIONS
-    _written(request.success)
-    _written(request.failure)
+    for branch in (request.success, request.failure):
+        if len(branch) > 1 or (branch and branch[0].request_txn is not None):
+            _written(branch)
 
 
 def operations(request: TxnRequest) -> Iterator[RequestOp]:
@@ -89,7 +88,9 @@ def operations(request: TxnRequest) -> Iterator[RequestOp]:
             yield from operations(operation.request_txn)
 
 
-def _check_fields(request: TxnRequest, limit: int) -> None:
+def _check_fields(request: TxnRequest, limit: int) -> int:
+    """Returns how many operations there are, with those of transactions within."""
+    count = len(request.success) + len(request.failure)
     most = max(len(request.compare), len(request.success), len(request.failure))
     if most > limit:
         raise TOO_MANY_OPERATIONS
@@ -104,9 +105,10 @@ def _check_fields(request: TxnRequest, limit: int) -> None:
         elif operation.request_delete_range is not None:
             check_delete(operation.request_delete_range)
         elif operation.request_txn is not None:
-            _check_fields(operation.request_txn, limit - most)
+            count += _check_fields(operation.request_txn, limit - most)
         else:
             raise KEY_NOT_FOUND
+    return count
 
 
 class _Deletions:

@@ -101,9 +101,10 @@ class Revisions:
         for row in self.rows.read(0):
             key, created, version, lease = life_of(row.kv)
             if (item := items.get(key)) is None:
-                item = items[key] = Item(key)
-            item.change(row.stamp)
-            item.created, item.version, item.lease = created, version, lease
+                items[key] = Item(key, row.stamp, (), created, version, lease)
+            else:
+                item.change(row.stamp)
+                item.created, item.version, item.lease = created, version, lease
         self._index = KeyIndex(sorted(items.values(), key=attrgetter("key")))
         return [item for item in items.values() if item.lease]
 

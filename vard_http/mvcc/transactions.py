@@ -6,8 +6,11 @@ All members do nothing else while they carry out a transaction. So its ranges ha
 most, all together; etcd has no such limit. What is larger can be read or deleted by itself.
 """
 
-from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterator, Sequence
+from operator import attrgetter, eq, gt, lt, ne
+from typing import Any, Final
+
+import msgspec
 
 from vard_http.etcdpb.messages import (
     Compare,
@@ -28,8 +31,23 @@ MAX_KEYS: Final = 100_000
 
 _MISSING: Final = Item(b"")
 
+_NUMBERS: Final[dict[int, tuple[Callable[[Item], int], str]]] = {
+    CompareTarget.VERSION: (attrgetter("version"), "version"),
+    CompareTarget.CREATE: (attrgetter("created"), "create_revision"),
+    CompareTarget.MOD: (modified, "mod_revision"),
+    CompareTarget.LEASE: (attrgetter("lease"), "lease"),
+}
+"""By target: what is compared of a key, and with which field of the Compare."""
 
-class Chosen(NamedTuple):
+_RESULTS: Final[dict[int, Callable[[Any, Any], bool]]] = {
+    CompareResult.EQUAL: eq,
+    CompareResult.NOT_EQUAL: ne,
+    CompareResult.GREATER: gt,
+    CompareResult.LESS: lt,
+}
+
+
+class Chosen(msgspec.Struct, gc=False):
     """The branch that is to run; `within` has what is chosen of each operation that is a txn."""
 
     succeeded: bool
@@ -95,37 +113,21 @@ def _flat(chosen: Chosen) -> Iterator[RequestOp]:
 
 def _holds(revisions: Revisions, compare: Compare) -> bool:
     """Whether every key in the range compares so; a range without keys counts as one of zeros."""
-    empty = True
-    for item in revisions.living_between(compare.key, compare.range_end):
-        empty = False
-        if not _compares(revisions, item, compare):
-            return False
-    by_value = compare.target == CompareTarget.VALUE
-    return not empty or (not by_value and _compares(revisions, _MISSING, compare))
+    items = revisions.living_between(compare.key, compare.range_end)
+    if len(items) == 1:
+        return _compares(revisions, items[0], compare)
+    if items:
+        return all(_compares(revisions, item, compare) for item in items)
+    return compare.target != CompareTarget.VALUE and _compares(revisions, _MISSING, compare)
 
 
 def _compares(revisions: Revisions, item: Item, compare: Compare) -> bool:
     """An operand that is not given is zero; unknown targets are equal, unknown results hold."""
-    order = 0
-    if compare.target == CompareTarget.VALUE:
-        order = _order(fields_of(revisions.newest(item)).value, compare.value or b"")
-    elif compare.target == CompareTarget.VERSION:
-        order = _order(item.version, compare.version or 0)
-    elif compare.target == CompareTarget.CREATE:
-        order = _order(item.created, compare.create_revision or 0)
-    elif compare.target == CompareTarget.MOD:
-        order = _order(modified(item), compare.mod_revision or 0)
-    elif compare.target == CompareTarget.LEASE:
-        order = _order(item.lease, compare.lease or 0)
-    if compare.result == CompareResult.EQUAL:
-        return order == 0
-    if compare.result == CompareResult.NOT_EQUAL:
-        return order != 0
-    if compare.result == CompareResult.GREATER:
-        return order > 0
-    return compare.result != CompareResult.LESS or order < 0
-
-
-def _order(ours: int | bytes, theirs: int | bytes) -> int:
-    """-1, 0 or 1 as `ours` is less, equal or greater; both are of one type."""
-    return (ours > theirs) - (ours < theirs)  # type: ignore[operator]
+    ours: Any = 0
+    theirs: Any = 0
+    if compare.target in _NUMBERS:
+        of_key, operand = _NUMBERS[compare.target]
+        ours, theirs = of_key(item), getattr(compare, operand) or 0
+    elif compare.target == CompareTarget.VALUE:
+        ours, theirs = fields_of(revisions.newest(item)).value, compare.value or b""
+    return compare.result not in _RESULTS or _RESULTS[compare.result](ours, theirs)

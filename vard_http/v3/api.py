@@ -108,6 +108,7 @@ class V3Api:
                 by_certificate=by_certificate,
             ),
         )
+        self._server.quick = member.usual.methods()
         self._gateway = config.enable_grpc_gateway
         self._by_path = {
             b"%b/%b" % (prefix, path.encode()): self._methods[f"/{name}".encode()]

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 import structlog
 
-from vard_http.etcdpb.protobuf import Message, decode
+from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc.errors import INTERNAL, StatusError
 
 T = TypeVar("T")
@@ -80,10 +81,6 @@ class Unary(NamedTuple):
 
     request: type[Message]
     handle: Callable[[Call, Any], None]
-    decode: Callable[[type[Message], bytes], Message] = decode
-    quick: Callable[[Any, bytes], bool] | None = None
-    """Over gRPC it gets an encoded request first, unless its client shows a token or asks for a
-    leader, and returns whether it has seen to it."""
 
 
 class Streaming(NamedTuple):
@@ -218,9 +215,10 @@ class OneAsked:
 _UNITS: Final = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 
 
-def read_timeout(text: bytes) -> float | None:
-    """The seconds of a grpc-timeout, up to eight digits and a unit; None if it is malformed."""
+@functools.lru_cache(maxsize=1024)
+def read_timeout(text: bytes) -> float:
+    """The seconds of a grpc-timeout, up to eight digits and a unit. Raises ValueError."""
     digits, unit = text[:-1], _UNITS.get(text[-1:])
     if unit is None or len(digits) > 8 or not digits.isdigit():
-        return None
+        raise ValueError(f"invalid grpc-timeout: {text.decode('utf-8', 'surrogateescape')}")
     return int(digits) * unit

@@ -116,12 +116,10 @@ def metadata_of(headers: Mapping[bytes, bytes]) -> Mapping[bytes, bytes]:
 
 def _timeout(headers: Mapping[bytes, bytes]) -> float | None:
     text = headers.get(b"grpc-timeout")
-    if text is None:
-        return None
-    seconds = read_timeout(text)
-    if seconds is None:
-        raise GoJsonError(f"invalid grpc-timeout: {text.decode('utf-8', 'surrogateescape')}")
-    return seconds
+    try:
+        return None if text is None else read_timeout(text)
+    except ValueError as error:
+        raise GoJsonError(str(error)) from None
 
 
 def _refused(error: StatusError, *more: tuple[bytes, bytes]) -> JsonReply:

@@ -8,13 +8,14 @@ without messages is all in one block of headers.
 import asyncio
 import functools
 from collections import deque
+from time import monotonic
 from typing import Final, NamedTuple, cast
 
 import structlog
 
 from vard_http.mvcc.errors import RESOURCE_EXHAUSTED, UNIMPLEMENTED, UNKNOWN, StatusError
-from vard_http.v3.calls import Methods, Unary, read_timeout
-from vard_http.v3.grpc_call import OK, GrpcCall, Meaning
+from vard_http.v3.calls import Methods, read_timeout
+from vard_http.v3.grpc_call import OK, GrpcCall, Meaning, Quick
 from vard_http.v3.metrics import Calls
 from vard_http.v3.pings import Pings
 from vard_http.wire.crowd import Crowd, Successor
@@ -44,7 +45,7 @@ BURST_SECONDS: Final = 0.005
 _CALL_BYTES: Final = 2 << 10
 """About what a call takes beside its request and its answer."""
 
-_NOTED: Final = 8 << 10
+_NOTED: Final = 16 << 10
 """What is kept for a connection counts from so many bytes on."""
 
 _STATUS: Final = (b":status", b"200")
@@ -76,6 +77,7 @@ class Server:
 
     def __init__(self, methods: Methods, limits: GrpcLimits) -> None:
         self.methods = methods
+        self.quick: dict[bytes, Quick] = {}
         self.limits = limits
         self.read_head = functools.lru_cache(_HEADS)(read_head)
         self.connections: set[Grpc] = set()
@@ -107,17 +109,13 @@ class Server:
         for connection in list(self.connections):
             connection.abort()
 
-    def expire(self, call: GrpcCall, deadline: float) -> None:
-        """End a call at its deadline, or a little later, unless it is over by then."""
-        self.deadlines[call] = deadline
-        self._sweep_soon()
-
     def pong_soon(self, connection: "Grpc") -> None:
         """Have a client's PINGs answered."""
         self._pinged.add(connection)
-        self._sweep_soon()
+        self.sweep_soon()
 
-    def _sweep_soon(self) -> None:
+    def sweep_soon(self) -> None:
+        """Have deadlines looked at, and PINGs answered."""
         if not self._sweeping:
             self._sweeping = True
             self._loop.call_later(SWEEP_SECONDS, self._sweep)
@@ -131,14 +129,14 @@ class Server:
         for connection in pinged:
             connection.flush(pongs=True)
         if self.deadlines:
-            self._sweep_soon()
+            self.sweep_soon()
 
-    def understand(self, head: Http2Head) -> Meaning | None:
-        """None if this is no gRPC."""
+    def understand(self, head: Http2Head) -> Meaning:
+        """What a head says, which is kept with it. Raises ValueError if this is no gRPC."""
         metadata = dict(head.fields)
         content_type = metadata.get(b"content-type", b"")
         if not content_type.startswith(b"application/grpc"):
-            return None
+            raise ValueError(content_type)
         method = self.methods.get(head.path)
         refusal = None if method is not None else self._unknown(head.path)
         encoding = metadata.get(b"grpc-encoding", b"identity")
@@ -147,11 +145,10 @@ class Server:
             reason = f'grpc: Decompressor is not installed for grpc-encoding "{shown}"'
             refusal = StatusError(UNIMPLEMENTED, reason)
         counted = self.calls.get(head.path, self._strange)
-        quick = (
-            method.quick if isinstance(method, Unary) and not _WISHES & metadata.keys() else None
-        )
+        quick = None if _WISHES & metadata.keys() else self.quick.get(head.path)
         headers = _STATUS, (b"content-type", content_type)
-        return Meaning(method, metadata, headers, refusal, counted, quick)
+        head.meaning = meaning = Meaning(method, metadata, headers, refusal, counted, quick)
+        return meaning
 
     def _unknown(self, path: bytes) -> StatusError:
         shown = path.decode("utf-8", "replace")
@@ -263,14 +260,14 @@ class Grpc(Successor):
         self._flushing = True
         events = self._events
         try:
-            until = self._loop.time() + BURST_SECONDS
+            until = monotonic() + BURST_SECONDS
             while events:
                 event = events.popleft()
                 if type(event) is Opened:
                     self._open(event)
                 else:
                     self._go_on(event)
-                if events and self._loop.time() > until:
+                if events and monotonic() > until:
                     break
             while self._postponed and not self.is_full:
                 self._postponed.popleft().half_close()
@@ -278,7 +275,7 @@ class Grpc(Successor):
             log.exception("a connection failed", peer=self.peer)
             self.abort()
         self.flush()
-        if self.calls or self.http2.output.unsent:
+        if not self._noted and (self.calls or self.http2.output.unsent):
             self._note_kept()
         if events or not self._reads:
             self._read_or_not()
@@ -368,20 +365,19 @@ class Grpc(Successor):
             call.resume()
 
     def _open(self, event: Opened) -> None:
-        stream, head = event.stream, event.head
-        meaning: Meaning | None = head.meaning
-        if meaning is None:
-            meaning = head.meaning = self.server.understand(head)
-        timeout = None if event.apart is None else read_timeout(event.apart)
-        if meaning is None or (timeout is None and event.apart is not None):
+        stream, head, server = event.stream, event.head, self.server
+        try:
+            meaning = head.meaning or server.understand(head)
+            deadline = 0.0 if event.apart is None else self.heard + read_timeout(event.apart)
+        except ValueError:
             self.http2.output.reset(stream, PROTOCOL_ERROR)
             return
         call = self.calls[stream.id] = GrpcCall(self, stream, meaning)
         if meaning.refusal is not None:
             call.end(meaning.refusal)
             return
-        if timeout is not None:
-            self.server.expire(call, self.heard + timeout)
-        meaning.counted.started += 1
         if not call.begin(event.body):
             self._events.extendleft((Ended(stream), Received(stream, event.body or b"")))
+        if deadline and not call.over:
+            server.deadlines[call] = deadline
+            server.sweep_soon()

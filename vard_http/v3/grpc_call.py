@@ -2,7 +2,7 @@
 
 import itertools
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Final, cast
 from urllib.parse import quote
 
 import msgspec
@@ -30,8 +30,12 @@ _PRINTABLE: Final = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 
 OK: Final = ((b"grpc-status", b"0"), (b"grpc-message", b""))
 
+Quick = Callable[["GrpcCall", bytes], bool]
+"""Gets an encoded request before its method does, unless its client shows a token or asks for a
+leader, and returns whether it has seen to it."""
 
-class Meaning(NamedTuple):
+
+class Meaning(msgspec.Struct, frozen=True):
     """What a request's head says to gRPC; `headers` are those of the answer."""
 
     method: Method | None
@@ -39,8 +43,7 @@ class Meaning(NamedTuple):
     headers: tuple[Field, Field]
     refusal: StatusError | None
     counted: Calls
-    quick: "Callable[[GrpcCall, bytes], bool] | None"
-    """See calls.Unary."""
+    quick: Quick | None
 
 
 class GrpcCall(msgspec.Struct, eq=False):
@@ -125,23 +128,24 @@ class GrpcCall(msgspec.Struct, eq=False):
 
         False if that has to be read as a stream.
         """
-        method = self._meaning.method
-        if isinstance(method, Streaming):
+        meaning, connection = self._meaning, self._connection
+        meaning.counted.started += 1
+        if type(meaning.method) is Streaming:
             try:
-                self._receiver = method.open(self)
+                self._receiver = meaning.method.open(self)
             except Exception as error:
                 self._fail(error)
             return body is None
         if body is None:
             return True
-        size = len(body) - _PREFIX
-        if size != int.from_bytes(body[:_PREFIX], "big") or size > self._connection.max_message:
+        message = body[_PREFIX:]
+        size = len(message)
+        if body[:_PREFIX] != size.to_bytes(_PREFIX) or size > connection.max_message:
             return False
-        self._message = message = body[_PREFIX:]
-        self._meaning.counted.received_bytes += size
-        self._keep(size)
-        quick = self._meaning.quick
-        if quick is None or self._connection.is_full or not quick(self, message):
+        self._message, self._kept = message, size
+        meaning.counted.received_bytes += size
+        connection.kept += size
+        if meaning.quick is None or connection.is_full or not meaning.quick(self, message):
             self.half_close()
         return True
 
@@ -152,11 +156,9 @@ class GrpcCall(msgspec.Struct, eq=False):
         self._buffer += data
         self._read_messages(self._buffer)
         if not self.over:
-            self._keep(len(self._buffer) + len(self._message or b""))
-
-    def _keep(self, size: int) -> None:
-        self._connection.kept += size - self._kept
-        self._kept = size
+            size = len(self._buffer) + len(self._message or b"")
+            self._connection.kept += size - self._kept
+            self._kept = size
 
     def _read_messages(self, buffer: bytearray) -> None:
         most = self._connection.max_message
@@ -203,7 +205,7 @@ class GrpcCall(msgspec.Struct, eq=False):
                 raise StatusError(INTERNAL, "unexpected EOF")
             else:
                 method = cast(Unary, self._meaning.method)
-                method.handle(self, method.decode(method.request, self._message))
+                method.handle(self, decode(method.request, self._message))
         except Exception as error:
             self._fail(error)
 

@@ -1,7 +1,7 @@
 """What the services of v3 need of the member they run on."""
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from vard_http.etcdpb import messages
 from vard_http.etcdpb.messages import ResponseHeader, StatusResponse
@@ -38,9 +38,6 @@ class Host(Protocol):
         self, request: Message, by: str, done: Callable[[Message | StatusError], None], user: str
     ) -> None:
         """Have a request of `user` committed and applied; `done` gets the response."""
-
-    def put(self, call: Any, request: bytes) -> bool:
-        """See calls.Unary: `quick` of a Put."""
 
     def read(self, done: Callable[[StatusError | None], None]) -> None:
         """Call `done` when the store may be read linearizably."""

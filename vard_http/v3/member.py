@@ -13,10 +13,10 @@ import functools
 import gc
 import random
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from vard_http.etcdpb import messages as pb
-from vard_http.etcdpb.protobuf import Message, encode, varint
+from vard_http.etcdpb.protobuf import Message, encode
 from vard_http.machine import NotYetKnown, PartCommand
 from vard_http.mvcc import errors
 from vard_http.mvcc.checks import added_bytes
@@ -37,10 +37,9 @@ from vard_http.mvcc.watches import Hub
 from vard_http.node import ReplicaError, ServerReplica
 from vard_http.raft import NOBODY
 from vard_http.v3.calls import later
-from vard_http.v3.gathering import Gathering
-from vard_http.v3.grpc_call import GrpcCall
 from vard_http.v3.relay import Question, Relay
 from vard_http.v3.tokens import Signed, Tokens
+from vard_http.v3.usual import Usual, read_failure, write_failure
 from vard_http.wire.crowd import Left, Memory
 
 LOOK_SECONDS: Final = 0.5
@@ -85,7 +84,7 @@ class MemberHost:
         """Those that the garbage collector passes over."""
         self._node = node
         self._max_request = max_request
-        self._gathering = Gathering(node, quota, min(LARGE, max_request - _ETCD_OVERHEAD))
+        self.usual = Usual(node, quota, min(LARGE, max_request - _ETCD_OVERHEAD))
         self._deadlines: Deadlines | None = None
         """On the leader only."""
         self._led_term = 0
@@ -122,11 +121,6 @@ class MemberHost:
         header.cluster_id = self._node.cluster_id
         header.member_id = self._node.me
         header.raft_term = self._node.term
-
-    @functools.cached_property
-    def _me(self) -> bytes:
-        """What every encoded header begins with."""
-        return encode(pb.ResponseHeader(cluster_id=self._node.cluster_id, member_id=self._node.me))
 
     def header(self) -> pb.ResponseHeader:
         """That of an answer which changes no key."""
@@ -198,7 +192,7 @@ class MemberHost:
         """Raises StatusError for what must not get into the log."""
         if type(request) is pb.PutRequest and by:
             told = functools.partial(self._applied, done)
-            if self._gathering.take(encode(request), by, told):
+            if self.usual.gather(encode(request), by, told):
                 return
         body = encode_command(request, self._node.clock.time_ns(), by)
         most = self._max_request - _ETCD_OVERHEAD
@@ -229,30 +223,15 @@ class MemberHost:
         if type(outcome) is int:
             outcome = pb.PutResponse(header=pb.ResponseHeader(revision=outcome))
         elif isinstance(outcome, ReplicaError):
-            outcome = _status(outcome) if self.has_leader else errors.DEADLINE
+            outcome = write_failure(self._node, outcome)
         done(outcome)
 
-    def put(self, call: GrpcCall, request: bytes) -> bool:
-        """Host.put."""
-        return self._gathering.take(request, call.peer, functools.partial(self._answer_put, call))
-
-    def _answer_put(self, call: GrpcCall, outcome: Any) -> None:
-        if type(outcome) is int:
-            term = varint(self._node.raft.state.current_term)
-            header = b"%b\x18%b %b" % (self._me, varint(outcome), term)
-            call.answer_encoded(b"\n%c%b" % (len(header), header))
-        else:
-            self._applied(cast(Callable[[object], None], call.end), outcome)
-
     def read(self, done: Callable[[StatusError | None], None]) -> None:
-        """As in etcd, a read that meets an election is for the client to repeat."""
         seen = self._node.metrics.leader_changes
 
         def confirmed(error: ReplicaError | None) -> None:
-            if error is not None:
-                done(_status(error))
-            else:
-                done(errors.LEADER_CHANGED if self._node.metrics.leader_changes != seen else None)
+            failed = error is not None or self._node.metrics.leader_changes != seen
+            done(read_failure(error) if failed else None)
 
         self._node.read(confirmed)
 
@@ -383,7 +362,3 @@ class MemberHost:
             leases.on_grant = lambda lease: deadlines.begin(lease, self._now())
             leases.on_end = deadlines.forget
         return self._deadlines
-
-
-def _status(error: ReplicaError) -> StatusError:
-    return StatusError(errors.UNAVAILABLE, error.cause.decode())

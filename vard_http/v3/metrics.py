@@ -1,6 +1,5 @@
 """What the v3 API counts for /metrics, under etcd's names and since the process started."""
 
-from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
@@ -40,7 +39,7 @@ class Calls:
     """Those of one method that came over gRPC; `received` and `sent` are messages of streams."""
 
     started: int = 0
-    handled: Counter[int] = field(default_factory=Counter)
+    handled: list[int] = field(default_factory=lambda: [0] * len(CODE_NAMES))
     """By the code of the status."""
     received: int = 0
     sent: int = 0

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Any
 
 import structlog
 
 from vard_http.etcdpb import messages as pb
-from vard_http.etcdpb.protobuf import Message, decode
+from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc import checks
 from vard_http.mvcc.errors import NOT_FOUND, StatusError
 from vard_http.mvcc.ranges import Pause
@@ -25,17 +25,6 @@ log = structlog.get_logger("v3")
 
 _Read = Callable[[MvccStore], Iterator[Any]]
 
-MAX_REMEMBERED: Final = 256
-"""Bytes of a request, so that what is remembered stays below a few megabytes."""
-
-
-_decoded: Final = functools.lru_cache(maxsize=4096)(decode)
-
-
-def _decode_read(kind: type[Message], data: bytes) -> Message:
-    """Clients ask for the same few keys again and again; nobody changes such a request."""
-    return _decoded(kind, data) if len(data) <= MAX_REMEMBERED else decode(kind, data)
-
 
 class Services:
     """Requests from their arrival to their answer."""
@@ -49,8 +38,8 @@ class Services:
         """All of them, by their path."""
         kv, lease = "etcdserverpb.KV", "etcdserverpb.Lease"
         named: dict[str, Method] = {
-            f"{kv}/Range": Unary(pb.RangeRequest, self.range, _decode_read),
-            f"{kv}/Put": Unary(pb.PutRequest, self.put, quick=self._member.put),
+            f"{kv}/Range": Unary(pb.RangeRequest, self.range),
+            f"{kv}/Put": Unary(pb.PutRequest, self.put),
             f"{kv}/DeleteRange": Unary(pb.DeleteRangeRequest, self.delete_range),
             f"{kv}/Txn": Unary(pb.TxnRequest, self.txn),
             f"{kv}/Compact": Unary(pb.CompactionRequest, self.propose),

@@ -5,8 +5,7 @@ and in order. Fields are pairs of bytes, the name in lower case.
 """
 
 import functools
-import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 Field = tuple[bytes, bytes]
@@ -62,8 +61,13 @@ class HpackError(Exception):
     """A block that cannot be decoded: the connection is of no use any more."""
 
 
-_KNOWN: Final = re.compile(rb"[\x81-\xfe]*")
+_WHOLE: Final = bytes(range(0x81, 0xFF))
 """What most blocks begin with: fields that are in the tables whole, a byte each."""
+
+_INDEXED: Final = 0x80
+_NEWEST: Final = _INDEXED + len(_STATIC) + 1
+_SHORT: Final = 32
+"""Bytes of a block's end that are worth remembering, such as a deadline."""
 
 _END_OF_STRING: Final = 256
 
@@ -131,45 +135,28 @@ class Decoder:
         """`max_list`: bytes of a decoded list, counted as in RFC 9113 6.5.2."""
         self.changes = 0
         self._max_list = max_list
-        self._entries: list[Field] = []
-        """The dynamic table, the newest entry last."""
+        self._table: list[Field] = [*[(b"", b"")] * (_INDEXED + 1), *_STATIC]
+        """Both tables, each field at its index plus _INDEXED: that is the byte that names it."""
         self._size = 0
         self._limit = TABLE_BYTES
 
     def decode(self, block: bytes) -> list[Field]:
         """The fields of a block. Raises HpackError."""
-        entries = self._entries
-        known = _KNOWN.match(block)
-        assert known is not None
-        position = known.end()
+        table, rest = self._table, block.lstrip(_WHOLE)
         try:
-            fields = [
-                _STATIC[first - 0x81] if first < 0xBE else entries[0xBD - first]
-                for first in known[0]
-            ]
-            while position < len(block):
-                first = block[position]
-                if first & 0x80:
-                    index, position = _integer(block, position, 7)
-                    field = self._entry(index)
-                elif first & 0xE0 == 0x20:
-                    if fields:
-                        raise HpackError("a change of the table's size behind a field")
-                    size, position = _integer(block, position, 5)
-                    self._resize(size)
-                    continue
+            fields = [*map(table.__getitem__, block.removesuffix(rest))]
+            for index, name, value, added in (_read_short if len(rest) <= _SHORT else _read)(rest):
+                if value is not None:
+                    fields.append((table[_INDEXED + index][0] if index else name, value))
+                    if added:
+                        self._add(fields[-1])
+                elif index > 0:
+                    fields.append(table[_INDEXED + index])
+                elif fields or -index > TABLE_BYTES:
+                    raise HpackError("a change of the table's size behind a field, or too large")
                 else:
-                    indexed = first & 0x40
-                    index, position = _integer(block, position, 6 if indexed else 4)
-                    if index:
-                        name = self._entry(index)[0]
-                    else:
-                        name, position = _string(block, position)
-                    value, position = _string(block, position)
-                    field = name, value
-                    if indexed:
-                        self._add(field)
-                fields.append(field)
+                    self._limit = -index
+                    self._evict()
         except IndexError:
             raise HpackError("a block that ends early, or an index beyond the table") from None
         # An entry of the table is no larger than all of it, and other text little more than coded.
@@ -179,35 +166,47 @@ class Decoder:
                 raise HpackError("too many header fields")
         return fields
 
-    def _entry(self, index: int) -> Field:
-        if 0 < index <= len(_STATIC):
-            return _STATIC[index - 1]
-        index -= len(_STATIC)
-        if not 0 < index <= len(self._entries):
-            raise HpackError("an index beyond the table")
-        return self._entries[-index]
-
     def _add(self, field: Field) -> None:
-        self.changes += 1
-        self._entries.append(field)
+        self._table.insert(_NEWEST, field)
         self._size += len(field[0]) + len(field[1]) + _ENTRY_OVERHEAD
         self._evict()
 
-    def _resize(self, limit: int) -> None:
-        if limit > TABLE_BYTES:
-            raise HpackError("a larger table than was offered")
-        self.changes += 1
-        self._limit = limit
-        self._evict()
-
     def _evict(self) -> None:
-        gone = 0
+        self.changes += 1
         while self._size > self._limit:
-            name, value = self._entries[gone]
+            name, value = self._table.pop()
             self._size -= len(name) + len(value) + _ENTRY_OVERHEAD
-            gone += 1
-        if gone:
-            del self._entries[:gone]
+
+
+def _read(block: bytes) -> Sequence[tuple[int, bytes, bytes | None, bool]]:
+    """What a block says whatever the table holds. Raises HpackError, IndexError.
+
+    | index | name | value | added | means |
+    | --- | --- | --- | --- | --- |
+    | n > 0 | | None | | field n |
+    | -n <= 0 | | None | | the table has n bytes from now on |
+    | n, or 0 | if n is 0 | bytes | whether to the table | a field with this name, or field n's |
+    """
+    found, position = [], 0
+    while position < len(block):
+        first, name, value = block[position], b"", None
+        if first == _INDEXED:
+            raise HpackError("an index beyond the table")
+        if first & _INDEXED:
+            index, position = _integer(block, position, 7)
+        elif first & 0xE0 == 0x20:
+            size, position = _integer(block, position, 5)
+            index = -size
+        else:
+            index, position = _integer(block, position, 6 if first & 0x40 else 4)
+            if not index:
+                name, position = _string(block, position)
+            value, position = _string(block, position)
+        found.append((index, name, value, bool(first & 0x40)))
+    return found
+
+
+_read_short: Final = functools.lru_cache(maxsize=4096)(_read)
 
 
 def _integer(block: bytes, position: int, prefix: int) -> tuple[int, int]:

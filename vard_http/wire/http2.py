@@ -65,6 +65,7 @@ MAX_RESETS: Final = 1000
 MAX_WINDOW_CHANGES: Final = 100
 """How often the initial window may change, which concerns all streams."""
 
+_HEAD_BYTES: Final = FRAME_HEAD.size
 _MAX_CACHED_BLOCK: Final = 512
 _MAX_CACHED_BLOCKS: Final = 32
 _MAX_WINDOW: Final = (1 << 31) - 1
@@ -156,6 +157,7 @@ class Connection:
         self._decoder = Decoder(MAX_BLOCK)
         self._heads: dict[bytes, tuple[Http2Head | None, bytes | None]] = {}
         """Blocks that were decoded since the decoder's table last changed."""
+        self._last: tuple[list[Field], Http2Head | None] = [], None
         self._block: _Block | None = None
         self._events: list[Event] = []
         self._opened: dict[int, Opened] = {}
@@ -177,26 +179,26 @@ class Connection:
             self._greeted = True
             position = len(PREFACE)
         size, unpack, opened = len(data), FRAME_HEAD.unpack_from, self._opened
-        while (start := position + FRAME_HEAD.size) <= size:
+        while (start := position + _HEAD_BYTES) <= size:
             length, flags, number = unpack(data, position)
             kind = length & 0xFF
             length >>= 8
             if length > FRAME_BYTES:
                 raise self._fail(frames.FRAME_SIZE_ERROR, "too large a frame")
-            stop = start + length
-            if stop > size:
+            if start + length > size:
                 break
-            position = stop
+            position = start + length
             if self._block is not None and kind != CONTINUATION:
                 raise self._fail(frames.PROTOCOL_ERROR, "a header block was interrupted")
-            if kind == DATA and flags == END_STREAM and number in opened:
-                # All of a body in one frame, as most are.
-                request = opened.pop(number)
-                request.body = data[start:stop]
+            # Most requests are these two frames: all of the head, and all of the body.
+            if flags == END_HEADERS and kind == HEADERS:
+                self._on_block(flags, number & 0x7FFFFFFF, data[start:position])
+            elif kind == DATA and flags == END_STREAM and (request := opened.pop(number, None)):
+                request.body = data[start:position]
                 request.stream.ended = True
                 self._received += length
             elif (handle := _HANDLERS.get(kind)) is not None:
-                handle(self, flags, number & 0x7FFFFFFF, data[start:stop])
+                handle(self, flags, number & 0x7FFFFFFF, data[start:position])
         self._buffer = data[position:]
         if self._received >= _CREDIT_AT:
             self.output.add(WINDOW_UPDATE, 0, 0, self._received.to_bytes(4, "big"))
@@ -284,10 +286,7 @@ class Connection:
         if not number & 1:
             raise self._fail(frames.PROTOCOL_ERROR, "a stream with a server's number")
         streams = self.output.streams
-        stream = streams.get(number)
-        if stream is None:
-            if number <= self._last_stream:
-                return
+        if number > self._last_stream:
             self._last_stream = number
             stream = streams[number] = Stream(number, self._initial_window)
             if head is None or not head.path:
@@ -300,12 +299,14 @@ class Connection:
             self._events.append(opened)
             if not flags & END_STREAM:
                 self._opened[number] = opened
-        elif stream.ended or not flags & END_STREAM:
+                return
+        elif number not in streams:
+            return
+        elif (stream := streams[number]).ended or not flags & END_STREAM:
             self._abort(stream, frames.PROTOCOL_ERROR)
             return
-        if flags & END_STREAM:
-            stream.ended = True
-            self._events.append(Ended(stream))
+        stream.ended = True
+        self._events.append(Ended(stream))
 
     def _head(self, block: bytes) -> tuple[Http2Head | None, bytes | None]:
         """What a new block says, and the value that is told apart; no head if it is malformed.
@@ -318,14 +319,15 @@ class Connection:
             fields = decoder.decode(block)
         except HpackError as error:
             raise self._fail(frames.COMPRESSION_ERROR, str(error)) from error
-        apart = None
-        for at in range(len(fields) - 1, -1, -1):
+        apart, at = None, len(fields)
+        while at and apart is None:
+            at -= 1
             if fields[at][0] == self._apart[0]:
-                apart = fields[at][1]
-                fields[at] = self._apart
-                break
+                apart, fields[at] = fields[at][1], self._apart
         small = len(block) <= _MAX_CACHED_BLOCK
-        head = (self._read if small else read_head)(tuple(fields))
+        if small and fields != self._last[0]:
+            self._last = fields, self._read(tuple(fields))
+        head = self._last[1] if small else read_head(fields)
         if decoder.changes != before:
             heads.clear()
         elif small:

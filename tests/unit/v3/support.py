@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+import contextlib
+import ssl
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 
 from tests.unit.mvcc.rows import MemoryRows
 from vard_http.etcdpb import messages
@@ -16,9 +18,11 @@ from vard_http.mvcc.part import V3
 from vard_http.mvcc.rows import Busy
 from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.watches import Hub
+from vard_http.node import ServerReplica
 from vard_http.v3.grpc import Grpc, GrpcLimits, Server
-from vard_http.v3.grpc_call import GrpcCall
 from vard_http.v3.host import ServiceLimits
+from vard_http.v3.member import MemberHost
+from vard_http.v3.relay import Relay
 from vard_http.v3.services import Services
 from vard_http.wire.crowd import Crowd, Memory
 from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
@@ -67,10 +71,6 @@ class LocalMember:
     ) -> None:
         self._loop.call_soon(self._apply, encode_command(request, 1, by), done)
 
-    def put(self, call: GrpcCall, request: bytes) -> bool:
-        """None is carried out quickly."""
-        return False
-
     def _apply(self, body: bytes, done: Callable[[Message | StatusError], None]) -> None:
         self._applied += 1
         outcome = self.part.apply(self._applied, KIND, body)
@@ -107,6 +107,18 @@ class LocalMember:
         return 1
 
 
+@contextlib.asynccontextmanager
+async def server_of(node: ServerReplica) -> AsyncIterator[Server]:
+    """The same services on a member with a log."""
+    relay = Relay(node, ssl.create_default_context)
+    member = MemberHost(node, relay, 1 << 20, 1 << 30, None, Memory())
+    server = Server(Services(member, ServiceLimits()).methods(), GrpcLimits())
+    server.quick = member.usual.methods()
+    yield server
+    server.close()
+    await member.close()
+
+
 class Wire(asyncio.Transport):
     """The client's end: what was written, and whether the server reads."""
 
@@ -140,9 +152,13 @@ class Wire(asyncio.Transport):
 class Client:
     """A connection to a member of its own; `held` is the limit of what waits for clients."""
 
-    def __init__(self, member: LocalMember | None = None, held: int = 1 << 30) -> None:
+    def __init__(
+        self, member: LocalMember | None = None, held: int = 1 << 30, server: Server | None = None
+    ) -> None:
         self.member = member or LocalMember()
-        self.server = Server(Services(self.member, ServiceLimits()).methods(), GrpcLimits())
+        self.server = server or Server(
+            Services(self.member, ServiceLimits()).methods(), GrpcLimits()
+        )
         self.crowd = Crowd(memory=Memory(held))
         self.wire = Wire()
         self.grpc = Grpc(self.server, self.crowd)

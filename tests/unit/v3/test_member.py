@@ -29,6 +29,8 @@ async def test_large_requests_count_until_they_are_applied_whoever_has_gone() ->
     node = SimpleNamespace(
         v3=V3(MemoryRows()),
         proposals=SimpleNamespace(),
+        cluster_id=1,
+        me=1,
         clock=time,
         leader=NOBODY,
         has_settled=False,
@@ -65,6 +67,8 @@ async def test_a_lease_that_the_leader_has_yet_to_apply_is_no_unknown_one() -> N
     node = SimpleNamespace(
         v3=part,
         proposals=SimpleNamespace(),
+        cluster_id=1,
+        me=1,
         clock=time,
         has_settled=True,
         raft=SimpleNamespace(term=1),
@@ -81,7 +85,9 @@ async def test_a_lease_that_the_leader_has_yet_to_apply_is_no_unknown_one() -> N
 
 async def test_the_garbage_collector_passes_over_the_index_as_it_grows() -> None:
     part = V3(MemoryRows())
-    node = SimpleNamespace(v3=part, proposals=SimpleNamespace(), clock=time, has_settled=False)
+    node = SimpleNamespace(
+        v3=part, proposals=SimpleNamespace(), cluster_id=1, me=1, clock=time, has_settled=False
+    )
     member = MemberHost(
         cast(ServerReplica, node), cast(Relay, None), 1 << 20, 1 << 30, None, Memory(limit=1)
     )

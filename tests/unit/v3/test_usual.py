@@ -1,0 +1,43 @@
+"""The short way of a Range gives the bytes that the services give."""
+
+import pytest
+
+from tests.unit.api.support import running_node
+from tests.unit.node.support import until
+from tests.unit.v3.support import Client, headers, server_of
+from vard_http.etcdpb.messages import PutRequest, RangeRequest
+from vard_http.etcdpb.protobuf import encode
+from vard_http.v3.grpc import Server
+from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
+from vard_http.wire.hpack import Encoder
+
+RANGES = {
+    "linearizable": encode(RangeRequest(key=b"k")),
+    "serializable": encode(RangeRequest(key=b"k", serializable=True)),
+    "a missing key": encode(RangeRequest(key=b"missing")),
+    "a key that ends like an option": encode(RangeRequest(key=b"k8\x01")),
+    "a long key": encode(RangeRequest(key=b"k" * 128)),
+    "one more option": encode(RangeRequest(key=b"k", serializable=True, keys_only=True)),
+    "an empty key": b"\n\0",
+    "cut short": b"\n\x05k",
+}
+
+
+async def answered(server: Server, method: str, request: bytes) -> bytes:
+    client = Client(server=server)
+    block = Encoder(()).encode(tuple(headers(method)))
+    body = len(request).to_bytes(5) + request
+    client.send(frame(HEADERS, END_HEADERS, 1, block), frame(DATA, END_STREAM, 1, body))
+    await until(lambda: client.grpc.http2.output.answers == 1)
+    client.grpc.flush()
+    return client.wire.written
+
+
+@pytest.mark.parametrize("asked", RANGES.values(), ids=list(RANGES))
+async def test_a_range_is_answered_as_the_services_answer_it(asked: bytes) -> None:
+    async with running_node() as node, server_of(node) as server:
+        await answered(server, "KV/Put", encode(PutRequest(key=b"k", value=b"v" * 200)))
+        assert node.v3.store.revisions.revision == 2
+        slow = Server(server.methods, server.limits)
+        assert await answered(server, "KV/Range", asked) == await answered(slow, "KV/Range", asked)
+        slow.close()
