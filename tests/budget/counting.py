@@ -17,7 +17,7 @@ from tests.harness.wire import FORM, request_bytes
 from tests.unit.api.support import Client, make_service, running_node, site_of
 from tests.unit.node.support import until
 from tests.unit.v3.support import Client as V3Client
-from tests.unit.v3.support import headers, message
+from tests.unit.v3.support import headers, message, server_of
 from vard_http.etcdpb.messages import PutRequest, RangeRequest
 from vard_http.etcdpb.protobuf import Message
 from vard_http.node import ServerReplica
@@ -60,7 +60,7 @@ V3_SCRIPTS: Final[dict[str, tuple[str, Message]]] = {
     "gRPC Put, 64 at once": ("Put", PutRequest(key=b"k", value=bytes(100))),
     "gRPC Range, 64 at once": ("Range", RangeRequest(key=b"k", serializable=True)),
 }
-"""Each call has a deadline of its own; they come to a member without a log."""
+"""Each call has a deadline of its own."""
 
 
 class Counts(NamedTuple):
@@ -74,7 +74,10 @@ async def count_all() -> dict[str, Counts]:
     """The counts of every script, by its name."""
     async with running_node() as node, site_of(make_service(node)) as site:
         counts = {name: await _count(node, site, script) for name, script in SCRIPTS.items()}
-    return counts | {name: await _count_v3(*script) for name, script in V3_SCRIPTS.items()}
+        for name, script in V3_SCRIPTS.items():
+            async with server_of(node) as server:
+                counts[name] = await _count_v3(V3Client(server=server), *script)
+    return counts
 
 
 async def _count(node: ServerReplica, site: Site, script: Script) -> Counts:
@@ -87,8 +90,8 @@ async def _count(node: ServerReplica, site: Site, script: Script) -> Counts:
     return Counts(round(calls[0] / REQUESTS, 1), round(statements[0] / REQUESTS, 3))
 
 
-async def _count_v3(method: str, request: Message) -> Counts:
-    client, encoder, body = V3Client(), hpack.Encoder(), message(request)
+async def _count_v3(client: V3Client, method: str, request: Message) -> Counts:
+    encoder, body = hpack.Encoder(), message(request)
     calls = []
     for number in range(REQUESTS + 64):
         timeout = (b"grpc-timeout", b"%du" % (5_000_000 - number))

@@ -11,7 +11,7 @@ from typing import Final
 import pytest
 
 from vard_http.api.diagnostics import read_level
-from vard_http.api.keys import parse
+from vard_http.api.keys import parse, understand
 from vard_http.api.routes import find_endpoint, redirect
 from vard_http.api.urls import Form, UrlError, check_media_type, clean, split_target, without_port
 from vard_http.auth import read_basic, read_role, read_user_change
@@ -67,7 +67,7 @@ def write_while_watched(path: bytes) -> None:
 
 
 def put(path: bytes) -> None:
-    parse(b"PUT", b"/1" + path, b"", FORM, b"value=1", 1)
+    parse(understand(b"PUT", b"/v2/keys" + path, b"", FORM), b"value=1", 1)
 
 
 PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]] = {
@@ -89,7 +89,12 @@ PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]]
     "named parameters": (lambda body: Form(body, b""), b"", b"a=%41&", b""),
     "semicolons in a form": (lambda body: Form(body, b""), b"", b";&", b""),
     "escapes in a value": (lambda body: Form(body, b""), b"value=", b"%41x", b""),
-    "digits": (lambda text: parse(b"GET", b"/1", text, b"", b"", 1), b"waitIndex=", b"1", b""),
+    "digits": (
+        lambda text: parse(understand(b"GET", b"/v2/keys", text, b""), b"", 1),
+        b"waitIndex=",
+        b"1",
+        b"",
+    ),
     "parameters of a media type": (check_media_type, FORM, b";a=b", b""),
     "spaces in a media type": (check_media_type, FORM + b";", b" ", b"x"),
     "a quoted text in a media type": (check_media_type, FORM + b';a="', b"\\a", b""),

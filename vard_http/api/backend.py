@@ -15,11 +15,13 @@ from vard_http.machine import Cluster, Member, count_lookups
 from vard_http.machine.history import Authored
 from vard_http.node import MemberConflict, MemberRemoved, MemberUnknown, ReplicaError, ServerReplica
 from vard_http.raft import NOBODY
-from vard_http.store import Command, Event, Store, StoreError, Watcher, added_bytes
+from vard_http.store import Command, Event, Store, StoreError, Watcher, added_bytes, errors
 
 log = structlog.get_logger("api")
 
 HEALTH_SECONDS: Final = 1.0
+
+_NO_SPACE: Final = StoreError(errors.RAFT_INTERNAL, b"etcdserver: mvcc: database space exceeded", 0)
 
 Outcome = Event | StoreError | ReplicaError
 Done = Callable[[Outcome], None]
@@ -38,13 +40,10 @@ class Backend(Protocol):
     @property
     def cluster_id(self) -> int: ...
 
-    def has_room(self, command: Command) -> bool:
-        """Whether what `command` adds can be stored."""
-
     def do(self, command: Command, done: Done, by: str = "") -> None:
         """Carry out a write; `done` gets what came of it. `by` is who asks, for the history."""
 
-    def get(self, path: bytes, *, recursive: bool = ..., sorted: bool = ..., now: int) -> Event:
+    def get(self, path: bytes, recursive: bool = ..., sorted: bool = ..., *, now: int) -> Event:
         """Read what is known here. Raises StoreError."""
 
     def hold(self) -> None:
@@ -115,10 +114,10 @@ class MemberBackend:
         self.do, self.confirm, self.caught_up = self._do, replica.read, replica.caught_up
 
     def _do(self, command: Command, done: Done, by: str = "") -> None:
-        self._replica.propose(Authored(by, command), done)
-
-    def has_room(self, command: Command) -> bool:
-        return not self._replica.quota.refuses(added_bytes(command))
+        if self._replica.quota.refuses(added_bytes(command)):
+            done(_NO_SPACE)
+        else:
+            self._replica.propose(Authored(by, command), done)
 
     @property
     def watchers(self) -> int:

@@ -1,7 +1,7 @@
 """/v2/keys: from parameters to operations (contract 4 and 5.1)."""
 
-from functools import lru_cache
-from typing import Final
+import contextlib
+from typing import Final, final
 
 import msgspec
 
@@ -19,10 +19,8 @@ MAX_NAMES: Final = 1024
 """In the path of a key that is written: each makes a directory, much larger than its name. In etcd
 there may be any number."""
 
-MAX_CACHED_READ: Final = 512
-"""Bytes of path and query: so that the cache of reads stays below some megabytes."""
 
-
+@final
 class Get(msgspec.Struct, frozen=True):
     """Read a node, linearizably if `quorum`; `waits` if it would be a watch but for that."""
 
@@ -42,6 +40,7 @@ class Watch(msgspec.Struct, frozen=True):
     since: int
 
 
+@final
 class Write(msgspec.Struct, frozen=True):
     """A command to be replicated; `brief` is noValueOnSuccess.
 
@@ -55,6 +54,8 @@ class Write(msgspec.Struct, frozen=True):
 
 Operation = Get | Watch | Write
 
+_READS: Final = (b"GET", b"HEAD")
+_AMPERSAND, _PERCENT, _SEMICOLON = b"&%;"
 _TOO_LARGE: Final = BrokenBody("http: POST too large")
 
 
@@ -63,58 +64,54 @@ def wants_form(method: bytes, content_type: bytes) -> bool:
     return method in (b"PUT", b"POST") and check_media_type(content_type)[0] == FORM
 
 
-def key_path(path: bytes) -> bytes:
-    """The store's path for a decoded and cleaned request path below /v2/keys."""
-    return b"/1" + path[len(PREFIX) :].rstrip(b"/")
+class Asked(msgspec.Struct, frozen=True):
+    """What the head of a request says: `path` is all of its decoded path, `key` the store's.
+
+    `read` is the operation of a sound GET or HEAD, which means the same at any time. `bare` is a
+    PUT of a form without a query.
+    """
+
+    method: bytes
+    path: bytes
+    key: bytes
+    query: bytes
+    content_type: bytes
+    read: Operation | None
+    bare: bool
+
+
+def understand(method: bytes, path: bytes, query: bytes, content_type: bytes) -> Asked:
+    """What can be known without the body; `path` is decoded, cleaned, and below /v2/keys."""
+    key = b"/1" + path[len(PREFIX) :].rstrip(b"/")
+    read: Operation | None = None
+    if method in _READS and not query:
+        read = Get(key, False, False, False)
+    elif method in _READS:
+        with contextlib.suppress(StoreError):  # `parse` will say so
+            read = _operation(method, key, _form(method, query, b"", b"").values, 0)
+    bare = method == b"PUT" and not query and content_type == FORM and len(key) <= MAX_NAMES
+    return Asked(method, path, key, query, content_type, read, bare)
 
 
 def parse(
-    method: bytes,
-    path: bytes,
-    query: bytes,
-    content_type: bytes,
-    body: bytes | BrokenBody,
-    now: int,
-    max_form_bytes: int = MAX_FORM_BYTES,
+    asked: Asked, body: bytes | BrokenBody, now: int, max_form_bytes: int = MAX_FORM_BYTES
 ) -> Operation:
-    """The operation that a request asks for; `path` is the store's, `now` nanoseconds since 1970.
+    """The operation that a request asks for; `now` is nanoseconds since 1970.
 
     Raises StoreError with index 0 for the first rule of contract 4.3 that is broken.
     """
-    if not query and method == b"GET":
-        return Get(path, recursive=False, sorted=False, quorum=False)
-    if method in (b"GET", b"HEAD"):
-        read = _read_cached if len(path) + len(query) <= MAX_CACHED_READ else _read
-        return read(method, path, query)
-    if len(path) > MAX_NAMES and path.count(b"/") > MAX_NAMES + 1:
+    if type(body) is bytes:
+        if len(body) > max_form_bytes:
+            body = _TOO_LARGE
+        elif asked.bare and body[:6] == b"value=":
+            # The commonest write. Searches for a byte are many times faster than any pattern.
+            value = body[6:].replace(b"+", b" ")
+            if not (_AMPERSAND in value or _PERCENT in value or _SEMICOLON in value):
+                return Write(store.Set(now, asked.key, value), False)
+    method, key = asked.method, asked.key
+    if method not in _READS and key.count(b"/") > MAX_NAMES + 1:
         raise StoreError(errors.INVALID_FIELD, b"the key has more than %d names" % MAX_NAMES, 0)
-    if isinstance(body, bytes) and len(body) > max_form_bytes:
-        body = _TOO_LARGE
-    if (
-        not query
-        and method == b"PUT"
-        and content_type == FORM
-        and isinstance(body, bytes)
-        and _is_plain_value(body)
-    ):
-        # What follows, for the commonest write: just a value.
-        return Write(store.Set(now, path, body[6:].replace(b"+", b" ")), brief=False)
-    return _operation(method, path, _form(method, query, content_type, body).values, now)
-
-
-def _is_plain_value(body: bytes) -> bool:
-    """Whether a form is just a value, with nothing in it to decode but spaces."""
-    # Three searches for a byte are many times faster than one regular expression.
-    return body.startswith(b"value=") and not (b"&" in body or b"%" in body or b";" in body)
-
-
-def _read(method: bytes, path: bytes, query: bytes) -> Operation:
-    """A GET or HEAD, which means the same at any time."""
-    return _operation(method, path, _form(method, query, b"", b"").values, 0)
-
-
-_read_cached = lru_cache(maxsize=4096)(_read)
-"""Clients read the same few keys in the same way again and again."""
+    return _operation(method, key, _form(method, asked.query, asked.content_type, body).values, now)
 
 
 def _operation(method: bytes, path: bytes, values: dict[bytes, bytes], now: int) -> Operation:
@@ -136,7 +133,7 @@ def _operation(method: bytes, path: bytes, values: dict[bytes, bytes], now: int)
     prev_exist = parameters.prev_exist(values)
     refresh = parameters.refresh(values, expires)
 
-    if method in (b"GET", b"HEAD"):
+    if method in _READS:
         if method == b"GET" and wait and not quorum:
             return Watch(path, recursive, stream, since)
         return Get(path, recursive, in_order, quorum and method == b"GET", wait)

@@ -128,10 +128,9 @@ def _disk(node: ServerReplica) -> Iterator[Metric]:
 
 
 def _requests(service: Service) -> Iterator[Metric]:
-    requests = service.requests
-    failed = {(str(code), method.decode()): n for (method, code), n in requests.failed.items()}
-    received = {method.decode(): count for method, count in requests.received.items()}
-    seconds = {(method.decode(),): took for method, took in sorted(requests.seconds.items())}
+    failed = {(str(code), method.decode()): n for (method, code), n in service.failed.items()}
+    received = {method.decode(): count for method, count in service.received.items()}
+    seconds = {(method.decode(),): took for method, took in sorted(service.seconds.items())}
     yield family("etcd_http_failed_total", failed, "code", "method")
     yield family("etcd_http_received_total", _used(received), "method")
     yield family("etcd_http_successful_duration_seconds", seconds, "method")

@@ -11,9 +11,9 @@ from vard_http.api.app import Application, Router
 from vard_http.api.backend import Backend
 from vard_http.api.guard import Credentials
 from vard_http.api.history import when_free
-from vard_http.api.keys import MAX_FORM_BYTES, Watch, wants_form
+from vard_http.api.keys import MAX_FORM_BYTES, Asked, Watch, understand, wants_form
 from vard_http.api.request import TOO_LARGE, Answer, Request, message
-from vard_http.api.routes import Keys, Other, Route, route
+from vard_http.api.routes import Keys, Other, route
 from vard_http.api.service import Service
 from vard_http.api.urls import UrlError
 from vard_http.node import ServerReplica
@@ -44,36 +44,30 @@ class MemberSite(Site):
         self._application = application
         self._route = route
 
-    def find(self, head: Head, *, secure: bool) -> Route:
+    def find(self, head: Head, *, secure: bool) -> Answer | Asked | Other:
         """Site.find; on TLS no Host is refused."""
         host = None if secure else head.fields.get(b"host")
         try:
-            return self._route(self._service, head.method, head.target, host)
+            to = self._route(self._service, head.method, head.target, host)
         except UrlError as error:
             raise BadRequest("400 Bad Request") from error
+        if isinstance(to, Keys):
+            return understand(head.method, to.path, to.query, head.fields.content_type)
+        return to
 
-    def wants(self, head: Head, place: Keys | Other) -> int:
+    def wants(self, head: Head, place: Asked | Other) -> int:
         if isinstance(place, Other):
             return place.max_body if head.method in (b"PUT", b"POST") else 0
         return MAX_FORM_BYTES if wants_form(head.method, head.fields.content_type) else 0
 
     def serve(
-        self, head: Head, place: Keys | Other, body: bytes | BrokenBody, reply: Reply
+        self, head: Head, place: Asked | Other, body: bytes | BrokenBody, reply: Reply
     ) -> None:
-        if place.__class__ is Other:
+        if isinstance(place, Asked):
+            sender = Credentials(head.fields.authorization, reply.peer_names, reply.address)
+            self._service.keys(place, body, sender, reply.respond, lambda w: self._watch(w, reply))
+        else:
             self.work(self._ask(head, place, body, reply), reply)
-            return
-        service, fields = self._service, head.fields
-        service.keys(
-            head.method,
-            place.path,
-            place.query,
-            fields.content_type,
-            body,
-            Credentials(fields.authorization, reply.peer_names, reply.address),
-            reply.respond,
-            lambda watch: self._watch(watch, reply),
-        )
 
     async def _ask(self, head: Head, to: Other, body: bytes | BrokenBody, reply: Reply) -> None:
         """Have the application answer."""

@@ -101,10 +101,6 @@ class GatewayBackend:
     def cluster_id(self) -> int:
         return int(self.following.header.get("cluster_id", 0))
 
-    def has_room(self, _: Command) -> bool:
-        """Backend.has_room; the etcd behind says so when it is asked."""
-        return True
-
     def do(self, command: Command, done: Done, by: str = "") -> None:
         async def work() -> None:
             try:

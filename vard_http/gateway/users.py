@@ -22,7 +22,7 @@ from vard_http.api import auth as endpoints
 from vard_http.api.backend import Backend
 from vard_http.api.execution import Respond, StartWatch
 from vard_http.api.guard import Credentials, Guard
-from vard_http.api.keys import Operation, Watch
+from vard_http.api.keys import Asked, Operation, Watch
 from vard_http.api.request import Answer, Request, message, not_found
 from vard_http.client import ClientError
 from vard_http.client.v3.messages import INVALID, Refused
@@ -190,10 +190,8 @@ class UsersService(Service):
 
     def _ask_guard(
         self,
-        method: bytes,
-        path: bytes,
+        asked: Asked,
         operation: Operation,
-        now: int,
         credentials: Credentials,
         respond: Respond,
         watch: StartWatch,
@@ -208,7 +206,8 @@ class UsersService(Service):
                     allowed.backend = limited = self._keys.limited(sender.rights)
                     if isinstance(operation, Watch):
                         limited.check(operation.path, recursive=operation.recursive)
-                allowed._execute(method, operation, now, credentials, respond, watch)
+                by = self.guard.author(credentials)
+                allowed._execute(asked.method, operation, by, respond, watch)
             except (ClientError, StoreError) as error:
                 respond(self.refused(told(error)))
 

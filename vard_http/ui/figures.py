@@ -47,14 +47,14 @@ class SampledFigures:
 
 def sample(service: Service) -> dict[str, object]:
     """Times are milliseconds since 1970; `seconds` and `fsync` are the counts of histograms."""
-    node, requests = service.replica, service.requests
+    node = service.replica
     return {
         "now": node.clock.time_ns() // _MILLISECOND,
         "started": node.started // _MILLISECOND,
         "commit": node.raft.state.commit_index,
-        "received": {method.decode(): n for method, n in requests.received.items()},
+        "received": {method.decode(): n for method, n in service.received.items()},
         "seconds": [
-            sum(some) for some in zip(*(h.counts for h in requests.seconds.values()), strict=True)
+            sum(some) for some in zip(*(h.counts for h in service.seconds.values()), strict=True)
         ],
         "fsync": node.metrics.wal_fsync.counts,
     }
@@ -66,7 +66,7 @@ def status(service: Service) -> dict[str, object]:
     both may be an interval of heartbeats. `timeout` is that of elections, the least."""
     node = service.replica
     state, store, metrics, now = node.raft.state, node.store, node.metrics, node.core_time()
-    counts = {method.decode(): one.counts for method, one in service.requests.seconds.items()}
+    counts = {method.decode(): one.counts for method, one in service.seconds.items()}
     return {
         **sample(service),
         "id": format_id(node.me),

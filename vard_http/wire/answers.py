@@ -60,3 +60,9 @@ class Answer(msgspec.Struct):
     def pairs(self) -> Headers:
         headers = self.headers
         return header_pairs(headers) if isinstance(headers, bytes) else headers
+
+
+class Success(Answer):
+    """200 or 201 with a block of headers and a body, and nothing else: it takes fewer steps."""
+
+    headers: bytes

@@ -31,22 +31,13 @@ from typing import Any, Final, cast
 
 import structlog
 
-from vard_http.wire.answers import Answer
+from vard_http.wire.answers import Answer, Success
 from vard_http.wire.body import Body, BrokenBody
 from vard_http.wire.crowd import Crowd, Successor
 from vard_http.wire.http1 import MAX_DISCARDED, BadRequest, Head, find_head
 from vard_http.wire.http2 import PREFACE
-from vard_http.wire.render import CONTINUE, LAST_CHUNK, chunk, render, render_stream
-from vard_http.wire.site import (
-    MAX_CACHED_HEAD,
-    PIECE_BYTES,
-    Reply,
-    Site,
-    pour,
-    understand,
-    understand_cached,
-    whole_request,
-)
+from vard_http.wire.render import CONTINUE, LAST_CHUNK, chunk, render, render_stream, render_success
+from vard_http.wire.site import PIECE_BYTES, Reply, Site, pour
 from vard_http.wire.tls import caller_names
 
 log = structlog.get_logger("wire")
@@ -114,6 +105,7 @@ class Http1Connection(asyncio.Protocol, Reply):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._secure = transport.get_extra_info("sslcontext") is not None
+        self._known = self._site.known[self._secure]
         name = transport.get_extra_info("peername")
         self.address = str(name[0]) if isinstance(name, tuple) else ""
         if self._secure and self._site.by_certificate:
@@ -162,20 +154,18 @@ class Http1Connection(asyncio.Protocol, Reply):
 
     def data_received(self, data: bytes) -> None:
         state = self._state
-        if state is _FAREWELL:
-            return
-        if (
-            state is _HEAD
-            and data.endswith(b"\n\r\n")
-            and len(data) <= MAX_CACHED_HEAD
-            and not (self._buffer or self.slow)
-            and (whole := whole_request(data, self._site, self._secure)) is not None
-        ):
-            self._head, self._place = whole
-            try:
-                self._serve(b"")
-            except Exception:
-                self._fail()
+        if state is _HEAD and not (self._buffer or self.slow):
+            # Most requests come whole, one at a time, and with a head that was read before.
+            end = data.find(b"\r\n\r\n") + 4
+            known = self._known.get(data[:end])
+            if known is not None and known[0].fields.length == len(data) - end:
+                self._head, self._place = known
+                try:
+                    self._serve(data[end:])
+                except Exception:
+                    self._fail()
+                return
+        elif state is _FAREWELL:
             return
         self._buffer += data
         if state is _HEAD or state is _BODY:
@@ -255,8 +245,9 @@ class Http1Connection(asyncio.Protocol, Reply):
             self._scanned = len(buffer)
             return False
         self._scanned = 0
-        read = understand_cached if end <= MAX_CACHED_HEAD else understand
-        self._head, self._place = head, place = read(bytes(buffer[:end]), self._site, self._secure)
+        text = bytes(buffer[:end])
+        head, place = self._known.get(text) or self._site.understand(text, self._secure)
+        self._head, self._place = head, place
         length = head.fields.length
         if length is not None and end + length <= len(buffer) and not head.fields.expectation:
             body = bytes(buffer[end : end + length])
@@ -307,7 +298,7 @@ class Http1Connection(asyncio.Protocol, Reply):
         self._state = _ANSWER
         self._first = False
         self._after_post = head.method == b"POST"
-        if isinstance(place, Answer):
+        if type(place) is Answer:
             self.respond(place)
         else:
             self._site.serve(head, place, body, self)
@@ -330,20 +321,17 @@ class Http1Connection(asyncio.Protocol, Reply):
         head, transport, site = self._head, self._transport, self._site
         if transport is None or transport.is_closing() or head is None:
             return
-        parts, stays = render(
-            answer,
-            head,
-            site.cors.block(head.fields.origin),
-            site.clock.date(),
-            keep_alive=head.fields.keep_alive and not self._close,
-        )
+        cors, date = site.cors.block(head.fields.origin), site.clock.date()
+        if type(answer) is Success and head.usual and not self._close and len(answer.body) < LARGE:
+            transport.write(render_success(answer, cors, date))
+            self._finish()
+            return
+        keep_alive = head.fields.keep_alive and not self._close
+        parts, stays = render(answer, head, cors, date, keep_alive=keep_alive)
         if len(parts[1]) > PIECE_BYTES:
             site.work(pour(parts, self, stays=stays), self)
             return
-        if parts[1]:
-            self.write(b"".join(parts))
-        else:
-            transport.write(parts[0])
+        self.write(b"".join(parts))
         self.done(stays=stays)
 
     def begin(self, block: bytes, *, cors: bool = True) -> None:

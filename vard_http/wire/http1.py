@@ -89,12 +89,16 @@ class Fields(msgspec.Struct, frozen=True):
 
 
 class Head(msgspec.Struct):
-    """A request without its body; `minor` is 0 for HTTP/1.0."""
+    """A request without its body; `minor` is 0 for HTTP/1.0.
+
+    It is `usual` if it is of HTTP/1.1, keeps its connection, is no HEAD and expects nothing.
+    """
 
     method: bytes
     target: bytes
     minor: int
     fields: Fields
+    usual: bool = False
 
     @property
     def expects_continue(self) -> bool:
@@ -139,7 +143,9 @@ def parse_head(text: bytes) -> Head:
     method, target, minor = _request_line(line)
     # A client sends the same fields again and again, so that most have been parsed before.
     parse = _parse_fields_cached if len(block) <= MAX_CACHED_FIELDS else _parse_fields
-    return Head(method, target, minor, parse(block, minor))
+    fields = parse(block, minor)
+    usual = minor == 1 and fields.keep_alive and method != b"HEAD" and not fields.expectation
+    return Head(method, target, minor, fields, usual)
 
 
 def all_fields(fields: Fields) -> Iterable[tuple[bytes, bytes]]:

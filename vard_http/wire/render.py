@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from email.utils import formatdate
 from typing import Final
 
-from vard_http.wire.answers import MAX_MEASURED_BODY, PHRASES, Answer, header_block
+from vard_http.wire.answers import MAX_MEASURED_BODY, PHRASES, Answer, Success, header_block
 from vard_http.wire.http1 import Head
 
 CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -19,6 +19,8 @@ _STATUS_LINES: Final = {
     for minor in (0, 1)
 }
 _CLOSE: Final = b"Connection: close\r\n"
+_MEASURED: Final = b"%b%b%bDate: %b\r\nContent-Length: %d\r\n\r\n%b"
+_CHUNKED: Final = b"%b%b%bDate: %b\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%b\r\n" + LAST_CHUNK
 
 
 class Cors:
@@ -53,15 +55,15 @@ class DateClock:
     __slots__ = ("_second", "_text")
 
     def __init__(self) -> None:
-        self._second = 0
+        self._second = 0.0
         self._text = b""
 
     def date(self) -> bytes:
         """Now, as HTTP writes it."""
-        second = int(time.time())
-        if second != self._second:
-            self._second = second
-            self._text = formatdate(second, usegmt=True).encode()
+        now = time.time()
+        if not 0.0 <= now - self._second < 1.0:
+            self._second = now // 1
+            self._text = formatdate(self._second, usegmt=True).encode()
         return self._text
 
 
@@ -83,18 +85,6 @@ def render(
     block = answer.block
     if not answer.cors:
         cors = b""
-    usual = stays and measured and minor and head.method != b"HEAD" and answer.status != 204
-    if usual and not answer.guessed and b"Content-L" not in block:
-        # What follows, for the response that nearly all are.
-        whole = b"%b%b%bDate: %b\r\nContent-Length: %d\r\n\r\n%b" % (
-            _STATUS_LINES[1][answer.status],
-            cors,
-            block,
-            date,
-            len(body),
-            bytes(body),
-        )
-        return (whole, b"", b""), True
     text = (
         _STATUS_LINES[minor][answer.status],
         cors,
@@ -108,6 +98,14 @@ def render(
     elif minor and not measured:
         return (b"".join((*text, b"%x\r\n" % len(body))), body, b"\r\n" + LAST_CHUNK), stays
     return (b"".join(text), body, b""), stays
+
+
+def render_success(answer: Success, cors: bytes, date: bytes) -> bytes:
+    """What `render` makes of it for a usual head, in one part."""
+    body = answer.body
+    size = len(body)
+    form = _MEASURED if size <= MAX_MEASURED_BODY else _CHUNKED
+    return form % (_STATUS_LINES[1][answer.status], cors, answer.headers, date, size, body)
 
 
 def _framing(answer: Answer, block: bytes, method: bytes, minor: int, stays: bool) -> bytes:

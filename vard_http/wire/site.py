@@ -3,15 +3,15 @@
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterable
-from functools import lru_cache
 from typing import Any, Final, Protocol
 
 from vard_http.wire.answers import Answer
 from vard_http.wire.body import BrokenBody
 from vard_http.wire.crowd import Crowd, Successor
-from vard_http.wire.http1 import BadRequest, Head, find_head, parse_head
+from vard_http.wire.http1 import Head, parse_head
 from vard_http.wire.render import Cors, DateClock
 
+CACHED_HEADS: Final = 4096
 MAX_CACHED_HEAD: Final = 1024
 """Bytes: so that the cache of heads stays below some megabytes."""
 
@@ -79,7 +79,21 @@ class Site(ABC):
         self.clock = clock or DateClock()
         self.by_certificate = by_certificate
         self.http2: Callable[[Crowd], Successor] | None = None
+        self.known: dict[bool, dict[bytes, tuple[Head, Any]]] = {False: {}, True: {}}
+        """What `understand` made of usual heads, without TLS and with it: clients repeat them."""
         self._tasks: set[asyncio.Task[None]] = set()
+
+    def understand(self, text: bytes, secure: bool) -> tuple[Head, Any]:
+        """The head in `text`, and where it leads. Raises BadRequest."""
+        head, known = parse_head(text), self.known[secure]
+        if head.fields.expectation not in (b"", b"100-continue"):
+            return head, Answer(417, ((b"Connection", b"close"),), cors=False, close=True)
+        found = head, self.find(head, secure=secure)
+        if head.usual and len(text) <= MAX_CACHED_HEAD:
+            if len(known) >= CACHED_HEADS:
+                known.clear()
+            known[text] = found
+        return found
 
     @abstractmethod
     def find(self, head: Head, *, secure: bool) -> Any:
@@ -110,26 +124,3 @@ async def pour(parts: Iterable[bytes | bytearray], reply: Reply, *, stays: bool)
             rest = rest[PIECE_BYTES:]
             await asyncio.sleep(0)
     reply.done(stays=stays)
-
-
-def understand(text: bytes, site: Site, secure: bool) -> tuple[Head, Any]:
-    """The head in `text`, and where it leads. Raises BadRequest."""
-    head = parse_head(text)
-    if head.fields.expectation not in (b"", b"100-continue"):
-        return head, Answer(417, ((b"Connection", b"close"),), cors=False, close=True)
-    return head, site.find(head, secure=secure)
-
-
-understand_cached = lru_cache(maxsize=4096)(understand)
-"""Clients ask for the same few keys in the same words again and again."""
-
-
-@lru_cache(maxsize=4096)
-def whole_request(data: bytes, site: Site, secure: bool) -> tuple[Head, Any] | None:
-    """The request without a body that `data` is, if it is just one."""
-    try:
-        end = find_head(bytearray(data), 0, first=True)
-        head, place = understand(data[:end], site, secure)
-    except BadRequest:
-        return None
-    return (head, place) if end == len(data) and head.fields.length == 0 else None

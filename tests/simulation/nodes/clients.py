@@ -12,9 +12,8 @@ from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.register import KINDS, Input, Output, output_of, step
 from tests.simulation.promises import require
 from tests.verification.linearizability import Operation, Undecided, check
-from vard_http.api.backend import MemberBackend
 from vard_http.node import ReplicaError
-from vard_http.store import Command, Create, Delete, Event, Set, StoreError, errors
+from vard_http.store import Command, Create, Delete, Event, Set, StoreError, added_bytes, errors
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World
@@ -206,9 +205,9 @@ def _said(answer: Answer) -> str:
 
 
 def _propose(process: Process, command: Command, done: Done) -> None:
-    """As api.service does: only what there is room for."""
+    """As api.backend does: only what there is room for."""
     assert process.node is not None
-    if MemberBackend(process.node).has_room(command):
+    if not process.node.quota.refuses(added_bytes(command)):
         process.node.propose(command, done)
     else:
         process.world.schedule.count("write refused for want of room")

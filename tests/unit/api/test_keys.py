@@ -13,8 +13,8 @@ from vard_http.api.keys import (
     Operation,
     Watch,
     Write,
-    key_path,
     parse,
+    understand,
     wants_form,
 )
 from vard_http.api.urls import FORM
@@ -31,11 +31,12 @@ from vard_http.wire import BrokenBody
 
 NOW = 1_764_000_000_000_000_000
 PATH = b"/1/k"
+TARGET = b"/v2/keys" + PATH[2:]
 METHODS = (b"GET", b"HEAD", b"PUT", b"POST", b"DELETE")
 
 
 def operation(method: bytes, query: bytes = b"", body: bytes | BrokenBody = b"") -> Operation:
-    return parse(method, PATH, query, FORM, body, NOW)
+    return parse(understand(method, TARGET, query, FORM), body, NOW)
 
 
 def refusal(method: bytes, query: bytes, body: bytes | BrokenBody = b"") -> tuple[int, bytes, int]:
@@ -201,7 +202,7 @@ def test_bodies_of_other_methods_are_ignored(method: bytes) -> None:
 
 @pytest.mark.parametrize("content_type", [b"", b"application/json", b"text/plain; x=y", b"bogus"])
 def test_bodies_of_other_types_are_ignored(content_type: bytes) -> None:
-    written = parse(b"PUT", PATH, b"value=query", content_type, b"value=%zz", NOW)
+    written = parse(understand(b"PUT", TARGET, b"value=query", content_type), b"value=%zz", NOW)
     assert written == Write(Set(NOW, PATH, b"query"), brief=False)
 
 
@@ -211,9 +212,9 @@ def test_bodies_of_other_types_are_ignored(content_type: bytes) -> None:
 )
 def test_a_malformed_content_type_is_an_error(content_type: bytes, cause: bytes) -> None:
     with pytest.raises(StoreError) as refused:
-        parse(b"PUT", PATH, b"", content_type, b"", NOW)
+        parse(understand(b"PUT", TARGET, b"", content_type), b"", NOW)
     assert (refused.value.code, refused.value.cause) == (210, cause)
-    assert parse(b"DELETE", PATH, b"", content_type, b"", NOW) == operation(b"DELETE")
+    assert parse(understand(b"DELETE", TARGET, b"", content_type), b"", NOW) == operation(b"DELETE")
 
 
 def test_the_largest_form() -> None:
@@ -222,7 +223,7 @@ def test_the_largest_form() -> None:
     assert isinstance(written, Write)
     assert written.command == Set(NOW, PATH, fits[6:])
     assert refusal(b"PUT", b"", fits + b"x") == (210, b"http: POST too large", 0)
-    assert parse(b"PUT", PATH, b"", b"", fits + b"x", NOW) == operation(b"PUT")
+    assert parse(understand(b"PUT", TARGET, b"", b""), fits + b"x", NOW) == operation(b"PUT")
 
 
 def test_a_body_that_could_not_be_read_is_an_error_where_it_counts() -> None:
@@ -242,7 +243,7 @@ def test_a_body_that_could_not_be_read_is_an_error_where_it_counts() -> None:
     ],
 )
 def test_where_a_key_is_in_the_store(path: bytes, key: bytes) -> None:
-    assert key_path(path) == key
+    assert understand(b"GET", path, b"", b"").key == key
 
 
 @pytest.mark.parametrize(
@@ -263,7 +264,7 @@ def outcome(
     method: bytes, query: bytes, content_type: bytes, body: bytes
 ) -> Operation | tuple[int, bytes]:
     try:
-        return parse(method, PATH, query, content_type, body, NOW)
+        return parse(understand(method, TARGET, query, content_type), body, NOW)
     except StoreError as error:
         return error.code, error.cause
 

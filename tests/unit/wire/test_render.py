@@ -8,9 +8,16 @@ from hypothesis import strategies as st
 
 from vard_http.api.request import TEXT, method_not_allowed, not_found
 from vard_http.api.routes import redirect
-from vard_http.wire.answers import MAX_MEASURED_BODY, PHRASES, Answer, header_block, header_pairs
+from vard_http.wire.answers import (
+    MAX_MEASURED_BODY,
+    PHRASES,
+    Answer,
+    Success,
+    header_block,
+    header_pairs,
+)
 from vard_http.wire.http1 import Fields, Head
-from vard_http.wire.render import Cors, DateClock, chunk, render, render_stream
+from vard_http.wire.render import Cors, DateClock, chunk, render, render_stream, render_success
 
 DATE = b"Mon, 23 Nov 2026 18:00:00 GMT"
 CORS = b"Access-Control-Allow-Origin: *\r\n"
@@ -37,6 +44,12 @@ def test_what_nearly_all_answers_look_like() -> None:
         b"Date: Mon, 23 Nov 2026 18:00:00 GMT\r\nContent-Length: 4\r\n\r\nbody",
         True,
     )
+
+
+@pytest.mark.parametrize("body", [b"", b"100%", LONG[1:], LONG], ids=len)
+def test_a_success_is_rendered_as_any_answer(body: bytes) -> None:
+    answer = Success(201, b"X-Etcd-Index: 4\r\n", body)
+    assert (render_success(answer, CORS, DATE), True) == rendered(answer)
 
 
 FRAMINGS = [
