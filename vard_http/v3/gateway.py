@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from vard_http.etcdpb.jsonpb import behind_space, from_json, read_value, to_json
-from vard_http.etcdpb.messages import RangeResponse
+from vard_http.etcdpb.messages import RangeResponse, WatchResponse
 from vard_http.etcdpb.protobuf import Message, decode, encode
 from vard_http.gojson import GoJsonError
 from vard_http.mvcc.errors import (
@@ -143,7 +143,7 @@ class _JsonCall:
         self.peer = peer
         self.names = names
         self.when_over: Callable[[], object] | None = None
-        self._lines: deque[bytes] = deque()
+        self._lines: deque[bytes | tuple[Message, bytes]] = deque()
         self._unread = 0
         self.over = False
         self._error: StatusError | None = None
@@ -156,10 +156,12 @@ class _JsonCall:
 
     def send(self, response: Message, endings: Sequence[bytes] = ALONE) -> None:
         for ending in endings:
-            whole = decode(type(response), encode(response) + ending) if ending else response
-            line = b'{"result":%b}\n' % to_json(whole)
-            self._lines.append(line)
-            self._unread += len(line)
+            if isinstance(response, WatchResponse) and len(response.events) > _MANY_KEYS:
+                self._lines.append((response, ending))
+                self._unread += _UNREAD
+            else:
+                self._lines.append(line := _line(response, ending))
+                self._unread += len(line)
         self._changed.set()
 
     def answer(self, response: Message) -> None:
@@ -195,8 +197,8 @@ class _JsonCall:
             while True:
                 while self._lines:
                     line = self._lines.popleft()
-                    yield line
-                    self._unread -= len(line)
+                    yield line if isinstance(line, bytes) else await asyncio.to_thread(_line, *line)
+                    self._unread -= len(line) if isinstance(line, bytes) else _UNREAD
                 if self.over:
                     break
                 self._receiver.resume()
@@ -206,6 +208,11 @@ class _JsonCall:
                 yield _last_line(self._error)
         finally:
             self._receiver.close()
+
+
+def _line(response: Message, ending: bytes) -> bytes:
+    whole = decode(type(response), encode(response) + ending) if ending else response
+    return b'{"result":%b}\n' % to_json(whole)
 
 
 def _requests(kind: type[Message], text: str) -> Iterator[Message]:
