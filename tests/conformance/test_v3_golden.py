@@ -8,10 +8,7 @@ import pytest
 
 from tests.conformance.v3golden import load, replay
 
-NOT_HERE = {
-    "v2v3": "v2 on v3's keys is not served",
-    "maint-snapshot": "a snapshot has another size; tests/cluster restores them with etcd",
-}
+NOT_HERE = {"v2v3": "--v2-data takes the place of this mode, with other keys and with TTLs"}
 """Scenarios that are left out."""
 
 CLOSED_SINCE = "as in 3.4.42, whoever is not known may not"
