@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from tests.cluster.client import events, value_of, write
+from tests.cluster.client import events, leaves, value_of, write
 from tests.harness import v3
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server, start_server
@@ -54,3 +54,13 @@ def test_a_member_that_looks_for_the_keys_elsewhere_does_not_start() -> None:
 def test_what_is_no_place_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="invalid value"):
         KINDS["v2-data"].parse(text)
+
+
+def test_a_change_that_is_read_beside_the_event_loop_keeps_its_place() -> None:
+    with start_server("vard", [FLAG, "--max-txn-ops=3000"]) as server:
+        puts = [{"request_put": {"key": v3.encoded(f"/legacy/d/{n}")}} for n in range(3000)]
+        v3.ask(server, "kv/txn", success=puts)
+        assert value_of(server, "d/2999", quorum=True) == ""
+        v3.ask(server, "kv/deleterange", key=v3.encoded("/legacy/d/"), range_end=v3.encoded("/m"))
+        write(server, "d/1", "after")
+        assert leaves(server).keys() == {"d/1"}

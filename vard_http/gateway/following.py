@@ -1,6 +1,7 @@
 """A connection to an etcd's v3 API that keeps a mirror of the keys below a prefix."""
 
 import asyncio
+import math
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from heapq import heappop, heappush
@@ -14,7 +15,7 @@ from vard_http.client import ClientError
 from vard_http.client.requests import Call, Request, json_request
 from vard_http.client.v3 import messages as v3
 from vard_http.client.v3.keys import read_page
-from vard_http.gateway.layout import SYNC
+from vard_http.gateway.layout import LAST, SYNC
 from vard_http.gateway.mirror import FileInTheWay, KeyChange, Mirror, read_content
 from vard_http.store import Event
 
@@ -36,8 +37,9 @@ SILENT_SECONDS: Final = 1.0
 PROBE_SECONDS: Final = 2.0
 RETRY_SECONDS: Final = 0.3
 
-_NOBODY: Final = "user name is empty"
-"""What etcd tells who shows no token."""
+_SLICE: Final = 2000
+_LONG_LINE: Final = 1 << 17
+"""Bytes of an answer from which it is read beside the event loop."""
 
 
 class Etcd(Protocol):
@@ -54,10 +56,31 @@ class Unavailable(ClientError):
     """The mirror does not follow."""
 
 
+class _Key(msgspec.Struct, gc=False):
+    key: bytes
+    mod_revision: int
+    value: bytes = b""
+    lease: int = 0
+    create_revision: int = 0
+
+
+class _Changed(msgspec.Struct, gc=False):
+    kv: _Key
+    type: str = ""
+
+
+class _Watched(msgspec.Struct):
+    events: Sequence[_Changed] = ()
+    canceled: bool = False
+    compact_revision: int = 0
+
+
 class Following:
     """Asks and follows an etcd; `prefix` has no final slash."""
 
-    def __init__(self, client: Etcd, prefix: bytes) -> None:
+    def __init__(self, client: Etcd, prefix: bytes, *, has_others: bool = True) -> None:
+        """Unless the client `has_others` to ask, a silent member is not left."""
+        self._has_others = has_others
         self.mirror = Mirror(prefix)
         self.ready = asyncio.Event()
         self.header: Mapping[str, str] = {}
@@ -70,6 +93,8 @@ class Following:
         """Whether the mirror is to be filled with the keys of this moment."""
         self._watch: asyncio.Task[None] | None = None
         self._heard = 0.0
+        self._grace = 0.0
+        """Further seconds of silence, more for each member in a row: a large change takes long."""
         self._asking = asyncio.Lock()
         self._next: asyncio.Future[None] | None = None
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
@@ -152,19 +177,18 @@ class Following:
 
     def _watch_another(self, since: float) -> None:
         """Go on at another member, unless this one has said something since then."""
-        if self._watch is not None and self._heard < since:
+        if self._has_others and self._watch and self._heard + self._grace < since:
+            self._heard = since + SILENT_SECONDS
+            self._grace = min(2 * self._grace + SILENT_SECONDS, 60)
             self._watch.cancel()
 
     async def start(self) -> None:
         """Wait until the mirror shows the present. `run` has to be at work."""
         await self.ready.wait()
         while True:
-            try:
-                await self.look_for_users()
-                return await self.catch_up()
-            except ClientError as error:
-                log.warning("etcd is out of reach", error=str(error))
-                await asyncio.sleep(RETRY_SECONDS)
+            if await self._look():
+                return
+            await asyncio.sleep(RETRY_SECONDS)
 
     async def run(self) -> None:
         """Follow until cancelled."""
@@ -181,33 +205,37 @@ class Following:
             except FileInTheWay:
                 self._fresh = True
                 continue
-            except (ClientError, KeyError, ValueError) as error:
+            except (ClientError, KeyError, ValueError, msgspec.DecodeError) as error:
                 log.warning("following etcd failed, and is begun again", error=str(error))
             finally:
                 if self._watch is not None:
                     self._watch.cancel()
             await asyncio.sleep(RETRY_SECONDS)
 
-    async def look_for_users(self) -> None:
-        """Find out if the etcd has users. Raises ClientError."""
-        message = {"key": v3.text(self.prefix + SYNC), "count_only": True, "serializable": True}
-        try:
-            await self._client.call(v3.ask("kv/range", message, token=""))
-            self._has_users = False
-        except v3.Refused as refusal:
-            if _NOBODY not in str(refusal):
-                raise
-            self._has_users = True
-
     async def probe(self) -> None:
         """Notice, until cancelled, users and, in quiet times, too, a member that is cut off."""
         while True:
             await asyncio.sleep(PROBE_SECONDS)
-            try:
-                await self.look_for_users()
-                await self.catch_up()
-            except ClientError as error:
-                log.warning("etcd is out of reach", error=str(error))
+            await self._look()
+
+    async def _look(self) -> bool:
+        """Find out if the etcd has users, and catch up; whether it has answered."""
+        try:
+            self._has_users = await self._refuses_strangers()
+            await self.catch_up()
+        except ClientError as error:
+            log.warning("etcd is out of reach", error=str(error))
+            return False
+        return True
+
+    async def _refuses_strangers(self) -> bool:
+        try:
+            await self.ask("kv/range", "", key=v3.text(self.prefix + SYNC), serializable=True)
+        except v3.Refused as refusal:
+            if "user name is empty" not in str(refusal):
+                raise
+            return True
+        return False
 
     async def _fill(self, now: int) -> None:
         for revision in (now,) if self._fresh else (max(1, now - HISTORY), now):
@@ -226,12 +254,9 @@ class Following:
         keys: list[v3.KeyValue] = []
         while first is not None:
             page = await self._client.call(read_page(first, self.prefix + b"0", revision))
-            keys += map(self._without_prefix, page.keys)
+            keys += (kv._replace(key=kv.key[len(self.prefix) :]) for kv in page.keys)
             first = page.next
         return keys
-
-    def _without_prefix(self, kv: v3.KeyValue) -> v3.KeyValue:
-        return kv._replace(key=kv.key[len(self.prefix) :])
 
     async def _follow(self) -> None:
         """Take over changes as they come. Raises ClientError, FileInTheWay."""
@@ -243,30 +268,47 @@ class Following:
         request = json_request("POST", "/v3/watch", {"create_request": wanted})
         lines = v3.Lines()
         loop = asyncio.get_running_loop()
+        self._heard = min(self._heard, loop.time())
         async for piece in self._client.stream(request):
             self._heard = loop.time()
             for line in lines.feed(piece):
-                answer = msgspec.json.decode(line)
-                if "error" in answer:
-                    raise Unavailable(str(answer["error"]))
-                result = answer["result"]
-                if result.get("canceled"):
-                    self._fresh = "compact_revision" in result
-                    raise Unavailable(result.get("cancel_reason", "compacted"))
-                self._take(result.get("events", ()))
-                if result.get("created"):
-                    self.ready.set()
+                if len(line) > _LONG_LINE:
+                    await self._take_slowly(await asyncio.to_thread(self._read, line))
+                else:
+                    self._take(self._read(line))
+                self.ready.set()
         raise Unavailable("the connection was closed")
 
-    def _take(self, events: Sequence[Mapping[str, Any]]) -> None:
-        """Changes of one revision are never in two answers."""
+    def _read(self, line: bytes) -> Mapping[int, Sequence[KeyChange]]:
+        """By revision; its changes are never in two answers. Raises Unavailable."""
+        result = msgspec.json.decode(line, type=dict[str, _Watched], strict=False).get("result")
+        if result is None or result.canceled:
+            self._fresh = bool(result and result.compact_revision)
+            raise Unavailable(line.decode())
         changes: dict[int, list[KeyChange]] = {}
-        for event in events:
-            (kv,) = v3.read_keys((event["kv"],))
-            change = KeyChange(self._without_prefix(kv), event.get("type") == "DELETE")
-            changes.setdefault(kv.revision, []).append(change)
+        for event in result.events:
+            kv, key = event.kv, event.kv.key[len(self.prefix) :]
+            found = v3.KeyValue(key, kv.value, kv.lease, kv.mod_revision, kv.create_revision)
+            changes.setdefault(found.revision, []).append(KeyChange(found, event.type == "DELETE"))
+        return changes
+
+    async def _take_slowly(self, changes: Mapping[int, Sequence[KeyChange]]) -> None:
+        """With turns for others; also within a large change by v3, which is many events to v2."""
+        self._heard = math.inf  # to leave the member now would have events told twice
+        for revision, group in changes.items():
+            last = 0 if group[-1].kv.key == LAST else (len(group) - 1) // _SLICE * _SLICE
+            for first in range(0, last, _SLICE):
+                self.mirror.follow(revision, group[first : first + _SLICE], time.time_ns())
+                self.mirror.index = revision - 1
+                await asyncio.sleep(0)
+            self._take({revision: group[last:]})
+            await asyncio.sleep(0)
+        self._heard = asyncio.get_running_loop().time()
+
+    def _take(self, changes: Mapping[int, Sequence[KeyChange]]) -> None:
         now = time.time_ns()
         for revision, group in changes.items():
+            self._grace = 0.0
             told = self.mirror.follow(revision, group, now)
             if self._asked and told is not None:
                 self._told[revision] = told

@@ -69,13 +69,13 @@ class Mirror(Planning):
                 record = layout.read_record(kv.value) or _NOBODY
             elif kv.key == layout.NAME and not deleted:
                 self.newest_name = _number(kv.value)
-        emptied = []
+        emptied: set[bytes] = set()
         is_removal = record.action in layout.REMOVALS and _is_removed(record.path, changes)
         if is_removal and self.peek(record.path) is not None:
             self.index = revision - 1
             told = Store._remove(self, record.action, record.path, now)
             changes = [*self._beside(record.path, changes)]
-            emptied.append(split(record.path)[:-1])
+            emptied.add(record.path.rpartition(b"/")[0])
         for kv, deleted in changes:
             if not layout.is_shown(kv.key):
                 continue
@@ -92,9 +92,9 @@ class Mirror(Planning):
             elif isinstance(found := self.peek(path), Node) and not named:
                 told = Store._remove(self, EXPIRE if found.expires else DELETE, path, now)
             if deleted:
-                emptied.append(split(path)[: None if kv.key.endswith(b"/") else -1])
-        for names in emptied:
-            self._drop_empty(names, revision)
+                emptied.add(layout.USERS_ROOT + kv.key.rpartition(b"/")[0])
+        for path in emptied:
+            self._drop_empty(split(path), revision)
         self.index = revision
         self.stats.expire_count += told is not None and told.action == EXPIRE
         return told

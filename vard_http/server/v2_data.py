@@ -56,7 +56,8 @@ class V3Data:
 
     def __init__(self, node: ServerReplica, place: str) -> None:
         self.v3 = OwnV3()
-        self._following = following = Following(self.v3, place.removeprefix("v3:").encode())
+        prefix = place.removeprefix("v3:").encode()
+        self._following = following = Following(self.v3, prefix, has_others=False)
         following.is_closed = lambda: node.v3.store.access.enabled
         self._keys = keys = GatewayBackend(following, node.cluster, node.settings.claimed_version)
         member = MemberBackend(node)

@@ -88,3 +88,27 @@ async def test_an_etcd_that_was_restored_is_read_anew(monkeypatch: pytest.Monkey
     await asyncio.wait_for(etcd.watched_again.wait(), PATIENCE)
     running.cancel()
     assert etcd.watched == [2 + HISTORY, 2]
+
+
+class Slow(Etcd):
+    """All members take longer to tell of a change than a silent one is waited for."""
+
+    async def stream(self, request: Request) -> AsyncIterator[bytes]:
+        async for piece in super().stream(request):
+            yield piece
+            await asyncio.sleep(5 * following.SILENT_SECONDS)
+
+
+async def test_a_change_that_takes_long_comes_while_others_keep_asking(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(following, "SILENT_SECONDS", 0.01)
+    monkeypatch.setattr(following, "RETRY_SECONDS", 0.0)
+    followed = Following(cast(AsyncClient, Slow()), b"/p")
+    running = asyncio.create_task(followed.run())
+    await followed.ready.wait()
+    async with asyncio.TaskGroup() as writers:
+        while followed.mirror.index < 2:
+            await asyncio.wait([writers.create_task(followed.write({}))], timeout=0.005)
+    running.cancel()
+    assert followed.mirror.peek(b"/1/a") is not None
