@@ -22,7 +22,7 @@ from tests.harness.gateway import v2_on_v3
 from tests.harness.processes import Server, start_server
 
 LEFT_OUT: Final = {
-    "test_machines_leader_members_and_statistics": "there is no /v2/stats/leader",
+    "test_machines_leader_members_and_statistics": "the members are the gateways",
     "test_users_roles_and_keys_under_auth": "users are changed by v3",
     "test_an_index_that_history_has_lost": "takes a thousand writes",
 }

@@ -5,11 +5,14 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import etcd
 import pytest
 
+from tests.clients.https import https_server
 from tests.cluster.client import events, get, value_of, wait_until, write
+from tests.cluster.secure import Authority
 from tests.harness import v3
 from tests.harness.gateway import PREFIX, Gateway, running_gateways
 from tests.harness.processes import Server
@@ -104,3 +107,15 @@ def test_a_gateway_outlives_the_server_behind(gateways: tuple[Server, list[Gatew
     )
     write(one, "after", "1")
     assert events(watch, 1)[0]["node"]["value"] == "1"
+
+
+@pytest.mark.etcd
+def test_a_gateway_shows_its_certificate_to_the_etcd_behind(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    pair = authority.issue("gateway")
+    flags = [f"--peer-trusted-ca-file={authority.ca_file}"]
+    flags += [f"--peer-cert-file={pair.cert_file}", f"--peer-key-file={pair.key_file}"]
+    with https_server("etcd", authority) as behind, Gateway([behind.https_url], flags) as gateway:
+        gateway.start()
+        write(gateway, "a", "1")
+        assert v3.get(behind, f"{PREFIX}/a") == "1"

@@ -2,26 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 import sys
 import time
-from collections.abc import Coroutine, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
-from typing import Any
-from unittest.mock import patch
 
 import msgspec
 
 from tests.conformance.comparison import Placeholders, describe_difference
-from tests.harness.gateway import PREFIX, Gateway
 from tests.harness.http1 import Head, MalformedResponse, Response
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server, start_server
-from tests.harness.readiness import is_ready
-from tests.harness.v3 import put
 from tests.harness.wire import (
     Connection,
     ConnectionEnded,
@@ -30,10 +23,6 @@ from tests.harness.wire import (
     open_watch,
     request_bytes,
 )
-from vard_http.config import load as load_config
-from vard_http.gateway import following
-from vard_http.gateway.layout import SYNC
-from vard_http.server.gateway import read_options, run_gateway
 
 GOLDEN_FILE = Path(__file__).parent / "data" / "etcd-v2-golden.jsonl"
 
@@ -122,13 +111,19 @@ def load() -> dict[str, Scenario]:
     }
 
 
-def replay(scenario: Scenario, server: Server, *, created: bool = True) -> list[Mismatch]:
+def replay(
+    scenario: Scenario,
+    server: Server,
+    *,
+    created: bool = True,
+    after: Callable[[Step], None] = lambda _: None,
+) -> list[Mismatch]:
     """Sends the steps to a fresh server and returns those whose answers differ.
 
-    Without `created` any createdIndex will do.
+    Without `created` any createdIndex will do. `after` is called after each step.
     """
     with server.connect() as connection:
-        return list(_Replay(scenario, server, connection, created).run())
+        return list(_Replay(scenario, server, connection, created).run(after))
 
 
 @dataclass
@@ -151,7 +146,7 @@ class _Replay:
             {"<id>": own.member_id, "<client_url>": own.client_url, "<peer_url>": own.peer_url}
         )
 
-    def run(self) -> Iterator[Mismatch]:
+    def run(self, after: Callable[[Step], None]) -> Iterator[Mismatch]:
         for step in self.scenario.steps:
             time.sleep(step.delay_ms / 1000)
             try:
@@ -162,6 +157,7 @@ class _Replay:
             if what is not None:
                 yield Mismatch(step, what)
             yield from self._settle(step.step)
+            after(step)
         for watch in self.watches:
             watch.incoming.connection.close()
 
@@ -262,51 +258,14 @@ def _exactly(head: Head, name: str) -> str | None:
     return next((value for key, value in head.headers if key == name), None)
 
 
-def replay_through_gateway(scenario: Scenario) -> list[Mismatch]:
-    """The same for a gateway to a fresh etcd, within this process: it starts in no time.
-
-    It follows all that is written there. So it never has to write by itself to find out how far it
-    is, and indexes have no gaps.
-    """
-    with (
-        start_server("etcd", ["--enable-v2=false"]) as etcd,
-        Gateway([etcd.endpoint.client_url]) as gateway,
-        patch.object(following, "PATIENCE", PATIENCE),
-    ):
-        for _ in range(2):
-            put(etcd, PREFIX + SYNC.decode(), "")
-        behind, flags = read_options(gateway.command()[4:])
-        serving = run_gateway(load_config(flags, {}), behind)
-        return asyncio.run(_replay_beside(scenario, gateway, serving))
-
-
-async def _replay_beside(
-    scenario: Scenario, gateway: Server, serving: Coroutine[Any, Any, object]
-) -> list[Mismatch]:
-    task = asyncio.ensure_future(serving)
-    try:
-        while not await asyncio.to_thread(is_ready, gateway.port, 1, fresh=False):
-            assert not task.done(), task
-            await asyncio.sleep(0.01)
-        return await asyncio.to_thread(replay, scenario, gateway, created=False)
-    finally:
-        task.cancel()
-        await asyncio.wait((task,))
-
-
 def main() -> None:
-    """`python -m tests.conformance.golden etcd|vard|gateway [scenario …]` prints what differs."""
+    """`python -m tests.conformance.golden etcd|vard [scenario …]` prints what differs."""
     total = equal = 0
     for name, scenario in load().items():
         if len(sys.argv) > 2 and name not in sys.argv[2:]:
             continue
-        if sys.argv[1] == "gateway":
-            differing = replay_through_gateway(scenario)
-        else:
-            with start_server(
-                "vard" if sys.argv[1] == "vard" else "etcd", scenario.flags
-            ) as server:
-                differing = replay(scenario, server)
+        with start_server("vard" if sys.argv[1] == "vard" else "etcd", scenario.flags) as server:
+            differing = replay(scenario, server)
         total += len(scenario.steps)
         equal += len(scenario.steps) - len({each.step.step for each in differing})
         for mismatch in differing:

@@ -23,7 +23,7 @@ from vard_http.api.backend import Backend
 from vard_http.api.execution import Respond, StartWatch
 from vard_http.api.guard import Credentials, Guard
 from vard_http.api.keys import Asked, Operation, Watch
-from vard_http.api.request import Answer, Request, message, not_found
+from vard_http.api.request import Answer, Request, message, method_not_allowed, not_found
 from vard_http.client import ClientError
 from vard_http.client.v3.messages import INVALID, Refused
 from vard_http.etcdpb import administration as pb
@@ -219,9 +219,11 @@ async def _answer(service: Service, request: Request) -> Answer:
     assert isinstance(service, UsersService)
     if request.method == b"OPTIONS":
         return Answer(200, ())
-    if request.method != b"GET":
+    if request.method in (b"PUT", b"DELETE"):
         return message(403, _ELSEWHERE)
     if request.path == PREFIX + b"/enable":
+        if request.method != b"GET":
+            return method_not_allowed(b"GET,PUT,DELETE")
         return await endpoints.enable(service, request)
     kind = request.path[len(PREFIX) :].split(b"/")[1:2]
     if kind not in ([b"users"], [b"roles"]):

@@ -1,0 +1,126 @@
+"""Replays recorded exchanges of v2 through a gateway within this process: it starts in no time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+from unittest.mock import patch
+
+from tests.cluster.client import get, wait_until
+from tests.conformance.golden import Mismatch, Scenario, Step, replay
+from tests.harness import v3
+from tests.harness.gateway import PREFIX, Gateway
+from tests.harness.patience import PATIENCE
+from tests.harness.processes import Kind, Server, start_server
+from tests.harness.readiness import is_ready
+from vard_http.config import load
+from vard_http.gateway import following, users
+from vard_http.gateway.layout import SYNC
+from vard_http.server.gateway import Behind, read_options, run_gateway
+
+Asked = tuple[str, dict[str, Any]]
+
+
+def _keys(pattern: str) -> dict[str, str]:
+    key = PREFIX + pattern.removesuffix("*")
+    end = key[:-1] + "0" if pattern.endswith("/*") else ""
+    return {"key": v3.encoded(key), "range_end": v3.encoded(end)}
+
+
+def _grant(role: str, kind: str, pattern: str) -> Asked:
+    return "role/grant", {"name": role, "perm": {"permType": kind, **_keys(pattern)}}
+
+
+def _user(name: str, password: str, *roles: str) -> list[Asked]:
+    grants = [("user/grant", {"user": name, "role": role}) for role in roles]
+    return [("user/add", {"name": name, "password": password}), *grants]
+
+
+_ENABLE: Final[Sequence[Asked]] = [
+    ("role/add", {"name": "guest"}),
+    _grant("guest", "READWRITE", "/*"),
+    ("enable", {}),
+]
+
+BY_V3: Final[Mapping[str, Mapping[int, Sequence[Asked]]]] = {
+    "auth-enable": {7: _user("root", "rp", "root"), 8: _ENABLE, 29: [("disable", {})]},
+    "auth-permissions": {
+        1: [
+            ("role/add", {"name": "ra"}),
+            _grant("ra", "READ", "/a/*"),
+            _grant("ra", "READ", "/exact"),
+            _grant("ra", "READWRITE", "/a/x"),
+        ],
+        2: _user("u", "p", "ra"),
+        3: _user("n", "p"),
+        4: _user("root", "rp", "root"),
+        5: _ENABLE,
+        51: [("role/revoke", {"role": "guest", **_keys("/*")})],
+        54: [_grant("guest", "READ", "/pub/*")],
+        59: [("role/delete", {"role": "guest"})],
+    },
+}
+"""A gateway changes no users. So that what follows can be compared, these steps are done by v3."""
+
+
+def replay_through_gateway(scenario: Scenario, kind: Kind) -> list[Mismatch]:
+    """The steps whose answers differ, in front of a fresh server that has only v3.
+
+    The gateway follows all that is written there. So it never has to write by itself to find out
+    how far it is, and indexes have no gaps.
+    """
+    with (
+        start_server(kind, ["--enable-v2=false", "--bcrypt-cost=4"]) as etcd,
+        Gateway([etcd.endpoint.client_url]) as gateway,
+        patch.multiple(following, PATIENCE=PATIENCE, PROBE_SECONDS=0.2),
+        patch.object(users, "FRESH_SECONDS", 0),
+    ):
+        for _ in range(2):
+            v3.put(etcd, PREFIX + SYNC.decode(), "")
+        behind, flags = read_options(gateway.command()[4:])
+        serving = run_gateway(
+            load(flags, {}), Behind(behind.endpoints, behind.prefix, "root", "rp")
+        )
+        after = partial(_do_by_v3, scenario, etcd, gateway)
+        replaying = partial(replay, scenario, gateway, created=False, after=after)
+        return asyncio.run(_beside(serving, gateway, replaying))
+
+
+def _do_by_v3(scenario: Scenario, etcd: Server, gateway: Server, step: Step) -> None:
+    """Also moves the index on as far as the step has in etcd, where users are keys."""
+    if step.step not in BY_V3.get(scenario.name, ()):
+        return
+
+    def root() -> str:
+        return str(v3.ask(etcd, "auth/authenticate", name="root", password="rp").get("token", ""))
+
+    for path, message in BY_V3[scenario.name][step.step]:
+        answer = v3.ask(etcd, f"auth/{path}", token=root(), **message)
+        assert "error" not in answer, answer
+    later = next(each for each in scenario.steps[step.step :] if _index(each))
+    token, index = root(), _index(later) - (later.request.method == "PUT")
+    for _ in range(int(answer["header"]["revision"]), index):
+        v3.put(etcd, PREFIX + SYNC.decode(), "", token=token)
+    assert get(gateway, "/health").status == 200
+    switch = b"true" if token else b"false"
+    wait_until(lambda: switch in get(gateway, "/v2/auth/enable").body, "noticing the users")
+
+
+def _index(step: Step) -> int:
+    return int(step.response.headers.get("X-Etcd-Index", 0))
+
+
+async def _beside(
+    serving: Coroutine[Any, Any, object], gateway: Server, work: Callable[[], list[Mismatch]]
+) -> list[Mismatch]:
+    task = asyncio.ensure_future(serving)
+    try:
+        while not await asyncio.to_thread(is_ready, gateway.port, 1, fresh=False):
+            assert not task.done(), task
+            await asyncio.sleep(0.01)
+        return await asyncio.to_thread(work)
+    finally:
+        task.cancel()
+        await asyncio.wait((task,))
