@@ -10,8 +10,7 @@ import pytest
 
 from tests.ctl.inside import run_alone
 from vard_http.ctl.main import vardctl
-from vard_http.ctl.options import DEFAULT_ENDPOINTS, Options
-from vard_http.ctl.session import Session
+from vard_http.ctl.session import DEFAULT_ENDPOINTS, Options, Session
 
 ALL = {
     name: f"http://{name}"

@@ -41,7 +41,7 @@ _asking = asyncio.Semaphore(1)
 T = TypeVar("T")
 
 
-class Asked(msgspec.Struct):
+class Inquiry(msgspec.Struct):
     """A key of `api` 2 or 3, in base64: of v2 such as `/app/flag`.
 
     Its changes before revision `before` are wanted (of v2, etcd's index), with `whole` all of their
@@ -83,7 +83,7 @@ async def history(service: Service, request: Request) -> Answer:
     404 if the history does not reach back so far.
     """
     try:
-        asked = msgspec.json.decode(request.body, type=Asked)
+        asked = msgspec.json.decode(request.body, type=Inquiry)
         if asked.api not in (V2, V3) or (asked.api == V2 and not service.v2):
             raise ValueError
     except (msgspec.DecodeError, RecursionError, ValueError):
@@ -106,7 +106,7 @@ async def history(service: Service, request: Request) -> Answer:
     )
 
 
-async def _refusal(service: Service, request: Request, asked: Asked) -> Answer | None:
+async def _refusal(service: Service, request: Request, asked: Inquiry) -> Answer | None:
     """What a read of the same keys is answered, if they may not be read."""
     if asked.api == V2:
         if not service.guard.accounts.seen_enabled:
@@ -151,7 +151,7 @@ async def when_free(node: ServerReplica, read: Callable[[], T]) -> T:
     return result
 
 
-def _bounds(asked: Asked) -> tuple[bytes, bytes]:
+def _bounds(asked: Inquiry) -> tuple[bytes, bytes]:
     """From which key on, and before which one, all are that may be meant."""
     if not asked.below:
         return asked.key, asked.key + b"\0"
@@ -159,7 +159,7 @@ def _bounds(asked: Asked) -> tuple[bytes, bytes]:
     return asked.key, start[:-1] + bytes([start[-1] + 1]) if start else b"\0"
 
 
-async def _kept(node: ServerReplica, asked: Asked) -> AsyncIterator[Change]:
+async def _kept(node: ServerReplica, asked: Inquiry) -> AsyncIterator[Change]:
     """The changes that are kept of the keys, the last first."""
     kept, inside = node.storage.history, asked.key.rstrip(b"/") + b"/"
     for span in reversed(kept.spans()):
@@ -172,7 +172,7 @@ async def _kept(node: ServerReplica, asked: Asked) -> AsyncIterator[Change]:
 # One key, change by change.
 
 
-async def _past(service: Service, asked: Asked) -> dict[str, Any]:
+async def _past(service: Service, asked: Inquiry) -> dict[str, Any]:
     told: list[dict[str, Any]] = []
     size, more = 0, False
     async for state in _states(service, asked):
@@ -196,7 +196,7 @@ def _shown(state: KeyState, most: int) -> dict[str, Any]:
     return {**told, "version": state.version, "bytes": len(state.value), "value": value}
 
 
-async def _states(service: Service, asked: Asked) -> AsyncIterator[KeyState]:
+async def _states(service: Service, asked: Inquiry) -> AsyncIterator[KeyState]:
     """What a key was, the last state first.
 
     A change that is kept tells who made the state after it, and what the state before it was.
@@ -245,7 +245,7 @@ def _rows(revisions: Revisions, key: bytes, before: int) -> list[KeyState]:
 # Many keys, as they were.
 
 
-async def _then(service: Service, asked: Asked) -> dict[bytes, bytes | None] | str:
+async def _then(service: Service, asked: Inquiry) -> dict[bytes, bytes | None] | str:
     """What has changed since, as it was; else why that is not known."""
     node, v3 = service.replica, asked.api == V3
     revisions, kept = node.v3.store.revisions, node.storage.history

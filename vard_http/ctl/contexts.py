@@ -10,8 +10,7 @@ from click.core import ParameterSource
 
 from vard_http.ctl.console import Exit, failed, say
 from vard_http.ctl.goflags import GoGroup
-from vard_http.ctl.options import DEFAULT_ENDPOINTS, Options
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.session import DEFAULT_ENDPOINTS, Options, Session, pass_session
 
 _FILES: Final = ("cert_file", "key_file", "ca_file")
 _CLUSTER: Final = ("endpoints", "discovery_srv", "discovery_srv_name", "insecure_discovery")

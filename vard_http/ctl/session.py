@@ -4,6 +4,7 @@ import errno
 import math
 import os
 from collections.abc import Callable, Container, Iterator
+from dataclasses import dataclass
 from functools import cached_property
 from typing import Final, TypeVar
 
@@ -13,13 +14,37 @@ from vard_http.client import ApiError, Client, ClientError, ClusterUnavailable, 
 from vard_http.client.exchange import Operation
 from vard_http.client.requests import Call
 from vard_http.ctl.console import Exit, Failed, ask_password, complain, failed
-from vard_http.ctl.options import DEFAULT_ENDPOINTS, Options
 from vard_http.govalues import quote
+
+DEFAULT_ENDPOINTS: Final = "http://127.0.0.1:2379,http://127.0.0.1:4001"
 
 _OF_THE_SYSTEM: Final = frozenset(map(os.strerror, errno.errorcode))
 """Reasons such as `Connection refused`."""
 
 T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Options:
+    """What holds for every command, by the names of the flags; texts are empty if nothing is said.
+
+    `endpoints` are separated by commas. Times are in seconds; 0 is no limit for `timeout`.
+    """
+
+    context: str = ""
+    debug: bool = False
+    no_sync: bool = False
+    output: str = "simple"
+    endpoints: str = ""
+    discovery_srv: str = ""
+    discovery_srv_name: str = ""
+    insecure_discovery: bool = False
+    cert_file: str = ""
+    key_file: str = ""
+    ca_file: str = ""
+    username: str = ""
+    timeout: float = 2.0
+    total_timeout: float = 5.0
 
 
 class Session:

@@ -16,7 +16,7 @@ from vard_http.client.requests import Call, Request, json_request
 from vard_http.client.v3 import messages as v3
 from vard_http.client.v3.keys import read_page
 from vard_http.gateway.layout import LAST, SYNC
-from vard_http.gateway.mirror import FileInTheWay, KeyChange, Mirror, read_content
+from vard_http.gateway.mirror import FileInTheWay, KeyChange, TreeMirror, read_content
 from vard_http.store import Event
 
 T = TypeVar("T")
@@ -81,7 +81,7 @@ class Following:
     def __init__(self, client: Etcd, prefix: bytes, *, has_others: bool = True) -> None:
         """Unless the client `has_others` to ask, a silent member is not left."""
         self._has_others = has_others
-        self.mirror = Mirror(prefix)
+        self.mirror = TreeMirror(prefix)
         self.ready = asyncio.Event()
         self.header: Mapping[str, str] = {}
         self.is_closed: Callable[[], bool] = lambda: self._has_users

@@ -38,7 +38,7 @@ class Content(NamedTuple):
     newest_name: int
 
 
-class Mirror(Planning):
+class TreeMirror(Planning):
     """The tree, which follows the changes of the keys. It has the methods of `Planning`."""
 
     def __init__(self, prefix: bytes) -> None:

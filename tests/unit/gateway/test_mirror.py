@@ -19,7 +19,7 @@ from vard_http.etcdpb import messages
 from vard_http.etcdpb.jsonpb import from_json, read_value
 from vard_http.etcdpb.protobuf import decode
 from vard_http.gateway.layout import Transaction, lease_id
-from vard_http.gateway.mirror import FileInTheWay, KeyChange, Mirror, read_content
+from vard_http.gateway.mirror import FileInTheWay, KeyChange, TreeMirror, read_content
 from vard_http.gateway.planning import Planned
 from vard_http.mvcc import store as v3_store
 from vard_http.mvcc.store import MvccStore as V3Store
@@ -85,7 +85,7 @@ class Gateway:
 
     def __init__(self, etcd: Etcd) -> None:
         self.etcd = etcd
-        self.mirror = Mirror(PREFIX)
+        self.mirror = TreeMirror(PREFIX)
         self.refill()
 
     def refill(self) -> None:
