@@ -212,12 +212,11 @@ class GatewayBackend:
             lease = lease_id(expires, number)
             try:
                 await self.following.ask("lease/grant", repeatable=False, ID=lease, TTL=seconds)
+                return lease
             except Refused as refusal:
                 if not refusal.lease_exists:
                     raise
                 number += 33
-            else:
-                return lease
 
     def start(self, work: Coroutine[Any, Any, None]) -> None:
         """Have something done in a task."""
@@ -237,9 +236,5 @@ def told(error: Exception) -> StoreError | ReplicaError:
         return error
     if not isinstance(error, Refused):
         return ReplicaError(b"etcdserver: request timed out")
-    denied = error.code == DENIED
-    return (
-        StoreError(UNAUTHORIZED, str(error).encode(), 0)
-        if denied
-        else ReplicaError(str(error).encode())
-    )
+    text = str(error).encode()
+    return StoreError(UNAUTHORIZED, text, 0) if error.code == DENIED else ReplicaError(text)

@@ -241,13 +241,12 @@ class Following:
         for revision in (now,) if self._fresh else (max(1, now - HISTORY), now):
             try:
                 keys = await self._all_keys(revision)
+                break
             except v3.Refused as refusal:
                 if refusal.code != v3.COMPACTED or revision == now:
                     raise
-                continue
-            self.mirror.fill(await asyncio.to_thread(read_content, revision, keys))
-            self._fresh = False
-            break
+        self.mirror.fill(await asyncio.to_thread(read_content, revision, keys))
+        self._fresh = False
 
     async def _all_keys(self, revision: int) -> Sequence[v3.KeyValue]:
         first: bytes | None = self.prefix + b"/"

@@ -124,18 +124,13 @@ class Transaction:
         else:
             self._compare(key, target="CREATE", result="GREATER", create_revision=0)
 
-    def if_absent(self, key: bytes) -> None:
-        """Only if there is no such key."""
-        self._compare(key, target="CREATE", create_revision=0)
+    def if_absent(self, key: bytes, end: bytes = b"") -> None:
+        """Only if there is no such key, nor one from there to before `end`."""
+        self._compare(key, end, target="CREATE", create_revision=0)
 
     def if_no_directory(self, path: bytes) -> None:
         """Only if there is nothing below `path`, not even the directory's own key."""
-        self._compare(**self._below(path), target="CREATE", create_revision=0)
-
-    def if_empty(self, path: bytes) -> None:
-        """Only if there is nothing below `path` but the key of the directory itself."""
-        below = self._below(path) | {"key": self._key(path + b"/\0")}
-        self._compare(**below, target="CREATE", create_revision=0)
+        self.if_absent(path + b"/", path + b"0")
 
     def if_name_is_new(self, name: bytes, newest: int) -> None:
         """Only if the newest name that was given in order is older; 0 says that there is none."""
@@ -146,26 +141,23 @@ class Transaction:
 
     def put(self, key: bytes, value: bytes) -> Message:
         """The request, which may get more fields."""
-        put: Message = {"key": self._key(key), "value": text(value)}
+        put = self._range(key) | {"value": text(value)}
         self.success.append({"request_put": put})
         self.written.append((key, key[:-1] + b"0" if key.endswith(b"/") else b""))
         return put
 
     def delete(self, key: bytes) -> None:
         """Remove one key; with a slash at its end also all that is below it."""
-        below = self._below(key[:-1]) if key.endswith(b"/") else {"key": self._key(key)}
-        self.success.append({"request_delete_range": below})
-        self.written.append((key, key[:-1] + b"0" if key.endswith(b"/") else b""))
+        end = key[:-1] + b"0" if key.endswith(b"/") else b""
+        self.success.append({"request_delete_range": self._range(key, end)})
+        self.written.append((key, end))
 
-    def _key(self, key: bytes) -> str:
-        return text(self._prefix + key)
+    def _range(self, key: bytes, end: bytes = b"") -> Message:
+        ends = {"key": key, "range_end": end}
+        return {name: text(self._prefix + each) for name, each in ends.items() if each}
 
-    def _below(self, path: bytes) -> Message:
-        return {"key": self._key(path + b"/"), "range_end": self._key(path + b"0")}
-
-    def _compare(self, key: bytes | str, **fields: Any) -> None:
+    def _compare(self, key: bytes, end: bytes = b"", **fields: Any) -> None:
         self._compared += len(key)
         if self._compared > MAX_COMPARED:
             raise StoreError(errors.INVALID_FIELD, b"the key has too many long names", 0)
-        shown = key if isinstance(key, str) else self._key(key)
-        self.compare.append({"key": shown, **fields})
+        self.compare.append(self._range(key, end) | fields)

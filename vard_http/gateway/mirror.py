@@ -198,9 +198,8 @@ def read_content(revision: int, keys: Iterable[KeyValue]) -> Content:
             nodes.append((path[:-1], Node(None, created, created, expires)))
         else:
             files.add(path)
-            nodes.append(
-                (path, Node(kv.value, kv.revision, kv.created, layout.lease_end(kv.lease)))
-            )
+            expires = layout.lease_end(kv.lease)
+            nodes.append((path, Node(kv.value, kv.revision, kv.created, expires)))
     nodes.sort(key=lambda one: one[1].created)
     tree, ttl, covering = Tree(new_root()), TTLIndex(), set()
     for path, node in nodes:

@@ -6,13 +6,14 @@ not do so here.
 """
 
 from vard_http.gateway import layout
+from vard_http.gateway.layout import Record, Transaction
 from vard_http.store import Directory, Event, Node, Store, event
 
 
 class Planned(Event, kw_only=True, gc=False):
     """What a command would do. `mortal` is the put that needs a lease, which ends at `expires`."""
 
-    transaction: layout.Transaction
+    transaction: Transaction
     mortal: layout.Message | None = None
     expires: int = 0
 
@@ -55,7 +56,7 @@ class Planning(Store):
     ) -> Planned:
         if prev is not None and not directory:
             return self._rewrite(action, path, prev, value, expires, refresh, now)
-        key, transaction = path.removeprefix(layout.USERS_ROOT), layout.Transaction(self._prefix)
+        key, transaction = path.removeprefix(layout.USERS_ROOT), Transaction(self._prefix)
         for end in range(2, len(names)):
             transaction.if_absent(b"/" + b"/".join(names[1:end]))
         transaction.if_no_directory(key)
@@ -69,9 +70,7 @@ class Planning(Store):
             put = None
         else:
             put = transaction.put(key, value)
-        return self._planned(
-            layout.Record(action, path, refresh), transaction, prev, now, expires, put
-        )
+        return self._planned(Record(action, path, refresh), transaction, prev, now, expires, put)
 
     def _rewrite(
         self,
@@ -83,42 +82,38 @@ class Planning(Store):
         refresh: bool,
         now: int,
     ) -> Planned:
-        key, transaction = path.removeprefix(layout.USERS_ROOT), layout.Transaction(self._prefix)
+        key, transaction = path.removeprefix(layout.USERS_ROOT), Transaction(self._prefix)
         transaction.if_there(key, prev.modified if action == event.COMPARE_AND_SWAP else 0)
         put = transaction.put(key, b"" if refresh else value)
         if refresh:
             put["ignore_value"] = True
-        return self._planned(
-            layout.Record(action, path, refresh), transaction, prev, now, expires, put
-        )
+        return self._planned(Record(action, path, refresh), transaction, prev, now, expires, put)
 
     def _renew(self, path: bytes, prev: Node, expires: int, now: int, refresh: bool) -> Planned:
-        key, transaction = path.removeprefix(layout.USERS_ROOT), layout.Transaction(self._prefix)
+        key, transaction = path.removeprefix(layout.USERS_ROOT), Transaction(self._prefix)
         self._if_as_marked(transaction, path)
         transaction.put(key + b"/", layout.write_directory(prev.created, expires))
-        return self._planned(
-            layout.Record(event.UPDATE, path, refresh), transaction, prev, now, expires
-        )
+        return self._planned(Record(event.UPDATE, path, refresh), transaction, prev, now, expires)
 
     def _remove(self, action: str, path: bytes, now: int) -> Planned:
-        key, transaction = path.removeprefix(layout.USERS_ROOT), layout.Transaction(self._prefix)
+        key, transaction = path.removeprefix(layout.USERS_ROOT), Transaction(self._prefix)
         found = self.peek(path)
         assert found is not None
         if not isinstance(found, Directory):
             transaction.if_there(key, 0 if action == event.DELETE else found.modified)
             transaction.delete(key)
-            return self._planned(layout.Record(action, path, False), transaction, found, now)
+            return self._planned(Record(action, path, False), transaction, found, now)
         if action == event.EXPIRE:
             self._if_as_marked(transaction, path)
         elif found.children:
             _if_filled(transaction, key, found)
         else:
             transaction.if_there(key + b"/")
-            transaction.if_empty(key)
+            transaction.if_absent(key + b"/\0", key + b"0")
         transaction.delete(key + b"/")
-        return self._planned(layout.Record(action, path, False), transaction, found.node, now)
+        return self._planned(Record(action, path, False), transaction, found.node, now)
 
-    def _if_as_marked(self, transaction: layout.Transaction, path: bytes) -> None:
+    def _if_as_marked(self, transaction: Transaction, path: bytes) -> None:
         key = path.removeprefix(layout.USERS_ROOT)
         if path in self.marked:
             transaction.if_there(key + b"/", self.marked[path])
@@ -128,8 +123,8 @@ class Planning(Store):
 
     def _planned(
         self,
-        record: layout.Record,
-        transaction: layout.Transaction,
+        record: Record,
+        transaction: Transaction,
         prev: Node | None,
         now: int,
         expires: int | None = None,
@@ -144,19 +139,12 @@ class Planning(Store):
         is_removal = action == event.DELETE and was_file and not (prev and prev.expires)
         if refresh or not (is_put or is_removal):
             transaction.put(layout.LAST, layout.write_record(record))
-        return Planned(
-            action=action,
-            path=path,
-            index=self.index,
-            node=None,
-            prev=prev,
-            now=now,
-            transaction=transaction,
-            mortal=put if expires else None,
-            expires=expires or 0,
-        )
+        planned = Planned(action, path, self.index, None, prev, now, transaction=transaction)
+        if expires:
+            planned.mortal, planned.expires = put, expires
+        return planned
 
-    def _keep(self, transaction: layout.Transaction, path: bytes) -> None:
+    def _keep(self, transaction: Transaction, path: bytes) -> None:
         """Have the directory at `path` stay when what is in it has gone."""
         if path == layout.USERS_ROOT:
             return
@@ -170,7 +158,7 @@ class Planning(Store):
         transaction.put(key, layout.write_directory(created, 0))
 
 
-def _if_filled(transaction: layout.Transaction, key: bytes, found: Node | Directory | None) -> None:
+def _if_filled(transaction: Transaction, key: bytes, found: Node | Directory | None) -> None:
     """Only if the newest of what is in a directory is there: a range would be looked at whole."""
     while isinstance(found, Directory) and found.children:
         name, found = next(reversed(found.children.items()))
