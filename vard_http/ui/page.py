@@ -119,7 +119,8 @@ class WebPage:
             return Answer(204, trust.preflight(request.headers), cors=False)
         answer = await self._answer(service, request, trust)
         headers = (*answer.pairs, *trust.cors(request.headers))
-        return msgspec.structs.replace(answer, headers=headers, cors=False)
+        fields = msgspec.structs.asdict(answer) | {"headers": headers, "cors": False}
+        return Answer(**fields)  # no Success any more, whose headers are those of /v2/keys
 
     async def _answer(self, service: Service, request: Request, trust: Trust) -> Answer:
         if not trust.is_for_us(request.headers):
