@@ -13,7 +13,7 @@ from tests.ctl.inside import run
 from tests.harness.processes import Server, start_server
 from tests.packaging.distributions import ROOT
 from tests.ui.steps import put_v3
-from vard_http.client import Client
+from vard_http.client import Client, v3
 
 
 @pytest.fixture(scope="module")
@@ -94,6 +94,15 @@ def test_a_key_of_v3_is_put_back(server: Server) -> None:
     first = told[-1].split()[0]
     assert run(server, "restore", "--v3", "-y", f"k@{first}").status == 0
     assert run(server, "history", "--v3", "k").out.splitlines()[1].endswith("put     1")
+
+
+def test_keys_of_v3_below_a_slash_are_put_back_together(server: Server) -> None:
+    with v3.Client(server.endpoint.client_url) as client:
+        then = client.put("app/a", "1")
+        for key in ("app/a", "app/b", "apple"):
+            client.put(key, "2")
+        assert run(server, "restore", "--v3", "-y", f"app/@{then}").status == 0
+        assert {kv.name: kv.text for kv in client.range("app")} == {"app/a": "1", "apple": "2"}
 
 
 @pytest.mark.parametrize("moment", ["/a", "/a@", "/a@soon", "@5"])

@@ -31,9 +31,9 @@ def changes(key: str | bytes, *, before: int | None = None, api: int = 2) -> Cal
 def was(
     key: str | bytes, *, revision: int | None = None, at: float = 0, api: int = 2
 ) -> Call[dict[bytes, bytes | None]]:
-    """Of a key and all below it what has changed since a revision or a time, with what it was."""
+    """What has changed since, as it was, of a key and all below it (v3: if it ends with "/")."""
     moment = {"at": int(at * 1000)} if revision is None else {"then": revision}
-    return _ask(key, api, _read_keys, below=api == 2, **moment)
+    return _ask(key, api, _read_keys, below=api == 2 or raw(key).endswith(b"/"), **moment)
 
 
 def _ask(key: str | bytes, api: int, read: Any, **more: object) -> Call[Any]:

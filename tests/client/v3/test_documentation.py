@@ -14,7 +14,7 @@ from typing import cast
 import pytest
 
 from tests.harness.cluster import Cluster, running_cluster
-from tests.harness.processes import Kind, Server
+from tests.harness.processes import Kind, Server, etcd_release
 from vard_http.client.v3 import Client
 
 PAGE = (Path(__file__).parents[3] / "docs" / "client-v3.md").read_text()
@@ -107,6 +107,8 @@ def test_the_programs_go_on_when_the_leader_is_killed(cluster: Cluster, run: Run
 
 
 def test_the_registry_is_the_same_program_with_v2(cluster: Cluster, run: Run) -> None:
+    if cluster.servers[0].kind == "etcd" and etcd_release() >= (3, 6):
+        pytest.skip("this etcd has no v2 API")
     program = REGISTRY.replace("vard_http.client.v3", "vard_http.client")
     one, two = run(program, "one"), run(program, "two")
     read_until(one, "there are one two")
