@@ -99,6 +99,7 @@ test-rest:
 screenshots: $(VENV)/.dev
 	@command -v chromium >/dev/null || $(call debian,chromium)
 	@$(BIN)/python -m tests.ui.screenshots
+	@$(BIN)/python -m tests.ui.jobs
 	@$(BIN)/python -m tests.ctl.jobs
 	@$(BIN)/python -m loadtest.picture
 

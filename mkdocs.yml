@@ -45,6 +45,7 @@ nav:
   - Welcome: index.md
   - Five minutes: five-minutes.md
   - Using it:
+      - Three everyday jobs: jobs.md
       - vardctl: vardctl.md
       - Python client for v2: client.md
       - Python client for v3: client-v3.md

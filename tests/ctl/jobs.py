@@ -19,6 +19,7 @@ from rich.console import Console
 from rich.terminal_theme import MONOKAI
 from rich.text import Text
 
+from tests.harness.cluster import running_cluster
 from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server, start_server
 from vard_http.client import Client
@@ -27,6 +28,7 @@ IMAGES: Final = Path(__file__).parents[2] / "docs" / "images"
 WIDTH: Final = 100
 
 JOBS: Final = {
+    "well": ("vardctl status", "vardctl check"),
     "change": (
         "vardctl find timeout",
         "vardctl edit /shop/web/timeout",
@@ -59,7 +61,7 @@ class Terminal:
         }
         given = [f"{name}={value}" for name, value in variables.items()]
         shell = ["env", *given, "bash", "--norc", "--noprofile"]
-        self._run("new-session", "-d", "-x", str(WIDTH), "-y", "40", *shell)
+        self._run("new-session", "-d", "-x", str(WIDTH), "-y", "60", *shell)
         self._run("wait-for", "ready")
 
     def _run(self, *command: str) -> str:
@@ -85,12 +87,9 @@ class Terminal:
 
 
 @contextlib.contextmanager
-def typed(job: str) -> Iterator[tuple[Terminal, list[str]]]:
-    """The terminal after a job, and what each of its lines printed.
-
-    The settings are those of a shop, whose time-out bob has just changed; ann types.
-    """
-    with start_server("vard") as server, tempfile.TemporaryDirectory() as folder:
+def shop() -> Iterator[tuple[Server, int]]:
+    """The settings of a shop, whose time-out bob has just changed, and the index of ann's."""
+    with start_server("vard") as server:
         url = server.endpoint.client_url
         with Client(url) as client:
             client.add_role("staff", read=["/*"], write=["/*"])
@@ -104,8 +103,26 @@ def typed(job: str) -> Iterator[tuple[Terminal, list[str]]]:
             index = client.set("/shop/web/timeout", "30").node.modified_index
         with Client(url, username="bob", password="pw") as client:
             client.set("/shop/web/timeout", "5")
-        with contextlib.closing(Terminal(server, Path(folder))) as terminal:
-            yield terminal, [terminal.type(line.format(index=index)) for line in JOBS[job]]
+        yield server, index
+
+
+@contextlib.contextmanager
+def ailing() -> Iterator[tuple[Server, int]]:
+    """The leader of three members, of which one has died."""
+    with running_cluster("vard", 3) as cluster:
+        cluster.followers()[-1].kill()
+        yield cluster.leader(), 0
+
+
+@contextlib.contextmanager
+def typed(job: str) -> Iterator[tuple[Terminal, list[str]]]:
+    """The terminal after ann has done a job, and what each of its lines printed."""
+    with (
+        ailing() if job == "well" else shop() as (server, index),
+        tempfile.TemporaryDirectory() as folder,
+        contextlib.closing(Terminal(server, Path(folder))) as terminal,
+    ):
+        yield terminal, [terminal.type(line.format(index=index)) for line in JOBS[job]]
 
 
 def picture(screen: str) -> str:

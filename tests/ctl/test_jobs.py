@@ -15,6 +15,16 @@ pytestmark = pytest.mark.skipif(
 )
 
 
+def test_a_dead_member_is_named_with_what_to_do() -> None:
+    with typed("well") as (terminal, (status, checked)):
+        (dead,) = set(re.findall(r"(n\d)\b.*unreachable", status))
+        told = " ".join(checked.split())
+        assert re.search(f"{dead}:? unreachable", told)
+        assert "the next loss stops all writes" in told
+        assert "Start it, or look at its process" in told
+        assert int(terminal.type("echo $?")) > 0
+
+
 def test_one_setting_is_found_and_changed() -> None:
     with typed("change") as (_, (found, edited, now)):
         assert found.splitlines() == [

@@ -56,7 +56,7 @@ def running_browser() -> Iterator[Browser]:
 
 
 @contextlib.contextmanager
-def opened(browser: Browser, url: str, **context: Any) -> Iterator[Page]:
+def opened(browser: Browser, url: str, path: str = "/ui", **context: Any) -> Iterator[Page]:
     """The page at `url`, which at its end must have broken no rule of its policy, nor thrown."""
     with contextlib.closing(browser.new_context(**context)) as fresh:
         fresh.set_default_timeout(PATIENCE_MS)
@@ -70,7 +70,7 @@ def opened(browser: Browser, url: str, **context: Any) -> Iterator[Page]:
 
         page.on("console", note)
         page.on("pageerror", lambda error: complaints.append(str(error)))
-        page.goto(f"{url}/ui")
+        page.goto(url + path)
         yield page
         assert page.evaluate("window.violations") == []
         assert not complaints, complaints

@@ -107,7 +107,7 @@ def browse_v3(page: Page, served: Server) -> None:
         put_v3(served, key.encode(), b"k8s\x00", lease=lease if number % 5 == 3 else 0)
     view = open_v3(page, "config/search/feature.json")
     view.get_by_role("list", name="History").get_by_role("listitem").first.click()
-    view.get_by_role("button", name="Put this back").wait_for()
+    view.get_by_role("button", name="Undo this change").wait_for()
     view.get_by_label("Search keys").fill("")
     time.sleep(1.5)
 

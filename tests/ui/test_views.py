@@ -41,6 +41,7 @@ def views(cluster: Cluster, page: Page) -> Iterator[str]:
     open_key(page, "/views")
     yield "directory"
     yield from dialog(page, "New key here")
+    yield from dialog(page, "As it was")
     open_key(page, f"/views{LONG}")
     yield from dialog(page, "Copy or rename")
     edit(page, "x" * 400)
@@ -50,7 +51,7 @@ def views(cluster: Cluster, page: Page) -> Iterator[str]:
         put_v3(cluster.servers[0], LONG.encode(), text)
     view = open_v3(page, LONG)
     view.get_by_role("list", name="History").get_by_role("listitem").first.click()
-    expect(view.get_by_role("button", name="Put this back")).to_be_visible()
+    expect(view.get_by_role("button", name="Undo this change")).to_be_visible()
     yield "history"
     open_events(page)
     put(cluster.servers[0], f"/views{LONG}", "z" * 400)

@@ -83,7 +83,7 @@ export class Directory {
 		const link = h("a", { href: this.api.link(entry.key) }, `${this.api.short(entry.key)}${entry.dir ? "/" : ""}`);
 		link.entry = entry;
 		return h("tr", {}, h("td", {}, link), h("td", { class: "preview" }, entry.dir ? "" : this.api.preview(entry)),
-			h("td", { class: "number" }, entry.dir ? `${integer(entry.count ?? 0)} keys` : bytes(entry.bytes)),
+			h("td", { class: "number" }, entry.dir ? `${integer(entry.count ?? 0)} ${entry.count === 1 ? "key" : "keys"}` : bytes(entry.bytes)),
 			h("td", { class: "number" }, rest === null ? "" : span(rest)), h("td", { class: "number" }, integer(entry.modifiedIndex)));
 	}
 }

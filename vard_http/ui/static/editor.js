@@ -5,7 +5,7 @@ import { Unreachable } from "./cluster.js";
 import { Directory } from "./directory.js";
 import { NUMBER, confirm, h, setText } from "./dom.js";
 import { bytes, integer, left, span } from "./measure.js";
-import { copyOrRename, exportFile, importFile } from "./moving.js";
+import { asItWas, copyOrRename, exportFile, importFile } from "./moving.js";
 import { Past } from "./past.js";
 import { Value } from "./value.js";
 
@@ -34,7 +34,7 @@ export class Editor {
 		this.form = h("div", { class: "value" }, this.value.element, this.conflict, this.viewing, this.editing);
 		this.table = new Directory(this.api, this.go);
 		this.whole = [button("Delete directory", "quiet danger-text writes", () => this.remove()), button("Copy or rename", "quiet writes", () => this.#move())];
-		this.directory = h("div", {}, h("div", { class: "buttons" }, this.whole, h("span", { class: "grow" }),
+		this.directory = h("div", {}, h("div", { class: "row" }, this.whole, button("As it was", "quiet", () => asItWas(this.api, this.node.key)),
 			button("Import", "quiet writes", () => importFile(this.api)), button("Export", "quiet", () => exportFile(this.api, this.node.key).catch((error) => this.#say(error.message, "bad"))),
 			button("New key here", "primary writes", () => this.create())), this.table.element);
 		this.card = h("div", { class: "card", hidden: true }, button("← Keys", "quiet back", () => this.leave(null)), this.title, this.facts, this.message, this.form, this.directory);
@@ -120,7 +120,7 @@ export class Editor {
 		if (node.modifiedIndex) facts.push(["Modified", integer(node.modifiedIndex)], ["Created", integer(node.createdIndex)]);
 		if (node.version) facts.push(["Version", integer(node.version)]);
 		this.facts.hidden = !this.isPart;
-		this.facts.replaceChildren(...facts.flatMap(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]), h("dt", {}, "Lives"), h("dd", {}, this.countdown));
+		this.facts.replaceChildren(...[...facts, ["Lives", this.countdown]].map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))));
 	}
 
 	#tick() {

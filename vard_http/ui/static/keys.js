@@ -94,11 +94,19 @@ export class Keys {
 		this.#plan();
 	}
 
+	// What a search has found shows its new value, or goes.
+	#follow({ action, node }) {
+		const gone = ["delete", "compareAndDelete", "expire"].includes(action);
+		this.found = gone ? this.found.filter(({ key }) => !`${key}/`.startsWith(`${node.key}/`))
+			: this.found.map((one) => (one.key === node.key && !node.dir ? node : one));
+	}
+
 	#take(events) {
 		const now = Date.now();
 		for (const event of events) {
 			if (this.tree.opened.size) this.touched.set(this.tree.apply(event), now);
 			this.editor.event(event);
+			if (this.found) this.#follow(event);
 		}
 		if (this.touched.size > 5000) this.touched.clear();
 		this.#plan();

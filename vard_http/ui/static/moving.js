@@ -1,4 +1,4 @@
-// Keys in other places: copied, renamed, written to a file, and read from one. Nothing is overwritten unseen.
+// Keys in other places: copied, renamed, written to a file, read from one, and from their past. Nothing is overwritten unseen.
 
 import { drawn } from "./diff.js";
 import { PLAIN, buttons, dialog, h, notice, setText } from "./dom.js";
@@ -6,8 +6,11 @@ import { integer, left } from "./measure.js";
 import { masked } from "./secrets.js";
 
 const AT_ONCE = 8;
-const LISTED = 100; // differences of an import
+const LISTED = 100; // lines of differences
 const FORMAT = { format: "vardctl-dump", version: 1 }; // `vardctl load` reads it, too
+
+const line = (api, sign, key, value) => [sign, `${api.show(key)}  ${masked(key, value ?? "directory").slice(0, 160)}`];
+const listed = (lines) => (lines.length ? drawn(lines.length > LISTED ? [...lines.slice(0, LISTED), ["…", ""]] : lines) : "");
 
 // The seconds that a key has left, as text; empty if it lives until it is deleted.
 function ttl(api, node) {
@@ -91,10 +94,9 @@ const importNodes = (api, file) => dialog("Import", (close) => {
 		const there = new Map((await api.all(to)).map((node) => [node.key, node]));
 		fresh = wanted.filter(({ key }) => !there.has(key));
 		changed = wanted.filter(({ key, dir, value }) => !dir && there.has(key) && there.get(key).value !== value).map((node) => ({ ...there.get(node.key), wanted: node }));
-		const line = (sign, key, value) => [sign, `${api.show(key)}  ${masked(key, value ?? "directory").slice(0, 160)}`];
-		const lines = [...changed.flatMap(({ key, value, wanted: { value: now } }) => [line("-", key, value), line("+", key, now)]), ...fresh.map(({ key, value }) => line("+", key, value))];
+		const lines = [...changed.flatMap(({ key, value, wanted: { value: now } }) => [line(api, "-", key, value), line(api, "+", key, now)]), ...fresh.map(({ key, value }) => line(api, "+", key, value))];
 		plan.replaceChildren(h("p", {}, `${integer(fresh.length)} new, ${integer(changed.length)} changed, ${integer(wanted.length - fresh.length - changed.length)} there already.`),
-			lines.length ? drawn(lines.length > LISTED ? [...lines.slice(0, LISTED), ["…", ""]] : lines) : "");
+			listed(lines));
 		[add.disabled, all.disabled] = [!fresh.length, !lines.length];
 	};
 	const write = async (nodes) => {
@@ -103,4 +105,39 @@ const importNodes = (api, file) => dialog("Import", (close) => {
 	};
 	look().catch((error) => setText(message, error.message));
 	return [h("label", { for: "into" }, "Into"), into, plan, message, buttons(close, add, all)];
+}, { wide: true });
+
+// Shows in what a directory was another at some moment, and puts that back: each key only if it is still as it was shown.
+export const asItWas = (api, top) => dialog(`${api.show(top) || "Everything"} as it was`, (close) => {
+	const when = h("input", { id: "when", value: new Date(Date.now() - 600_000).toLocaleString("sv-SE"), ...PLAIN, oninput: () => { back.disabled = true; } });
+	const plan = h("div", { class: "plan" });
+	const message = h("p", { class: "message bad", role: "alert" });
+	const back = h("button", { type: "button", class: "primary writes", disabled: true, onclick: () => write() }, "Put all of it back");
+	let changed = [];
+	const look = async () => {
+		const text = when.value.trim();
+		const moment = /^\d+$/.test(text) ? { then: Number(text) } : { at: Date.parse(text.replace(" ", "T")) + 999 }; // to the end of that second
+		if (Number.isNaN(moment.at)) throw new Error("That is neither a time such as 2026-12-24 18:00 nor a number.");
+		const there = new Map((await api.all(top)).map((node) => [node.key, node]));
+		const found = await api.was(top, moment);
+		if (text !== when.value.trim()) return;
+		changed = found.map(({ key, old }) => ({ key, old, now: there.get(key) })).filter(({ old, now }) => old?.value !== now?.value);
+		const lines = changed.flatMap(({ key, old, now }) => [now && line(api, "-", key, now.value), old && line(api, "+", key, old.value)]).filter(Boolean);
+		plan.replaceChildren(h("p", {}, changed.length ? `${integer(changed.length)} ${changed.length === 1 ? "key has" : "keys have"} changed since: − is now, + was then.` : "Nothing has changed since."), listed(lines));
+		back.disabled = !changed.length;
+	};
+	const write = async () => {
+		back.disabled = true;
+		const kept = { ttl: "", offset: api.cluster.view?.offset ?? 0 };
+		const trouble = await each(changed.filter(({ old }) => !old), ({ now }) => api.remove(now))
+			?? await each(changed.filter(({ old }) => old), ({ key, old, now }) => (now ? api.write(now, { ...old, ...kept }) : api.create(key, { ...old, ...kept })));
+		if (trouble) setText(message, `Not all of it was put back. ${trouble}`); else close(true);
+	};
+	const submit = (event) => {
+		event.preventDefault();
+		plan.replaceChildren();
+		back.disabled = true;
+		look().then(() => "", (error) => error.message).then((text) => setText(message, text));
+	};
+	return h("form", { onsubmit: submit }, h("label", { for: "when" }, "At a time, or a number from a key's history"), when, plan, message, buttons(close, h("button", {}, "Show"), back));
 }, { wide: true });

@@ -9,7 +9,8 @@ import { value, written } from "./text.js";
 
 const LOOK = 2000;
 const PAUSE = 200; // on a key that changes all the time
-const moment = (ms) => new Date(ms).toLocaleString("sv-SE");
+const moment = (ms) => (ms ? new Date(ms).toLocaleString("sv-SE") : "an earlier time");
+const author = ({ at, by }) => by || (at ? "the cluster" : "somebody"); // of the oldest only the value may be known
 
 export class Past {
 	// `editor` shows the key of `api`, V2Keys or V3Keys, and writes what is put back.
@@ -82,7 +83,7 @@ export class Past {
 	#what(change) { return change.deleted ? change.action : masked(this.key, written(atob(change.value), "\n\t").slice(0, 160)); }
 
 	#row(change) {
-		const by = change.by || "the cluster";
+		const by = author(change);
 		const row = h("li", {}, h("button", { class: "quiet", title: `${moment(change.at)}, by ${by}` },
 			h("b", {}, integer(change.revision)), h("span", { class: "dim" }, moment(change.at)), h("span", { class: "dim by" }, by),
 			h("span", { class: change.deleted ? "bad" : "preview" })));
@@ -106,13 +107,15 @@ export class Past {
 		const hidden = [before, after, now].some((one) => one && masked(key, one.value) !== one.value);
 		const lines = withNow ? difference(old?.value, now?.value) : difference(before?.value, after?.value);
 		const toggle = (text, since) => h("button", { class: "small", "aria-pressed": String(withNow === since), onclick: () => this.#choose(change, since) }, text);
-		const title = `${deleted ? "Deleted" : `${bytes(change.bytes)} written`} at ${moment(change.at)} by ${change.by || "the cluster"}`;
+		const title = `${deleted ? "Deleted" : `${bytes(change.bytes)} written`} at ${moment(change.at)} by ${author(change)}`;
 		const same = old && now && old.value === now.value && old.escaped === now.escaped;
+		// The last change needs no putting back: who clicks on it wants what was before.
+		const undo = !deleted && before && revision === now?.modifiedIndex;
 		this.change.replaceChildren(
 			h("div", { class: "head" }, h("h3", {}, title), h("div", { class: "group" }, toggle("What it changed", false), toggle("From it to now", true))),
 			hidden ? h("p", { class: "dim" }, "The value is masked: \"Show\" it first.")
 				: lines.some(([sign]) => "+-".includes(sign)) ? drawn(lines) : h("p", { class: "dim" }, "No difference."),
-			h("div", { class: "buttons" }, h("button", { class: "primary writes", disabled: !old || same, onclick: () => this.editor.restore(old, seen).then(() => this.#choose(change, withNow)) }, deleted ? "Put back what was deleted" : "Put this back")));
+			h("div", { class: "buttons" }, h("button", { class: "primary writes", disabled: !undo && (!old || same), onclick: () => this.editor.restore(undo ? before : old, seen).then(() => this.#choose(change, withNow)) }, undo ? "Undo this change" : deleted ? "Put back what was deleted" : "Put this back")));
 		this.change.hidden = false;
 	}
 }

@@ -6,7 +6,8 @@ const PART = 1 << 15;
 const CHARACTER = /\\(?=x[0-9a-fA-F]{2})|[\x00-\x7f]|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^]/g;
 const HIDDEN = /[\p{C}\p{Zl}\p{Zp}]/u;
 
-function decoded(bytes) {
+// The text of bytes, null if they are none.
+export function decoded(bytes) {
 	try { return UTF8.decode(Uint8Array.from(bytes, (one) => one.charCodeAt(0))); } catch { return null; }
 }
 

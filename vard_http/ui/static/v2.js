@@ -4,7 +4,7 @@
 import { path, reason, unpath } from "./cluster.js";
 import { left } from "./measure.js";
 import { preview } from "./secrets.js";
-import { encoded } from "./text.js";
+import { decoded, encoded } from "./text.js";
 import { Tree, nameOf, parentOf } from "./tree.js";
 
 const API = "/ui/v2/keys";
@@ -82,6 +82,20 @@ export class V2Keys {
 	async history(key, before, whole = false) {
 		const answer = await this.cluster.request("/ui/history", { method: "POST", write: false, body: { key: btoa(encoded(key)), api: 2, before, whole } });
 		return answer.ok ? answer.value : { changes: [], more: false };
+	}
+
+	// What has changed below a key since a moment, { at } or { then }: each { key, old }, `old` being null if it was not there.
+	async was(key, moment) {
+		const answer = await this.cluster.request("/ui/history", { method: "POST", write: false, timeout: 60_000, body: { key: btoa(encoded(key)), api: 2, below: true, ...moment } });
+		if (!answer.ok) throw new Error(reason(answer));
+		const text = (raw) => {
+			const found = decoded(atob(raw));
+			if (found === null) throw new Error("Some of it is no text: `vardctl restore` can put it back.");
+			return found;
+		};
+		// Hidden keys are left out, as they are of `all`.
+		return answer.value.keys.map((one) => ({ key: text(one.key), old: one.value === null ? null : { value: text(one.value) } }))
+			.filter((one) => !one.key.includes("/_", key.replace(/\/$/, "").length));
 	}
 
 	value() { throw new Error("Some values are no text: `vardctl load` can write them."); }

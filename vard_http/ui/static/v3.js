@@ -180,4 +180,12 @@ export class V3Keys {
 		const answer = await this.call("history", { key: btoa(key), before, whole });
 		return answer.ok ? answer.value : { changes: [], more: false };
 	}
+
+	// As V2Keys.was, of the keys that begin with `prefix`.
+	async was(prefix, moment) {
+		if (!prefix) throw new Error("First type into the search how the keys begin.");
+		const answer = await this.call("history", { key: btoa(prefix), below: true, ...moment });
+		if (!answer.ok) throw new Error(reason(answer));
+		return answer.value.keys.map(({ key, value }) => ({ key: atob(key), old: value === null ? null : shownValue(atob(value)) }));
+	}
 }
