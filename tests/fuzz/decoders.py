@@ -21,7 +21,8 @@ from tests.unit.storage.builders import entries
 from tests.unit.transfer.support import some_content
 from vard_http.machine import ServerMachine
 from vard_http.machine.clients import ClientRequest
-from vard_http.storage.codec import decode_configuration, decode_entries, encode_entries
+from vard_http.storage.codec import decode_configuration, decode_entries
+from vard_http.storage.codec import encode as encode_entries
 from vard_http.store import (
     CommandError,
     CompareAndDelete,

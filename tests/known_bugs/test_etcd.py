@@ -145,7 +145,7 @@ async def test_etcd_a_crash_between_apply_and_index_update_applies_twice(
     for _ in range(30):
         await propose(node, Create(NOW, b"/1/q", b"job", in_order=True))
         states[node.applied] = digest(node.store)
-    await until(lambda: node.raft.snapshot_index > 20)
+    await until(lambda: node.raft.state.snapshot.index > 20)
     await node.stop()
     monkeypatch.undo()
     compared = 0

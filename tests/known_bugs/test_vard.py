@@ -27,19 +27,10 @@ from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import Crashes, after_restart, values
 from tests.known_bugs.members import GET, ask, single, write
 from tests.unit.api.support import listening, make_service, running_node
-from tests.unit.node.support import (
-    put,
-    until,
-)
+from tests.unit.node.support import put, until
 from tests.unit.raft.support import THREE, leader, server, turn
 from tests.unit.transport.test_members import Server
-from vard_http.raft import (
-    NORMAL,
-    AnyMessage,
-    AppendEntries,
-    Entry,
-    Raft,
-)
+from vard_http.raft import NORMAL, AnyMessage, AppendEntries, Entry, Raft
 from vard_http.raft.progress import MAX_INFLIGHT
 from vard_http.storage import StorageError, open_storage
 from vard_http.transport.outbound import BUFFER_BYTES
@@ -117,7 +108,7 @@ async def test_v4_a_crash_while_the_snapshot_is_replaced_loses_data(
         crashes = Crashes(data, monkeypatch)
         node.propose(put(b"last", b"/1/last"), lambda _: None)
         await write(node, 15, first=15)
-        await until(lambda: node.raft.snapshot_index > 20)
+        await until(lambda: node.raft.state.snapshot.index > 20)
     monkeypatch.undo()
     assert len(crashes.copies) > 40
     for copy in crashes.copies[:-2:3]:

@@ -158,7 +158,7 @@ class Server:
 
     def take_snapshot(self, write_time: int) -> None:
         """Copy the state now; it is durable after `write_time`, if nothing overtakes it."""
-        if self.raft is None or self.machine.index <= self.raft.snapshot_index:
+        if self.raft is None or self.machine.index <= self.raft.state.snapshot.index:
             return
         chunks = self.machine.snapshot(self._padding, self._chance.randrange(12, 40))
         keep = self._chance.randrange(0, 6)
@@ -168,7 +168,7 @@ class Server:
     def _snapshot_written(self, snapshot: StoredSnapshot, keep: int) -> None:
         assert self.raft is not None
         meta = snapshot.meta
-        if self._busy or meta.index <= self.raft.snapshot_index:
+        if self._busy or meta.index <= self.raft.state.snapshot.index:
             return
         assert self._snapshot_position_known(meta)
         self.disk.store(snapshot)

@@ -107,7 +107,9 @@ class WatchedCluster(Cluster):
         # Between a handler and the turn's end the machine is behind what the core hands out.
         state = server.machine.digest if server.machine.index == raft.last_applied else None
         meta = disk.snapshot.meta
-        snapshot = snapshot_state(disk.snapshot) if meta.index == raft.snapshot_index else None
+        snapshot = (
+            snapshot_state(disk.snapshot) if meta.index == raft.state.snapshot.index else None
+        )
         seen = production.running(
             raft, disk.hard_state, stored_index(raft, disk), server.incarnation, state, snapshot
         )

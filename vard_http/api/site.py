@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -130,20 +131,18 @@ async def _pour(reply: Reply, answer: Answer, parts: Iterator[bytes], node: Serv
         reply.end()
 
 
+@dataclass(slots=True, eq=False)
 class EventStream:
     """Sends events as a reply, and ends it when the watch is done.
 
     A client that falls too far behind silently gets no more events (contract 10.6).
     """
 
-    __slots__ = ("_backlog", "_early", "_reply", "_stream", "_watcher")
-
-    def __init__(self, reply: Reply) -> None:
-        self._reply = reply
-        self._backlog = 0
-        self._early: list[Event] | None = []
-        self._stream = False
-        self._watcher: Watcher | None = None
+    _reply: Reply
+    _backlog: int = 0
+    _early: list[Event] | None = field(default_factory=list)
+    _stream: bool = False
+    _watcher: Watcher | None = None
 
     def register(self, backend: Backend, watch: Watch) -> None:
         """Note events from now on; they go out after `begin`. Raises StoreError (401)."""

@@ -5,7 +5,7 @@ its only kind of command. What it keeps is on disk by itself, and no two members
 far back it goes. The changes of v3's keys come to the same place when they are compacted away.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, final
 
 import msgspec
@@ -50,6 +50,7 @@ class History:
     """See machine.parts.Part."""
 
     is_kept = True
+    kinds = (KIND,)
 
     def __init__(self, kept: Changes) -> None:
         self.kept = kept
@@ -57,10 +58,6 @@ class History:
         """Whether all members know this part."""
         self._last: int | None = None
         """The last index of v2 that is kept: after a start changes come again."""
-
-    @property
-    def kinds(self) -> Collection[str]:
-        return (KIND,)
 
     @property
     def size(self) -> int:

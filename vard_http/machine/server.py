@@ -12,18 +12,32 @@
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, groupby
 from typing import Final, TypeAlias
+
+import msgspec
 
 from vard_http.machine import bookkeeping, clients, history, parts
 from vard_http.machine.bookkeeping import SYSTEM, read_cluster
-from vard_http.machine.clients import ClientRequest
+from vard_http.machine.clients import ClientCache, ClientRequest
 from vard_http.machine.history import Authored, History
 from vard_http.machine.parts import Part, PartCommand
 from vard_http.machine.protocol import MORE_DUE, UNFINISHED, Cluster, NotYetKnown
-from vard_http.machine.state import MachineState
 from vard_http.raft import Change
 from vard_http.store import Command as StoreCommand
-from vard_http.store import Set, StoreError, Sync, apply, decode, encode
+from vard_http.store import (
+    Image,
+    Set,
+    Store,
+    StoreError,
+    Sync,
+    apply,
+    decode,
+    digest_in_slices,
+    encode,
+    read_image,
+    write_image,
+)
 from vard_http.store.command import rooted
 
 Command: TypeAlias = StoreCommand | Authored | ClientRequest | PartCommand
@@ -35,7 +49,7 @@ SWEPT_NODES: Final = 2000
 """So many nodes one `sync` removes, in about 10 ms; more if they expire at the same nanosecond."""
 
 
-class ServerMachine(MachineState):
+class ServerMachine:
     """The machine (`protocol.Machine`) of a member of a cluster."""
 
     _partly_swept: int | None = None
@@ -46,7 +60,12 @@ class ServerMachine(MachineState):
     """Whether the members of `_asked` know who asks for writes of v2."""
 
     def __init__(self, parts: Sequence[Part] = ()) -> None:
-        super().__init__(parts)
+        """`parts` are those that came after version 0.1; they are empty yet."""
+        self.store = Store()
+        self.clients = ClientCache()
+        self.parts = parts
+        self._by_kind = {kind: part for part in self.parts for kind in part.kinds}
+        self.cluster: Cluster = read_cluster(self.store)
         for part in parts:
             if isinstance(part, History):
                 self.store.recorder = part.record
@@ -152,3 +171,77 @@ class ServerMachine(MachineState):
 
     def tidy(self) -> bool:
         return self.store.sweep()
+
+    # Snapshots.
+
+    @property
+    def stored_bytes(self) -> int:
+        return self.store.size
+
+    @property
+    def snapshot_bytes(self) -> int:
+        return self.store.dump_size + self.clients.size + sum(part.size for part in self.parts)
+
+    @property
+    def own_snapshot_bytes(self) -> int:
+        later = sum(part.size for part in self.parts if not part.is_kept)
+        return self.store.dump_size + self.clients.size + later
+
+    @property
+    def has_later_parts(self) -> bool:
+        """Whether `freeze` has shares that version 0.1 does not know."""
+        return any(part.size for part in self.parts)
+
+    def freeze(self) -> Iterator[bytes]:
+        return chain(write_image(self.image()), self._freeze(kept=False))
+
+    def image(self) -> Image:
+        """What version 0.1 knows of it, at the moment of this call."""
+        return msgspec.structs.replace(self.store.freeze(), clients=self.clients.entries())
+
+    def freeze_kept(self) -> Iterator[bytes]:
+        return self._freeze(kept=True)
+
+    def freeze_later(self) -> Iterator[bytes]:
+        """The state of the later parts, at the moment of this call."""
+        return chain(self._freeze(kept=False), self._freeze(kept=True))
+
+    def _freeze(self, *, kept: bool) -> Iterator[bytes]:
+        chosen = [part for part in self.parts if part.is_kept is kept]
+        shares = [(next(iter(part.kinds)), part.freeze()) for part in chosen]
+        return (parts.seal(kind, data) for kind, share in shares for data in share)
+
+    def is_kept(self, chunk: bytes) -> bool:
+        kind = parts.share_of(chunk)
+        return kind in self._by_kind and self._by_kind[kind].is_kept
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        """Machine.restore. A part of which the chunks have no share is empty afterwards."""
+        absent = list(self.parts)
+        for kind, share in groupby(chunks, parts.share_of):
+            if not kind:
+                content = read_image(share)
+                self.clients = ClientCache.restored(content.clients)
+                self.store.adopt(content)
+            elif kind in self._by_kind:
+                part = self._by_kind[kind]
+                part.restore(map(parts.opened, share))
+                absent.remove(part)
+            else:
+                raise parts.unknown(kind)
+        for part in absent:
+            part.restore(())
+        self.cluster = read_cluster(self.store)
+
+    def digest(self) -> str:
+        return "".join(self.digest_in_slices())
+
+    def digest_in_slices(self) -> Iterator[str]:
+        """The digest's parts: of v2, then of the later parts that are not empty.
+
+        Between them empty texts, where others may have their turn. It is of the moment of this
+        call, although there may be writes meanwhile.
+        """
+        digests = [digest_in_slices(self.image()), *(part.digest() for part in self.parts)]
+        first = [next(digest) for digest in digests]
+        return (text for begun, rest in zip(first, digests, strict=True) for text in (begun, *rest))

@@ -1,28 +1,11 @@
 """What a request must be before it is proposed, or read (contract 2.3, 3.3 to 3.6)."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
-from vard_http.etcdpb.messages import (
-    DeleteRangeRequest,
-    LeaseGrantRequest,
-    PutRequest,
-    RangeRequest,
-    RequestOp,
-    SortTarget,
-    TxnRequest,
-)
-from vard_http.mvcc.errors import (
-    DUPLICATE_KEY,
-    EMPTY_KEY,
-    INVALID_SORT,
-    KEY_NOT_FOUND,
-    LEASE_NOT_FOUND,
-    LEASE_PROVIDED,
-    TOO_MANY_OPERATIONS,
-    VALUE_PROVIDED,
-)
+from vard_http.etcdpb import messages as pb
+from vard_http.mvcc import errors
 
 MAX_TXN_OPERATIONS: Final = 128
 """etcd's default of --max-txn-ops."""
@@ -31,72 +14,64 @@ MAX_NESTED_OPERATIONS: Final = 16_384
 """Operations of a transaction and of all within it; etcd has no such limit but its time."""
 
 
-def check_range(request: RangeRequest) -> None:
+def check_range(request: pb.RangeRequest) -> None:
     if not request.key:
-        raise EMPTY_KEY
-    if not 0 <= request.sort_target <= SortTarget.VALUE:
-        raise INVALID_SORT
+        raise errors.EMPTY_KEY
+    if not 0 <= request.sort_target <= pb.SortTarget.VALUE:
+        raise errors.INVALID_SORT
 
 
-def check_put(request: PutRequest) -> None:
+def check_put(request: pb.PutRequest) -> None:
     if not request.key:
-        raise EMPTY_KEY
+        raise errors.EMPTY_KEY
     if request.ignore_value and request.value:
-        raise VALUE_PROVIDED
+        raise errors.VALUE_PROVIDED
     if request.ignore_lease and request.lease:
-        raise LEASE_PROVIDED
+        raise errors.LEASE_PROVIDED
 
 
-def check_delete(request: DeleteRangeRequest) -> None:
+def check_delete(request: pb.DeleteRangeRequest) -> None:
     if not request.key:
-        raise EMPTY_KEY
+        raise errors.EMPTY_KEY
 
 
-def check_grant(request: LeaseGrantRequest) -> None:
+def check_grant(request: pb.LeaseGrantRequest) -> None:
     """Of a request whose missing ID and TTL have been filled in."""
     if not request.ID or request.TTL <= 0:
-        raise LEASE_NOT_FOUND
+        raise errors.LEASE_NOT_FOUND
 
 
 def added_bytes(request: object) -> int:
     """What a request may add to the store, as etcd reckons it before it looks at its fields."""
-    if type(request) is PutRequest:
+    if type(request) is pb.PutRequest:
         return 256 + len(request.key) + len(request.value)
-    if type(request) is TxnRequest:
+    if type(request) is pb.TxnRequest:
         return max(sum(map(_added, request.success)), sum(map(_added, request.failure)))
-    return 64 if type(request) is LeaseGrantRequest else 0
+    return 64 if type(request) is pb.LeaseGrantRequest else 0
 
 
-def _added(operation: RequestOp) -> int:
+def _added(operation: pb.RequestOp) -> int:
     return added_bytes(operation.request_put or operation.request_txn)
 
 
-def check_txn(request: TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> None:
+def check_txn(request: pb.TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> None:
     """`limit` is that of compares, and of operations in each branch."""
     if _check_fields(request, limit) > MAX_NESTED_OPERATIONS:
-        raise TOO_MANY_OPERATIONS
+        raise errors.TOO_MANY_OPERATIONS
     for branch in (request.success, request.failure):
         if len(branch) > 1 or (branch and branch[0].request_txn is not None):
             _written(branch)
 
 
-def operations(request: TxnRequest) -> Iterator[RequestOp]:
-    """All operations of a transaction, also those of transactions within it."""
-    for operation in (*request.success, *request.failure):
-        yield operation
-        if operation.request_txn is not None:
-            yield from operations(operation.request_txn)
-
-
-def _check_fields(request: TxnRequest, limit: int) -> int:
+def _check_fields(request: pb.TxnRequest, limit: int) -> int:
     """Returns how many operations there are, with those of transactions within."""
     count = len(request.success) + len(request.failure)
     most = max(len(request.compare), len(request.success), len(request.failure))
     if most > limit:
-        raise TOO_MANY_OPERATIONS
+        raise errors.TOO_MANY_OPERATIONS
     for compare in request.compare:
         if not compare.key:
-            raise EMPTY_KEY
+            raise errors.EMPTY_KEY
     for operation in (*request.success, *request.failure):
         if operation.request_range is not None:
             check_range(operation.request_range)
@@ -107,7 +82,7 @@ def _check_fields(request: TxnRequest, limit: int) -> int:
         elif operation.request_txn is not None:
             count += _check_fields(operation.request_txn, limit - most)
         else:
-            raise KEY_NOT_FOUND
+            raise errors.KEY_NOT_FOUND
     return count
 
 
@@ -145,7 +120,7 @@ class _Deletions:
         return at > 0 and key < self._ends[at - 1]
 
 
-def _written(branch: Sequence[RequestOp]) -> tuple[set[bytes], _Deletions]:
+def _written(branch: Sequence[pb.RequestOp]) -> tuple[set[bytes], _Deletions]:
     """The keys that a branch puts, and the ranges that it deletes.
 
     Raises DUPLICATE_KEY where they meet. As in etcd, a range_end of one zero byte is a key like any
@@ -173,7 +148,7 @@ def _written(branch: Sequence[RequestOp]) -> tuple[set[bytes], _Deletions]:
 
 def _joined(puts: set[bytes], more: set[bytes], deletions: _Deletions) -> set[bytes]:
     if not puts.isdisjoint(more) or (deletions and any(key in deletions for key in more)):
-        raise DUPLICATE_KEY
+        raise errors.DUPLICATE_KEY
     return _united(puts, more)
 
 

@@ -35,24 +35,22 @@ class Interests(Generic[W]):
 
     def add(self, watcher: W, key: bytes, range_end: bytes) -> None:
         self._all[watcher] = None
-        if (found := self._places(key, range_end)) is None:
+        if (places := self._places(key, range_end)) is None:
             self._ranges[watcher] = bounds(key, range_end)
         else:
-            places, name = found
-            places.setdefault(name, {})[watcher] = None
+            places.setdefault(key, {})[watcher] = None
 
     def remove(self, watcher: W, key: bytes, range_end: bytes) -> None:
         """Forget a watcher that was added with this range."""
         del self._all[watcher]
-        if (found := self._places(key, range_end)) is None:
+        if (places := self._places(key, range_end)) is None:
             del self._ranges[watcher]
             return
-        places, name = found
-        del places[name][watcher]
-        if not places[name]:
-            del places[name]
+        del places[key][watcher]
+        if not places[key]:
+            del places[key]
             if range_end and not places:
-                del self._beginnings[len(name)]
+                del self._beginnings[len(key)]
 
     def of(self, key: bytes) -> Iterator[W]:
         """Who watches `key`; nobody may come or go meanwhile."""
@@ -65,12 +63,8 @@ class Interests(Generic[W]):
             if first <= key and (end is None or key < end):
                 yield watcher
 
-    def _places(
-        self, key: bytes, range_end: bytes
-    ) -> tuple[dict[bytes, dict[W, None]], bytes] | None:
-        """Where a range is kept that is one key or a prefix, and under which name."""
+    def _places(self, key: bytes, range_end: bytes) -> dict[bytes, dict[W, None]] | None:
+        """Where a range is kept that is one key or a prefix."""
         if not range_end:
-            return self._keys, key
-        if has_place(key, range_end):
-            return self._beginnings.setdefault(len(key), {}), key
-        return None
+            return self._keys
+        return self._beginnings.setdefault(len(key), {}) if has_place(key, range_end) else None

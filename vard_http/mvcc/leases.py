@@ -29,17 +29,13 @@ class Lease(msgspec.Struct, gc=False):
     keys: set[bytes] = msgspec.field(default_factory=set)
 
 
-def _ignore(_: Lease) -> None:
-    """For members who do not lead."""
-
-
 class Leases:
     """The leases of the cluster; the leader is told of each that is granted or ends."""
 
     def __init__(self) -> None:
         self._leases: dict[int, Lease] = {}
-        self.on_grant: Callable[[Lease], None] = _ignore
-        self.on_end: Callable[[Lease], None] = _ignore
+        self.on_grant: Callable[[Lease], None] = lambda _: None
+        self.on_end: Callable[[Lease], None] = lambda _: None
 
     def __iter__(self) -> Iterator[Lease]:
         return iter(self._leases.values())

@@ -6,7 +6,7 @@ that have to start from another's: the facts first, then the rows in their order
 """
 
 import contextlib
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, takewhile
 from typing import Final
 
@@ -37,26 +37,19 @@ _decode_facts: Final = msgspec.msgpack.Decoder(_Facts).decode
 _decode_rows: Final = msgspec.msgpack.Decoder(list[Row]).decode
 
 
-def _ignore() -> None:
-    """For a member that is not at work yet."""
-
-
 class V3:
     """See machine.parts.Part. Nothing in it ends by itself: the leader has leases revoked."""
 
     is_kept = True
+    kinds = (KIND, ACCESS, PUTS)
 
     def __init__(self, rows: Rows) -> None:
         self.store = MvccStore(rows)
         self.hub = Hub(self.store.revisions)
-        self.on_work: Callable[[], None] = _ignore
+        self.on_work: Callable[[], None] = lambda: None
         """Called when there is something for `work` to do."""
         self._frozen = 0
         """How many snapshots are being made, for which no row may be dropped."""
-
-    @property
-    def kinds(self) -> Collection[str]:
-        return KIND, ACCESS, PUTS
 
     @property
     def size(self) -> int:

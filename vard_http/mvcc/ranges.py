@@ -6,14 +6,7 @@ from heapq import merge
 from itertools import chain, islice
 from typing import Any, Final
 
-from vard_http.etcdpb.messages import (
-    RangeRequest,
-    RangeResponse,
-    ResponseHeader,
-    SortOrder,
-    SortTarget,
-)
-from vard_http.mvcc.errors import COMPACTED
+from vard_http.etcdpb import messages as pb
 from vard_http.mvcc.keys import bounds
 from vard_http.mvcc.keyvalue import Fields, fields_of, without_value
 from vard_http.mvcc.revisions import Revisions
@@ -31,57 +24,59 @@ class Pause(enum.Enum):
 
 
 _TARGETS: Final[dict[int, Callable[[Fields], int | bytes]]] = {
-    SortTarget.VERSION: lambda fields: fields.version,
-    SortTarget.CREATE: lambda fields: fields.created,
-    SortTarget.MOD: lambda fields: fields.modified,
-    SortTarget.VALUE: lambda fields: fields.value,
+    pb.SortTarget.VERSION: lambda fields: fields.version,
+    pb.SortTarget.CREATE: lambda fields: fields.created,
+    pb.SortTarget.MOD: lambda fields: fields.modified,
+    pb.SortTarget.VALUE: lambda fields: fields.value,
 }
 
 
-def read_range(revisions: Revisions, request: RangeRequest) -> RangeResponse:
+def read_range(revisions: Revisions, request: pb.RangeRequest) -> pb.RangeResponse:
     """The answer to a request whose revision can be read. Raises Busy."""
     if (answer := read_key(revisions, request)) is not None:
         return answer
     for step in read_in_slices(revisions, request):
         if step is Pause.BUSY:
             raise Busy
-        if isinstance(step, RangeResponse):
+        if isinstance(step, pb.RangeResponse):
             break
-    assert isinstance(step, RangeResponse)
+    assert isinstance(step, pb.RangeResponse)
     return step
 
 
-def read_key(revisions: Revisions, request: RangeRequest) -> RangeResponse | None:
+def read_key(revisions: Revisions, request: pb.RangeRequest) -> pb.RangeResponse | None:
     """The answer to the usual request, for one key as it is; None to others. Raises Busy."""
     special = request.range_end or request.revision > 0 or request.count_only or request.keys_only
     if special or _is_filtered(request):
         return None
-    header = ResponseHeader(revision=revisions.current)
+    header = pb.ResponseHeader(revision=revisions.current)
     item = revisions.living(request.key)
     if item is None:
-        return RangeResponse(header=header)
-    return RangeResponse(header=header, kvs=(revisions.newest(item),), count=1)
+        return pb.RangeResponse(header=header)
+    return pb.RangeResponse(header=header, kvs=(revisions.newest(item),), count=1)
 
 
-def read_in_slices(revisions: Revisions, request: RangeRequest) -> Iterator[RangeResponse | Pause]:
+def read_in_slices(
+    revisions: Revisions, request: pb.RangeRequest
+) -> Iterator[pb.RangeResponse | Pause]:
     """As `read_range`, with pauses in which there may be writes; the answer is of the beginning.
 
     Raises StatusError if the revision is compacted meanwhile.
     """
-    header = ResponseHeader(revision=revisions.current)
+    header = pb.ResponseHeader(revision=revisions.current)
     revision = request.revision if request.revision > 0 else revisions.current
     count = None
     if revision == revisions.current:
         count = revisions.count(request.key, request.range_end)
         if request.count_only or not count:
-            yield RangeResponse(header=header, count=count)
+            yield pb.RangeResponse(header=header, count=count)
             return
     limit = max(0, request.limit)
     filtered = _is_filtered(request)
     enough = None
     if request.count_only:
         enough = 0
-    elif limit and not filtered and request.sort_order == SortOrder.NONE:
+    elif limit and not filtered and request.sort_order == pb.SortOrder.NONE:
         # One more than asked tells whether there is more. An order by something else than the key
         # is then one of these keys only, as in etcd.
         enough = limit + 1
@@ -97,7 +92,7 @@ def read_in_slices(revisions: Revisions, request: RangeRequest) -> Iterator[Rang
             del stamps[enough - found :]
         while (kvs := _kvs(revisions, stamps)) is None:
             yield Pause.BUSY
-            _check(revisions, revision)
+            revisions.check(revision)
         if filtered:
             kvs = [kv for kv in kvs if _passes(fields_of(kv), request)]
         found += len(kvs)
@@ -105,7 +100,7 @@ def read_in_slices(revisions: Revisions, request: RangeRequest) -> Iterator[Rang
         runs.append(kvs)
         if next_key is not None:
             yield Pause.SLICE
-            _check(revisions, revision)
+            revisions.check(revision)
     kvs = []
     ordered = islice(_merged(runs, request), limit or None)
     while part := list(islice(ordered, SLICE)):
@@ -113,7 +108,7 @@ def read_in_slices(revisions: Revisions, request: RangeRequest) -> Iterator[Rang
             yield Pause.SLICE
         kvs += map(without_value, part) if request.keys_only else part
     count = seen if count is None else count
-    yield RangeResponse(header=header, kvs=kvs, more=0 < limit < found, count=count)
+    yield pb.RangeResponse(header=header, kvs=kvs, more=0 < limit < found, count=count)
 
 
 def _kvs(revisions: Revisions, stamps: Sequence[int]) -> list[bytes] | None:
@@ -124,12 +119,7 @@ def _kvs(revisions: Revisions, stamps: Sequence[int]) -> list[bytes] | None:
         return None
 
 
-def _check(revisions: Revisions, revision: int) -> None:
-    if revision < revisions.compacted:
-        raise COMPACTED
-
-
-def _is_filtered(request: RangeRequest) -> bool:
+def _is_filtered(request: pb.RangeRequest) -> bool:
     return bool(
         request.max_mod_revision
         or request.min_mod_revision
@@ -138,7 +128,7 @@ def _is_filtered(request: RangeRequest) -> bool:
     )
 
 
-def _passes(fields: Fields, request: RangeRequest) -> bool:
+def _passes(fields: Fields, request: pb.RangeRequest) -> bool:
     return (
         (not request.max_mod_revision or fields.modified <= request.max_mod_revision)
         and (not request.min_mod_revision or fields.modified >= request.min_mod_revision)
@@ -147,29 +137,29 @@ def _passes(fields: Fields, request: RangeRequest) -> bool:
     )
 
 
-def _sort(kvs: list[bytes], request: RangeRequest) -> None:
+def _sort(kvs: list[bytes], request: pb.RangeRequest) -> None:
     """Order what is in the order of keys; unknown orders change nothing."""
-    descending = request.sort_order == SortOrder.DESCEND
+    descending = request.sort_order == pb.SortOrder.DESCEND
     if (rank := _rank(request)) is not None:
         kvs.sort(key=rank, reverse=descending)
-    elif descending and request.sort_target == SortTarget.KEY:
+    elif descending and request.sort_target == pb.SortTarget.KEY:
         kvs.reverse()
 
 
-def _rank(request: RangeRequest) -> Callable[[bytes], Any] | None:
+def _rank(request: pb.RangeRequest) -> Callable[[bytes], Any] | None:
     """By what to sort, if not by the key."""
-    known = request.sort_order in (SortOrder.NONE, SortOrder.ASCEND, SortOrder.DESCEND)
-    if request.sort_target == SortTarget.KEY or not known:
+    known = request.sort_order in (pb.SortOrder.NONE, pb.SortOrder.ASCEND, pb.SortOrder.DESCEND)
+    if request.sort_target == pb.SortTarget.KEY or not known:
         return None
     target = _TARGETS[request.sort_target]
     return lambda kv: target(fields_of(kv))
 
 
-def _merged(runs: list[list[bytes]], request: RangeRequest) -> Iterator[bytes]:
+def _merged(runs: list[list[bytes]], request: pb.RangeRequest) -> Iterator[bytes]:
     """All of `runs`, each of which is in order."""
-    descending = request.sort_order == SortOrder.DESCEND
+    descending = request.sort_order == pb.SortOrder.DESCEND
     if len(runs) > 1 and (rank := _rank(request)) is not None:
         return merge(*runs, key=rank, reverse=descending)
-    if descending and request.sort_target == SortTarget.KEY:
+    if descending and request.sort_target == pb.SortTarget.KEY:
         runs.reverse()
     return chain.from_iterable(runs)

@@ -28,13 +28,7 @@ from typing import Final
 
 from vard_http.mvcc.errors import COMPACTED, FUTURE_REVISION
 from vard_http.mvcc.keys import Item, KeyIndex, bounds
-from vard_http.mvcc.keyvalue import (
-    encode_deletion,
-    encode_end,
-    encode_kv,
-    fields_of,
-    life_of,
-)
+from vard_http.mvcc.keyvalue import encode_deletion, encode_end, encode_kv, fields_of, life_of
 from vard_http.mvcc.rows import REVISION_SHIFT, Busy, Row, Rows
 
 FIRST_REVISION: Final = 1
@@ -145,19 +139,6 @@ class Revisions:
         if 0 < revision < self.compacted:
             raise COMPACTED
 
-    def select(self, key: bytes, range_end: bytes, revision: int = 0) -> Iterator[int]:
-        """The stamps of the keys in a range that existed at `revision`, in the order of keys."""
-        first, end = bounds(key, range_end)
-        if revision <= 0 or revision == self.current:
-            for item in self._index.living(first, end):
-                yield item.last
-            return
-        behind = revision + 1 << REVISION_SHIFT
-        for item in self._index.between(first, end):
-            stamp = item.before(behind)
-            if not stamp & 1:
-                yield stamp
-
     def some(
         self, first: bytes, end: bytes | None, revision: int, most: int
     ) -> tuple[list[int], bytes | None]:
@@ -178,11 +159,9 @@ class Revisions:
                 stamps.append(stamp)
         return stamps, items[-1].key + b"\0" if len(items) == most else None
 
-    def count(self, key: bytes, range_end: bytes, revision: int = 0) -> int:
-        """How many keys `select` would give."""
-        if revision <= 0 or revision == self.current:
-            return self._index.alive(*bounds(key, range_end))
-        return sum(1 for _ in self.select(key, range_end, revision))
+    def count(self, key: bytes, range_end: bytes) -> int:
+        """How many keys of a range exist now."""
+        return self._index.alive(*bounds(key, range_end))
 
     def exists(self, row: Row, revision: int) -> bool:
         """Whether a change is what its key has at `revision`, which is not before it."""

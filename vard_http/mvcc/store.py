@@ -163,7 +163,7 @@ class MvccStore:
         if keeps and self.revisions.living(request.key) is None:
             raise KEY_NOT_FOUND
         response = self._put(request)
-        self._commit()
+        self.changes = self.revisions.commit()
         return response
 
     def delete_range(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse | None:
@@ -179,7 +179,7 @@ class MvccStore:
         response = pb.DeleteRangeResponse(
             header=self._header(), deleted=revisions.changed, prev_kvs=before
         )
-        self._commit()
+        self.changes = self.revisions.commit()
         return response
 
     def txn(self, request: pb.TxnRequest) -> pb.TxnResponse:
@@ -190,7 +190,7 @@ class MvccStore:
         response = self._run(chosen)
         self.done.txns += len(response.responses) > 1  # as etcd counts them
         response.header = self._header()
-        self._commit()
+        self.changes = self.revisions.commit()
         return response
 
     def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse:
@@ -230,16 +230,13 @@ class MvccStore:
         self.leases.end(lease)
         self.revisions.rows.set(f"{_LEASE}{lease.id}", None)
         response = pb.LeaseRevokeResponse(header=self._header())
-        self._commit()
+        self.changes = self.revisions.commit()
         return response
 
     # Within a write.
 
     def _header(self) -> pb.ResponseHeader:
         return pb.ResponseHeader(revision=self.revisions.current)
-
-    def _commit(self) -> None:
-        self.changes = self.revisions.commit()
 
     def _put(self, request: pb.PutRequest) -> pb.PutResponse:
         self.done.puts += 1

@@ -12,15 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from vard_http.etcdpb.messages import (
-    Compare,
-    CompareResult,
-    CompareTarget,
-    DeleteRangeRequest,
-    RangeRequest,
-    RequestOp,
-    TxnRequest,
-)
+from vard_http.etcdpb import messages as pb
 from vard_http.mvcc.errors import COMPACTED, FUTURE_REVISION, KEY_NOT_FOUND, TOO_MANY_KEYS
 from vard_http.mvcc.keys import Item
 from vard_http.mvcc.keyvalue import fields_of
@@ -32,18 +24,18 @@ MAX_KEYS: Final = 100_000
 _MISSING: Final = Item(b"")
 
 _NUMBERS: Final[dict[int, tuple[Callable[[Item], int], str]]] = {
-    CompareTarget.VERSION: (attrgetter("version"), "version"),
-    CompareTarget.CREATE: (attrgetter("created"), "create_revision"),
-    CompareTarget.MOD: (modified, "mod_revision"),
-    CompareTarget.LEASE: (attrgetter("lease"), "lease"),
+    pb.CompareTarget.VERSION: (attrgetter("version"), "version"),
+    pb.CompareTarget.CREATE: (attrgetter("created"), "create_revision"),
+    pb.CompareTarget.MOD: (modified, "mod_revision"),
+    pb.CompareTarget.LEASE: (attrgetter("lease"), "lease"),
 }
 """By target: what is compared of a key, and with which field of the Compare."""
 
 _RESULTS: Final[dict[int, Callable[[Any, Any], bool]]] = {
-    CompareResult.EQUAL: eq,
-    CompareResult.NOT_EQUAL: ne,
-    CompareResult.GREATER: gt,
-    CompareResult.LESS: lt,
+    pb.CompareResult.EQUAL: eq,
+    pb.CompareResult.NOT_EQUAL: ne,
+    pb.CompareResult.GREATER: gt,
+    pb.CompareResult.LESS: lt,
 }
 
 
@@ -51,16 +43,16 @@ class Chosen(msgspec.Struct, gc=False):
     """The branch that is to run; `within` has what is chosen of each operation that is a txn."""
 
     succeeded: bool
-    operations: Sequence[RequestOp]
+    operations: Sequence[pb.RequestOp]
     within: "dict[int, Chosen]"
 
 
-def check_ranges(revisions: Revisions, request: TxnRequest, left: int) -> int:
+def check_ranges(revisions: Revisions, request: pb.TxnRequest, left: int) -> int:
     """Raises StatusError if there are more than `left` keys to look at; how many are still left.
 
     Other things wait meanwhile. Only living keys count, of which all members have the same.
     """
-    ranges: list[Compare | RangeRequest | DeleteRangeRequest | None] = [*request.compare]
+    ranges: list[pb.Compare | pb.RangeRequest | pb.DeleteRangeRequest | None] = [*request.compare]
     for operation in (*request.success, *request.failure):
         if operation.request_txn is not None:
             left = check_ranges(revisions, operation.request_txn, left)
@@ -74,7 +66,7 @@ def check_ranges(revisions: Revisions, request: TxnRequest, left: int) -> int:
     return left
 
 
-def choose(revisions: Revisions, request: TxnRequest) -> Chosen:
+def choose(revisions: Revisions, request: pb.TxnRequest) -> Chosen:
     """Evaluate the comparisons."""
     succeeded = all(_holds(revisions, compare) for compare in request.compare)
     operations = request.success if succeeded else request.failure
@@ -103,7 +95,7 @@ def check_chosen(revisions: Revisions, leases: Leases, chosen: Chosen) -> None:
                 raise COMPACTED
 
 
-def _flat(chosen: Chosen) -> Iterator[RequestOp]:
+def _flat(chosen: Chosen) -> Iterator[pb.RequestOp]:
     for number, operation in enumerate(chosen.operations):
         if number in chosen.within:
             yield from _flat(chosen.within[number])
@@ -111,23 +103,23 @@ def _flat(chosen: Chosen) -> Iterator[RequestOp]:
             yield operation
 
 
-def _holds(revisions: Revisions, compare: Compare) -> bool:
+def _holds(revisions: Revisions, compare: pb.Compare) -> bool:
     """Whether every key in the range compares so; a range without keys counts as one of zeros."""
     items = revisions.living_between(compare.key, compare.range_end)
     if len(items) == 1:
         return _compares(revisions, items[0], compare)
     if items:
         return all(_compares(revisions, item, compare) for item in items)
-    return compare.target != CompareTarget.VALUE and _compares(revisions, _MISSING, compare)
+    return compare.target != pb.CompareTarget.VALUE and _compares(revisions, _MISSING, compare)
 
 
-def _compares(revisions: Revisions, item: Item, compare: Compare) -> bool:
+def _compares(revisions: Revisions, item: Item, compare: pb.Compare) -> bool:
     """An operand that is not given is zero; unknown targets are equal, unknown results hold."""
     ours: Any = 0
     theirs: Any = 0
     if compare.target in _NUMBERS:
         of_key, operand = _NUMBERS[compare.target]
         ours, theirs = of_key(item), getattr(compare, operand) or 0
-    elif compare.target == CompareTarget.VALUE:
+    elif compare.target == pb.CompareTarget.VALUE:
         ours, theirs = fields_of(revisions.newest(item)).value, compare.value or b""
     return compare.result not in _RESULTS or _RESULTS[compare.result](ours, theirs)

@@ -18,13 +18,8 @@ All watches together may take MAX_HELD bytes; more are refused.
 from collections.abc import Iterator, Sequence
 from typing import Final, Protocol
 
-from vard_http.etcdpb.messages import (
-    FilterType,
-    ResponseHeader,
-    WatchCreateRequest,
-    WatchRequest,
-    WatchResponse,
-)
+from vard_http.etcdpb import messages as pb
+from vard_http.etcdpb.messages import ResponseHeader, WatchResponse
 from vard_http.etcdpb.protobuf import encode, varint
 from vard_http.mvcc.interests import Interests, has_place
 from vard_http.mvcc.keys import bounds
@@ -72,7 +67,7 @@ class Client(Protocol):
 class RangeWatcher:
     """One watch of a stream."""
 
-    def __init__(self, number: int, request: WatchCreateRequest, stream: "WatchStream") -> None:
+    def __init__(self, number: int, request: pb.WatchCreateRequest, stream: "WatchStream") -> None:
         self.number = number
         self.encoded_number = encode(WatchResponse(watch_id=number))
         self.stream = stream
@@ -84,8 +79,8 @@ class RangeWatcher:
         self.progress_notify = request.progress_notify
         self.quiet = True
         """Whether there was no event since the last look for `progress_notify`."""
-        self._no_put = FilterType.NOPUT in request.filters
-        self._no_delete = FilterType.NODELETE in request.filters
+        self._no_put = pb.FilterType.NOPUT in request.filters
+        self._no_delete = pb.FilterType.NODELETE in request.filters
 
     @property
     def held(self) -> int:
@@ -279,7 +274,7 @@ class WatchStream:
             self._forget(watcher)
         self._watchers.clear()
 
-    def receive(self, request: WatchRequest) -> None:
+    def receive(self, request: pb.WatchRequest) -> None:
         """Carry out a request; one without content is ignored."""
         if request.create_request is not None:
             self._create(request.create_request)
@@ -297,7 +292,7 @@ class WatchStream:
         """Answer a request for a watch that cannot be."""
         self._send(WatchResponse(watch_id=-1, created=True, canceled=True, cancel_reason=reason))
 
-    def _create(self, request: WatchCreateRequest) -> None:
+    def _create(self, request: pb.WatchCreateRequest) -> None:
         # An empty key stands for the first one there can be.
         request.key = request.key or b"\0"
         first, end = bounds(request.key, request.range_end)
@@ -370,12 +365,10 @@ class WatchStream:
     def notify(self) -> None:
         """Once an interval: tell watchers without events how far they are, if they want it."""
         for watcher in self._watchers.values():
-            if watcher.progress_notify and watcher.quiet and self._is_in_step(watcher):
+            in_step = watcher.next_revision != COMPACTED and not self._hub.is_behind(watcher)
+            if watcher.progress_notify and watcher.quiet and in_step:
                 self._send(WatchResponse(watch_id=watcher.number))
             watcher.quiet = True
-
-    def _is_in_step(self, watcher: RangeWatcher) -> bool:
-        return watcher.next_revision != COMPACTED and not self._hub.is_behind(watcher)
 
 
 def _parts(events: list[bytes], limit: int) -> Iterator[list[bytes]]:

@@ -7,17 +7,10 @@ from typing import TYPE_CHECKING
 import msgspec
 import structlog
 
+from vard_http import raft
 from vard_http.machine import REQUEST_NUMBER_BYTES, UnknownCommand, decode_reason
 from vard_http.node.membership import admissible
-from vard_http.raft import (
-    CONFIGURATION,
-    NORMAL,
-    Change,
-    Proposal,
-    Propose,
-    decode_change,
-    encode_change,
-)
+from vard_http.raft import CONFIGURATION, NORMAL, Change, Proposal, Propose
 
 if TYPE_CHECKING:
     from vard_http.machine import Machine
@@ -45,7 +38,7 @@ class Admission:
 
     def propose_change(self, change: Change) -> None:
         """Have a change of members made; it is lost if there is no leader who can make it now."""
-        self.changes.append(Proposal(CONFIGURATION, encode_change(change)))
+        self.changes.append(Proposal(CONFIGURATION, raft.encode_change(change)))
         self._replica.schedule()
 
     def receive(self, source: int, message: Propose, now: float) -> None:
@@ -78,7 +71,7 @@ class Admission:
             if proposal.kind == NORMAL:
                 self._machine.check(proposal.data[REQUEST_NUMBER_BYTES:])
             else:
-                decode_reason(decode_change(proposal.data).context)
+                decode_reason(raft.decode_change(proposal.data).context)
         except (UnknownCommand, ValueError, msgspec.MsgspecError, RecursionError):
             return False
         return proposal.kind in (NORMAL, CONFIGURATION)

@@ -6,6 +6,7 @@ Observing is on the hot path and costs an addition or two; reading does the arit
 from bisect import bisect_left
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from math import sqrt
 from typing import Final
 
@@ -35,8 +36,6 @@ IDLE_SECONDS: Final = 1.0
 class Histogram:
     """How often something took how long; `counts` has one more place than there are bounds."""
 
-    __slots__ = ("bounds", "counts", "total")
-
     def __init__(self, bounds: Sequence[float]) -> None:
         self.bounds = bounds
         self.counts = [0] * (len(bounds) + 1)
@@ -50,8 +49,6 @@ class Histogram:
 
 class Rate:
     """Messages and bytes a second over the last WINDOW notes (contract 12.2)."""
-
-    __slots__ = ("_notes",)
 
     def __init__(self) -> None:
         self._notes: deque[tuple[float, int, int]] = deque(maxlen=WINDOW)
@@ -101,19 +98,17 @@ class Metrics:
                 self.round_trips[member].observe(seconds)
 
 
+@dataclass(slots=True)
 class Latency:
     """Round trips to one follower in milliseconds, and how many appends were answered or lost."""
 
-    __slots__ = ("_squares", "_total", "current", "fail", "maximum", "minimum", "success")
-
-    def __init__(self) -> None:
-        self.current = 0.0
-        self.minimum = float(1 << 63)
-        self.maximum = 0.0
-        self.success = 0
-        self.fail = 0
-        self._total = 0.0
-        self._squares = 0.0
+    current: float = 0.0
+    minimum: float = float(1 << 63)
+    maximum: float = 0.0
+    success: int = 0
+    fail: int = 0
+    _total: float = 0.0
+    _squares: float = 0.0
 
     def answered(self, seconds: float) -> None:
         """An append was answered after so long."""

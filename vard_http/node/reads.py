@@ -32,8 +32,6 @@ class LinearizableReads:
     may still be on its way, and must not let one of this run see the past.
     """
 
-    __slots__ = ("_batches", "_context", "_new")
-
     def __init__(self, first: int) -> None:
         self._context = first
         self._new: list[WaitingRead] = []

@@ -20,14 +20,14 @@ from vard_http.node.leadership import Leadership
 from vard_http.node.loop import TurnLoop
 from vard_http.node.measures import Metrics, Traffic
 from vard_http.node.presence import Presence
-from vard_http.node.proposing import Proposals, outcome_of
+from vard_http.node.proposing import Done, Proposals, outcome_of
 from vard_http.node.quota import Quota, free_bytes
 from vard_http.node.reads import LinearizableReads, ReadDone
 from vard_http.node.reconfiguration import Reconfiguration
 from vard_http.node.settings import Clock, ReplicaSettings
 from vard_http.node.snapshotting import Snapshotting
 from vard_http.raft import Raft
-from vard_http.storage import Storage, StorageError
+from vard_http.storage import Storage
 from vard_http.transport import Handshake, Line, Transport, check
 
 log = structlog.get_logger("node")
@@ -66,12 +66,8 @@ class Replica(Generic[M]):
         self.metrics = Metrics()
         self.storage = storage
         """The data directory; for others to read only."""
-        self.quota = Quota(
-            machine,
-            settings.quota_bytes,
-            functools.partial(free_bytes, settings.data_dir),
-            storage.space,
-        )
+        free = functools.partial(free_bytes, settings.data_dir)
+        self.quota = Quota(machine, settings.quota_bytes, free, storage.space)
         self._snapshotting = Snapshotting(
             raft,
             storage,
@@ -141,19 +137,13 @@ class Replica(Generic[M]):
 
         Reads go on meanwhile, but this member takes no part in the cluster.
         """
-        loop = asyncio.get_running_loop()
-        done: asyncio.Future[StorageError | None] = loop.create_future()
+        in_loop = asyncio.get_running_loop().call_soon_threadsafe
 
-        def tell(error: StorageError | None) -> None:
-            if not done.done():
-                done.set_result(error)
+        def ask(done: Done) -> None:
+            self._snapshotting.defragmenting.append(lambda error: in_loop(done, error))
+            self.schedule()
 
-        self._snapshotting.defragmenting.append(
-            lambda error: loop.call_soon_threadsafe(tell, error)
-        )
-        self.schedule()
-        if (error := await done) is not None:
-            raise error
+        await outcome_of(ask)
 
     async def caught_up(self) -> None:
         """Wait until all that was acknowledged anywhere is applied here. Raises ReplicaError."""

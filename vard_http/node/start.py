@@ -11,6 +11,7 @@ from pathlib import Path
 
 import structlog
 
+from vard_http import raft
 from vard_http.config import Config, check_bootstrap
 from vard_http.config.identity import cluster_id, format_id, member_id
 from vard_http.machine import Reason, ServerMachine, encode_reason
@@ -20,29 +21,13 @@ from vard_http.node.errors import StartError
 from vard_http.node.joining import MakeContext, is_bootstrapped, join
 from vard_http.node.replica import Replica
 from vard_http.node.settings import Clock, ReplicaSettings
-from vard_http.raft import (
-    CONFIGURATION,
-    Chance,
-    Change,
-    Configuration,
-    ConfigurationData,
-    Entry,
-    HardState,
-    Raft,
-    Recovered,
-    Settings,
-    SnapshotMeta,
-    changed,
-    decode_data,
-    encode_data,
-)
 from vard_http.storage import Durable, Identity, Storage, exists, open_storage
 from vard_http.store import Store
 from vard_http.transport import Transport
 
 log = structlog.get_logger("start")
 
-NOTHING = SnapshotMeta(0, 0, Configuration(()))
+NOTHING = raft.SnapshotMeta(0, 0, raft.Configuration(()))
 
 HISTORY_SHARE = 32
 """The history of keys takes a 32nd of the disk at most: snapshots have it once more."""
@@ -94,7 +79,7 @@ def start_replica(
             data_dir=config.data_dir,
             claimed_version=config.claim_version,
         ),
-        Settings(
+        raft.Settings(
             heartbeat_interval=config.heartbeat_interval,
             election_timeout=config.election_timeout,
             pre_vote=config.pre_vote,
@@ -110,11 +95,11 @@ def start_replica(
 
 def resume(
     settings: ReplicaSettings,
-    core: Settings,
+    core: raft.Settings,
     storage: Storage,
     recovered: Durable,
     transport: Transport,
-    chance: Chance,
+    chance: raft.Chance,
     clock: Clock,
 ) -> ServerReplica:
     """A replica that goes on from what `storage` has `recovered`; not yet at work.
@@ -126,17 +111,17 @@ def resume(
     if recovered.snapshot is not None:
         machine.restore(storage.read_snapshot(snapshot))
     identity = storage.identity
-    state = Recovered(recovered.hard_state, snapshot, recovered.entries)
-    raft = Raft(identity.node_id, state, core, chance, int(clock.monotonic() * 1000))
+    state = raft.Recovered(recovered.hard_state, snapshot, recovered.entries)
+    server = raft.Raft(identity.node_id, state, core, chance, int(clock.monotonic() * 1000))
     log.info(
         "member",
         id=format_id(identity.node_id),
         cluster=format_id(identity.cluster_id),
-        term=raft.term,
-        commit=raft.commit_index,
+        term=server.term,
+        commit=server.commit_index,
         snapshot=snapshot.index,
     )
-    return ServerReplica(settings, raft, storage, machine, transport, snapshot.index, clock)
+    return ServerReplica(settings, server, storage, machine, transport, snapshot.index, clock)
 
 
 def _resolve(address: str) -> str:
@@ -168,18 +153,18 @@ def _identity(config: Config, make_context: MakeContext) -> Identity:
     return Identity(cluster_id(members), me, config.name)
 
 
-def bootstrap_entries(members: Mapping[int, Iterable[str]]) -> list[Entry]:
+def bootstrap_entries(members: Mapping[int, Iterable[str]]) -> list[raft.Entry]:
     """The log that every member of a new cluster starts with: one entry a member, in term 1.
 
     `members` maps ids to peer URLs. All entries hold the whole configuration, for none of the
     servers exists before the others.
     """
-    configuration = Configuration(tuple(sorted(members)))
+    configuration = raft.Configuration(tuple(sorted(members)))
     entries = []
     for index, member in enumerate(configuration.voters, start=1):
-        change = Change("add", member, encode_reason(Reason(tuple(members[member]))))
-        data = encode_data(ConfigurationData(configuration, change))
-        entries.append(Entry(index=index, term=1, kind=CONFIGURATION, data=data))
+        change = raft.Change("add", member, encode_reason(Reason(tuple(members[member]))))
+        data = raft.encode_data(raft.ConfigurationData(configuration, change))
+        entries.append(raft.Entry(index=index, term=1, kind=raft.CONFIGURATION, data=data))
     return entries
 
 
@@ -192,7 +177,7 @@ def _begin(config: Config, storage: Storage) -> None:
     Raises StartError if the member's data directory was made with other settings.
     """
     if config.initial_cluster_state == "existing":
-        storage.append((), HardState(term=1, vote=0, commit=0))
+        storage.append((), raft.HardState(term=1, vote=0, commit=0))
         return
     members = _members(config)
     if storage.identity.cluster_id != cluster_id(members):
@@ -201,7 +186,7 @@ def _begin(config: Config, storage: Storage) -> None:
             " --initial-cluster flags are for another cluster; correct them or remove the directory"
         )
     entries = bootstrap_entries(members)
-    storage.append(entries, HardState(term=1, vote=0, commit=len(entries)))
+    storage.append(entries, raft.HardState(term=1, vote=0, commit=len(entries)))
 
 
 def force_new_cluster(storage: Storage, recovered: Durable) -> None:
@@ -216,23 +201,23 @@ def force_new_cluster(storage: Storage, recovered: Durable) -> None:
     snapshot = recovered.snapshot or NOTHING
     configuration, index = snapshot.configuration, snapshot.index
     for entry in recovered.entries:
-        if entry.index > index and entry.kind == CONFIGURATION:
-            configuration = decode_data(entry.data).configuration
+        if entry.index > index and entry.kind == raft.CONFIGURATION:
+            configuration = raft.decode_data(entry.data).configuration
         index = max(index, entry.index)
     if me not in configuration.voters + configuration.learners:
         raise StartError("cannot force a new cluster: this member's data do not show it in any")
     state = recovered.hard_state
     changes = [
-        Change("remove", node, encode_reason(Reason()))
+        raft.Change("remove", node, encode_reason(Reason()))
         for node in sorted(configuration.voters + configuration.learners)
         if node != me
     ]
     if me in configuration.learners:
-        changes.insert(0, Change("add", me))
+        changes.insert(0, raft.Change("add", me))
     entries = []
     for change in changes:
-        configuration, index = changed(configuration, change), index + 1
-        data = encode_data(ConfigurationData(configuration, change))
-        entries.append(Entry(index, state.term, CONFIGURATION, data))
-    storage.append(entries, HardState(state.term, state.vote, index))
+        configuration, index = raft.changed(configuration, change), index + 1
+        data = raft.encode_data(raft.ConfigurationData(configuration, change))
+        entries.append(raft.Entry(index, state.term, raft.CONFIGURATION, data))
+    storage.append(entries, raft.HardState(state.term, state.vote, index))
     log.warning("forcing a new cluster", member=format_id(me), commit_index=index)

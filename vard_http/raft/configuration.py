@@ -34,9 +34,8 @@ class ConfigurationData(msgspec.Struct, array_like=True, frozen=True):
     change: Change
 
 
-encode_change = msgspec.msgpack.Encoder().encode
+encode_change = encode_data = msgspec.msgpack.Encoder().encode
 decode_change = msgspec.msgpack.Decoder(Change).decode
-encode_data = msgspec.msgpack.Encoder().encode
 decode_data = msgspec.msgpack.Decoder(ConfigurationData).decode
 
 
@@ -57,8 +56,6 @@ def changed(configuration: Configuration, change: Change) -> Configuration:
         case "remove":
             voters.discard(change.node)
             learners.discard(change.node)
-        case "update":
-            pass
     if not voters:
         raise ChangeRefused("the last voter cannot be removed")
     return Configuration(tuple(sorted(voters)), tuple(sorted(learners)))

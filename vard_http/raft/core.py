@@ -6,6 +6,7 @@ until that returns None or one without `more`, each followed by `persisted` and 
 
 from collections.abc import Sequence
 
+from vard_http.raft import messages as msg
 from vard_http.raft.configuration import Change, ChangeRefused, decode_change
 from vard_http.raft.election import handle_timeout
 from vard_http.raft.log import batches
@@ -16,20 +17,7 @@ from vard_http.raft.membership import (
     propose_change,
     step_down_if_removed,
 )
-from vard_http.raft.messages import (
-    CONFIGURATION,
-    NOBODY,
-    AnyMessage,
-    Configuration,
-    Entry,
-    HardState,
-    InstallSnapshot,
-    Proposal,
-    Propose,
-    ReadIndex,
-    Ready,
-    SnapshotMeta,
-)
+from vard_http.raft.messages import CONFIGURATION, NOBODY, AnyMessage, Entry, Propose, Ready
 from vard_http.raft.reading import handle_read_index
 from vard_http.raft.replication import advance_commit_index, do_leader
 from vard_http.raft.snapshots import chunk_filled, snapshot_taken, take_waiting_chunk
@@ -76,7 +64,7 @@ class Raft:
         return self.state.last_applied
 
     @property
-    def configuration(self) -> Configuration:
+    def configuration(self) -> msg.Configuration:
         return self.state.log.configuration
 
     @property
@@ -107,7 +95,7 @@ class Raft:
         elif state.now >= state.election_deadline:
             handle_timeout(state)
 
-    def propose(self, proposals: Sequence[Proposal]) -> bool:
+    def propose(self, proposals: Sequence[msg.Proposal]) -> bool:
         """Raft.v `handleClientRequest`: append as leader, or pass on to the leader.
 
         False: there is nobody to take them now; keep them and try again. True promises nothing but
@@ -145,9 +133,9 @@ class Raft:
         """
         state = self.state
         if state.is_leader:
-            handle_read_index(state, state.me, ReadIndex(context))
+            handle_read_index(state, state.me, msg.ReadIndex(context))
         elif state.leader_id != NOBODY:
-            state.send(state.leader_id, ReadIndex(context))
+            state.send(state.leader_id, msg.ReadIndex(context))
         return state.leader_id != NOBODY
 
     def transfer_leadership(self, to: int | None = None) -> int:
@@ -159,20 +147,15 @@ class Raft:
         progress = self.state.progress.get(node)
         return progress is not None and 10 * progress.match_index >= 9 * self.state.log.last_index
 
-    def applied_position(self) -> SnapshotMeta:
+    def applied_position(self) -> msg.SnapshotMeta:
         """What a snapshot of the state after `last_applied` covers."""
         state = self.state
         index = state.last_applied
         term = state.log.term_at(index)
         assert term is not None
-        return SnapshotMeta(index, term, state.log.configuration_at(index))
+        return msg.SnapshotMeta(index, term, state.log.configuration_at(index))
 
-    @property
-    def snapshot_index(self) -> int:
-        """Where the latest durable snapshot ends."""
-        return self.state.snapshot.index
-
-    def snapshot_taken(self, meta: SnapshotMeta, keep: int) -> None:
+    def snapshot_taken(self, meta: msg.SnapshotMeta, keep: int) -> None:
         """A snapshot of what was applied is durable; `keep` entries before it stay in memory."""
         snapshot_taken(self.state, meta, keep)
 
@@ -186,11 +169,13 @@ class Raft:
         if (progress := self.state.progress.get(to)) is not None:
             progress.become_snapshot(self.state.snapshot)
 
-    def filled(self, to: int, m: InstallSnapshot, data: bytes, last: bool) -> InstallSnapshot:
+    def filled(
+        self, to: int, m: msg.InstallSnapshot, data: bytes, last: bool
+    ) -> msg.InstallSnapshot:
         """The chunk that `m` asks for, as it leaves: how much is on its way to `to` is bounded."""
         if (progress := self.state.progress.get(to)) is not None:
             chunk_filled(progress, len(data), last)
-        return InstallSnapshot(m.term, m.meta, m.chunk, data, last)
+        return msg.InstallSnapshot(m.term, m.meta, m.chunk, data, last)
 
     def step(self, source: int, message: AnyMessage) -> None:
         """Raft.v `handleMessage`: a message from another server."""
@@ -228,7 +213,7 @@ class Raft:
         self._handing_out = True
         return ready
 
-    def _hard_state(self, entries: Sequence[Entry]) -> HardState | None:
+    def _hard_state(self, entries: Sequence[Entry]) -> msg.HardState | None:
         """What must become durable of term and vote; the commit index only travels along.
 
         It does so with every change of configuration: if that takes the quorum away, a server that
@@ -243,7 +228,7 @@ class Raft:
         may_lag = 0 if state.log.configuration_index >= state.log.unstable_from else COMMIT_LAG
         if same and commit - state.durable_commit <= may_lag:
             return None
-        return HardState(state.current_term, state.voted_for, commit)
+        return msg.HardState(state.current_term, state.voted_for, commit)
 
     def _newly_committed(self) -> list[Entry]:
         state = self.state

@@ -50,18 +50,9 @@ class Log:
     (thesis 4.1).
     """
 
-    __slots__ = (
-        "_configurations",
-        "_entries",
-        "last_index",
-        "offset",
-        "offset_term",
-        "unstable_from",
-    )
-
     def __init__(self, snapshot: SnapshotMeta, entries: Sequence[Entry] = ()) -> None:
         """A log whose `entries` are durable; they may begin before the snapshot's end."""
-        self._reset(snapshot)
+        self.restore(snapshot)
         if entries and entries[0].index <= snapshot.index:
             # The entry at the snapshot's end stays as the anchor; what lies before it was kept only
             # for followers that are a little behind, and its first term is not known any more.
@@ -71,14 +62,13 @@ class Log:
         self.append(entries)
         self.unstable_from = self.last_index + 1
 
-    def _reset(self, snapshot: SnapshotMeta) -> None:
+    def restore(self, snapshot: SnapshotMeta) -> None:
+        """Replace everything by a snapshot (thesis 5.3)."""
         self.offset = self.last_index = snapshot.index
         self.offset_term = snapshot.term
         self.unstable_from = snapshot.index + 1
         self._entries: list[Entry] = []
-        self._configurations: list[tuple[int, Configuration]] = [
-            (snapshot.index, snapshot.configuration)
-        ]
+        self._configurations = [(snapshot.index, snapshot.configuration)]
 
     @property
     def last_term(self) -> int:
@@ -185,7 +175,3 @@ class Log:
         self.offset, self.offset_term = index, term
         while len(self._configurations) > 1 and self._configurations[1][0] <= index:
             del self._configurations[0]
-
-    def restore(self, snapshot: SnapshotMeta) -> None:
-        """Replace everything by an installed snapshot (thesis 5.3)."""
-        self._reset(snapshot)

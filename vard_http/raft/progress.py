@@ -1,6 +1,7 @@
 """What a leader knows of one other server (Raft.v `nextIndex`, `matchIndex`)."""
 
 from collections import deque
+from dataclasses import dataclass, field
 from typing import Literal
 
 import msgspec
@@ -19,6 +20,7 @@ class Sent(msgspec.Struct, frozen=True, gc=False):
     size: int
 
 
+@dataclass(slots=True, eq=False)
 class Progress:
     """Replication towards one server.
 
@@ -33,42 +35,22 @@ class Progress:
     up to where the server may ask: for the chunk after those it was ever sent, or the last one.
     """
 
-    __slots__ = (
-        "chunk",
-        "chunk_end",
-        "commit_sent",
-        "contact",
-        "inflight",
-        "inflight_bytes",
-        "match_index",
-        "mode",
-        "next_index",
-        "proposed",
-        "read_round",
-        "read_sent",
-        "sent_at",
-        "snapshot",
-        "waiting",
-        "whole",
-    )
-
-    def __init__(self, next_index: int, now: int) -> None:
-        self.next_index = next_index
-        self.match_index = 0
-        self.mode: Mode = "probe"
-        self.waiting = False
-        self.inflight: deque[Sent] = deque()
-        self.inflight_bytes = 0
-        self.contact = now
-        self.commit_sent = 0
-        self.proposed = 0
-        self.read_round = 0
-        self.read_sent = 0
-        self.snapshot: SnapshotMeta | None = None
-        self.chunk = 0
-        self.chunk_end = 0
-        self.whole = False
-        self.sent_at = now
+    next_index: int
+    contact: int
+    match_index: int = 0
+    mode: Mode = "probe"
+    waiting: bool = False
+    inflight: deque[Sent] = field(default_factory=deque)
+    inflight_bytes: int = 0
+    commit_sent: int = 0
+    proposed: int = 0
+    read_round: int = 0
+    read_sent: int = 0
+    snapshot: SnapshotMeta | None = None
+    chunk: int = 0
+    chunk_end: int = 0
+    whole: bool = False
+    sent_at: int = 0
 
     def paused(self, max_bytes: int) -> bool:
         """Whether entries or chunks must wait for an answer first."""

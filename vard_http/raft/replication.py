@@ -1,20 +1,17 @@
 """Log replication: Raft.v handleAppendEntries, handleAppendEntriesReply, doLeader."""
 
+from vard_http.raft import messages as msg
 from vard_http.raft.configuration import quorum_value
 from vard_http.raft.log import data_bytes
-from vard_http.raft.messages import (
-    AnyMessage,
-    AppendEntries,
-    AppendEntriesReply,
-    CommitIndex,
-    Entry,
-)
+from vard_http.raft.messages import AnyMessage, AppendEntries, AppendEntriesReply, CommitIndex
 from vard_http.raft.progress import Progress
 from vard_http.raft.reading import confirm_reads, release_postponed
 from vard_http.raft.snapshots import next_chunk
 from vard_http.raft.state import NEVER, State
 
 MAX_PROBE_BYTES = 64 << 10
+
+Appends = list[tuple[int, AnyMessage]]
 
 
 def handle_append_entries(state: State, leader: int, m: AppendEntries) -> None:
@@ -89,7 +86,7 @@ def handle_commit_index(state: State, m: CommitIndex) -> None:
     state.commit_index = max(state.commit_index, min(m.commit, state.log.last_index))
 
 
-def do_leader(state: State) -> list[tuple[int, AnyMessage]]:
+def do_leader(state: State) -> Appends:
     """Raft.v `doLeader`: the AppendEntries that the leader owes, snapshots' chunks queued apart."""
     heartbeat = state.now >= state.heartbeat_deadline
     if heartbeat:
@@ -97,7 +94,7 @@ def do_leader(state: State) -> list[tuple[int, AnyMessage]]:
     state.notice_due = state.now >= state.notice_deadline
     if state.notice_due:
         state.notice_deadline = NEVER
-    appends: list[tuple[int, AnyMessage]] = []
+    appends: Appends = []
     for node, progress in state.progress.items():
         replicate(state, node, progress, heartbeat, appends)
     state.reads.close_round()
@@ -105,11 +102,7 @@ def do_leader(state: State) -> list[tuple[int, AnyMessage]]:
 
 
 def replicate(
-    state: State,
-    node: int,
-    progress: Progress,
-    heartbeat: bool,
-    appends: list[tuple[int, AnyMessage]],
+    state: State, node: int, progress: Progress, heartbeat: bool, appends: Appends
 ) -> None:
     """Raft.v `replicaMessage`: all that `node` should get now."""
     if progress.mode != "snapshot" and progress.next_index <= state.log.offset:
@@ -138,11 +131,7 @@ def replicate(
 
 
 def tell_commit_index(
-    state: State,
-    node: int,
-    progress: Progress,
-    commit: int,
-    appends: list[tuple[int, AnyMessage]],
+    state: State, node: int, progress: Progress, commit: int, appends: Appends
 ) -> None:
     """Tell `node` at once if its clients wait for it; else the next entries will, or a little later
     a message of its own."""
@@ -157,7 +146,7 @@ def tell_commit_index(
 def append_message(state: State, progress: Progress, *, entries: bool = True) -> AppendEntries:
     """The next AppendEntries for a server whose previous entry is still in the log."""
     log, previous = state.log, progress.next_index - 1
-    batch: tuple[Entry, ...] = ()
+    batch: tuple[msg.Entry, ...] = ()
     size = 0
     if entries:
         batch = tuple(log.batch(progress.next_index, state.settings.max_append_bytes))
@@ -182,7 +171,7 @@ def bare_heartbeat(state: State, progress: Progress) -> AppendEntries:
 
 
 def stamped(
-    state: State, progress: Progress, previous: int, term: int, entries: tuple[Entry, ...]
+    state: State, progress: Progress, previous: int, term: int, entries: tuple[msg.Entry, ...]
 ) -> AppendEntries:
     """Add what every AppendEntries carries, and note that this server was told."""
     commit = progress.commit_sent = state.commit_index

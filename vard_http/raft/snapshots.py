@@ -1,12 +1,7 @@
 """Snapshots: sending them chunk by chunk, receiving them, compaction (thesis chapter 5)."""
 
-from vard_http.raft.messages import (
-    AppendEntriesReply,
-    Chunk,
-    InstallSnapshot,
-    InstallSnapshotReply,
-    SnapshotMeta,
-)
+from vard_http.raft import messages as msg
+from vard_http.raft.messages import AppendEntriesReply, InstallSnapshot, InstallSnapshotReply
 from vard_http.raft.progress import MAX_INFLIGHT, Progress
 from vard_http.raft.state import State
 
@@ -69,7 +64,7 @@ def handle_install_snapshot(state: State, leader: int, m: InstallSnapshot) -> No
             each for each in state.messages if not isinstance(each[1], InstallSnapshotReply)
         ]
     state.receiving = (term, m.meta, expected + 1)
-    state.chunk = Chunk(m.meta, m.chunk, m.data, m.last)
+    state.chunk = msg.Chunk(m.meta, m.chunk, m.data, m.last)
     if not m.last:
         state.send(leader, InstallSnapshotReply(term, m.meta.index, expected + 1))
         return
@@ -86,7 +81,7 @@ def take_waiting_chunk(state: State) -> None:
             handle_install_snapshot(state, leader, m)
 
 
-def install(state: State, meta: SnapshotMeta) -> None:
+def install(state: State, meta: msg.SnapshotMeta) -> None:
     """The snapshot replaces log and state; what it covers counts as applied."""
     state.log.restore(meta)
     state.snapshot = meta
@@ -116,7 +111,7 @@ def handle_install_snapshot_reply(state: State, follower: int, m: InstallSnapsho
         progress.sent_at = state.now
 
 
-def snapshot_taken(state: State, meta: SnapshotMeta, keep: int) -> None:
+def snapshot_taken(state: State, meta: msg.SnapshotMeta, keep: int) -> None:
     """A snapshot of our own is durable: forget the log before it, but for `keep` entries."""
     assert state.snapshot.index < meta.index <= state.last_applied
     state.snapshot = meta

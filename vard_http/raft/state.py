@@ -7,19 +7,9 @@ from typing import Final, Protocol
 
 import msgspec
 
+from vard_http.raft import messages as msg
 from vard_http.raft.log import Log
-from vard_http.raft.messages import (
-    NOBODY,
-    NOOP,
-    AnyMessage,
-    Chunk,
-    Configuration,
-    Entry,
-    HardState,
-    InstallSnapshot,
-    ReadState,
-    SnapshotMeta,
-)
+from vard_http.raft.messages import NOBODY, NOOP, AnyMessage, Configuration, Entry, SnapshotMeta
 from vard_http.raft.progress import Progress
 from vard_http.raft.reads import Reads
 
@@ -61,7 +51,7 @@ class Settings(msgspec.Struct, frozen=True):
 class Recovered(msgspec.Struct):
     """What storage held at start: the durable part of a server."""
 
-    hard_state: HardState
+    hard_state: msg.HardState
     snapshot: SnapshotMeta
     entries: Sequence[Entry] = ()
 
@@ -98,9 +88,9 @@ class State:
         self.durable_term_vote = (self.current_term, self.voted_for)
         self.durable_commit = self.commit_index
         self.messages: list[tuple[int, AnyMessage]] = []
-        self.read_states: list[ReadState] = []
-        self.chunk: Chunk | None = None
-        self.more_chunks: deque[tuple[int, InstallSnapshot]] = deque()
+        self.read_states: list[msg.ReadState] = []
+        self.chunk: msg.Chunk | None = None
+        self.more_chunks: deque[tuple[int, msg.InstallSnapshot]] = deque()
 
         self.election_deadline = 0
         self.heartbeat_deadline = 0

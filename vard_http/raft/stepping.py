@@ -2,25 +2,13 @@
 
 from typing import Final
 
+from vard_http.raft import messages as msg
 from vard_http.raft.election import (
     handle_request_vote,
     handle_request_vote_reply,
     handle_timeout_now,
 )
-from vard_http.raft.messages import (
-    NOBODY,
-    AppendEntries,
-    AppendEntriesReply,
-    CommitIndex,
-    HandledMessage,
-    InstallSnapshot,
-    InstallSnapshotReply,
-    ReadIndex,
-    ReadIndexReply,
-    RequestVote,
-    RequestVoteReply,
-    TimeoutNow,
-)
+from vard_http.raft.messages import NOBODY, HandledMessage
 from vard_http.raft.reading import handle_read_index, handle_read_index_reply
 from vard_http.raft.replication import (
     advance_commit_index,
@@ -36,15 +24,15 @@ MAX_TERMS_AHEAD = 1 << 28
 could follow on the highest."""
 
 
-_OF_LEADERS: Final = (AppendEntries, CommitIndex, InstallSnapshot, TimeoutNow)
+_OF_LEADERS: Final = (msg.AppendEntries, msg.CommitIndex, msg.InstallSnapshot, msg.TimeoutNow)
 """Who says this leads the term."""
 
 
 def handle_message(state: State, source: int, message: HandledMessage) -> None:
     """Raft.v `handleMessage`, but for proposals."""
-    if type(message) is ReadIndex:
+    if type(message) is msg.ReadIndex:
         handle_read_index(state, source, message)
-    elif type(message) is ReadIndexReply:
+    elif type(message) is msg.ReadIndexReply:
         handle_read_index_reply(state, message)
     elif message.term < state.current_term:
         _refuse_old_term(state, source, message)
@@ -60,17 +48,19 @@ def term_counts(state: State, message: HandledMessage) -> bool:
     A pre-vote asks about a term that nobody has reached. A vote request while we hear from a leader
     comes from a server that should not be heard (thesis 4.2.3).
     """
-    if isinstance(message, RequestVote):
+    if isinstance(message, msg.RequestVote):
         return not message.pre_vote and (message.transfer or not state.lease_holds())
-    return not (isinstance(message, RequestVoteReply) and message.pre_vote and message.vote_granted)
+    return not (
+        isinstance(message, msg.RequestVoteReply) and message.pre_vote and message.vote_granted
+    )
 
 
 def _refuse_old_term(state: State, source: int, message: HandledMessage) -> None:
     """Tell leaders and candidates of an old term the current one; pass over old answers."""
-    if isinstance(message, AppendEntries | CommitIndex | InstallSnapshot):
-        state.send(source, AppendEntriesReply(state.current_term, False, 0))
-    elif isinstance(message, RequestVote):
-        state.send(source, RequestVoteReply(state.current_term, False, message.pre_vote))
+    if isinstance(message, msg.AppendEntries | msg.CommitIndex | msg.InstallSnapshot):
+        state.send(source, msg.AppendEntriesReply(state.current_term, False, 0))
+    elif isinstance(message, msg.RequestVote):
+        state.send(source, msg.RequestVoteReply(state.current_term, False, message.pre_vote))
 
 
 def _dispatch(state: State, source: int, message: HandledMessage) -> None:
@@ -79,26 +69,26 @@ def _dispatch(state: State, source: int, message: HandledMessage) -> None:
         if state.leader_id not in (NOBODY, source):
             # A term has one leader: whoever says this lies.
             return
-        if type(message) is not TimeoutNow:
+        if type(message) is not msg.TimeoutNow:
             if state.leader_id != source:
                 state.become_follower(state.current_term, source)
             state.hear_leader()
     match message:
-        case AppendEntries():
+        case msg.AppendEntries():
             handle_append_entries(state, source, message)
-        case AppendEntriesReply():
+        case msg.AppendEntriesReply():
             handle_append_entries_reply(state, source, message)
             if state.is_leader:
                 advance_commit_index(state)
-        case CommitIndex():
+        case msg.CommitIndex():
             handle_commit_index(state, message)
-        case InstallSnapshot():
+        case msg.InstallSnapshot():
             handle_install_snapshot(state, source, message)
-        case InstallSnapshotReply():
+        case msg.InstallSnapshotReply():
             handle_install_snapshot_reply(state, source, message)
-        case RequestVote():
+        case msg.RequestVote():
             handle_request_vote(state, source, message)
-        case RequestVoteReply():
+        case msg.RequestVoteReply():
             handle_request_vote_reply(state, source, message)
-        case TimeoutNow():
+        case msg.TimeoutNow():
             handle_timeout_now(state, message)

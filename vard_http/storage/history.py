@@ -46,13 +46,12 @@ _decode: Final = msgspec.msgpack.Decoder(list[Change]).decode
 _Shown = str | bytes | None
 
 
-class _Written:
+class _Written(msgspec.Struct, gc=False):
     """A span that is on disk: its last number, its bytes, and the time of its last change."""
 
-    __slots__ = ("at", "last", "size")
-
-    def __init__(self, last: int, size: int, at: int) -> None:
-        self.last, self.size, self.at = last, size, at
+    last: int
+    size: int
+    at: int
 
 
 class KeptHistory:
@@ -115,7 +114,7 @@ class KeptHistory:
                 whole = [one for one in changes if one.api != V2 or one.revision < last]
                 with self._database.transaction() as connection:
                     self._delete(connection, span)
-                    self._write_rows(connection, span[0], whole)
+                    _write_rows(connection, span[0], whole)
                 return last - 1
             if last:
                 return last
@@ -255,12 +254,6 @@ class KeptHistory:
         sql = "DELETE FROM history_packed WHERE last BETWEEN ? AND ?"
         self._packed -= connection.execute(sql, span).rowcount
 
-    def _write_rows(
-        self, connection: sqlite3.Connection, first: int, changes: Sequence[Change]
-    ) -> None:
-        rows = [_columns(number, change) for number, change in enumerate(changes, first)]
-        insert_rows(connection, "history", rows)
-
     @property
     def has_time(self) -> bool:
         """Whether `unpack` has something to do, and nothing else comes."""
@@ -273,7 +266,7 @@ class KeptHistory:
         connection.execute("DELETE FROM history_packed WHERE last = ?", (last,))
         self._packed -= 1
         self._wrote = monotonic() - IDLE_SECONDS * (1 - _REST)
-        self._write_rows(connection, last - len(changes) + 1, changes)
+        _write_rows(connection, last - len(changes) + 1, changes)
 
 
 def insert_rows(
@@ -294,11 +287,12 @@ def insert_rows(
     connection.executemany(f"INSERT INTO {table} VALUES {row}", rows[whole:])
 
 
-def _columns(number: int, change: Change) -> tuple[_Shown | int, ...]:
-    api, revision, at, by = change.api, change.revision, change.at, change.by
-    key, before = _shown(change.key), _shown(change.before)
-    crc = _checksum(number, change)
-    return number, api, revision, at, by, change.action, key, change.since, before, crc
+def _write_rows(connection: sqlite3.Connection, first: int, changes: Sequence[Change]) -> None:
+    rows = []
+    for number, change in enumerate(changes, first):
+        *head, key, since, before = msgspec.structs.astuple(change)
+        rows.append((number, *head, _shown(key), since, _shown(before), _checksum(number, change)))
+    insert_rows(connection, "history", rows)
 
 
 def _checksum(number: int, change: Change) -> int:

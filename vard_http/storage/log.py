@@ -1,4 +1,4 @@
-"""The log in its table: append, truncate, compact, read back."""
+"""The log in its table (append, truncate, compact, read back), and the hard state in its own."""
 
 import sqlite3
 from collections.abc import Sequence
@@ -7,10 +7,16 @@ import msgspec
 
 from vard_http.raft.log import batches
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
-from vard_http.storage.codec import blob_checksum, decode_entries, encode_entries
+from vard_http.storage.codec import (
+    blob_checksum,
+    checksum,
+    decode_entries,
+    encode,
+    signed,
+    unsigned,
+)
 from vard_http.storage.database import Database
 from vard_http.storage.errors import damaged
-from vard_http.storage.hard_state import INSERT_HARD_STATE, hard_state_row, read_hard_state
 from vard_http.storage.revisions import KeptRevisions
 
 BATCH_BYTES = 1 << 20
@@ -19,15 +25,32 @@ BATCH_BYTES = 1 << 20
 SQLite's rows end at 1e9 bytes; and compaction, which drops whole rows, goes in slices of this size.
 """
 
+INSERT_HARD_STATE = "INSERT OR REPLACE INTO hard_state VALUES (1, ?, ?, ?, ?)"
+_SELECT = "SELECT last, first, entries, crc FROM log"
 _INSERT_BATCH = "INSERT INTO log VALUES (?, ?, ?, ?)"
 
 
-_BatchRow = tuple[int, int, bytes, int]
-"""The columns of `_INSERT_BATCH`."""
+def hard_state_row(state: HardState) -> tuple[int, int, int, int]:
+    """The columns of `INSERT_HARD_STATE`."""
+    crc = checksum(state.term, state.vote, state.commit)
+    return signed(state.term), signed(state.vote), state.commit, crc
 
 
-def _batch_row(entries: Sequence[Entry]) -> _BatchRow:
-    first, last, data = entries[0].index, entries[-1].index, encode_entries(entries)
+def read_hard_state(database: Database) -> HardState:
+    """Raises StorageError if it is missing or damaged."""
+    rows = database.query("SELECT term, vote, commit_index, crc FROM hard_state")
+    if len(rows) != 1:
+        raise damaged(database.path, "its hard state (term and vote) is missing")
+    term, vote, commit, crc = rows[0]
+    state = HardState(unsigned(term), unsigned(vote), commit)
+    if checksum(state.term, state.vote, state.commit) != crc:
+        raise damaged(database.path, "its hard state fails its checksum")
+    return state
+
+
+def _batch_row(entries: Sequence[Entry]) -> tuple[int, int, bytes, int]:
+    """The columns of `_INSERT_BATCH`."""
+    first, last, data = entries[0].index, entries[-1].index, encode(entries)
     return last, first, data, blob_checksum(first, last, data)
 
 
@@ -88,10 +111,7 @@ class LogTable:
 
     def _truncate(self, connection: sqlite3.Connection, index: int) -> None:
         """Drop the entries from `index` on; a batch that `index` divides keeps its head."""
-        rows = self._database.query(
-            "SELECT last, first, entries, crc FROM log WHERE last >= ? AND first < ?",
-            (index, index),
-        )
+        rows = self._database.query(f"{_SELECT} WHERE last >= ? AND first < ?", (index, index))
         connection.execute("DELETE FROM log WHERE last >= ?", (index,))
         for last, first, data, crc in rows:
             head = self._decode(last, first, data, crc)[: index - first]
@@ -157,10 +177,7 @@ class LogTable:
         return end
 
     def _term_at(self, index: int) -> int | None:
-        rows = self._database.query(
-            "SELECT last, first, entries, crc FROM log WHERE last >= ? AND first <= ?",
-            (index, index),
-        )
+        rows = self._database.query(f"{_SELECT} WHERE last >= ? AND first <= ?", (index, index))
         for last, first, data, crc in rows:
             entry: Entry = self._decode(last, first, data, crc)[index - first]
             return entry.term
@@ -169,7 +186,7 @@ class LogTable:
     def read(self) -> list[Entry]:
         """All entries; raises StorageError if one is missing or damaged."""
         entries: list[Entry] = []
-        rows = self._database.query("SELECT last, first, entries, crc FROM log ORDER BY last")
+        rows = self._database.query(f"{_SELECT} ORDER BY last")
         for last, first, data, crc in rows:
             if entries and first != entries[-1].index + 1:
                 raise self._damaged(f"entry {entries[-1].index + 1} is missing")

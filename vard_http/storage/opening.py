@@ -11,10 +11,9 @@ from vard_http.storage import database, files
 from vard_http.storage.codec import checksum, signed, unsigned
 from vard_http.storage.database import Database
 from vard_http.storage.errors import StorageError, damaged, unusable
-from vard_http.storage.hard_state import INSERT_HARD_STATE, hard_state_row
-from vard_http.storage.lock import DirectoryLock
+from vard_http.storage.log import INSERT_HARD_STATE, hard_state_row
 from vard_http.storage.schema import MIGRATIONS
-from vard_http.storage.storage import Storage
+from vard_http.storage.storage import DirectoryLock, Storage
 from vard_http.storage.types import Identity
 
 DATABASE = "vard.db"

@@ -20,7 +20,7 @@ import sqlite3
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from operator import itemgetter
-from typing import Any, Final
+from typing import Final
 from zlib import crc32
 
 from msgspec import structs
@@ -320,7 +320,7 @@ class KeptRevisions:
                 return
             del self._dropped[number]
             sql = "DELETE FROM change WHERE number = ? RETURNING *"
-            old = _row(connection.execute(sql, (number,)).fetchone())
+            old = Row(*connection.execute(sql, (number,)).fetchone()[:-1])
             self.size -= len(old.kv)
             size += len(old.kv)
             if wanted and number != later.number:
@@ -349,11 +349,6 @@ class KeptRevisions:
 
 def _now(fact: Fact) -> bytes | None:
     return fact() if callable(fact) else fact
-
-
-def _row(columns: tuple[Any, ...]) -> Row:
-    number, revision, position, deleted, kv, at, by, _ = columns
-    return Row(number, revision, position, bool(deleted), kv, at, by)
 
 
 def _checksum(row: Row) -> int:

@@ -34,20 +34,8 @@ def create_tables(db: Database) -> None:
     hard_state = {"id": int, "term": int, "vote": int, "commit_index": int, "crc": int}
     _create(db, "hard_state", hard_state, "id")
     _create(db, "log", {"last": int, "first": int, "entries": bytes, "crc": int}, "last")
-    _create(
-        db,
-        "snapshot",
-        {
-            "id": int,
-            "position": int,
-            "term": int,
-            "configuration": bytes,
-            "chunks": int,
-            "crc": int,
-        },
-        "id",
-        optional="chunks",
-    )
+    meta = {"id": int, "position": int, "term": int, "configuration": bytes}
+    _create(db, "snapshot", {**meta, "chunks": int, "crc": int}, "id", optional="chunks")
     _create(db, "snapshot_chunk", {"id": int, "data": bytes, "crc": int}, "id")
 
 
@@ -85,10 +73,6 @@ def migrate(connection: sqlite3.Connection, migrations: Migrations) -> None:
         migrations.apply(db)
 
 
-def _names(connection: sqlite3.Connection, migrations: Migrations) -> list[str]:
-    return [migration.name for migration in migrations.applied(wrap(connection))]
-
-
 def _tables(connection: sqlite3.Connection, migrations: Migrations) -> dict[str, object]:
     """What matters of each table; its SQL text may differ between versions of sqlite-utils."""
     db = wrap(connection)
@@ -98,7 +82,7 @@ def _tables(connection: sqlite3.Connection, migrations: Migrations) -> dict[str,
 
 def check_version(connection: sqlite3.Connection, path: Path, migrations: Migrations) -> bool:
     """Whether migrations are pending; StorageError if the file is newer than this program."""
-    applied = _names(connection, migrations)
+    applied = [migration.name for migration in migrations.applied(wrap(connection))]
     with closing(sqlite3.connect(":memory:")) as empty:
         known = [migration.name for migration in migrations.pending(wrap(empty))]
     if len(applied) > len(known) and applied[: len(known)] == known:

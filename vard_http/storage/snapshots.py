@@ -11,14 +11,8 @@ from dataclasses import dataclass
 import msgspec
 
 from vard_http.raft.messages import SnapshotMeta
-from vard_http.storage.codec import (
-    blob_checksum,
-    checksum,
-    decode_configuration,
-    encode,
-    signed,
-    unsigned,
-)
+from vard_http.storage import codec
+from vard_http.storage.codec import blob_checksum, checksum, signed, unsigned
 from vard_http.storage.database import Database
 from vard_http.storage.errors import StorageError, damaged
 
@@ -40,7 +34,7 @@ def _key(snapshot_id: int, number: int) -> int:
 
 def _row(snapshot: Snapshot, *, whole: bool) -> tuple[object, ...]:
     meta = snapshot.meta
-    configuration = encode(meta.configuration)
+    configuration = codec.encode(meta.configuration)
     chunks = snapshot.chunks if whole else None
     crc = checksum(snapshot.id, meta.index, meta.term, configuration, chunks)
     return (snapshot.id, meta.index, signed(meta.term), configuration, chunks, crc)
@@ -68,7 +62,7 @@ class Snapshots:
         if chunks is None or (self.current is not None and position <= self.current.meta.index):
             return
         try:
-            meta = SnapshotMeta(position, unsigned(term), decode_configuration(configuration))
+            meta = SnapshotMeta(position, unsigned(term), codec.decode_configuration(configuration))
         except (msgspec.DecodeError, RecursionError) as error:
             raise self._damaged(f"the snapshot at {position} is unreadable: {error}") from error
         self.current = Snapshot(id, meta, chunks)

@@ -1,6 +1,9 @@
 """A node's durable state behind one object, made by `open_storage`."""
 
+import fcntl
+import os
 from collections.abc import Sequence
+from pathlib import Path
 from queue import Empty, SimpleQueue
 from time import perf_counter
 
@@ -8,10 +11,8 @@ from vard_http.mvcc.rows import Rows
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 from vard_http.storage.database import Database
 from vard_http.storage.errors import StorageError, damaged
-from vard_http.storage.hard_state import read_hard_state
 from vard_http.storage.history import KeptHistory
-from vard_http.storage.lock import DirectoryLock
-from vard_http.storage.log import LogTable
+from vard_http.storage.log import LogTable, read_hard_state
 from vard_http.storage.revisions import KeptRevisions
 from vard_http.storage.snapshots import Snapshot, Snapshots
 from vard_http.storage.types import Durable, Identity
@@ -22,6 +23,31 @@ CACHE_BYTES = 64 << 20
 
 CLOSE_SECONDS = 5.0
 """How long a disk may take for what is left to be done at the end."""
+
+
+class DirectoryLock:
+    """Holds `LOCK` in a data directory by flock(2); the file names the process that holds it.
+
+    The kernel drops the lock with the process, so a file left behind by a crash locks nothing.
+    Raises StorageError if another process, or another lock in this one, holds it.
+    """
+
+    def __init__(self, data_dir: Path) -> None:
+        self._fd = os.open(data_dir / "LOCK", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            holder = os.pread(self._fd, 32, 0).decode("ascii", "replace").strip()
+            os.close(self._fd)
+            raise StorageError(
+                f"data directory {data_dir} is in use by process {holder or '(unknown)'}; "
+                "stop it first, or give this member a data directory of its own"
+            ) from None
+        os.ftruncate(self._fd, 0)
+        os.pwrite(self._fd, f"{os.getpid()}\n".encode(), 0)
+
+    def release(self) -> None:
+        os.close(self._fd)
 
 
 class SnapshotWriter:
@@ -155,17 +181,14 @@ class Storage:
         Raises ValueError for a chunk out of order.
         """
         if number == 0:
-            self._discard_received()
+            if self._received is not None:
+                self._snapshots.discard(self._received)
+                self._received = None
             self._received = self._snapshots.stage(meta)
         received = self._received
         if received is None or received.meta != meta or received.chunks != number:
             raise ValueError(f"chunk {number} of {meta} does not follow on what was received")
         self._snapshots.write(received, data)
-
-    def _discard_received(self) -> None:
-        if self._received is not None:
-            self._snapshots.discard(self._received)
-            self._received = None
 
     def install_snapshot(self, meta: SnapshotMeta, hard_state: HardState | None) -> None:
         """Make the received snapshot current and drop the log it replaces, in one transaction.

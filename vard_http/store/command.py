@@ -109,12 +109,8 @@ _OPERATIONS: Final[Mapping[type[Command], Callable[..., Event]]] = {
 
 _ADDING = (Set, Create, Update, CompareAndSwap)
 
-_encoder = msgspec.msgpack.Encoder()
+encode: Final[Callable[[Command], bytes]] = msgspec.msgpack.Encoder().encode
 _decoder: msgspec.msgpack.Decoder[Command] = msgspec.msgpack.Decoder(Command)
-
-
-def encode(command: Command) -> bytes:
-    return _encoder.encode(command)
 
 
 def decode(data: bytes) -> Command:

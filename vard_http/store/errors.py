@@ -73,10 +73,5 @@ class StoreError(Exception):
         """The exact body, newline included; an empty cause is left out."""
         public = public_path(self.cause)
         cause = b'"cause":%b,' % json_string(public) if public else b""
-        message = self.message.encode()
-        return b'{"errorCode":%d,"message":"%b",%b"index":%d}\n' % (
-            self.code,
-            message,
-            cause,
-            self.index,
-        )
+        fields = self.code, self.message.encode(), cause, self.index
+        return b'{"errorCode":%d,"message":"%b",%b"index":%d}\n' % fields

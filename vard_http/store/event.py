@@ -67,13 +67,8 @@ class Event(msgspec.Struct, gc=False):
             node = render_node(key, self.node, self.now)
         else:
             assert prev is not None
-            dir_member = b'"dir":true,' if prev.value is None else b""
-            node = b'{"key":"%b",%b"modifiedIndex":%d,"createdIndex":%d}' % (
-                key,
-                dir_member,
-                self.index,
-                prev.created,
-            )
+            fields = key, b'"dir":true,' if prev.value is None else b"", self.index, prev.created
+            node = b'{"key":"%b",%b"modifiedIndex":%d,"createdIndex":%d}' % fields
         action = self.action.encode()
         if prev is None:
             return b'{"action":"%b","node":%b}\n' % (action, node)

@@ -6,19 +6,9 @@ Checks come first: an operation that raises StoreError has changed nothing but `
 from collections.abc import Callable, Sequence
 from typing import Final, NoReturn
 
-from vard_http.store import errors
+from vard_http.store import errors, event
 from vard_http.store.errors import StoreError
-from vard_http.store.event import (
-    COMPARE_AND_DELETE,
-    COMPARE_AND_SWAP,
-    CREATE,
-    DELETE,
-    EXPIRE,
-    GET,
-    SET,
-    UPDATE,
-    Event,
-)
+from vard_http.store.event import GET, SET, Event
 from vard_http.store.listing import Listing
 from vard_http.store.removed import Removed
 from vard_http.store.stats import Stats
@@ -80,8 +70,8 @@ class Keyspace:
         self.stats.gets_success += 1
         if isinstance(found, Node):
             return Event(GET, path, self.index, found, None, now)
-        event = GET, path, self.index, found.node, None, now
-        return Listing(*event, directory=found, recursive=recursive, ordered=sorted)
+        fields = GET, path, self.index, found.node, None, now
+        return Listing(*fields, directory=found, recursive=recursive, ordered=sorted)
 
     def set(
         self,
@@ -142,7 +132,7 @@ class Keyspace:
 
         Raises 107, 104, 105.
         """
-        self._action = CREATE
+        self._action = event.CREATE
         if in_order:
             path = b"%b/%020d" % (path, self.next_name())
         self._refuse_root(path)
@@ -153,7 +143,7 @@ class Keyspace:
         if not isinstance(found, Directory):
             self._refuse_walk(names, found, depth)
         self.stats.create_success += 1
-        return self._place(CREATE, path, names, value, directory, expires, None, now)
+        return self._place(event.CREATE, path, names, value, directory, expires, None, now)
 
     def next_name(self) -> int:
         """The number by which a node that is created in order is called."""
@@ -173,14 +163,14 @@ class Keyspace:
         The event of a directory shows the new modifiedIndex, but the directory keeps its old one.
         Raises 107, 100, 104, 102.
         """
-        self._action = UPDATE
+        self._action = event.UPDATE
         self._refuse_root(path)
         found = self._find(path)
         if value and isinstance(found, Directory):
             self._refuse(errors.NOT_A_FILE, path)
         self.stats.update_success += 1
         if not isinstance(found, Directory):
-            return self._rewrite(UPDATE, path, found, value, expires, refresh, now)
+            return self._rewrite(event.UPDATE, path, found, value, expires, refresh, now)
         return self._renew(path, found.node, expires or 0, now, refresh)
 
     def compare_and_swap(
@@ -198,17 +188,17 @@ class Keyspace:
 
         Raises 107, 100, 104, 102, 101.
         """
-        self._action = COMPARE_AND_SWAP
+        self._action = event.COMPARE_AND_SWAP
         self._refuse_root(path)
         found = self._expected_file(path, prev_value, prev_index)
         self.stats.compare_and_swap_success += 1
-        return self._rewrite(COMPARE_AND_SWAP, path, found, value, expires, refresh, now)
+        return self._rewrite(event.COMPARE_AND_SWAP, path, found, value, expires, refresh, now)
 
     def delete(
         self, path: bytes, directory: bool = False, recursive: bool = False, *, now: int
     ) -> Event:
         """Remove a node; `recursive` implies `directory`. Raises 107, 100, 104, 102, 108."""
-        self._action = DELETE
+        self._action = event.DELETE
         self._refuse_root(path)
         found = self._find(path)
         if isinstance(found, Directory):
@@ -217,16 +207,16 @@ class Keyspace:
             if found.children and not recursive:
                 self._refuse(errors.DIRECTORY_NOT_EMPTY, path)
         self.stats.delete_success += 1
-        return self._remove(DELETE, path, now)
+        return self._remove(event.DELETE, path, now)
 
     def compare_and_delete(
         self, path: bytes, prev_value: bytes | None = None, prev_index: int = 0, *, now: int
     ) -> Event:
         """Remove a file that has this value and modifiedIndex. Raises 100, 104, 102, 101."""
-        self._action = COMPARE_AND_DELETE
+        self._action = event.COMPARE_AND_DELETE
         self._expected_file(path, prev_value, prev_index)
         self.stats.compare_and_delete_success += 1
-        return self._remove(COMPARE_AND_DELETE, path, now)
+        return self._remove(event.COMPARE_AND_DELETE, path, now)
 
     def delete_expired(self, cutoff: int) -> list[Event]:
         """Remove all that expires at or before `cutoff`, in order of expiry (contract 8)."""
@@ -234,7 +224,7 @@ class Keyspace:
         while (path := self._ttl.pop_due(cutoff)) is not None:
             if expiry(self._tree.root, path):
                 self.stats.expire_count += 1
-                events.append(self._remove(EXPIRE, path, cutoff))
+                events.append(self._remove(event.EXPIRE, path, cutoff))
         return events
 
     def _find(self, path: bytes) -> Node | Directory:
@@ -312,7 +302,7 @@ class Keyspace:
         owned.node = Node(None, prev.modified, prev.created, expires)
         self._expire_at(path, expires, prev.expires)
         shown = Node(None, index, prev.created, expires)
-        return self._publish(Event(UPDATE, path, index, shown, prev, now, refresh))
+        return self._publish(Event(event.UPDATE, path, index, shown, prev, now, refresh))
 
     def _expire_at(self, path: bytes, expires: int, before: int) -> None:
         if expires != before:
@@ -344,5 +334,5 @@ class Keyspace:
 
     def _refuse(self, code: int, cause: bytes) -> NoReturn:
         self.stats.refused(self._action, code)
-        self.blocked_creates += self._action == CREATE and code == errors.NOT_A_DIRECTORY
+        self.blocked_creates += self._action == event.CREATE and code == errors.NOT_A_DIRECTORY
         raise StoreError(code, cause, self.index)

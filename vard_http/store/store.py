@@ -21,10 +21,6 @@ SWEPT_AT_ONCE: Final = 4000
 """Nodes; some milliseconds' work."""
 
 
-def _ignore() -> None:
-    """For watchers who need not know."""
-
-
 class Store(Keyspace):
     """The replicated key space of one member, with its latest events and its watchers."""
 
@@ -101,7 +97,7 @@ class Store(Keyspace):
         stream: bool = False,
         since: int = 0,
         deliver: Deliver,
-        ended: Ended = _ignore,
+        ended: Ended = lambda: None,
     ) -> Watcher:
         """Tell `deliver` of the first event from index `since` on, with `stream` of all of them.
 

@@ -46,7 +46,7 @@ class WatcherHub:
         self._watchers: dict[bytes, dict[Watcher, None]] = {}
         self._lengths: Counter[int] = Counter()
         self.count = 0
-        self.failed: Callable[[Exception], None] | None = None
+        self.failed: Callable[[Exception], None] = lambda _: None
 
     def add(self, watcher: Watcher) -> None:
         watcher.hub = self
@@ -131,7 +131,7 @@ class WatcherHub:
                 try:
                     ended()
                 except Exception as error:
-                    self._report(error)
+                    self.failed(error)
 
     def _notify_at(self, path: bytes, event: Event, *, deleted: bool) -> None:
         at_path = self._watchers.get(path)
@@ -153,9 +153,5 @@ class WatcherHub:
         try:
             return deliver(event)
         except Exception as error:
-            self._report(error)
-            return False
-
-    def _report(self, error: Exception) -> None:
-        if self.failed is not None:
             self.failed(error)
+            return False

@@ -55,15 +55,16 @@ class Transport:
         make_context: Callable[[], ssl.SSLContext] = ssl.create_default_context,
     ) -> None:
         """`make_context` is called for each connection to an https URL."""
-        self.on_removed: Callable[[], None] = _ignore
-        self.on_answer: Callable[[int, AnyMessage], None] = _ignore
+        self.on_removed: Callable[[], None] = lambda: None
+        self.on_answer: Callable[[int, AnyMessage], None] = lambda source, message: None
         self._cluster_id = cluster_id
         self._me = me
         self._make_context = make_context
         self._members: dict[int, tuple[str, ...]] = {}
         self._callers: dict[int, Line] = {}
         """Those that are not where the log says."""
-        self._peers: dict[int, Peer] = {}
+        self.peers: dict[int, Peer] = {}
+        """The other servers by id."""
         self.received_bytes: dict[int, int] = {}
         """By sender, over all connections."""
         self._closing: set[asyncio.Task[None]] = set()
@@ -78,15 +79,15 @@ class Transport:
         for node in removed:
             self._callers.pop(node, None)
         wanted = {node: us for node, us in self._members.items() if us and node != self._me}
-        for node in self._peers.keys() - wanted.keys():
-            task = asyncio.get_running_loop().create_task(self._peers.pop(node).close())
+        for node in self.peers.keys() - wanted.keys():
+            task = asyncio.get_running_loop().create_task(self.peers.pop(node).close())
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)
         for node, us in wanted.items():
-            if node in self._peers:
-                self._peers[node].urls = us
+            if node in self.peers:
+                self.peers[node].urls = us
             else:
-                self._peers[node] = self._call(node, us)
+                self.peers[node] = self._call(node, us)
 
     def meet(self, caller: int, urls: Sequence[str], line: Line) -> None:
         """A server has called over `line`, and says that these are its peer URLs."""
@@ -111,11 +112,6 @@ class Transport:
     def _introduce(self, target: int) -> Handshake:
         return Handshake(self._cluster_id, self._me, target, self._members.get(self._me, ()))
 
-    @property
-    def peers(self) -> Mapping[int, Peer]:
-        """The other servers by id."""
-        return self._peers
-
     def count_received(self, source: int, size: int) -> None:
         """So many bytes have come from another server; strangers' are not counted."""
         if source in self._members:
@@ -131,7 +127,7 @@ class Transport:
             batches.setdefault(node, []).append(message)
         sent = 0
         for node, batch in batches.items():
-            peer = self._peers.get(node)
+            peer = self.peers.get(node)
             if node in self._callers and (peer is None or peer.active_since is None):
                 sent += self._answer(self._callers[node], batch)
             elif peer is not None:
@@ -148,19 +144,15 @@ class Transport:
 
     def active_since(self, node: int) -> float | None:
         """Since when, in time.monotonic() seconds, this peer has been reachable; None if not."""
-        peer = self._peers.get(node)
+        peer = self.peers.get(node)
         return peer.active_since if peer is not None else None
 
     def has_room(self, node: int) -> bool:
         """Whether proposals can be sent to this peer now; those sent elsewhere are lost."""
-        peer = self._peers.get(node)
+        peer = self.peers.get(node)
         return peer is not None and peer.has_room
 
     async def close(self) -> None:
         """Close all connections."""
-        peers, self._peers = self._peers, {}
+        peers, self.peers = self.peers, {}
         await asyncio.gather(*(peer.close() for peer in peers.values()), *self._closing)
-
-
-def _ignore(*_: object) -> None:
-    """Stands where no callback was set."""

@@ -27,8 +27,6 @@ def encode_frame(messages: Sequence[AnyMessage]) -> bytes:
 class FrameDecoder:
     """Bytes in, messages out; an incomplete frame waits for its rest."""
 
-    __slots__ = ("_buffer",)
-
     def __init__(self) -> None:
         self._buffer = bytearray()
 

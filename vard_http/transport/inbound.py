@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Final, cast
 
 import structlog
@@ -58,6 +59,7 @@ class Refusals:
         log.warning("caller refused on the peer port", address=host, reason=reason)
 
 
+@dataclass(eq=False)
 class PeerListener(asyncio.Protocol):
     """A connection on the peer port: frames after a handshake; anything else is for `fallback`.
 
@@ -66,34 +68,24 @@ class PeerListener(asyncio.Protocol):
     clients. All listeners share `refusals`. `count` is told from whom how many bytes came.
     """
 
-    def __init__(
-        self,
-        receive: Receive,
-        welcome: Welcome,
-        fallback: Callable[[], asyncio.Protocol],
-        refusals: Refusals,
-        count: Count,
-    ) -> None:
-        self._receive = receive
-        self._welcome = welcome
-        self._fallback = fallback
-        self._refusals = refusals
-        self._count = count
-        self._head = bytearray()
-        self._frames: FrameDecoder | None = None
-        self._handshake: hs.Handshake | None = None
-        self._transport: asyncio.Transport | None = None
-        self._timer: asyncio.TimerHandle | None = None
+    receive: Receive
+    welcome: Welcome
+    fallback: Callable[[], asyncio.Protocol]
+    refusals: Refusals
+    count: Count
+    _head: bytearray = field(default_factory=bytearray)
+    _frames: FrameDecoder | None = None
+    _handshake: hs.Handshake | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         loop = asyncio.get_running_loop()
         self._timer = loop.call_later(HANDSHAKE_SECONDS, self._refuse, _LATE)
-        self._refusals.enter(self)
+        self.refusals.enter(self)
 
     def abort(self) -> None:
         """Close at once."""
-        self._open().abort()
+        self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._stop_timer()
@@ -123,14 +115,14 @@ class PeerListener(asyncio.Protocol):
         head, rest = bytes(self._head[: end + 4]), bytes(self._head[end + 4 :])
         try:
             handshake = hs.parse_request(head)
-            self._welcome(handshake, self._open())
+            self.welcome(handshake, self._transport)
         except hs.HandshakeRefused as error:
             self._refuse(error)
             return
         self._stop_timer()
         self._handshake = handshake
         self._frames = FrameDecoder()
-        self._open().write(hs.ACCEPTED)
+        self._transport.write(hs.ACCEPTED)
         log.info("peer called", peer=self._peer)
         if rest:
             self._feed(rest)
@@ -138,12 +130,12 @@ class PeerListener(asyncio.Protocol):
     def _feed(self, data: bytes) -> None:
         assert self._frames is not None
         assert self._handshake is not None
-        self._count(self._handshake.source, len(data))
+        self.count(self._handshake.source, len(data))
         try:
             # It may have been removed since; when it calls again it will be told.
-            self._welcome(self._handshake, self._open())
+            self.welcome(self._handshake, self._transport)
             for message in self._frames.feed(data):
-                self._receive(self._handshake.source, message)
+                self.receive(self._handshake.source, message)
         except hs.HandshakeRefused as error:
             self._drop("peer is not welcome any more", error)
         except FrameError as error:
@@ -152,7 +144,7 @@ class PeerListener(asyncio.Protocol):
     def _drop(self, event: str, error: Exception) -> None:
         log.warning(event, peer=self._peer, error=str(error))
         self._frames = None
-        self._open().abort()
+        self._transport.abort()
 
     @property
     def _peer(self) -> str:
@@ -160,25 +152,19 @@ class PeerListener(asyncio.Protocol):
 
     def _refuse(self, error: hs.HandshakeRefused) -> None:
         self._stop_timer()
-        transport = self._open()
-        self._refusals.report(transport.get_extra_info("peername")[0], str(error))
+        transport = self._transport
+        self.refusals.report(transport.get_extra_info("peername")[0], str(error))
         transport.write(hs.refusal(error))
         transport.close()
 
     def _hand_over(self) -> None:
         self._stop_timer()
-        transport = self._open()
-        protocol = self._fallback()
+        transport = self._transport
+        protocol = self.fallback()
         transport.set_protocol(protocol)
         protocol.connection_made(transport)
         protocol.data_received(bytes(self._head))
 
-    def _open(self) -> asyncio.Transport:
-        assert self._transport is not None
-        return self._transport
-
     def _stop_timer(self) -> None:
-        self._refusals.leave(self)
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self.refusals.leave(self)
+        self._timer.cancel()

@@ -11,6 +11,7 @@ import ssl
 import struct
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import cast
 from urllib.parse import urlsplit
 
@@ -93,29 +94,23 @@ def _takes_more(line: asyncio.Transport) -> bool:
     return not line.is_closing() and line.get_write_buffer_size() < BUFFER_BYTES
 
 
+@dataclass(eq=False)
 class Peer:
-    """One other server. Messages while it is not reachable are lost, as Raft allows."""
+    """One other server. Messages while it is not reachable are lost, as Raft allows.
 
-    def __init__(
-        self,
-        node: int,
-        urls: Sequence[str],
-        introduce: Callable[[int], hs.Handshake],
-        on_gone: Callable[[], None],
-        hear: Callable[[AnyMessage], None],
-        make_context: Callable[[], ssl.SSLContext],
-    ) -> None:
-        """`introduce` gives the handshake for a server; `on_gone` is called when it refuses us as
-        a removed member, `hear` with what it sends back. `urls` may be changed: the new ones count
-        from the next attempt on.
-        """
-        self.node = node
-        self.urls = tuple(urls)
+    `introduce` gives the handshake for a server; `on_gone` is called when it refuses us as a
+    removed member, `hear` with what it sends back. New `urls` count from the next attempt on.
+    """
+
+    node: int
+    urls: Sequence[str]
+    introduce: Callable[[int], hs.Handshake]
+    on_gone: Callable[[], None]
+    hear: Callable[[AnyMessage], None]
+    make_context: Callable[[], ssl.SSLContext]
+
+    def __post_init__(self) -> None:
         self.active_since: float | None = None
-        self._introduce = introduce
-        self._on_gone = on_gone
-        self._hear = hear
-        self._make_context = make_context
         self.sent_bytes = 0
         self.lost_messages = 0
         self.disconnects = 0
@@ -180,7 +175,7 @@ class Peer:
             except (OSError, TimeoutError, hs.HandshakeRefused) as error:
                 self._report(f"{type(error).__name__}: {error}", url)
                 if isinstance(error, hs.HandshakeRefused) and error.status == GONE:
-                    self._on_gone()
+                    self.on_gone()
                 wait = min(2 * wait, RETRY_SECONDS_MAX)
             await asyncio.sleep(wait)
 
@@ -205,12 +200,12 @@ class Peer:
     ) -> tuple[asyncio.Transport, asyncio.Future[None]]:
         """One connection, hung up with `opened`, and its end."""
         parts = urlsplit(url)
-        hello = hs.request(self._introduce(self.node), parts.netloc)
+        hello = hs.request(self.introduce(self.node), parts.netloc)
         transport, line = await asyncio.get_running_loop().create_connection(
-            lambda: _Connection(hello, self._hear),
+            lambda: _Connection(hello, self.hear),
             parts.hostname or "",
             parts.port or 0,
-            ssl=self._make_context() if parts.scheme == "https" else None,
+            ssl=self.make_context() if parts.scheme == "https" else None,
         )
         opened.callback(transport.abort)
         await line.accepted

@@ -74,7 +74,7 @@ class V3Api:
         )
         self._quota = config.quota_backend_bytes or QUOTA_BYTES
         """As etcd means it: less than 0 is no limit."""
-        self._member = MemberHost(
+        self._member = member = MemberHost(
             node,
             Relay(node, make_context),
             size,
@@ -82,7 +82,6 @@ class V3Api:
             _retention(config),
             memory,
         )
-        member = self._member
         door = Door(member, tokens)
         member.hear_of_sessions(tokens)
         services = Services(member, limits, door)

@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple, Protocol
 
 import structlog
 
 from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc.errors import INTERNAL, StatusError
-
-T = TypeVar("T")
 
 log = structlog.get_logger("v3")
 
@@ -94,18 +93,6 @@ Methods = Mapping[bytes, Method]
 """By their path, such as b"/etcdserverpb.KV/Range"."""
 
 
-async def later(begin: Callable[[Callable[[T], None]], None]) -> T:
-    """What the callback is told that `begin` gets."""
-    told: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-
-    def tell(value: T) -> None:
-        if not told.done():
-            told.set_result(value)
-
-    begin(tell)
-    return await told
-
-
 class Single:
     """A Call whose answer somebody here waits for."""
 
@@ -164,20 +151,15 @@ def in_task(
     return handle
 
 
+@dataclass(eq=False)
 class OneAsked:
     """A Receiver for a stream of responses to one request, which a task makes."""
 
-    def __init__(
-        self,
-        call: Call,
-        request: type[Message],
-        work: Callable[[OneAsked, Any], Coroutine[Any, Any, None]],
-    ) -> None:
-        self.call = call
-        self.request = request
-        self._work = work
-        self._task: asyncio.Task[None] | None = None
-        self._readable = asyncio.Event()
+    call: Call
+    request: type[Message]
+    work: Callable[[OneAsked, Any], Coroutine[Any, Any, None]]
+    _task: asyncio.Task[None] | None = None
+    _readable: asyncio.Event = field(default_factory=asyncio.Event)
 
     def receive(self, request: Any) -> None:
         if self._task is None:
@@ -185,7 +167,7 @@ class OneAsked:
 
     async def _answer(self, request: Any) -> None:
         try:
-            await self._work(self, request)
+            await self.work(self, request)
         except StatusError as error:
             self.call.end(error)
         except Exception:

@@ -8,7 +8,8 @@ from collections.abc import Callable
 
 from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc.errors import UNKNOWN, StatusError
-from vard_http.v3.calls import Call, later
+from vard_http.node import outcome_of
+from vard_http.v3.calls import Call
 from vard_http.v3.host import Host
 from vard_http.v3.tokens import Caller, Signed, Tokens
 
@@ -72,9 +73,7 @@ class Door:
 
     async def allow(self, call: Call, request: Message) -> None:
         """Raises StatusError unless the call may have `request` carried out."""
-        refusal: StatusError | None = await later(lambda told: self.judge(call, request, told))
-        if refusal is not None:
-            raise refusal
+        await outcome_of(lambda told: self.judge(call, request, told))
 
     def allow_here(self, call: Call, request: Message) -> None:
         """As etcd's maintenance refuses, which asks no other member. Raises StatusError."""

@@ -3,6 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -11,13 +12,8 @@ from vard_http.etcdpb.jsonpb import behind_space, from_json, read_value, to_json
 from vard_http.etcdpb.messages import RangeResponse, WatchResponse
 from vard_http.etcdpb.protobuf import Message, decode, encode
 from vard_http.gojson import GoJsonError
-from vard_http.mvcc.errors import (
-    DEADLINE_EXCEEDED,
-    INVALID_ARGUMENT,
-    RESOURCE_EXHAUSTED,
-    UNKNOWN,
-    StatusError,
-)
+from vard_http.mvcc import errors
+from vard_http.mvcc.errors import StatusError
 from vard_http.store import json_string
 from vard_http.v3.calls import ALONE, Method, Single, Streaming, read_timeout
 
@@ -72,7 +68,7 @@ async def carry_out(
     `names` prove who asks, as those of a certificate would.
     """
     if body.count(b",") > MAX_PARTS:
-        return _refused(StatusError(RESOURCE_EXHAUSTED, "too many values in a request"))
+        return _refused(StatusError(errors.RESOURCE_EXHAUSTED, "too many values in a request"))
     text = body.decode("utf-8", "surrogateescape")
     try:
         seconds = _timeout(headers)
@@ -81,7 +77,7 @@ async def carry_out(
         call = Single(metadata_of(headers), peer, names)
         request = from_json(method.request, read_value(text)[0])
     except GoJsonError as error:
-        code = UNKNOWN if isinstance(method, Streaming) else INVALID_ARGUMENT
+        code = errors.UNKNOWN if isinstance(method, Streaming) else errors.INVALID_ARGUMENT
         return _refused(StatusError(code, str(error)))
     try:
         method.handle(call, request)
@@ -91,7 +87,7 @@ async def carry_out(
             async with asyncio.timeout(seconds):
                 message = await call.answered
     except TimeoutError:
-        return _refused(StatusError(DEADLINE_EXCEEDED, "context deadline exceeded"))
+        return _refused(StatusError(errors.DEADLINE_EXCEEDED, "context deadline exceeded"))
     except StatusError as error:
         return _refused(error, _FROM_SERVER)
     finally:
@@ -129,26 +125,23 @@ def _refused(error: StatusError, *more: tuple[bytes, bytes]) -> JsonReply:
     return JsonReply(_HTTP_STATUS.get(error.code, 500), (_JSON, *more), body)
 
 
+@dataclass(eq=False, repr=False)
 class _JsonCall:
     """A call whose answers are lines of JSON; see calls.Call."""
 
-    def __init__(
-        self,
-        method: Streaming,
-        metadata: Mapping[bytes, bytes],
-        peer: str,
-        names: tuple[bytes, ...],
-    ) -> None:
-        self.metadata = metadata
-        self.peer = peer
-        self.names = names
+    method: Streaming
+    metadata: Mapping[bytes, bytes]
+    peer: str
+    names: tuple[bytes, ...]
+
+    def __post_init__(self) -> None:
         self.when_over: Callable[[], object] | None = None
         self._lines: deque[bytes | tuple[Message, bytes]] = deque()
         self._unread = 0
         self.over = False
         self._error: StatusError | None = None
         self._changed = asyncio.Event()
-        self._receiver = method.open(self)
+        self._receiver = self.method.open(self)
 
     @property
     def busy(self) -> bool:
@@ -234,9 +227,6 @@ def _last_line(error: StatusError) -> bytes:
     """What ends a stream that fails."""
     error.forget()
     status = _HTTP_STATUS.get(error.code, 500)
-    return b'{"error":{"grpc_code":%d,"http_code":%d,"message":%b,"http_status":%b}}' % (
-        error.code,
-        status,
-        json_string(error.text.encode("utf-8", "surrogateescape")),
-        json_string(HTTPStatus(status).phrase.encode()),
-    )
+    text = json_string(error.text.encode("utf-8", "surrogateescape"))
+    fields = error.code, status, text, json_string(HTTPStatus(status).phrase.encode())
+    return b'{"error":{"grpc_code":%d,"http_code":%d,"message":%b,"http_status":%b}}' % fields

@@ -13,11 +13,10 @@ from typing import Final, NamedTuple, cast
 
 import structlog
 
-from vard_http.mvcc.errors import RESOURCE_EXHAUSTED, UNIMPLEMENTED, UNKNOWN, StatusError
+from vard_http.mvcc.errors import DEADLINE, RESOURCE_EXHAUSTED, UNIMPLEMENTED, StatusError
 from vard_http.v3.calls import Methods, read_timeout
 from vard_http.v3.grpc_call import OK, GrpcCall, Meaning, Quick
 from vard_http.v3.metrics import Calls
-from vard_http.v3.pings import Pings
 from vard_http.wire.crowd import Crowd, Successor
 from vard_http.wire.frames import ENHANCE_YOUR_CALM, PING, PROTOCOL_ERROR, Http2Head, read_head
 from vard_http.wire.http2 import Aborted, Connection, Ended, Event, Http2Error, Opened, Received
@@ -56,7 +55,10 @@ _WISHES: Final = frozenset((b"token", b"authorization", b"hasleader"))
 _HEADS: Final = 1000
 """So many heads of requests are remembered for all clients together."""
 
-_TOO_LATE: Final = StatusError(UNKNOWN, "context deadline exceeded")
+IDLE_PING_SECONDS: Final = 7200.0
+"""Between pings that a client without open calls may send."""
+
+_MAX_STRIKES: Final = 2
 
 
 class GrpcLimits(NamedTuple):
@@ -70,6 +72,29 @@ class GrpcLimits(NamedTuple):
     ping_after: float = 7200.0
     ping_timeout: float = 20.0
     by_certificate: bool = False
+
+
+class Pings:
+    """Judges how often a client pings: too often three times in a row is too much."""
+
+    def __init__(self, min_time: float) -> None:
+        self.seen = 0
+        self._min_time = min_time
+        self._last = -IDLE_PING_SECONDS
+        self._answers = -1
+        self._strikes = 0
+
+    def are_too_many(self, http2: Connection, now: float, *, idle: bool) -> bool:
+        """To be asked when some have come. Those that follow on something sent are excused."""
+        for _ in range(min(http2.pings - self.seen, _MAX_STRIKES + 2)):
+            if http2.output.sent != self._answers:
+                self._answers = http2.output.sent
+                self._strikes = 0
+            elif now < self._last + (IDLE_PING_SECONDS if idle else self._min_time):
+                self._strikes += 1
+            self._last = now
+        self.seen = http2.pings
+        return self._strikes > _MAX_STRIKES
 
 
 class Server:
@@ -124,7 +149,7 @@ class Server:
         self._sweeping = False
         now = self._loop.time()
         for call in [call for call, deadline in self.deadlines.items() if deadline <= now]:
-            call.end(_TOO_LATE)
+            call.end(DEADLINE)
         pinged, self._pinged = self._pinged, set()
         for connection in pinged:
             connection.flush(pongs=True)

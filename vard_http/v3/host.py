@@ -25,6 +25,9 @@ class Host(Protocol):
     def fill(self, header: ResponseHeader) -> None:
         """Say in a header who answers."""
 
+    def header(self) -> ResponseHeader:
+        """That of an answer which changes no key."""
+
     def members(self) -> Sequence[messages.Member]:
         """Who belongs to the cluster, as far as this member knows."""
 

@@ -11,7 +11,6 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
-from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc.errors import NO_LEADER, NOT_FOR_LEARNERS
 from vard_http.v3.calls import Call, Method, Methods, Receiver, Streaming, Unary
 
@@ -68,6 +67,7 @@ class _Led:
     def __init__(
         self, call: Call, receiver: Receiver, has_leader: Callable[[], bool], every: float
     ) -> None:
+        self.request = receiver.request
         self.receive = receiver.receive
         self.half_close = receiver.half_close
         self.resume = receiver.resume
@@ -78,10 +78,6 @@ class _Led:
         self._missed = 0
         self._loop = asyncio.get_running_loop()
         self._timer = self._loop.call_later(every, self._look)
-
-    @property
-    def request(self) -> type[Message]:
-        return self._receiver.request
 
     def _look(self) -> None:
         self._missed = 0 if self._has_leader() else self._missed + 1

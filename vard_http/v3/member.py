@@ -18,25 +18,16 @@ from typing import Any, Final
 from vard_http.etcdpb import messages as pb
 from vard_http.etcdpb.protobuf import Message, encode
 from vard_http.machine import NotYetKnown, PartCommand
-from vard_http.mvcc import errors
+from vard_http.mvcc import commands, errors
 from vard_http.mvcc.checks import added_bytes
-from vard_http.mvcc.commands import (
-    ABOUT_USERS,
-    ACCESS,
-    KIND,
-    encode_command,
-    encode_for,
-    request_size,
-)
 from vard_http.mvcc.errors import StatusError
 from vard_http.mvcc.leases import Deadlines, Lease
 from vard_http.mvcc.retention import Retention
 from vard_http.mvcc.rows import Busy
 from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.watches import Hub
-from vard_http.node import ReplicaError, ServerReplica
+from vard_http.node import ReplicaError, ServerReplica, outcome_of
 from vard_http.raft import NOBODY
-from vard_http.v3.calls import later
 from vard_http.v3.relay import Question, Relay
 from vard_http.v3.tokens import Signed, Tokens
 from vard_http.v3.usual import Usual, read_failure, write_failure
@@ -194,16 +185,16 @@ class MemberHost:
             told = functools.partial(self._applied, done)
             if self.usual.gather(encode(request), by, told):
                 return
-        body = encode_command(request, self._node.clock.time_ns(), by)
+        body = commands.encode_command(request, self._node.clock.time_ns(), by)
         most = self._max_request - _ETCD_OVERHEAD
-        if len(body) > most and request_size(body) > most:
+        if len(body) > most and commands.request_size(body) > most:
             raise errors.TOO_LARGE
         left = Left() if len(body) > LARGE else None
         if left is not None and self._memory.crowded:
             raise errors.TOO_MANY_REQUESTS
-        command = PartCommand(KIND, body)
-        if (by and self.store.access.enabled) or type(request) in ABOUT_USERS:
-            command = PartCommand(ACCESS, encode_for(user, body))
+        command = PartCommand(commands.KIND, body)
+        if (by and self.store.access.enabled) or type(request) in commands.ABOUT_USERS:
+            command = PartCommand(commands.ACCESS, commands.encode_for(user, body))
         if isinstance(request, pb.LeaseGrantRequest):
             self._lead()  # so that a leader counts its time from when it is granted
 
@@ -302,8 +293,12 @@ class MemberHost:
         """As `answer`, to a member that may have applied a grant before this one."""
         answers = self.answer(questions)
         if answers and min(answers) <= 0:
-            refused = await later(self.read)
-            answers = None if refused else self.answer(questions)
+            try:
+                await outcome_of(self.read)
+            except StatusError as error:
+                error.forget()
+                return None
+            return self.answer(questions)
         return answers
 
     def leases(self) -> Iterable[Lease]:

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
-
-import structlog
 
 from vard_http.etcdpb import messages as pb
 from vard_http.etcdpb.protobuf import Message
@@ -15,13 +13,11 @@ from vard_http.mvcc import checks
 from vard_http.mvcc.errors import NOT_FOUND, StatusError
 from vard_http.mvcc.ranges import Pause
 from vard_http.mvcc.store import MvccStore
-from vard_http.v3.calls import Call, Method, Methods, Receiver, Streaming, Unary, later
+from vard_http.node import outcome_of
+from vard_http.v3.calls import Call, Method, Methods, Streaming, Unary
 from vard_http.v3.door import Door
 from vard_http.v3.host import Host, ServiceLimits
 from vard_http.v3.streams import KeepAlive, WatchCall
-
-log = structlog.get_logger("v3")
-
 
 _Read = Callable[[MvccStore], Iterator[Any]]
 
@@ -47,7 +43,7 @@ class Services:
             f"{lease}/LeaseRevoke": Unary(pb.LeaseRevokeRequest, self.propose),
             f"{lease}/LeaseTimeToLive": Unary(pb.LeaseTimeToLiveRequest, self.time_to_live),
             f"{lease}/LeaseLeases": Unary(pb.LeaseLeasesRequest, self.leases),
-            f"{lease}/LeaseKeepAlive": Streaming(self.keep_alive),
+            f"{lease}/LeaseKeepAlive": Streaming(partial(KeepAlive, self._member, self._door)),
             "etcdserverpb.Watch/Watch": Streaming(self.watch),
             "etcdserverpb.Cluster/MemberList": Unary(pb.MemberListRequest, self.members),
             "etcdserverpb.Maintenance/Alarm": Unary(pb.AlarmRequest, self.alarm),
@@ -63,7 +59,7 @@ class Services:
         if request.serializable:
             self._range(call, request, None)
         else:
-            self._member.read(functools.partial(self._range, call, request))
+            self._member.read(partial(self._range, call, request))
 
     def _range(self, call: Call, request: pb.RangeRequest, error: StatusError | None) -> None:
         """Most are answered at once."""
@@ -96,6 +92,9 @@ class Services:
         local = all(one.serializable for one in ranges)
         self._read(call, request, lambda store: store.txn_when_free(request), local)
 
+    def watch(self, call: Call) -> WatchCall:
+        return WatchCall(self._member, self._limits, self._door, call)
+
     # Leases.
 
     def grant(self, call: Call, request: pb.LeaseGrantRequest) -> None:
@@ -109,7 +108,9 @@ class Services:
             if isinstance(seconds, StatusError):
                 call.end(seconds)
                 return
-            response = pb.LeaseTimeToLiveResponse(header=self._header(), ID=request.ID, TTL=-1)
+            response = pb.LeaseTimeToLiveResponse(
+                header=self._member.header(), ID=request.ID, TTL=-1
+            )
             lease = self._member.store.leases.get(request.ID)
             if lease is not None and seconds >= 0:
                 response.TTL, response.grantedTTL = seconds, lease.ttl
@@ -121,17 +122,9 @@ class Services:
     def leases(self, call: Call, request: pb.LeaseLeasesRequest) -> None:
         def answer() -> None:
             leases = [pb.LeaseStatus(ID=lease.id) for lease in self._member.leases()]
-            call.answer(pb.LeaseLeasesResponse(header=self._header(), leases=leases))
+            call.answer(pb.LeaseLeasesResponse(header=self._member.header(), leases=leases))
 
         self._door.admit(call, request, answer)
-
-    def keep_alive(self, call: Call) -> Receiver:
-        return KeepAlive(self._member, self._door, call)
-
-    # Watches and health.
-
-    def watch(self, call: Call) -> Receiver:
-        return WatchCall(self._member, self._limits, self._door, call)
 
     # The member.
 
@@ -140,7 +133,7 @@ class Services:
             if error is not None:
                 call.end(error)
                 return
-            header = self._header()
+            header = self._member.header()
             header.revision = 0
             call.answer(pb.MemberListResponse(header=header, members=self._member.members()))
 
@@ -155,7 +148,7 @@ class Services:
     def status(self, call: Call, request: pb.StatusRequest) -> None:
         def answer() -> None:
             response = self._member.status()
-            response.header = self._header()
+            response.header = self._member.header()
             call.answer(response)
 
         self._door.admit(call, request, answer)
@@ -179,27 +172,21 @@ class Services:
 
     async def current(self) -> MvccStore:
         """The store with all that was acknowledged anywhere. Raises StatusError."""
-        if (error := await later(self._member.read)) is not None:
-            raise error
+        await outcome_of(self._member.read)
         return self._member.store
 
     # What they share.
-
-    def _header(self) -> pb.ResponseHeader:
-        header = pb.ResponseHeader(revision=self._member.store.revisions.revision)
-        self._member.fill(header)
-        return header
 
     def _read(self, call: Call, request: Message, read: _Read, local: bool) -> None:
         """Answer with what `read` gives after its pauses, once it may be asked."""
         if local:
             self._begin(call, request, read, None)
         else:
-            self._member.read(functools.partial(self._begin, call, request, read))
+            self._member.read(partial(self._begin, call, request, read))
 
     def _begin(self, call: Call, request: Message, read: _Read, error: StatusError | None) -> None:
         if error is None:
-            self._door.admit(call, request, functools.partial(self._start, call, request, read))
+            self._door.admit(call, request, partial(self._start, call, request, read))
         else:
             call.end(error)
 
@@ -227,7 +214,7 @@ class Services:
             call.end(refusal)
             return
         if isinstance(step, Pause):
-            go_on = functools.partial(self._go_on, call, request, read, store, steps)
+            go_on = partial(self._go_on, call, request, read, store, steps)
             if step is Pause.BUSY:
                 self._member.when_free(go_on)
             else:
@@ -240,11 +227,11 @@ class Services:
         if self._door.refusal(call, request) is None:
             self._propose(call, request)
         else:
-            self._door.admit(call, request, functools.partial(self._propose, call, request))
+            self._door.admit(call, request, partial(self._propose, call, request))
 
     def _propose(self, call: Call, request: Message) -> None:
         user = self._door.caller(call)[0] if self._member.store.access.enabled else ""
-        self._member.propose(request, call.peer, functools.partial(self._tell, call), user)
+        self._member.propose(request, call.peer, partial(self._tell, call), user)
 
     def _tell(self, call: Call, outcome: Message | StatusError) -> None:
         if isinstance(outcome, StatusError):

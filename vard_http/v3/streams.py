@@ -40,8 +40,7 @@ class KeepAlive:
         if isinstance(seconds, StatusError):
             self._call.end(seconds)
             return
-        header = messages.ResponseHeader(revision=self._member.store.revisions.revision)
-        self._member.fill(header)
+        header = self._member.header()
         self._call.send(messages.LeaseKeepAliveResponse(header=header, ID=lease, TTL=seconds))
         self._waiting -= 1
         self._end_if_done()

@@ -1,6 +1,7 @@
 """The body of a request as it arrives: by its length, or in chunks (contract 1.5)."""
 
 import re
+from dataclasses import dataclass, field
 from typing import Final
 
 import msgspec
@@ -21,6 +22,7 @@ class BrokenBody(msgspec.Struct, frozen=True):
     error: str
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Body:
     """Collects a body as its bytes arrive, up to `limit` of them; the rest is only counted.
 
@@ -28,28 +30,15 @@ class Body:
     is Go's text for what breaks the chunked coding, or for the lack of an end.
     """
 
-    __slots__ = (
-        "_chunk_left",
-        "_limit",
-        "_state",
-        "_trailer",
-        "data",
-        "error",
-        "left",
-        "more",
-        "overflow",
-    )
-
-    def __init__(self, length: int | None, limit: int) -> None:
-        self.data = bytearray()
-        self.left = length
-        self.overflow = 0
-        self.more = False
-        self.error: str | None = None
-        self._limit = limit
-        self._chunk_left = 0
-        self._trailer = 0
-        self._state = "size"
+    left: int | None
+    limit: int
+    data: bytearray = field(default_factory=bytearray)
+    overflow: int = 0
+    more: bool = False
+    error: str | None = None
+    _chunk_left: int = 0
+    _trailer: int = 0
+    _state: str = "size"
 
     @property
     def complete(self) -> bool:
@@ -59,7 +48,7 @@ class Body:
     @property
     def full(self) -> bool:
         """Whether further bytes are not kept."""
-        return len(self.data) >= self._limit
+        return len(self.data) >= self.limit
 
     @property
     def chunked(self) -> bool:
@@ -83,7 +72,7 @@ class Body:
         self.error = "unexpected EOF"
 
     def _keep(self, buffer: bytearray, count: int) -> None:
-        room = min(count, self._limit - len(self.data))
+        room = min(count, self.limit - len(self.data))
         self.data += buffer[:room]
         self.overflow += count - room
         del buffer[:count]

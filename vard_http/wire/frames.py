@@ -2,6 +2,7 @@
 
 import struct
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from vard_http.wire.hpack import Field
@@ -66,20 +67,18 @@ _FORBIDDEN: Final = frozenset(
 )
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Http2Head:
     """A request's head; `fields` are those without a colon.
 
     Requests with the same block share one. `meaning` is for whoever reads it, and is kept with it.
     """
 
-    __slots__ = ("authority", "fields", "meaning", "method", "path")
-
-    def __init__(self, method: bytes, path: bytes, authority: bytes, fields: Sequence[Field]):
-        self.method = method
-        self.path = path
-        self.authority = authority
-        self.fields = fields
-        self.meaning: Any = None
+    method: bytes
+    path: bytes
+    authority: bytes
+    fields: Sequence[Field]
+    meaning: Any = None
 
 
 def read_head(fields: Sequence[Field]) -> Http2Head | None:

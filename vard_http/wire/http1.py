@@ -26,9 +26,8 @@ MAX_CACHED_FIELDS: Final = 1024
 """Bytes: so that the cache of parsed header fields stays below some megabytes."""
 
 _HEAD_END = re.compile(rb"\n\r?\n")
-_METHOD = re.compile(rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+_TOKEN = re.compile(rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _VERSION = re.compile(rb"HTTP/([0-9])\.([0-9])")
-_NAME = re.compile(rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _BAD_VALUE = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f]")
 _HOST = re.compile(rb"[A-Za-z0-9!$%&'()*+,.:;=\[\]_~-]{0,4096}")
 
@@ -166,7 +165,7 @@ def _parse_fields(block: bytes, minor: int) -> Fields:
             raise BadRequest("400 Bad Request")
         if not name:
             continue
-        if not _NAME.fullmatch(name):
+        if not _TOKEN.fullmatch(name):
             raise BadRequest("400 Bad Request: invalid header name")
         value = value.strip(b" \t")
         name = name.lower()
@@ -207,7 +206,7 @@ def _keep_alive(headers: dict[bytes, bytes], minor: int) -> bool:
 
 def _request_line(line: bytes) -> tuple[bytes, bytes, int]:
     parts = line.rstrip(b"\r").split(b" ", 2)
-    if len(parts) != 3 or not _METHOD.fullmatch(parts[0]):
+    if len(parts) != 3 or not _TOKEN.fullmatch(parts[0]):
         raise BadRequest("400 Bad Request")
     if parts[2] == b"HTTP/1.1":
         return parts[0], parts[1], 1

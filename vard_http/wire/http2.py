@@ -27,30 +27,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from vard_http.wire import frames
-from vard_http.wire.frames import (
-    ACK,
-    CONTINUATION,
-    DATA,
-    END_HEADERS,
-    END_STREAM,
-    FRAME_BYTES,
-    FRAME_HEAD,
-    GOAWAY,
-    HEADERS,
-    MAX_CONCURRENT_STREAMS,
-    MAX_HEADER_LIST_SIZE,
-    PADDED,
-    PING,
-    PRIORITY,
-    PUSH_PROMISE,
-    RST_STREAM,
-    SETTINGS,
-    WINDOW,
-    WINDOW_UPDATE,
-    WITH_PRIORITY,
-    Http2Head,
-    read_head,
-)
+from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, FRAME_BYTES, FRAME_HEAD, HEADERS
 from vard_http.wire.hpack import Decoder, Field, HpackError
 from vard_http.wire.output import Output, Stream
 
@@ -69,7 +46,7 @@ _HEAD_BYTES: Final = FRAME_HEAD.size
 _MAX_CACHED_BLOCK: Final = 512
 _MAX_CACHED_BLOCKS: Final = 32
 _MAX_WINDOW: Final = (1 << 31) - 1
-_CREDIT_AT: Final = WINDOW // 2
+_CREDIT_AT: Final = frames.WINDOW // 2
 _SIZES: Final = range(FRAME_BYTES, 1 << 24)
 """Of the largest frame, as the client may set it."""
 
@@ -86,7 +63,7 @@ class Opened(msgspec.Struct, gc=False):
     """
 
     stream: Stream
-    head: Http2Head
+    head: frames.Http2Head
     apart: bytes | None
     body: bytes | None = None
 
@@ -134,7 +111,7 @@ class Connection:
         self,
         common: Iterable[Field] = (),
         apart: bytes = b"",
-        read: Callable[[tuple[Field, ...]], Http2Head | None] | None = None,
+        read: Callable[[tuple[Field, ...]], frames.Http2Head | None] | None = None,
     ) -> None:
         """`common` are fields that most answers have (see hpack.Encoder).
 
@@ -143,27 +120,28 @@ class Connection:
         """
         self.output = Output(common)
         self._apart = apart, b""
-        self._read = read or read_head
+        self._read = read or frames.read_head
         self.pings = 0
         """PINGs received."""
         self._buffer = b""
         self._greeted = False
         self._last_stream = 0
         self._resets = 0
-        self._initial_window = WINDOW
+        self._initial_window = frames.WINDOW
         self._window_changes = 0
         self._received = 0
         """Bytes of all streams since the client last got leave to send more."""
         self._decoder = Decoder(MAX_BLOCK)
-        self._heads: dict[bytes, tuple[Http2Head | None, bytes | None]] = {}
+        self._heads: dict[bytes, tuple[frames.Http2Head | None, bytes | None]] = {}
         """Blocks that were decoded since the decoder's table last changed."""
-        self._last: tuple[list[Field], Http2Head | None] = [], None
+        self._last: tuple[list[Field], frames.Http2Head | None] = [], None
         self._block: _Block | None = None
         self._events: list[Event] = []
         self._opened: dict[int, Opened] = {}
         """By stream: those of `_events` without any of their body."""
-        announced = (MAX_CONCURRENT_STREAMS, MAX_STREAMS, MAX_HEADER_LIST_SIZE, MAX_BLOCK)
-        self.output.add(SETTINGS, 0, 0, struct.pack(">HIHI", *announced))
+        streams = struct.pack(">HI", frames.MAX_CONCURRENT_STREAMS, MAX_STREAMS)
+        block = struct.pack(">HI", frames.MAX_HEADER_LIST_SIZE, MAX_BLOCK)
+        self.output.add(frames.SETTINGS, 0, 0, streams + block)
 
     def receive(self, data: bytes) -> list[Event]:
         """Take in what the client sent. Raises Http2Error."""
@@ -188,7 +166,7 @@ class Connection:
             if start + length > size:
                 break
             position = start + length
-            if self._block is not None and kind != CONTINUATION:
+            if self._block is not None and kind != frames.CONTINUATION:
                 raise self._fail(frames.PROTOCOL_ERROR, "a header block was interrupted")
             # Most requests are these two frames: all of the head, and all of the body.
             if flags == END_HEADERS and kind == HEADERS:
@@ -201,7 +179,7 @@ class Connection:
                 handle(self, flags, number & 0x7FFFFFFF, data[start:position])
         self._buffer = data[position:]
         if self._received >= _CREDIT_AT:
-            self.output.add(WINDOW_UPDATE, 0, 0, self._received.to_bytes(4, "big"))
+            self.output.add(frames.WINDOW_UPDATE, 0, 0, self._received.to_bytes(4, "big"))
             self._received = 0
         events, self._events = self._events, []
         opened.clear()
@@ -209,7 +187,8 @@ class Connection:
 
     def go_away(self, code: int, reason: str) -> None:
         """Tell the client to open no more streams here, and why."""
-        self.output.go_away(self._last_stream, code, reason)
+        payload = struct.pack(">II", self._last_stream, code) + reason.encode()
+        self.output.add(frames.GOAWAY, 0, 0, payload)
 
     def _fail(self, code: int, reason: str) -> Http2Error:
         self.go_away(code, reason)
@@ -234,7 +213,7 @@ class Connection:
         if stream.ended:
             self._abort(stream, frames.STREAM_CLOSED)
             return
-        if flags & PADDED:
+        if flags & frames.PADDED:
             payload = self._unpadded(payload)
         self._opened.pop(number, None)
         stream.ended = bool(flags & END_STREAM)
@@ -243,7 +222,7 @@ class Connection:
         if stream.ended:
             self._events.append(Ended(stream))
         elif stream.received >= _CREDIT_AT:
-            self.output.add(WINDOW_UPDATE, 0, number, stream.received.to_bytes(4, "big"))
+            self.output.add(frames.WINDOW_UPDATE, 0, number, stream.received.to_bytes(4, "big"))
             stream.received = 0
 
     def _unpadded(self, payload: bytes) -> bytes:
@@ -252,22 +231,16 @@ class Connection:
         return payload[1 : len(payload) - payload[0]]
 
     def _on_headers(self, flags: int, number: int, payload: bytes) -> None:
-        if flags & (PADDED | WITH_PRIORITY):
-            payload = self._bare_block(flags, payload)
+        if flags & frames.PADDED:
+            payload = self._unpadded(payload)
+        if flags & frames.WITH_PRIORITY:  # which is not heeded
+            if len(payload) < 5:
+                raise self._fail(frames.FRAME_SIZE_ERROR, "headers without their priority")
+            payload = payload[5:]
         if flags & END_HEADERS:
             self._on_block(flags, number, payload)
         else:
             self._block = _Block(number, flags, [payload])
-
-    def _bare_block(self, flags: int, payload: bytes) -> bytes:
-        """What is between the padding and the priority, which is not heeded."""
-        if flags & PADDED:
-            payload = self._unpadded(payload)
-        if not flags & WITH_PRIORITY:
-            return payload
-        if len(payload) < 5:
-            raise self._fail(frames.FRAME_SIZE_ERROR, "headers without their priority")
-        return payload[5:]
 
     def _on_continuation(self, flags: int, number: int, payload: bytes) -> None:
         block = self._block
@@ -308,7 +281,7 @@ class Connection:
         stream.ended = True
         self._events.append(Ended(stream))
 
-    def _head(self, block: bytes) -> tuple[Http2Head | None, bytes | None]:
+    def _head(self, block: bytes) -> tuple[frames.Http2Head | None, bytes | None]:
         """What a new block says, and the value that is told apart; no head if it is malformed.
 
         Clients repeat their blocks; or, where a value differs each time, all other fields.
@@ -327,7 +300,7 @@ class Connection:
         small = len(block) <= _MAX_CACHED_BLOCK
         if small and fields != self._last[0]:
             self._last = fields, self._read(tuple(fields))
-        head = self._last[1] if small else read_head(fields)
+        head = self._last[1] if small else frames.read_head(fields)
         if decoder.changes != before:
             heads.clear()
         elif small:
@@ -353,9 +326,9 @@ class Connection:
             self._events.append(Aborted(stream))
 
     def _on_settings(self, flags: int, number: int, payload: bytes) -> None:
-        if number or len(payload) % 6 or (flags & ACK and payload):
+        if number or len(payload) % 6 or (flags & frames.ACK and payload):
             raise self._fail(frames.FRAME_SIZE_ERROR, "malformed settings")
-        if flags & ACK:
+        if flags & frames.ACK:
             return
         changed = dict(struct.iter_unpack(">HI", payload))
         if (
@@ -367,7 +340,7 @@ class Connection:
             self.output.encoder.limit(changed[frames.HEADER_TABLE_SIZE])
         if frames.INITIAL_WINDOW_SIZE in changed:
             self._change_windows(changed[frames.INITIAL_WINDOW_SIZE])
-        self.output.add(SETTINGS, ACK, 0, b"")
+        self.output.add(frames.SETTINGS, frames.ACK, 0, b"")
 
     def _change_windows(self, size: int) -> None:
         """A new initial window counts for open streams too."""
@@ -388,7 +361,7 @@ class Connection:
     def _on_ping(self, flags: int, number: int, payload: bytes) -> None:
         if number or len(payload) != 8:
             raise self._fail(frames.FRAME_SIZE_ERROR, "malformed ping")
-        if not flags & ACK:
+        if not flags & frames.ACK:
             self.pings += 1
             self.output.pong(payload)
 
@@ -429,13 +402,13 @@ class Connection:
 _HANDLERS: Final[dict[int, Callable[[Connection, int, int, bytes], None]]] = {
     DATA: Connection._on_data,
     HEADERS: Connection._on_headers,
-    PRIORITY: Connection._on_priority,
-    RST_STREAM: Connection._on_reset,
-    SETTINGS: Connection._on_settings,
-    PUSH_PROMISE: Connection._on_push_promise,
-    PING: Connection._on_ping,
-    GOAWAY: Connection._on_go_away,
-    WINDOW_UPDATE: Connection._on_window_update,
-    CONTINUATION: Connection._on_continuation,
+    frames.PRIORITY: Connection._on_priority,
+    frames.RST_STREAM: Connection._on_reset,
+    frames.SETTINGS: Connection._on_settings,
+    frames.PUSH_PROMISE: Connection._on_push_promise,
+    frames.PING: Connection._on_ping,
+    frames.GOAWAY: Connection._on_go_away,
+    frames.WINDOW_UPDATE: Connection._on_window_update,
+    frames.CONTINUATION: Connection._on_continuation,
 }
 """Frames of other types say nothing that matters here."""

@@ -116,13 +116,12 @@ async def _served(
     return listener if path is None else _Named(listener, Path(path))
 
 
-class _Named:
+class _Named(NamedTuple):
     """A listener whose socket has a name among the files, which goes with it."""
 
-    def __init__(self, listener: Listener, path: Path) -> None:
-        self._listener = listener
-        self._path = path
+    listener: Listener
+    path: Path
 
     def close(self) -> None:
-        self._listener.close()
-        self._path.unlink(missing_ok=True)
+        self.listener.close()
+        self.path.unlink(missing_ok=True)

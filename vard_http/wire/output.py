@@ -1,29 +1,13 @@
 """What an HTTP/2 server sends, as far as its client's windows allow (RFC 9113 5.2)."""
 
-import struct
 from collections import deque
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 import msgspec
 
-from vard_http.wire.frames import (
-    ACK,
-    CANCEL,
-    CONTINUATION,
-    DATA,
-    END_HEADERS,
-    END_STREAM,
-    FRAME_BYTES,
-    FRAME_HEAD,
-    GOAWAY,
-    HEADERS,
-    NO_ERROR,
-    PING,
-    RST_STREAM,
-    WINDOW,
-    frame,
-)
+from vard_http.wire import frames
+from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, FRAME_BYTES, FRAME_HEAD, HEADERS
 from vard_http.wire.hpack import Encoder, Field
 
 
@@ -73,7 +57,7 @@ class Output:
         self.sent = 0
         """Frames of answers so far."""
         self.encoder = Encoder(common)
-        self.window = WINDOW
+        self.window = frames.WINDOW
         self.frames: list[bytes] = []
         """What is to be written now."""
         self.pongs: list[bytes] = []
@@ -88,16 +72,16 @@ class Output:
         if self.pongs and (due or self.unsent):
             self.frames += self.pongs
             self.pongs = []
-        frames, self.frames = self.frames, []
-        return b"".join(frames)
+        taken, self.frames = self.frames, []
+        return b"".join(taken)
 
     def pong(self, payload: bytes) -> None:
         """Answer a PING, but not at once: see `take`."""
-        self.pongs.append(frame(PING, ACK, 0, payload))
+        self.pongs.append(frames.frame(frames.PING, frames.ACK, 0, payload))
 
     def add(self, kind: int, flags: int, stream: int, payload: bytes | memoryview) -> None:
         """Send a frame that waits for nobody."""
-        self.frames.append(frame(kind, flags, stream, payload))
+        self.frames.append(frames.frame(kind, flags, stream, payload))
 
     def send_headers(self, stream: Stream, *fields: Field, last: bool = False) -> None:
         """Send headers, or trailers as the last of an answer."""
@@ -151,15 +135,11 @@ class Output:
         stream.answered = True
         del self.streams[number]
 
-    def reset(self, stream: Stream, code: int = CANCEL) -> None:
+    def reset(self, stream: Stream, code: int = frames.CANCEL) -> None:
         """End a stream at once, whatever is still to be sent."""
         if stream.id in self.streams:
-            self.add(RST_STREAM, 0, stream.id, code.to_bytes(4, "big"))
+            self.add(frames.RST_STREAM, 0, stream.id, code.to_bytes(4, "big"))
             self.close(stream)
-
-    def go_away(self, last_stream: int, code: int = NO_ERROR, reason: str = "") -> None:
-        """Tell the client to open no more streams on this connection."""
-        self.add(GOAWAY, 0, 0, struct.pack(">II", last_stream, code) + reason.encode())
 
     def close(self, stream: Stream) -> None:
         """Forget a stream."""
@@ -219,7 +199,7 @@ class Output:
         kind, end = HEADERS, END_STREAM if last else 0
         while len(block) > FRAME_BYTES:
             self.add(kind, end, stream.id, block[:FRAME_BYTES])
-            kind, end, block = CONTINUATION, 0, block[FRAME_BYTES:]
+            kind, end, block = frames.CONTINUATION, 0, block[FRAME_BYTES:]
         self.add(kind, end | END_HEADERS, stream.id, block)
         if last:
             self._complete(stream)
@@ -256,4 +236,4 @@ class Output:
         if stream.ended:
             self.close(stream)
         else:
-            self.reset(stream, NO_ERROR)
+            self.reset(stream, frames.NO_ERROR)

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from email.utils import formatdate
 from typing import Final
 
-from vard_http.wire.answers import MAX_MEASURED_BODY, PHRASES, Answer, Success, header_block
+from vard_http.wire.answers import MAX_MEASURED_BODY, PHRASES, Answer, Success
 from vard_http.wire.http1 import Head
 
 CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -18,6 +18,11 @@ _STATUS_LINES: Final = {
     }
     for minor in (0, 1)
 }
+_CORS: Final = (
+    b"Access-Control-Allow-Headers: accept, content-type, authorization\r\n"
+    b"Access-Control-Allow-Methods: POST, GET, OPTIONS, PUT, DELETE\r\n"
+    b"Access-Control-Allow-Origin: %b\r\n"
+)
 _CLOSE: Final = b"Connection: close\r\n"
 _MEASURED: Final = b"%b%b%bDate: %b\r\nContent-Length: %d\r\n\r\n%b"
 _CHUNKED: Final = b"%b%b%bDate: %b\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%b\r\n" + LAST_CHUNK
@@ -26,33 +31,19 @@ _CHUNKED: Final = b"%b%b%bDate: %b\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%b
 class Cors:
     """The CORS headers, for all origins or for listed ones (contract 1.3)."""
 
-    __slots__ = ("_all", "_origins")
-
     def __init__(self, origins: Iterable[str]) -> None:
         self._origins = frozenset(origin.encode() for origin in origins)
-        self._all = _cors(b"*") if b"*" in self._origins else None
+        self._all = _CORS % b"*" if b"*" in self._origins else None
 
     def block(self, origin: bytes) -> bytes:
         """The header lines that a request from `origin` (empty: none given) gets."""
         if self._all is not None:
             return self._all
-        return _cors(origin) if origin in self._origins else b""
-
-
-def _cors(origin: bytes) -> bytes:
-    return header_block(
-        (
-            (b"Access-Control-Allow-Headers", b"accept, content-type, authorization"),
-            (b"Access-Control-Allow-Methods", b"POST, GET, OPTIONS, PUT, DELETE"),
-            (b"Access-Control-Allow-Origin", origin),
-        )
-    )
+        return _CORS % origin if origin in self._origins else b""
 
 
 class DateClock:
     """The Date header, made once a second."""
-
-    __slots__ = ("_second", "_text")
 
     def __init__(self) -> None:
         self._second = 0.0

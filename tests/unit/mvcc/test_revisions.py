@@ -8,10 +8,11 @@ import random
 import pytest
 
 from tests.unit.mvcc.rows import MemoryRows
-from vard_http.etcdpb.messages import KeyValue
+from vard_http.etcdpb.messages import KeyValue, RangeRequest
 from vard_http.etcdpb.protobuf import encode
 from vard_http.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError
 from vard_http.mvcc.keyvalue import encode_end, encode_kv, fields_of, key_of
+from vard_http.mvcc.ranges import read_range
 from vard_http.mvcc.revisions import Revisions
 
 State = dict[bytes, tuple[int, int, int, bytes]]
@@ -39,8 +40,10 @@ def write(revisions: Revisions, state: State, chance: random.Random) -> State:
 
 
 def read(revisions: Revisions, revision: int) -> State:
-    kvs = [revisions.kv(stamp) for stamp in revisions.select(b"\x00", b"\x00", revision)]
-    assert revisions.count(b"\x00", b"\x00", revision) == len(kvs)
+    revision = revision if revision > 0 else revisions.current
+    kvs = [revisions.kv(stamp) for stamp in revisions.some(b"", None, revision, 1 << 30)[0]]
+    counting = RangeRequest(key=b"\x00", range_end=b"\x00", revision=revision, count_only=True)
+    assert read_range(revisions, counting).count == len(kvs)
     return {key_of(kv): fields_of(kv)[:4] for kv in kvs}
 
 

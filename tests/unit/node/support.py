@@ -30,7 +30,6 @@ from vard_http.raft.messages import TimeoutNow
 from vard_http.storage import Identity, Storage, open_storage
 from vard_http.store import Command, Event, Set, StoreError
 from vard_http.transport import Transport
-from vard_http.transport.outbound import Peer
 
 CLUSTER = 0xC1
 KEY = b"/1/k"
@@ -94,10 +93,6 @@ class Wire(Transport):
 
     def set_peers(self, urls: Mapping[int, Sequence[str]], removed: Collection[int] = ()) -> None:
         """Who the members are does not matter: the network knows them."""
-
-    @property
-    def peers(self) -> Mapping[int, Peer]:
-        return {}
 
     def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> int:
         for target, message in messages:

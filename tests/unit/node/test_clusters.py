@@ -214,7 +214,7 @@ async def test_one_that_was_away_too_long_gets_a_snapshot(tmp_path: Path) -> Non
     network.cut.add(lost.me)
     for number in range(60):
         await propose(others[0], put(b"%d" % number))
-    await until(lambda: all(node.raft.snapshot_index > 40 for node in others))
+    await until(lambda: all(node.raft.state.snapshot.index > 40 for node in others))
     network.cut.clear()
     await until(lambda: same(nodes))
     assert any(isinstance(m, InstallSnapshot) for _, to, m in network.sent if to == lost.me)
@@ -277,7 +277,7 @@ async def test_the_log_is_bounded_in_bytes_whatever_the_number_of_entries(
         await propose(node, put(b"v" * 100_000))
         log = node.raft.state.log
         kept.append(sum(len(entry.data) for entry in log.slice(log.offset + 1, log.last_index + 1)))
-    assert node.raft.snapshot_index > 50
+    assert node.raft.state.snapshot.index > 50
     assert 1_000_000 < max(kept) < 3_000_000
     assert storage._database.query("SELECT sum(length(entries)) FROM log")[0][0] < 3_000_000
     await node.stop()
@@ -296,7 +296,7 @@ async def test_a_large_snapshot_does_not_pile_up_one_long_checkpoint(
     await settled(node)
     for number in range(20):
         await propose(node, put(b"v" * 100_000, b"/1/%d" % number))
-    await until(lambda: node.raft.snapshot_index > 0)
+    await until(lambda: node.raft.state.snapshot.index > 0)
     assert sum(frames) > 600  # 2 MB of log and as much of a snapshot
     assert max(frames) < 200
     await node.stop()

@@ -128,7 +128,7 @@ async def test_what_a_snapshot_takes_of_the_disk_is_gone_for_writes(
             node.raft, storage, node.machine, node.metrics, limited, count=1, catch_up=0
         )
         answers = []
-        while not node.raft.snapshot_index:
+        while not node.raft.state.snapshot.index:
             snapshotting.work()
             answers.append(limited.refuses(2 * MB))
         refused.set_result(answers)

@@ -39,7 +39,7 @@ def test_chunks_are_taken_in_order_and_the_last_installs() -> None:
     (ready,) = turn(raft)
     assert ready.chunk == Chunk(META, 2, b"2", True)
     assert ready.messages == [(2, AppendEntriesReply(3, True, 5))]
-    assert (raft.last_applied, raft.commit_index, raft.snapshot_index) == (5, 5, 5)
+    assert (raft.last_applied, raft.commit_index, raft.state.snapshot.index) == (5, 5, 5)
 
 
 def test_the_first_chunk_begins_anew() -> None:
@@ -223,7 +223,7 @@ def test_the_log_keeps_some_entries_before_a_snapshot() -> None:
     raft = server(term=1, log=entries(1, 1, 1, 1), commit=4)
     turn(raft)
     raft.snapshot_taken(raft.applied_position(), keep=3)
-    assert (raft.state.log.offset, raft.snapshot_index) == (1, 4)
+    assert (raft.state.log.offset, raft.state.snapshot.index) == (1, 4)
 
 
 def test_a_snapshot_has_the_configuration_of_its_position() -> None:

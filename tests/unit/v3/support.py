@@ -50,6 +50,11 @@ class LocalMember:
     def hub(self) -> Hub:
         return self.part.hub
 
+    def header(self) -> ResponseHeader:
+        header = ResponseHeader(revision=self.store.revisions.revision)
+        self.fill(header)
+        return header
+
     def fill(self, header: ResponseHeader) -> None:
         header.raft_term = 2
 

@@ -12,15 +12,7 @@ import pytest_asyncio
 
 from tests.harness.patience import PATIENCE
 from tests.unit.api.support import running_node
-from tests.unit.node.support import (
-    Network,
-    make_node,
-    new_storage,
-    propose,
-    put,
-    settled,
-    until,
-)
+from tests.unit.node.support import Network, make_node, new_storage, propose, put, settled, until
 from vard_http.node import ServerReplica
 from vard_http.raft import InstallSnapshot, Settings
 from vard_http.storage import open_storage
@@ -146,7 +138,7 @@ async def test_a_snapshot_tells_what_became_of_a_request(trio: Trio, retried: bo
         await trio.ask_leader(Request(1, "put", b"a", b"x"))
     for _ in range(6):
         await asyncio.gather(*(propose(new) for _ in range(20)))
-    await until(lambda: new.raft.snapshot_index > old.raft.state.log.last_index + 5)
+    await until(lambda: new.raft.state.snapshot.index > old.raft.state.log.last_index + 5)
     trio.network.cut.clear()
     assert await waiting == (b"Response 1 a x -" if retried else b"NotLeader 1")
     assert any(isinstance(message, InstallSnapshot) for _, _, message in trio.network.sent)
@@ -177,7 +169,7 @@ async def test_outputs_are_remembered_over_a_restart(tmp_path: Path) -> None:
         assert await ask(Requests(node), Request(7, "cas", b"a", b"x")) == b"Response 7 a x -"
         if life == 1:
             await asyncio.gather(*(propose(node) for _ in range(20)))
-            await until(lambda node=node: node.raft.snapshot_index > 10)  # type: ignore[misc]
+            await until(lambda node=node: node.raft.state.snapshot.index > 10)  # type: ignore[misc]
         await node.stop()
 
 
