@@ -30,6 +30,8 @@ class StoppedTime:
     def monotonic() -> float:
         return 0.0
 
+    perf_counter = monotonic
+
 
 class _StoppedClock(DateClock):
     def date(self) -> bytes:

@@ -73,6 +73,7 @@ def change_when_committed(patch: pytest.MonkeyPatch) -> None:
         "configuration",
         property(lambda state: state.log.configuration_at(state.commit_index)),
     )
+    commit_with_the_old_configuration(patch)  # commitment asks the log itself
 
 
 def commit_with_the_old_configuration(patch: pytest.MonkeyPatch) -> None:
