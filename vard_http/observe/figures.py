@@ -22,7 +22,9 @@ class Exposition:
     def __init__(self, text: str) -> None:
         """Raises ValueError if `text` is not in Prometheus's format."""
         self._lines: defaultdict[str, list[tuple[Mapping[str, str], float]]] = defaultdict(list)
-        for family in text_string_to_metric_families(text):
+        # Three lines in four count calls of gRPC, which no check reads.
+        wanted = (line for line in text.split("\n") if not line.startswith("grpc_server_"))
+        for family in text_string_to_metric_families("\n".join(wanted)):
             for sample in family.samples:
                 self._lines[sample.name].append((sample.labels, sample.value))
 
