@@ -51,7 +51,7 @@ class Watching(Listening[Event]):
         super().__init__(api.endpoints, revision - 1)
         self._api = api
         self._span = span(key, prefix)
-        self._lines = Lines()
+        self._lines, self._token = Lines(), api.token
         self._events: deque[Event] = deque()
 
     def start(self) -> Operation[None]:
@@ -74,7 +74,7 @@ class Watching(Listening[Event]):
         if self._open is None:
             if self._api.token is None:
                 yield from self._newest(None)
-            self._lines = Lines()
+            self._lines, self._token = Lines(), self._api.token
         wanted = {**self._span, "start_revision": self.after + 1, "progress_notify": True}
         request = json_request("POST", "/v3/watch", {"create_request": wanted}, self._api.token)
         outcome = yield from self._listen(replace(request, streamed=True), seconds)
@@ -87,9 +87,10 @@ class Watching(Listening[Event]):
                 self._take(json.loads(line))
         except Refused as refusal:
             self._open = None
-            if not self._api.forgives(refusal):
+            if self._token or self._api.forgives(refusal):  # etcd 3.5.1 just denies an old token
+                yield from self._newest(self._asked())  # which logs in again, if that is needed
+            if self._api.token == self._token and not self._api.forgives(refusal):
                 raise
-            yield from self._api.log_in()
         if self._quiet >= CHECK_SECONDS:
             self._quiet = 0.0
             if (newest := (yield from self._newest(self._asked()))) < self.after:
