@@ -245,14 +245,12 @@ def _permissions(value: object, permissions: Permissions) -> Permissions:
 
 
 def write_user(user: User) -> bytes:
-    """The value that is stored for a user."""
     password = b'"password":%b,' % json_string(user.password) if user.password else b""
     name, roles = json_string(user.name), write_names(user.roles)
     return b'{"user":%b,%b"roles":%b}' % (name, password, roles)
 
 
 def write_role(role: Role) -> bytes:
-    """A role as stored, and as shown."""
     parts = [b'"role":%b' % json_string(role.name)]
     named = (b"permissions", role.permissions), (b"grant", role.grant), (b"revoke", role.revoke)
     for name, permissions in named:

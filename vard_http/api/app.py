@@ -95,7 +95,6 @@ class Application:
 
     @classmethod
     async def start(cls, app: web.Application) -> Self:
-        """Make it ready to be asked."""
         runner = web.AppRunner(app)
         await runner.setup()
         return cls(runner)

@@ -41,8 +41,6 @@ class ClientLimits(msgspec.Struct, frozen=True):
 
 
 class KeysService:
-    """The answers of one node below /v2/keys."""
-
     def __init__(self, backend: Backend, limits: ClientLimits) -> None:
         self.backend = backend
         self.limits = limits

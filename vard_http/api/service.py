@@ -19,8 +19,6 @@ NO_LIMITS: Final = ClientLimits()
 
 
 class Service(KeysService):
-    """The answers of one node."""
-
     def __init__(
         self,
         backend: Backend,

@@ -16,7 +16,6 @@ _NANOSECONDS = 1_000_000_000
 
 
 async def stats_self(service: Service, _: Request) -> Answer:
-    """GET /v2/stats/self."""
     node = service.replica
     leader, traffic = node.leader, node.traffic
     body = {
@@ -69,7 +68,6 @@ def _follower(latency: Latency) -> dict[str, object]:
 
 
 async def stats_store(service: Service, _: Request) -> Answer:
-    """GET /v2/stats/store."""
     return Answer(200, (CONTENT_JSON,), service.store.stats_json())
 
 

@@ -128,7 +128,6 @@ def _broken_times(heartbeat: int, election: int) -> Iterator[Broken]:
 
 
 def _missing_certificates(config: Config) -> Iterator[Broken]:
-    """Why TLS listeners cannot serve."""
     for _, prefix, tls, listed in _sides(config):
         for flag in listed:
             url = next((url for url in _urls(config, flag) if scheme_of(url) in _TLS_SCHEMES), None)

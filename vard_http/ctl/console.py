@@ -63,7 +63,6 @@ def say(text: str = "", *, end: str = "\n", err: bool = False) -> None:
 
 
 def complain(text: str) -> None:
-    """A line on standard error."""
     say(text, err=True)
 
 

@@ -41,7 +41,6 @@ class Links:
             await asyncio.start_server(partial(self._serve, endpoint), sock=listening)
 
     def follow(self) -> None:
-        """Take note that the matrix has changed."""
         self._changed.set()
         self._changed = asyncio.Event()
 

@@ -151,7 +151,6 @@ class Session:
     # What happens
 
     def _say(self, text: str, colour: str | None = None) -> None:
-        """A line of our own."""
         self._print(click.style(text, fg=colour, bold=True))
 
     def _print(self, text: str) -> None:

@@ -219,7 +219,6 @@ class GatewayBackend:
                 number += 33
 
     def start(self, work: Coroutine[Any, Any, None]) -> None:
-        """Have something done in a task."""
         task = asyncio.ensure_future(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

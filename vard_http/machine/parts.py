@@ -80,7 +80,6 @@ class Part(Protocol):
 
 
 def encode(kind: str, body: bytes) -> bytes:
-    """The marked form of `body`."""
     name = kind.encode("ascii")
     return b"%b%c%b%b" % (MARK, len(name), name, body)
 

@@ -51,7 +51,6 @@ class Access:
         self._rights: dict[str, Rights] = {}
 
     def load(self, facts: Mapping[str, bytes]) -> None:
-        """Take over what was kept."""
         if _STATE in facts:
             self.enabled, self.revision, self.since = _State.unpack(facts[_STATE])
         for name, value in facts.items():

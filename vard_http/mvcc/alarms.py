@@ -29,7 +29,6 @@ class Alarms:
         self.raised: set[tuple[int, int]] = set()
 
     def load(self, facts: Iterable[str]) -> None:
-        """Take over what was kept."""
         for name in facts:
             if name.startswith(_ALARM):
                 kind, member = map(int, name.removeprefix(_ALARM).split("/"))
@@ -40,7 +39,6 @@ class Alarms:
         return {f"{_ALARM}{kind}/{member}": b"" for kind, member in self.raised}
 
     def has(self, kind: messages.AlarmType) -> bool:
-        """Whether some member has this alarm."""
         return any(kind == raised for raised, _ in self.raised)
 
     def carry_out(self, request: messages.AlarmRequest) -> AlarmResponse:

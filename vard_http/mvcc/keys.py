@@ -74,8 +74,6 @@ def bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes | None]:
 
 
 class KeyIndex:
-    """Items by key."""
-
     def __init__(self, items: Sequence[Item] = ()) -> None:
         """Begin with `items`, which are in order."""
         self._chunks: list[_Chunk] = []

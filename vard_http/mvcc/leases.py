@@ -117,7 +117,6 @@ class Deadlines:
         return max(-1, (self._ends[lease.id] - now) // _NANOSECONDS)
 
     def forget(self, lease: Lease) -> None:
-        """Take note that a lease was revoked."""
         self._ends.pop(lease.id, None)
         self._ended.discard(lease.id)
 

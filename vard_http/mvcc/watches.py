@@ -269,7 +269,6 @@ class WatchStream:
         """How many of the watchers are behind."""
 
     def close(self) -> None:
-        """End all watches."""
         for watcher in self._watchers.values():
             self._forget(watcher)
         self._watchers.clear()

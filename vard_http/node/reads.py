@@ -41,7 +41,6 @@ class LinearizableReads:
         return bool(self._new or self._batches)
 
     def add(self, done: ReadDone, now: float) -> None:
-        """A read that came in now."""
         self._new.append(WaitingRead(done, now))
 
     def ask(self, now: float, again_before: float) -> Iterator[int]:

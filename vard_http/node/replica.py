@@ -97,7 +97,6 @@ class Replica(Generic[M]):
 
     @property
     def cluster(self) -> Cluster:
-        """Who the members are."""
         return self.machine.cluster
 
     @property

@@ -304,5 +304,4 @@ RULES: Final[tuple[Callable[[Observed], Iterator[Finding]], ...]] = (
 
 
 def judge(seen: Observed) -> list[Finding]:
-    """What every rule finds."""
     return [finding for rule in RULES for finding in rule(seen)]

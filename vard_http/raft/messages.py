@@ -170,8 +170,6 @@ class ReadIndex(Message, frozen=True, tag="R"):
 
 @final
 class ReadIndexReply(Message, frozen=True, tag="r"):
-    """The answer to a follower's ReadIndex."""
-
     context: int
     index: Number
 

@@ -34,7 +34,6 @@ class OwnV3:
     """Set once it is made, before the first request."""
 
     async def call(self, call: Call[T]) -> T:
-        """Make a call; raises what it raises."""
         status, _, body, _ = await self._ask(call.request)
         return call.read(Response(status, {}, body))
 
@@ -69,13 +68,11 @@ class V3Data:
         self._tasks: list[asyncio.Future[None]] = []
 
     async def start(self) -> None:
-        """Have all keys there."""
         self._tasks = [asyncio.ensure_future(self._following.run())]
         self._tasks.append(asyncio.ensure_future(self._keys.expire()))
         await self._following.start()
 
     def close(self) -> None:
-        """End what `start` began."""
         for task in self._tasks:
             task.cancel()
 

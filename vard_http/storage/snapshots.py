@@ -91,7 +91,6 @@ class Snapshots:
         return snapshot
 
     def write(self, snapshot: Snapshot, data: bytes) -> None:
-        """Store the next chunk."""
         self._require_staged(snapshot)
         key = _key(snapshot.id, snapshot.chunks)
         with self._database.transaction(len(data)) as connection:

@@ -62,7 +62,6 @@ class SnapshotWriter:
         self._snapshot = snapshots.stage(meta)
 
     def write(self, chunk: bytes) -> None:
-        """Store the next chunk."""
         self._snapshots.write(self._snapshot, chunk)
 
     def commit(self) -> None:

@@ -66,7 +66,6 @@ class StoreError(Exception):
 
     @property
     def status(self) -> int:
-        """The HTTP status."""
         return _TABLE[self.code][0]
 
     def to_json(self) -> bytes:

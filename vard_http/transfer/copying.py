@@ -40,8 +40,6 @@ Ahead = Callable[[Plan], Iterator[Tried]]
 
 
 class V2Missing(TransferError):
-    """The server at `url` has no v2 API."""
-
     def __init__(self, text: str, url: str) -> None:
         super().__init__(text)
         self.url = url

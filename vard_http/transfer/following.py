@@ -38,7 +38,6 @@ class ChangedPaths:
         """Up to which all changes were taken, but for those of hidden nodes."""
 
     def close(self) -> None:
-        """Listen no more."""
         for watch in list(self._watches.values()):
             watch.close()
 

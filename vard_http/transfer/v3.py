@@ -79,7 +79,6 @@ class Side:
             first, revision = page.next, revision or page.revision
 
     def revision(self) -> int:
-        """The newest revision."""
         return self.call(keys.read_page(b"\0", b"", 0)).revision
 
 

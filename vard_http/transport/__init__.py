@@ -153,6 +153,5 @@ class Transport:
         return peer is not None and peer.has_room
 
     async def close(self) -> None:
-        """Close all connections."""
         peers, self.peers = self.peers, {}
         await asyncio.gather(*(peer.close() for peer in peers.values()), *self._closing)

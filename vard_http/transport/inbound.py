@@ -84,7 +84,6 @@ class PeerListener(asyncio.Protocol):
         self.refusals.enter(self)
 
     def abort(self) -> None:
-        """Close at once."""
         self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -118,7 +118,6 @@ class V3Api:
         """Bytes of JSON; its base64 is a third longer than a request."""
 
     def metrics(self) -> Iterable[Metric]:
-        """What concerns this API."""
         yield family("etcd_server_quota_backend_bytes", self._quota)
         yield from of_store(self._member.part)
         yield from of_calls(self._methods, self._server.calls)
@@ -138,7 +137,6 @@ class V3Api:
         return Answer(200, ((b"Content-Type", JSON),), encode_answers(answers))
 
     async def close(self) -> None:
-        """Close all connections at once."""
         self._server.close()
         await self._member.close()
 

@@ -24,7 +24,6 @@ class Auth:
         self._passwords = passwords
 
     def methods(self) -> Methods:
-        """All of them, by their path."""
         found: dict[str, Method] = {
             "Authenticate": Unary(pb.AuthenticateRequest, in_task(self.authenticate)),
         }

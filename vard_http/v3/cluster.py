@@ -45,7 +45,6 @@ class ClusterService:
     header: Callable[[], ResponseHeader]
 
     def methods(self) -> Methods:
-        """All of them, by their path."""
         named = {
             "MemberAdd": Unary(pb.MemberAddRequest, in_task(self.add)),
             "MemberRemove": Unary(pb.MemberRemoveRequest, in_task(self.remove)),

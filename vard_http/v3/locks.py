@@ -39,7 +39,6 @@ class Locks:
         self._services = services
 
     def methods(self) -> calls.Methods:
-        """All of them, by their path."""
         election = "v3electionpb.Election"
         named: dict[str, calls.Method] = {
             "v3lockpb.Lock/Lock": Unary(pb.LockRequest, in_task(self.lock)),

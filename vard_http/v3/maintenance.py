@@ -52,7 +52,6 @@ class Maintenance:
     _turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def methods(self) -> Methods:
-        """All of them, by their path."""
         named: dict[str, Method] = {
             "MoveLeader": Unary(pb.MoveLeaderRequest, in_task(self.move_leader)),
             "Defragment": Unary(pb.DefragmentRequest, in_task(self.defragment)),

@@ -86,7 +86,6 @@ class MemberHost:
         self._look()
 
     async def close(self) -> None:
-        """Look for nothing any more."""
         self._timer.cancel()
         await self._relay.close()
 

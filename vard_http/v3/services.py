@@ -31,7 +31,6 @@ class Services:
         self._door = door or Door(member)
 
     def methods(self) -> Methods:
-        """All of them, by their path."""
         kv, lease = "etcdserverpb.KV", "etcdserverpb.Lease"
         named: dict[str, Method] = {
             f"{kv}/Range": Unary(pb.RangeRequest, self.range),

@@ -61,8 +61,6 @@ class KeepAlive:
 
 
 class WatchCall:
-    """A stream of watches."""
-
     request = WatchRequest
 
     def __init__(self, member: Host, limits: ServiceLimits, door: Door, call: Call) -> None:

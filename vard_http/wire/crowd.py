@@ -16,8 +16,6 @@ LOOK_SECONDS: Final = 1.0
 
 
 class Abortable(Protocol):
-    """A connection."""
-
     def abort(self) -> None:
         """Close at once, whatever is under way."""
 

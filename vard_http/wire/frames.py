@@ -57,7 +57,6 @@ FRAME_HEAD: Final = struct.Struct(">IBI")
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes | memoryview) -> bytes:
-    """A frame as it travels."""
     return FRAME_HEAD.pack(len(payload) << 8 | kind, flags, stream) + payload
 
 

@@ -23,8 +23,6 @@ class Bound(NamedTuple):
 
 
 class Listener(Protocol):
-    """What accepts connections."""
-
     def close(self) -> None:
         """Accept no more of them."""
 

@@ -47,8 +47,6 @@ class Wal(msgspec.Struct, frozen=True):
 
 
 class _Kind(IntEnum):
-    """Types of records."""
-
     IDENTITY = 1
     ENTRY = 2
     STATE = 3
