@@ -106,12 +106,6 @@ class History:
     def apply(self, index: int, kind: str, body: bytes) -> object:
         raise NotImplementedError
 
-    def has_due(self) -> bool:
-        return False
-
-    def expire(self, index: int, now: int) -> None:
-        """What is too old goes when more comes."""
-
     def digest(self) -> Iterator[str]:
         """None: members may differ in how far back they go."""
         yield ""

@@ -60,12 +60,6 @@ class Part(Protocol):
         None: there is more to do, at the next call.
         """
 
-    def has_due(self) -> bool:
-        """Whether something in it ends by itself."""
-
-    def expire(self, index: int, now: int) -> None:
-        """It is `now` by the leader's clock: the same on all members, for the log says so."""
-
     def freeze(self) -> Iterator[bytes]:
         """Its share of a snapshot, as Machine.freeze; none if nothing was ever written to it."""
 

@@ -8,7 +8,7 @@
 | who changed what of v2 (`history`) | `by`: one of v2's, and who asked for it | chunks of its own |
 | later ones (`mvcc/`) | by their kind, see `parts` | chunks of their own, see `parts` |
 
-`sync` has the leader's clock and is for all of them: only by it does anything expire.
+`sync` has the leader's clock: only by it does anything of v2 expire.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -142,12 +142,9 @@ class ServerMachine:
         if type(command) is Set:
             if command.path.startswith(SYSTEM):
                 self.cluster = read_cluster(self.store)
-        elif type(command) is Sync:
-            for part in self.parts:
-                part.expire(index, command.now)
-            if command.now == self._partly_swept:
-                self._partly_swept = None
-                return MORE_DUE
+        elif type(command) is Sync and command.now == self._partly_swept:
+            self._partly_swept = None
+            return MORE_DUE
         return outcome
 
     def reconfigure(self, index: int, change: Change) -> None:
@@ -160,7 +157,7 @@ class ServerMachine:
 
     def due(self, now: int, led: float) -> Iterator[Command]:
         """Machine.due: what has expired goes, and a new cluster gets its version."""
-        if self.store.has_ttl or any(part.has_due() for part in self.parts):
+        if self.store.has_ttl:
             cutoff = self.store.cutoff(now, SWEPT_NODES)
             self._partly_swept = cutoff if cutoff < now else None
             yield Sync(cutoff)

@@ -81,12 +81,6 @@ class V3:
             self.on_work()
         return outcome
 
-    def has_due(self) -> bool:
-        return False
-
-    def expire(self, index: int, now: int) -> None:
-        """The log ends leases by commands of their own."""
-
     def work(self) -> bool:
         """Do a slice of what compactions and watchers left to do; whether there is more."""
         if self.store.revisions.is_writing:

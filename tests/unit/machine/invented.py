@@ -9,14 +9,13 @@ KIND: Final = "lists 9.1.0"
 
 
 class Lists:
-    """machine.Part. The body `!` is what it refuses; all goes when the leader's clock says so."""
+    """machine.Part. The body `!` is what it refuses."""
 
     kinds = (KIND,)
     is_kept = False
 
     def __init__(self) -> None:
         self.items: list[bytes] = []
-        self.expires = 0
 
     @property
     def size(self) -> int:
@@ -29,13 +28,6 @@ class Lists:
     def apply(self, index: int, kind: str, body: bytes) -> int:
         self.items.append(body)
         return len(self.items)
-
-    def has_due(self) -> bool:
-        return self.expires > 0
-
-    def expire(self, index: int, now: int) -> None:
-        if 0 < self.expires <= now:
-            self.items, self.expires = [], 0
 
     def freeze(self) -> Iterator[bytes]:
         return iter(list(self.items))

@@ -121,7 +121,7 @@ def test_bytes_that_are_no_command_are_refused(data: bytes) -> None:
         old().check(data)
 
 
-def test_a_part_has_its_commands_its_share_and_the_leaders_clock(new: ServerMachine) -> None:
+def test_a_part_has_its_commands_and_its_share(new: ServerMachine) -> None:
     assert new.apply(1, APPEND) == 1
     assert new.apply(2, PartCommand(KIND, b"b")) == 2
     new.apply(3, Set(NOW, b"/1/k", b"v"))
@@ -129,10 +129,7 @@ def test_a_part_has_its_commands_its_share_and_the_leaders_clock(new: ServerMach
     digest = new.digest()
     (lists,) = new.parts
     assert isinstance(lists, Lists)
-    lists.expires = NOW
-    (sync,) = (command for command in new.due(NOW, 0.0) if isinstance(command, Sync))
-    new.apply(4, sync)
-    assert lists.items == []
+    assert new.apply(4, APPEND) == 3
     assert new.digest() != digest
     new.restore(chunks)
     assert lists.items == [b"a", b"b"]
