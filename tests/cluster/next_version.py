@@ -15,7 +15,8 @@ from tests.unit.machine.invented import KIND, Lists
 from vard_http import cli
 from vard_http.api import Service
 from vard_http.api.request import Answer, Request, message
-from vard_http.machine import NotYetKnown, Part, PartCommand, ServerMachine
+from vard_http.machine import NotYetKnown, PartCommand, ServerMachine
+from vard_http.machine.parts import Part
 from vard_http.node import start
 from vard_http.server import member
 

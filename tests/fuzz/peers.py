@@ -12,15 +12,9 @@ from hypothesis import strategies as st
 from tests.fuzz.mutations import CUTS, TOKENS, edited, edits, in_pieces, mutated
 from tests.fuzz.target import Target
 from tests.unit.api.support import Line
-from vard_http.raft import (
-    CONFIGURATION,
-    NOOP,
-    NORMAL,
-    Change,
-    ConfigurationData,
-    encode_data,
-)
+from vard_http.raft import CONFIGURATION, NORMAL, Change, ConfigurationData, encode_data
 from vard_http.raft.messages import (
+    NOOP,
     AnyMessage,
     AppendEntries,
     AppendEntriesReply,

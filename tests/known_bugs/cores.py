@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from tests.unit.raft.support import server, time_out, turn
-from vard_http.raft import AnyMessage, Configuration, Entry, Raft, Role, Settings
+from vard_http.raft import AnyMessage, Configuration, Entry, Raft, Settings
+from vard_http.raft.state import Role
 
 
 class Cores:

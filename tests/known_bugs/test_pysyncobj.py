@@ -8,8 +8,9 @@ from pathlib import Path
 from tests.known_bugs.cores import Cores
 from tests.unit.node.support import Network, make_node, new_storage, until
 from tests.unit.raft.support import entries, server, turn
-from vard_http.raft import AnyMessage, AppendEntries, Configuration, HardState, Role, Settings
+from vard_http.raft import AnyMessage, AppendEntries, Configuration, HardState, Settings
 from vard_http.raft.messages import RequestVote, RequestVoteReply
+from vard_http.raft.state import Role
 from vard_http.storage import open_storage
 
 FIVE = Configuration((1, 2, 3, 4, 5))

@@ -8,7 +8,6 @@ from typing import Final
 from vard_http.raft import (
     CONFIGURATION,
     NOBODY,
-    NOOP,
     AnyMessage,
     AppendEntries,
     AppendEntriesReply,
@@ -19,6 +18,7 @@ from vard_http.raft import (
     decode_data,
 )
 from vard_http.raft.messages import (
+    NOOP,
     CommitIndex,
     InstallSnapshotReply,
     ReadIndex,

@@ -1,7 +1,5 @@
 """What is done for a request of keys: may they, is there room, and the outcome as an answer."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

@@ -3,8 +3,6 @@
 docs/client.md tells how to use it. It needs nothing but the standard library.
 """
 
-from __future__ import annotations
-
 from vard_http.client.access import Tls as Tls
 from vard_http.client.errors import ApiError as ApiError
 from vard_http.client.errors import ClientError as ClientError

@@ -1,7 +1,5 @@
 """The addresses of the members, and which of them is asked first."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from urllib.parse import urlsplit
 

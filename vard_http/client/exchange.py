@@ -5,8 +5,6 @@ of each; what it returns is the operation's result. It does no I/O, so both clie
 operations, and tests feed them outcomes by hand.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass, replace
 from enum import Enum, auto

@@ -183,9 +183,7 @@ def makes(blocking: Callable[Concatenate[Any, P], T], other: type[A]) -> Method[
     return Method(method, blocking, blocking.__name__)
 
 
-def tells(
-    stated: Callable[Concatenate[Any, P], Telling[T]],
-) -> Method[P, Watch[T], AsyncWatch[T]]:
+def tells(stated: Callable[Concatenate[Any, P], Telling[T]]) -> Method[P, Watch[T], AsyncWatch[T]]:
     """A method whose items are for `for`, or for `async for`."""
 
     def method(self: Any, /, *args: P.args, **named: P.kwargs) -> Any:

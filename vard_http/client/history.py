@@ -1,7 +1,5 @@
 """What was done to a key of vard_http, by whom, and what it was before; etcd keeps none of that."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from typing import Any, NamedTuple
 

@@ -8,8 +8,6 @@ A key is named by a token, a number that nobody else has, and written only if it
 one whose answer was lost can be written again, and there is never a second one of ours.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os
@@ -62,9 +60,7 @@ def owner() -> str:
 
 
 def patiently(
-    ask: Callable[[], Operation[T]],
-    deadline: float | None = None,
-    clock: Callable[[], float] = now,
+    ask: Callable[[], Operation[T]], deadline: float | None = None, clock: Callable[[], float] = now
 ) -> Operation[T | None]:
     """Ask again and again while nobody answers; None if `deadline` came before.
 

@@ -1,7 +1,5 @@
 """What locks, kept keys and mirrors need of an API, as v2 does it; v3/space.py has the same."""
 
-from __future__ import annotations
-
 import contextlib
 import uuid
 from dataclasses import dataclass

@@ -5,13 +5,9 @@ Before it starts, the command prints `config.warnings`, and for an empty data di
 `check_bootstrap(config)`.
 """
 
-from vard_http.config.identity import cluster_id as cluster_id
-from vard_http.config.identity import format_id as format_id
 from vard_http.config.identity import member_id as member_id
 from vard_http.config.loading import load as load
 from vard_http.config.model import Config as Config
 from vard_http.config.setting import ConfigError as ConfigError
 from vard_http.config.setting import InformationRequested as InformationRequested
-from vard_http.config.table import usage as usage
-from vard_http.config.table import version_text as version_text
 from vard_http.config.validation import check_bootstrap as check_bootstrap

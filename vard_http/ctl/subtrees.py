@@ -19,22 +19,9 @@ from vard_http.ctl.document import Document, DocumentError, Form, read_document,
 from vard_http.ctl.options import options
 from vard_http.ctl.session import Session, pass_session
 from vard_http.files import replacing
+from vard_http.transfer import tree as trees
 from vard_http.transfer.plan import Mode, Plan, Step, Tried, carry_out, make_plan
-from vard_http.transfer.tree import (
-    Tree,
-    TreeEntry,
-    counted,
-    doubtful,
-    hidden_tops,
-    is_within,
-    moved,
-    parents,
-    path_of,
-    read_listing,
-    readable,
-    some,
-    text_of,
-)
+from vard_http.transfer.tree import Tree, TreeEntry, counted, path_of, readable, text_of
 
 Source = Literal["auto", "backup", "listing"]
 
@@ -69,7 +56,7 @@ def read_subtree(
     Raises KeyNotFound, NotDirectory, ApiError (`backup` only) and what else the client raises.
     """
     if source == "listing":
-        return Subtree(*read_listing(client, key, hidden), "only a listing was asked for")
+        return Subtree(*trees.read_listing(client, key, hidden), "only a listing was asked for")
     request = Request("GET", "/vard/backup", repeatable=True, hold=_BACKUP_SECONDS)
     answer = client.call(Call(request, lambda response: response, final=True))
     if answer.status == 200:
@@ -77,7 +64,7 @@ def read_subtree(
     reason = _refusal(answer)
     if source == "backup":
         raise ApiError(answer.status, reason)
-    return Subtree(*read_listing(client, key, hidden), reason)
+    return Subtree(*trees.read_listing(client, key, hidden), reason)
 
 
 def _read_backup(client: Client, key: bytes, answer: Response) -> Subtree:
@@ -94,7 +81,7 @@ def _read_backup(client: Client, key: bytes, answer: Response) -> Subtree:
     expired = {path for path, node in nodes if node.expires and node.expires <= now}
     found: Tree = {}
     for path, node in nodes:
-        if not expired or expired.isdisjoint((path, *parents(path))):
+        if not expired or expired.isdisjoint((path, *trees.parents(path))):
             ttl = -((now - node.expires) // 1_000_000_000) if node.expires else None
             found[path] = TreeEntry(node.value, ttl, node.modified)
     return Subtree(found, head.etcd_index)
@@ -139,7 +126,7 @@ def dump(
         form = "yaml" if output is not None and output.suffix in (".yaml", ".yml") else "json"
     top, named = path_of(key), [path_of(each) for each in hidden]
     for path in named:
-        if not is_within(path, top):
+        if not trees.is_within(path, top):
             reason = f"--hidden {readable(path)} is not below {readable(top)}"
             raise failed(Exit.BAD_ARGUMENTS, reason)
     with console(stderr=True).status(f"reading {readable(top)}"):
@@ -165,10 +152,10 @@ def _say_what_is_missing(reading: Subtree) -> None:
         f"Not exact, as {reading.why_not_exact}: hidden nodes, whose names begin with _, are"
         " missing but for those named with --hidden"
     )
-    if paths := doubtful(reading.tree):
+    if paths := trees.doubtful(reading.tree):
         complain(
             f"{counted(len(paths), 'node holds', 'nodes hold')} U+FFFD, which servers show for"
-            f" bytes that are not UTF-8: {some(paths)}"
+            f" bytes that are not UTF-8: {trees.some(paths)}"
         )
 
 
@@ -194,7 +181,7 @@ def load(
     wanted = _moved(document, top)
     with console(stderr=True).status(f"reading {readable(top)}"):
         try:
-            there = read_subtree(session.client, top, hidden=hidden_tops(wanted))
+            there = read_subtree(session.client, top, hidden=trees.hidden_tops(wanted))
         except KeyNotFound:
             there = Subtree({}, 0)
     found = there.tree if document.exact else _without_unknown(there.tree, wanted)
@@ -222,13 +209,15 @@ def _moved(document: Document, top: bytes) -> Tree:
             raise failed(Exit.BAD_ARGUMENTS, "the file holds one key: --to must name a key")
         if here.ttl is not None:
             complain(f"The TTL of {readable(document.key)} is left out: the root cannot have one")
-    return moved(document.tree, document.key, top)
+    return trees.moved(document.tree, document.key, top)
 
 
 def _without_unknown(found: Tree, wanted: Tree) -> Tree:
     """Without the hidden nodes that a file cannot know, and the directories they keep alive."""
-    unknown = {path for path in found if path not in wanted and hidden_tops({path: found[path]})}
-    unknown.update(above for path in list(unknown) for above in parents(path))
+    unknown = {
+        path for path in found if path not in wanted and trees.hidden_tops({path: found[path]})
+    }
+    unknown.update(above for path in list(unknown) for above in trees.parents(path))
     return {p: entry for p, entry in found.items() if p in wanted or p not in unknown}
 
 

@@ -1,7 +1,5 @@
 """An etcd's v3 store as the backend of the v2 API."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets
@@ -9,7 +7,7 @@ import time
 from collections.abc import Callable, Coroutine
 from copy import copy
 from itertools import count
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from vard_http.api.backend import HEALTH_SECONDS, Done, Outcome
 from vard_http.auth import Accounts
@@ -63,7 +61,7 @@ class GatewayBackend:
         self._numbers = count(secrets.randbits(5))
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def limited(self, rights: Rights) -> GatewayBackend:
+    def limited(self, rights: Rights) -> Self:
         """The same for a user with these rights; `watch` does not ask for them."""
         mine = copy(self)
         mine._rights, mine.get = rights, mine._get

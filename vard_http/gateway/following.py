@@ -185,9 +185,7 @@ class Following:
     async def start(self) -> None:
         """Wait until the mirror shows the present. `run` has to be at work."""
         await self.ready.wait()
-        while True:
-            if await self._look():
-                return
+        while not await self._look():
             await asyncio.sleep(RETRY_SECONDS)
 
     async def run(self) -> None:

@@ -4,8 +4,6 @@ A name and its password are proved there once. The token that comes for them is 
 is not. Who shows no name may do what the role `guest` allows, if there is one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from base64 import b64decode

@@ -1,7 +1,6 @@
 """What the members replicate: the seam to the turn (`protocol`), and the server's own machine."""
 
 from vard_http.machine.bookkeeping import count_lookups as count_lookups
-from vard_http.machine.parts import Part as Part
 from vard_http.machine.parts import PartCommand as PartCommand
 from vard_http.machine.protocol import MORE_DUE as MORE_DUE
 from vard_http.machine.protocol import REQUEST_NUMBER_BYTES as REQUEST_NUMBER_BYTES
@@ -16,5 +15,4 @@ from vard_http.machine.protocol import UnknownCommand as UnknownCommand
 from vard_http.machine.protocol import decode_reason as decode_reason
 from vard_http.machine.protocol import encode_reason as encode_reason
 from vard_http.machine.protocol import replay as replay
-from vard_http.machine.server import Command as Command
 from vard_http.machine.server import ServerMachine as ServerMachine

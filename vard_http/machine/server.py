@@ -25,20 +25,9 @@ from vard_http.machine.parts import Part, PartCommand
 from vard_http.machine.protocol import MORE_DUE, UNFINISHED, Cluster, NotYetKnown
 from vard_http.raft import Change
 from vard_http.store import Command as StoreCommand
-from vard_http.store import (
-    Image,
-    Set,
-    Store,
-    StoreError,
-    Sync,
-    apply,
-    decode,
-    digest_in_slices,
-    encode,
-    read_image,
-    write_image,
-)
+from vard_http.store import Set, Store, StoreError, Sync, apply, decode, digest_in_slices, encode
 from vard_http.store.command import rooted
+from vard_http.store.image import Image, read_image, write_image
 
 Command: TypeAlias = StoreCommand | Authored | ClientRequest | PartCommand
 

@@ -12,7 +12,5 @@ from vard_http.node.measures import Histogram as Histogram
 from vard_http.node.measures import Latency as Latency
 from vard_http.node.measures import Rate as Rate
 from vard_http.node.proposing import outcome_of as outcome_of
-from vard_http.node.replica import Replica as Replica
-from vard_http.node.settings import ReplicaSettings as ReplicaSettings
 from vard_http.node.start import ServerReplica as ServerReplica
 from vard_http.node.start import start_replica as start_replica

@@ -3,8 +3,6 @@
 Its parts have a file each; `loop` tells when they do something.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import random

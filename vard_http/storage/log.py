@@ -7,14 +7,7 @@ import msgspec
 
 from vard_http.raft.log import batches
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
-from vard_http.storage.codec import (
-    blob_checksum,
-    checksum,
-    decode_entries,
-    encode,
-    signed,
-    unsigned,
-)
+from vard_http.storage import codec
 from vard_http.storage.database import Database
 from vard_http.storage.errors import damaged
 from vard_http.storage.revisions import KeptRevisions
@@ -32,8 +25,8 @@ _INSERT_BATCH = "INSERT INTO log VALUES (?, ?, ?, ?)"
 
 def hard_state_row(state: HardState) -> tuple[int, int, int, int]:
     """The columns of `INSERT_HARD_STATE`."""
-    crc = checksum(state.term, state.vote, state.commit)
-    return signed(state.term), signed(state.vote), state.commit, crc
+    crc = codec.checksum(state.term, state.vote, state.commit)
+    return codec.signed(state.term), codec.signed(state.vote), state.commit, crc
 
 
 def read_hard_state(database: Database) -> HardState:
@@ -42,16 +35,16 @@ def read_hard_state(database: Database) -> HardState:
     if len(rows) != 1:
         raise damaged(database.path, "its hard state (term and vote) is missing")
     term, vote, commit, crc = rows[0]
-    state = HardState(unsigned(term), unsigned(vote), commit)
-    if checksum(state.term, state.vote, state.commit) != crc:
+    state = HardState(codec.unsigned(term), codec.unsigned(vote), commit)
+    if codec.checksum(state.term, state.vote, state.commit) != crc:
         raise damaged(database.path, "its hard state fails its checksum")
     return state
 
 
 def _batch_row(entries: Sequence[Entry]) -> tuple[int, int, bytes, int]:
     """The columns of `_INSERT_BATCH`."""
-    first, last, data = entries[0].index, entries[-1].index, encode(entries)
-    return last, first, data, blob_checksum(first, last, data)
+    first, last, data = entries[0].index, entries[-1].index, codec.encode(entries)
+    return last, first, data, codec.blob_checksum(first, last, data)
 
 
 class LogTable:
@@ -194,10 +187,10 @@ class LogTable:
         return entries
 
     def _decode(self, last: int, first: int, data: bytes, crc: int) -> list[Entry]:
-        if blob_checksum(first, last, data) != crc:
+        if codec.blob_checksum(first, last, data) != crc:
             raise self._damaged(f"entries {first} to {last} fail their checksum")
         try:
-            entries = decode_entries(data)
+            entries = codec.decode_entries(data)
         except (msgspec.DecodeError, RecursionError) as error:
             raise self._damaged(f"entries {first} to {last} are unreadable ({error})") from error
         if [entry.index for entry in entries] != list(range(first, last + 1)):

@@ -8,18 +8,9 @@ from http import HTTPStatus
 from typing import Final
 
 from vard_http.client import ApiError, Client, ClientError, errors
-from vard_http.transfer import TransferError
+from vard_http.transfer import TransferError, tree
 from vard_http.transfer.plan import WORKERS, Copied, Plan, Tried, carry_out, make_plan
-from vard_http.transfer.tree import (
-    Tree,
-    doubtful,
-    parents,
-    read_listing,
-    readable,
-    some,
-    text_of,
-    tree_of,
-)
+from vard_http.transfer.tree import Tree, parents, readable, some, text_of, tree_of
 
 PASSES: Final = 10
 
@@ -111,7 +102,7 @@ class Copying:
             yield f"{plan.extra} more nodes are only in {target}"
         if plan.conflicts:
             yield f"{len(plan.conflicts)} of them were changed or removed there, and are left alone"
-        if strange := doubtful(wanted):
+        if strange := tree.doubtful(wanted):
             yield (
                 f"{len(strange)} nodes have U+FFFD in name or value: etcd shows it for what is not"
                 " UTF-8; to have them as they are, import the data directory"
@@ -204,7 +195,7 @@ class Copying:
 
 def _list(client: Client, hidden: Sequence[bytes]) -> tuple[Tree, int]:
     try:
-        return read_listing(client, b"/", hidden)
+        return tree.read_listing(client, b"/", hidden)
     except (ApiError, errors.EtcdError) as error:
         reason = f"{client.endpoints[0]} refuses to list its keys: {error}"
         if isinstance(error, ApiError) and error.status == HTTPStatus.NOT_FOUND:
@@ -224,4 +215,4 @@ def _at(client: Client, path: bytes, *, quorum: bool = False) -> Tree:
 
 
 def _merged(trees: Iterator[Tree]) -> Tree:
-    return {path: entry for tree in trees for path, entry in tree.items()}
+    return {path: entry for each in trees for path, entry in each.items()}

@@ -1,7 +1,5 @@
 """What this member tells of itself: now (/ui/status), and of the last hour (/ui/figures)."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """Everything below /ui: who answers what, and for whom, and the page's own files."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from html import escape
 from importlib.resources import files

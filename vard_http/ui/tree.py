@@ -1,7 +1,5 @@
 """GET /ui/tree and /ui/search: directories of any size, a page at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Sequence

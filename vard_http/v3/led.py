@@ -5,8 +5,6 @@ metadata are refused at once if there is no leader, whatever they ask; streams e
 been none at three looks, an election timeout apart.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, Final

@@ -5,8 +5,6 @@ ended. Whoever becomes leader gives all leases their full time again, once it ha
 was decided before.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

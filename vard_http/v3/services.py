@@ -1,7 +1,5 @@
 """The services KV, Lease, Watch and Health (contract 2.3)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from functools import partial

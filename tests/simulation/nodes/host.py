@@ -14,7 +14,8 @@ from tests.simulation.nodes.wire import Frame, Wire
 from tests.simulation.promises import require
 from tests.simulation.schedule import bits
 from tests.simulation.words import of_write
-from vard_http.node import ReplicaSettings, ServerReplica
+from vard_http.node import ServerReplica
+from vard_http.node.settings import ReplicaSettings
 from vard_http.node.start import bootstrap_entries, resume
 from vard_http.raft import AnyMessage, Configuration, Entry, HardState
 from vard_http.storage import Identity, StorageFailed

@@ -1,6 +1,7 @@
 """Ids equal those that etcd 3.4 gives for the same settings (contract 3)."""
 
-from vard_http.config import cluster_id, format_id, member_id
+from vard_http.config import member_id
+from vard_http.config.identity import cluster_id, format_id
 
 
 def test_defaults_give_etcds_ids() -> None:

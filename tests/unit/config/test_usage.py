@@ -4,8 +4,7 @@ import re
 
 import pytest
 
-from vard_http.config import usage, version_text
-from vard_http.config.table import ETCD_SETTINGS, USAGE_LINE
+from vard_http.config.table import ETCD_SETTINGS, USAGE_LINE, usage, version_text
 
 ACTIVE = [one for one in ETCD_SETTINGS.values() if not one.no_effect]
 

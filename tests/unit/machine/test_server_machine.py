@@ -12,7 +12,6 @@ from vard_http import __version__
 from vard_http.etcdpb.messages import PutRequest
 from vard_http.machine import (
     MORE_DUE,
-    Command,
     NotYetKnown,
     PartCommand,
     Reason,
@@ -21,6 +20,7 @@ from vard_http.machine import (
     encode_reason,
 )
 from vard_http.machine import server as machine_module
+from vard_http.machine.server import Command
 from vard_http.mvcc.commands import KIND as V3_KIND
 from vard_http.mvcc.commands import encode_command
 from vard_http.mvcc.errors import TIMED_OUT

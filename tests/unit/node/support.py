@@ -13,8 +13,9 @@ from tests.harness.patience import PATIENCE
 from tests.unit.mvcc.rows import MemoryRows
 from vard_http.machine import ServerMachine
 from vard_http.mvcc.part import V3
-from vard_http.node import Replica, ReplicaError, ReplicaSettings, ServerReplica
-from vard_http.node.settings import Clock
+from vard_http.node import ReplicaError, ServerReplica
+from vard_http.node.replica import Replica
+from vard_http.node.settings import Clock, ReplicaSettings
 from vard_http.node.snapshotting import CATCH_UP_ENTRIES
 from vard_http.node.start import bootstrap_entries
 from vard_http.raft import (

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.unit.node.support import QUICK, Network, Settled, Wire, new_storage, until
 from vard_http.machine import UNFINISHED, Cluster, Member
-from vard_http.node import Replica
+from vard_http.node.replica import Replica
 from vard_http.node.start import NOTHING
 from vard_http.raft import Change, Raft, Recovered
 from vard_http.storage import Storage

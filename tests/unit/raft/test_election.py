@@ -19,14 +19,16 @@ from tests.unit.raft.support import (
     time_out,
     turn,
 )
-from vard_http.raft import NOBODY, NOOP, Configuration, HardState, Raft, Role, Settings
+from vard_http.raft import NOBODY, Configuration, HardState, Raft, Settings
 from vard_http.raft.messages import (
+    NOOP,
     AppendEntries,
     AppendEntriesReply,
     RequestVote,
     RequestVoteReply,
     TimeoutNow,
 )
+from vard_http.raft.state import Role
 
 NO_PRE_VOTE = structs.replace(SETTINGS, pre_vote=False)
 

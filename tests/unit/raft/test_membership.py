@@ -23,10 +23,10 @@ from vard_http.raft import (
     Configuration,
     Proposal,
     Raft,
-    Role,
     encode_change,
 )
 from vard_http.raft.messages import AppendEntries, AppendEntriesReply, TimeoutNow
+from vard_http.raft.state import Role
 
 
 def accept(raft: Raft, follower: int) -> None:

@@ -14,8 +14,8 @@ from tests.unit.raft.support import (
     server,
     turn,
 )
-from vard_http.raft import Chunk, Configuration, HardState, InstallSnapshot, Raft, SnapshotMeta
-from vard_http.raft.messages import AppendEntries, AppendEntriesReply, InstallSnapshotReply
+from vard_http.raft import Configuration, HardState, InstallSnapshot, Raft, SnapshotMeta
+from vard_http.raft.messages import AppendEntries, AppendEntriesReply, Chunk, InstallSnapshotReply
 
 META = SnapshotMeta(5, 2, THREE)
 FOUR = Configuration((1, 2, 3, 4))

@@ -10,7 +10,8 @@ from tests.verification.model.scope import Scope
 from tests.verification.model.script import Script
 from tests.verification.model.server import Event, Server
 from tests.verification.model.world import Space
-from vard_http.raft import CONFIGURATION, NOOP, AppendEntries, Entry, InstallSnapshot, decode_data
+from vard_http.raft import CONFIGURATION, AppendEntries, Entry, InstallSnapshot, decode_data
+from vard_http.raft.messages import NOOP
 
 
 def story(scope: Scope, space: Space, path: Sequence[Choice], violation: Violation) -> str:

@@ -3,8 +3,6 @@
 docs/client.md tells how to use it. It speaks JSON and needs nothing but the standard library.
 """
 
-from __future__ import annotations
-
 from vard_http.client.v3.clients import AsyncClient as AsyncClient
 from vard_http.client.v3.clients import Client as Client
 from vard_http.client.v3.keys import Conflict as Conflict

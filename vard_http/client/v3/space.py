@@ -1,7 +1,5 @@
 """What locks, kept keys and mirrors need of an API, as v3 does it."""
 
-from __future__ import annotations
-
 from vard_http.client.errors import KeyNotFound
 from vard_http.client.exchange import Operation
 from vard_http.client.model import Node

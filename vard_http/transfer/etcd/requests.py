@@ -12,42 +12,16 @@ from typing import Final
 
 import orjson
 
+from vard_http import store as v2
 from vard_http.etcdpb.protobuf import DecodeError, decode
-from vard_http.machine.bookkeeping import (
-    VERSION,
-    apply_change,
-    attributes,
-    attributes_path,
-    read_cluster,
-)
+from vard_http.machine import bookkeeping
 from vard_http.machine.protocol import Reason, encode_reason
 from vard_http.mvcc.part import V3
 from vard_http.raft import Change
-from vard_http.store import (
-    Command,
-    CompareAndDelete,
-    CompareAndSwap,
-    Create,
-    Delete,
-    QuorumGet,
-    Set,
-    Store,
-    StoreError,
-    Sync,
-    Update,
-    apply,
-)
+from vard_http.store import Store, StoreError
 from vard_http.transfer import TransferError
+from vard_http.transfer.etcd import messages as pb
 from vard_http.transfer.etcd.database import replay
-from vard_http.transfer.etcd.messages import (
-    Attributes,
-    AttributesSet,
-    ConfChange,
-    EtcdEntry,
-    EtcdRequest,
-    InternalRequest,
-    VersionSet,
-)
 from vard_http.transfer.tree import clean
 
 NORMAL, CONFIGURATION = range(2)
@@ -60,7 +34,7 @@ _ADD, _REMOVE, _UPDATE, _LEARN = range(4)
 """Kinds of ConfChange."""
 
 
-def replay_log(store: Store, part: V3, entries: Sequence[EtcdEntry]) -> None:
+def replay_log(store: Store, part: V3, entries: Sequence[pb.EtcdEntry]) -> None:
     """Apply the entries to both stores as etcd did. Raises TransferError for what none writes.
 
     The log tells the time of an event only by its next SYNC, at most 0.5 s later while something
@@ -70,36 +44,36 @@ def replay_log(store: Store, part: V3, entries: Sequence[EtcdEntry]) -> None:
     for entry, request, now in zip(entries, read, _times(read), strict=True):
         try:
             match request:
-                case ConfChange():
+                case pb.ConfChange():
                     _change(store, request)
-                case EtcdRequest():
+                case pb.EtcdRequest():
                     _apply(store, command_of(request, now))
-                case InternalRequest(version_set=VersionSet(version=version)):
-                    store.set(VERSION, version, now=now)
-                case InternalRequest(attributes_set=AttributesSet() as published):
-                    told = decode(Attributes, published.attributes)
+                case pb.InternalRequest(version_set=pb.VersionSet(version=version)):
+                    store.set(bookkeeping.VERSION, version, now=now)
+                case pb.InternalRequest(attributes_set=pb.AttributesSet() as published):
+                    told = decode(pb.Attributes, published.attributes)
                     urls = [url.decode() for url in told.client_urls]
-                    value = attributes(told.name.decode(), urls)
-                    _apply(store, Set(now, attributes_path(published.member), value))
-                case InternalRequest():
+                    value = bookkeeping.attributes(told.name.decode(), urls)
+                    _apply(store, v2.Set(now, bookkeeping.attributes_path(published.member), value))
+                case pb.InternalRequest():
                     replay(part, entry.index, request)
         except ValueError as error:
             raise _unknown(entry, str(error)) from error
 
 
-def _understood(entry: EtcdEntry) -> ConfChange | EtcdRequest | InternalRequest | None:
+def _understood(entry: pb.EtcdEntry) -> pb.ConfChange | pb.EtcdRequest | pb.InternalRequest | None:
     """What an entry asks for; None for an empty one. Raises TransferError."""
     try:
         if entry.kind == CONFIGURATION:
-            return decode(ConfChange, entry.data)
+            return decode(pb.ConfChange, entry.data)
         if entry.kind != NORMAL:
             raise _unknown(entry, f"its type is {entry.kind}")
         if not entry.data:
             return None
         with contextlib.suppress(DecodeError):
-            if (request := decode(EtcdRequest, entry.data)).method in _METHODS:
+            if (request := decode(pb.EtcdRequest, entry.data)).method in _METHODS:
                 return request
-        internal = decode(InternalRequest, entry.data)
+        internal = decode(pb.InternalRequest, entry.data)
         return internal.v2 or internal
     except DecodeError as error:
         raise _unknown(entry, str(error)) from error
@@ -110,7 +84,9 @@ def _times(read: Sequence[object]) -> list[int]:
 
     Behind the last one it is a request's own expiry, for which no TTL is shown, or that SYNC's.
     """
-    requests = [request if isinstance(request, EtcdRequest) else EtcdRequest() for request in read]
+    requests = [
+        request if isinstance(request, pb.EtcdRequest) else pb.EtcdRequest() for request in read
+    ]
     following, times, latest = 0, [], max((one.time for one in requests), default=0)
     for request in reversed(requests):
         following = request.time or following
@@ -118,54 +94,54 @@ def _times(read: Sequence[object]) -> list[int]:
     return times[::-1]
 
 
-def _apply(store: Store, command: Command) -> None:
+def _apply(store: Store, command: v2.Command) -> None:
     if (
-        isinstance(command, Set)
+        isinstance(command, v2.Set)
         and _ATTRIBUTES.fullmatch(command.path)
         and store.peek(command.path.rpartition(b"/")[0]) is None
     ):
         return  # of a member that has been removed
     with contextlib.suppress(StoreError):  # its client was told
-        apply(store, command)
+        v2.apply(store, command)
 
 
-def command_of(request: EtcdRequest, now: int) -> Command:
+def command_of(request: pb.EtcdRequest, now: int) -> v2.Command:
     """The command of a request. Raises TransferError for an unknown method."""
     path, value, expires = clean(request.path), request.value, request.expires
     prev_value, prev_index = request.prev_value, request.prev_index
     match request.method:
         case b"POST":
-            return Create(now, path, value, request.directory, True, expires)
+            return v2.Create(now, path, value, request.directory, True, expires)
         case b"DELETE" if prev_index or prev_value:
-            return CompareAndDelete(now, path, prev_value, prev_index)
+            return v2.CompareAndDelete(now, path, prev_value, prev_index)
         case b"DELETE":
-            return Delete(now, path, request.directory, request.recursive)
+            return v2.Delete(now, path, request.directory, request.recursive)
         case b"QGET":
-            return QuorumGet(now, path, request.recursive, request.sorted)
+            return v2.QuorumGet(now, path, request.recursive, request.sorted)
         case b"SYNC":
-            return Sync(request.time)
+            return v2.Sync(request.time)
         case b"PUT" if request.prev_exist is False:
-            return Create(now, path, value, request.directory, False, expires)
+            return v2.Create(now, path, value, request.directory, False, expires)
         case b"PUT" if prev_index or prev_value:
-            return CompareAndSwap(
+            return v2.CompareAndSwap(
                 now, path, value, prev_value, prev_index, expires, request.refresh
             )
         case b"PUT" if request.prev_exist:
-            return Update(now, path, value, expires, request.refresh)
+            return v2.Update(now, path, value, expires, request.refresh)
         case b"PUT":
-            return Set(now, path, value, request.directory, expires, request.refresh)
+            return v2.Set(now, path, value, request.directory, expires, request.refresh)
         case method:
             raise TransferError(f"the log of etcd has a request of the unknown method {method!r}")
 
 
-def _change(store: Store, change: ConfChange) -> None:
+def _change(store: Store, change: pb.ConfChange) -> None:
     """Carry out a change of members, unless etcd refused it. Raises ValueError."""
     kind, member = change.kind, change.member
     told = orjson.loads(change.context) if kind != _REMOVE else {}
     urls = (told.get("peerURLs") or []) if isinstance(told, dict) else None
     if not isinstance(urls, list) or not all(isinstance(url, str) for url in urls):
         raise ValueError("its peer URLs are none")
-    cluster = read_cluster(store)
+    cluster = bookkeeping.read_cluster(store)
     known = cluster.members.get(member)
     others = [one for one in cluster.members.values() if one.id != member]
     if kind in (_ADD, _LEARN) and told.get("isPromote"):
@@ -177,10 +153,12 @@ def _change(store: Store, change: ConfChange) -> None:
     if member in cluster.removed or refused or kind not in (_ADD, _REMOVE, _UPDATE, _LEARN):
         return
     reason = encode_reason(Reason(tuple(urls)))
-    apply_change(store, Change("remove" if kind == _REMOVE else "update", member, reason))
+    bookkeeping.apply_change(
+        store, Change("remove" if kind == _REMOVE else "update", member, reason)
+    )
 
 
-def _unknown(entry: EtcdEntry, why: str) -> TransferError:
+def _unknown(entry: pb.EtcdEntry, why: str) -> TransferError:
     return TransferError(
         f"entry {entry.index} of etcd's log cannot be understood ({why}); it was not written by"
         " etcd 2.x to 3.7"

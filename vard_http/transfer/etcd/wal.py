@@ -19,14 +19,7 @@ from google_crc32c import extend
 
 from vard_http.etcdpb.protobuf import DecodeError, decode
 from vard_http.transfer import TransferError
-from vard_http.transfer.etcd.messages import (
-    EtcdEntry,
-    EtcdHardState,
-    Noted,
-    Position,
-    Record,
-    WalMetadata,
-)
+from vard_http.transfer.etcd import messages as pb
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 _FRAME_HEADER: Final = 8
@@ -40,10 +33,10 @@ class Wal(msgspec.Struct, frozen=True):
     `entries` may repeat indexes: a later one replaces all from its index on.
     """
 
-    member: WalMetadata
-    state: EtcdHardState
-    snapshots: frozenset[Position]
-    entries: Sequence[EtcdEntry]
+    member: pb.WalMetadata
+    state: pb.EtcdHardState
+    snapshots: frozenset[pb.Position]
+    entries: Sequence[pb.EtcdEntry]
 
 
 class _Kind(IntEnum):
@@ -76,33 +69,33 @@ def read_wal(files: Sequence[Path]) -> Wal:
     Raises TransferError if anything fails its checksum or is no record.
     """
     identities: set[bytes] = set()
-    state = EtcdHardState()
-    snapshots: set[Position] = set()
-    entries: list[EtcdEntry] = []
+    state = pb.EtcdHardState()
+    snapshots: set[pb.Position] = set()
+    entries: list[pb.EtcdEntry] = []
     for path, record in _records(files):
         try:
             match record.kind:
                 case _Kind.IDENTITY:
                     identities.add(record.data)
                 case _Kind.ENTRY:
-                    entries.append(decode(EtcdEntry, record.data))
+                    entries.append(decode(pb.EtcdEntry, record.data))
                 case _Kind.STATE:
-                    state = decode(EtcdHardState, record.data)
+                    state = decode(pb.EtcdHardState, record.data)
                 case _Kind.SNAPSHOT:
-                    noted = decode(Noted, record.data)
-                    snapshots.add(Position(noted.index, noted.term))
+                    noted = decode(pb.Noted, record.data)
+                    snapshots.add(pb.Position(noted.index, noted.term))
                 case kind:
                     raise damaged(path, f"it has a record of the unknown type {kind}")
             if len(identities) > 1:
                 raise damaged(path, "it belongs to two members")
         except DecodeError as error:
             raise damaged(path, str(error)) from error
-    return Wal(decode(WalMetadata, b"".join(identities)), state, frozenset(snapshots), entries)
+    return Wal(decode(pb.WalMetadata, b"".join(identities)), state, frozenset(snapshots), entries)
 
 
-def entries_after(entries: Sequence[EtcdEntry], start: int) -> list[EtcdEntry]:
+def entries_after(entries: Sequence[pb.EtcdEntry], start: int) -> list[pb.EtcdEntry]:
     """The log behind index `start`, without what was replaced. Raises TransferError for a gap."""
-    log: list[EtcdEntry] = []
+    log: list[pb.EtcdEntry] = []
     for entry in entries:
         place = entry.index - start - 1
         if place < 0:
@@ -122,7 +115,7 @@ def damaged(path: Path, what: str) -> TransferError:
     return TransferError(f"{path} is damaged: {what}; use another member's data directory")
 
 
-def _records(files: Sequence[Path]) -> Iterator[tuple[Path, Record]]:
+def _records(files: Sequence[Path]) -> Iterator[tuple[Path, pb.Record]]:
     """Every record but the checksums that begin a file, which are verified."""
     crc = 0
     for path in files:
@@ -142,7 +135,7 @@ def _records(files: Sequence[Path]) -> Iterator[tuple[Path, Record]]:
                 raise damaged(path, "it ends within a record") from None
 
 
-def _frames(path: Path, content: bytes) -> Iterator[tuple[Record, bool]]:
+def _frames(path: Path, content: bytes) -> Iterator[tuple[pb.Record, bool]]:
     """Each record, and whether it looks as if it was written to its end, as etcd tells that.
 
     Raises _Torn, TransferError.
@@ -164,7 +157,7 @@ def _frames(path: Path, content: bytes) -> Iterator[tuple[Record, bool]]:
             raise _Torn
         intact = not _has_unwritten_sector(content, start, position)
         try:
-            yield decode(Record, content[start : start + size]), intact
+            yield decode(pb.Record, content[start : start + size]), intact
         except DecodeError as error:
             raise damaged(path, f"the record at {start}: {error}") if intact else _Torn from error
 

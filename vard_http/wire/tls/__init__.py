@@ -4,7 +4,6 @@ A `Security` is made of the `TlsSettings` of one side, the clients' or the peers
 """
 
 from vard_http.config.model import TlsSettings as TlsSettings
-from vard_http.wire.tls.contexts import HandshakeFailed as HandshakeFailed
 from vard_http.wire.tls.contexts import TlsError as TlsError
 from vard_http.wire.tls.security import Security as Security
 from vard_http.wire.tls.security import caller_names as caller_names

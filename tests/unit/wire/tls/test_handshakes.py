@@ -9,7 +9,8 @@ import pytest
 import trustme
 
 from tests.unit.wire.tls.support import Pair, handshake, issue, trusting
-from vard_http.wire.tls import HandshakeFailed, Security, TlsError, TlsSettings
+from vard_http.wire.tls import Security, TlsError, TlsSettings
+from vard_http.wire.tls.contexts import HandshakeFailed
 
 
 def plain_security(pair: Pair, **settings: object) -> Security:

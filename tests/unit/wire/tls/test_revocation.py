@@ -12,7 +12,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from tests.unit.wire.tls.support import Pair, handshake, issue, trusting
-from vard_http.wire.tls import HandshakeFailed, Security, TlsSettings
+from vard_http.wire.tls import Security, TlsSettings
+from vard_http.wire.tls.contexts import HandshakeFailed
 
 
 def revoke(path: Path, *serials: int, pem: bool = True) -> None:

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from vard_http.machine import Command, ServerMachine, bookkeeping
+from vard_http.machine import ServerMachine, bookkeeping
+from vard_http.machine.server import Command
 from vard_http.node import turn
 from vard_http.node.loop import TurnLoop
 from vard_http.node.proposing import Pending, Proposals, Waiting
