@@ -19,7 +19,7 @@ from vard_http.node import StartError
 from vard_http.server import gateway, moving, process
 from vard_http.server.discovery import ClusterFull, DiscoveryError
 from vard_http.server.member import run_member
-from vard_http.server.proxy.running import DIRECTORY, run_proxy
+from vard_http.server.proxy.forwarding import DIRECTORY, run_proxy
 from vard_http.storage import StorageError, StorageFailed, exists
 from vard_http.transfer import command
 from vard_http.wire.tls import TlsError

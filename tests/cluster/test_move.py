@@ -17,8 +17,7 @@ from tests.harness.processes import Server, start_server
 from vard_http.client import Client, OutcomeUnknown
 from vard_http.client.requests import Call
 from vard_http.transfer import TransferError
-from vard_http.transfer.copying import Copying
-from vard_http.transfer.following import ChangedPaths
+from vard_http.transfer.copying import ChangedPaths, Copying
 
 pytestmark = pytest.mark.etcd
 

@@ -7,8 +7,7 @@ import pytest
 from tests.unit.observe.observations import observed
 from tests.unit.observe.snapshots import told
 from vard_http.ctl.status import lines
-from vard_http.observe.finding import Finding, Level, document, worst
-from vard_http.observe.rules import judge
+from vard_http.observe.rules import Finding, Level, document, judge, worst
 
 GOOD = Finding(Level.OK, "health", "all of 3 are healthy")
 POOR = Finding(Level.WARN, "quorum", "the next loss stops all writes", "Add members.")

@@ -7,9 +7,9 @@ from typing import Final
 
 import msgspec
 
+from vard_http.api import diagnostics
 from vard_http.api.auth import enable, roles, users
 from vard_http.api.backup import backup
-from vard_http.api.diagnostics import config_log, debug_vars, health, version
 from vard_http.api.history import history
 from vard_http.api.keys import MAX_FORM_BYTES
 from vard_http.api.keys import METHODS as KEYS_METHODS
@@ -17,7 +17,6 @@ from vard_http.api.members import machines, members
 from vard_http.api.metrics import metrics
 from vard_http.api.request import Answer, Handler, bare, method_not_allowed, not_found, plain_error
 from vard_http.api.service import Service
-from vard_http.api.stats import stats_leader, stats_self, stats_store
 from vard_http.api.urls import clean, escape_non_ascii, escape_path, split_target, without_port
 from vard_http.govalues import quote
 
@@ -130,19 +129,19 @@ ENDPOINTS: Final[Mapping[bytes, Endpoint]] = {
     b"/v2/members": Endpoint(_MEMBERS, members),
     b"/v2/members/": Endpoint(_MEMBERS, members),
     b"/v2/machines": Endpoint((b"GET", b"HEAD"), machines),
-    b"/v2/stats/self": Endpoint(_GET, stats_self),
-    b"/v2/stats/leader": Endpoint(_GET, stats_leader),
-    b"/v2/stats/store": Endpoint(_GET, stats_store),
+    b"/v2/stats/self": Endpoint(_GET, diagnostics.stats_self),
+    b"/v2/stats/leader": Endpoint(_GET, diagnostics.stats_leader),
+    b"/v2/stats/store": Endpoint(_GET, diagnostics.stats_store),
     b"/v2/auth/users": Endpoint(_ANY, users, _MAX_AUTH),
     b"/v2/auth/users/": Endpoint(_ANY, users, _MAX_AUTH),
     b"/v2/auth/roles": Endpoint(_ANY, roles, _MAX_AUTH),
     b"/v2/auth/roles/": Endpoint(_ANY, roles, _MAX_AUTH),
     b"/v2/auth/enable": Endpoint((b"GET", b"PUT", b"DELETE"), enable),
-    b"/version": Endpoint(_GET, version),
-    b"/health": Endpoint(_GET, health),
+    b"/version": Endpoint(_GET, diagnostics.version),
+    b"/health": Endpoint(_GET, diagnostics.health),
     b"/metrics": Endpoint(_ANY, metrics),
-    b"/debug/vars": Endpoint(_GET, debug_vars),
-    b"/config/local/log": Endpoint((b"PUT",), config_log),
+    b"/debug/vars": Endpoint(_GET, diagnostics.debug_vars),
+    b"/config/local/log": Endpoint((b"PUT",), diagnostics.config_log),
     b"/vard/backup": Endpoint(_GET, backup),
     b"/vard/history": Endpoint((b"POST",), history),
 }

@@ -1,25 +1,28 @@
-"""What the door asks of a member: keys at once, most of the rest by way of the application."""
+"""A member's ports for clients: keys at once, most of the rest by way of the application."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from typing import Final, Self
 
 import structlog
 
-from vard_http.api.app import Application, Router
+from vard_http.api.app import Application, Router, make_app
 from vard_http.api.backend import Backend
 from vard_http.api.guard import Credentials
 from vard_http.api.history import when_free
 from vard_http.api.keys import MAX_FORM_BYTES, Asked, Watch, understand, wants_form
-from vard_http.api.request import TOO_LARGE, Answer, Request, message
-from vard_http.api.routes import Keys, Other, route
+from vard_http.api.request import TOO_LARGE, Answer, Request, bare, message, not_found
+from vard_http.api.routes import Keys, Other, Route, route
 from vard_http.api.service import Service
 from vard_http.api.urls import UrlError
 from vard_http.node import ServerReplica
 from vard_http.store import Event, StoreError, Watcher
-from vard_http.wire import BadRequest, BrokenBody, Head, Reply, Site
+from vard_http.wire import BadRequest, BrokenBody, Crowd, Head, Http1Connection, Reply, Site
+from vard_http.wire.crowd import Successor
+from vard_http.wire.listening import Bound, Listener, serve
+from vard_http.wire.tls import Security
 
 STALLED_SECONDS: Final = 60.0
 """A client that takes nothing of a long body for so long is left."""
@@ -34,6 +37,8 @@ MAX_UNSENT: Final = 16 << 20
 
 FAIR_UNSENT: Final = 1 << 20
 """So much may wait for one client while too much waits for all together."""
+
+_MONITORED: Final = (b"/metrics", b"/health")
 
 
 class MemberSite(Site):
@@ -183,3 +188,57 @@ class EventStream:
             return False
         reply.send(event.to_json())
         return True
+
+
+class Frontend:
+    """What serves some ports; made by `start`."""
+
+    def __init__(self, servers: list[Listener], crowd: Crowd, application: Application) -> None:
+        self._servers = servers
+        self._crowd = crowd
+        self._application = application
+
+    @classmethod
+    async def start(
+        cls,
+        service: Service,
+        listening: Iterable[Bound],
+        security: Security,
+        crowd: Crowd,
+        route: Router = route,
+        http2: Callable[[Crowd], Successor] | None = None,
+    ) -> Self:
+        """Serve the clients that connect, or already have, to `listening`.
+
+        `http2` makes what takes over the connections that speak it, which count as part of `crowd`.
+        """
+        application = await Application.start(make_app(service, route))
+        site = MemberSite(service, application, route)
+        site.http2 = http2
+        servers = await serve(listening, partial(Http1Connection, site, crowd), security)
+        return cls(servers, crowd, application)
+
+    async def close(self) -> None:
+        """Close the listeners and all connections at once, open watches too (contract 1.5)."""
+        for server in self._servers:
+            server.close()
+        self._crowd.close()
+        await self._application.close()
+
+
+def monitoring_route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:
+    """The ports of --listen-metrics-urls: /metrics and /health, and nothing else.
+
+    As on the client port, but without CORS, for which OPTIONS is, and whatever the host is.
+    """
+    to = route(service, b"POST" if method == b"OPTIONS" else method, target, None)
+    if isinstance(to, Answer) and to.status in (301, 400, 405):
+        return bare(to)
+    if not isinstance(to, Other) or to.path not in _MONITORED:
+        return bare(not_found())
+    handler = to.handler
+
+    async def answer(service: Service, request: Request) -> Answer:
+        return bare(await handler(service, request))
+
+    return Other(answer, to.path, to.query, to.max_body)

@@ -3,7 +3,7 @@
 docs/client.md tells how to use it. It needs nothing but the standard library.
 """
 
-from vard_http.client.access import Tls as Tls
+from vard_http.client.asking import Tls as Tls
 from vard_http.client.errors import ApiError as ApiError
 from vard_http.client.errors import ClientError as ClientError
 from vard_http.client.errors import ClusterUnavailable as ClusterUnavailable

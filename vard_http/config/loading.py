@@ -2,6 +2,11 @@
 
 A file has flag names as keys, and TLS in two sections. Each value is turned into the text that the
 flag would have, so that a file and a command line with the same settings give the same Config.
+
+vard's own command line is told as etcd settings. In
+`vard-http -dbpath DIR -port 8000 -me 0 -node 0,HOST:9000 -node 1,HOST:9001 -node 2,HOST:9002`,
+`-me` is the name, `-node` lists the initial cluster, `-port` serves the clients, `-dbpath` is the
+data directory. `-debug` is etcd's flag of that name. Without `-node` it is one node on localhost.
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence
@@ -23,10 +28,10 @@ from vard_http.config.setting import (
     failed_verification,
     parse_given,
 )
-from vard_http.config.table import ETCD_SETTINGS
+from vard_http.config.table import ETCD_SETTINGS, VARD_SETTINGS
+from vard_http.config.urls import is_ip
 from vard_http.config.validation import advice, may_be_proxy, validate
-from vard_http.config.vard_form import translate
-from vard_http.govalues import parse_bool, quote
+from vard_http.govalues import parse_bool, parse_unsigned, quote
 
 _DEFAULTS = Config()
 
@@ -88,7 +93,7 @@ def _from_file(file: Given, others: Sequence[str]) -> Config:
 def _from_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Config:
     told_by_variables, warnings = settings_from_variables(variables, flags)
     given = {name: values[-1] for name, values in flags.items()} | told_by_variables
-    for name, told in translate(flags).items():
+    for name, told in _from_vards_flags(flags).items():
         # vard's own form and etcd's flags may meet only where they mean the same.
         setting, other = ETCD_SETTINGS[name], given.get(name, told)
         if parse_given(setting, told) != parse_given(setting, other):
@@ -269,3 +274,50 @@ def _given(setting: Setting, value: object, at: str) -> Given | None:
         return Given("true" if value else "false", at)
     unit = "ns" if setting.kind is DURATION and isinstance(value, int) else ""
     return Given(f"{value}{unit}", at)
+
+
+def _from_vards_flags(given: Mapping[str, Sequence[Given]]) -> dict[str, Given]:
+    """The etcd settings that vard's flags stand for; `given` is by flag name, last value last.
+
+    Raises ConfigError where the flags do not make one member.
+    """
+    nodes: dict[int, tuple[str, int, Given]] = {}
+    for one in given.get("node", ()):
+        number, host, peer_port = VARD_SETTINGS["node"].kind.parse(one.text)
+        if number in nodes:
+            raise failed_verification(f"-node gives id {number} twice")
+        nodes[number] = host, peer_port, one
+    last = {name: values[-1] for name, values in given.items()}
+    me, dbpath, port = last.get("me"), last.get("dbpath"), last.get("port")
+    told: list[tuple[str, str, Given]] = []
+    own_host = ""
+    if me is not None:
+        number = parse_unsigned(me.text)
+        told.append(("name", str(number), me))
+        if number in nodes:
+            own_host, peer_port, one = nodes[number]
+            here = own_host == "localhost" or is_ip(own_host)
+            members = (f"{id}={_url(host, at)}" for id, (host, at, _) in nodes.items())
+            told += [
+                ("initial-cluster", ",".join(members), one),
+                ("initial-advertise-peer-urls", _url(own_host, peer_port), one),
+                ("listen-peer-urls", _url(own_host if here else "0.0.0.0", peer_port), one),
+            ]
+    if nodes and not own_host:
+        ids = ", ".join(map(str, nodes))
+        raise failed_verification(f"-me has to name one of the ids that -node gives: {ids}")
+    if dbpath is not None:
+        told.append(("data-dir", dbpath.text, dbpath))
+    if port is not None:
+        # All addresses with a known host, as vard does; without one, only this machine's own.
+        everywhere = "::" if ":" in own_host else "0.0.0.0"
+        listen_on, number = everywhere if own_host else "localhost", parse_unsigned(port.text)
+        told += [
+            ("listen-client-urls", _url(listen_on, number), port),
+            ("advertise-client-urls", _url(own_host or "localhost", number), port),
+        ]
+    return {name: Given(text, f"{one.where} {one.text}") for name, text, one in told}
+
+
+def _url(host: str, port: int) -> str:
+    return f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"

@@ -5,10 +5,9 @@ from pathlib import Path
 
 import click
 
-from vard_http.ctl.arguments import takes
 from vard_http.ctl.console import Exit, Failed, complain, failed
 from vard_http.ctl.goflags import GoCommand
-from vard_http.ctl.options import options
+from vard_http.ctl.options import options, takes
 from vard_http.ctl.session import Session
 
 

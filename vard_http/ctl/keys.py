@@ -6,11 +6,10 @@ from typing import Any
 import click
 
 from vard_http.client import keys
-from vard_http.ctl.arguments import first_key, takes, value_of
 from vard_http.ctl.console import Exit, Failed, say
 from vard_http.ctl.events import Node, ask, show
 from vard_http.ctl.goflags import GoCommand
-from vard_http.ctl.options import options
+from vard_http.ctl.options import first_key, options, takes, value_of
 from vard_http.ctl.session import Session
 
 

@@ -33,7 +33,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "history": "history diff restore",
     },
     "Cluster": {"members": "cluster-health member", "backup": "backup"},
-    "Access": {"access": "user role auth", "rights": "why"},
+    "Access": {"access": "user role auth why"},
     "Subtrees and values": {"drawing": "tree", "subtrees": "dump load", "editing": "edit"},
     "Locks and elections": {"locking": "lock elect"},
     "The cluster as it runs": {"status": "status check"},

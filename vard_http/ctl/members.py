@@ -7,10 +7,9 @@ from http import HTTPStatus
 import click
 
 from vard_http.client import ClientError, Member, cluster
-from vard_http.ctl.arguments import only, takes
 from vard_http.ctl.console import Exit, Failed, complain, failed, interruptible, say
 from vard_http.ctl.goflags import GoCommand, GoGroup
-from vard_http.ctl.options import options
+from vard_http.ctl.options import only, options, takes
 from vard_http.ctl.session import Session
 from vard_http.govalues import quote
 

@@ -16,9 +16,8 @@ from vard_http.ctl.goflags import GoCommand
 from vard_http.ctl.options import options
 from vard_http.ctl.session import Session, pass_session
 from vard_http.observe import figures
-from vard_http.observe.finding import Finding, Level, document, worst
 from vard_http.observe.poll import Observer, Questions, observe
-from vard_http.observe.rules import judge
+from vard_http.observe.rules import Finding, Level, document, judge, worst
 from vard_http.observe.snapshot import Sample, Silence, Snapshot
 
 T = TypeVar("T")

@@ -185,7 +185,9 @@ class Following:
     async def start(self) -> None:
         """Wait until the mirror shows the present. `run` has to be at work."""
         await self.ready.wait()
-        while not await self._look():
+        while True:
+            if await self._look():
+                return
             await asyncio.sleep(RETRY_SECONDS)
 
     async def run(self) -> None:

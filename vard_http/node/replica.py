@@ -13,12 +13,11 @@ from typing import Generic
 import structlog
 
 from vard_http.machine import Cluster, M
-from vard_http.node.admission import Admission
 from vard_http.node.leadership import Leadership
 from vard_http.node.loop import TurnLoop
 from vard_http.node.measures import Metrics, Traffic
 from vard_http.node.presence import Presence
-from vard_http.node.proposing import Done, Proposals, outcome_of
+from vard_http.node.proposing import Admission, Done, Proposals, outcome_of
 from vard_http.node.quota import Quota, free_bytes
 from vard_http.node.reads import LinearizableReads, ReadDone
 from vard_http.node.reconfiguration import Reconfiguration

@@ -8,9 +8,8 @@ from email.utils import parsedate_to_datetime
 from typing import Final, Protocol
 
 from vard_http.client import ClientError, ClusterUnavailable, Health, Member, Response, cluster
-from vard_http.observe.clocks import Offset
 from vard_http.observe.figures import Exposition, RaftStatus, figures
-from vard_http.observe.snapshot import Answer, Listing, Observed, Sample, Silence, Snapshot
+from vard_http.observe.snapshot import Answer, Listing, Observed, Offset, Sample, Silence, Snapshot
 
 CLUSTER_ID = "x-etcd-cluster-id"
 MAX_BYTES = 512 << 10

@@ -1,7 +1,7 @@
 """Configuration entries and leadership hand-over (thesis 3.10 and chapter 4)."""
 
 from vard_http.raft import configuration
-from vard_http.raft.configuration import Change, ChangeRefused, ConfigurationData, quorum_value
+from vard_http.raft.configuration import Change, ChangeRefused, changed, quorum_value
 from vard_http.raft.messages import CONFIGURATION, NOBODY, TimeoutNow
 from vard_http.raft.state import State
 
@@ -18,7 +18,7 @@ def propose_change(state: State, change: Change) -> int:
         raise ChangeRefused("another change is not committed yet")
     if state.log.term_at(state.commit_index) != state.current_term:
         raise ChangeRefused("the leader has not committed an entry of its own term yet")
-    data = ConfigurationData(configuration.changed(state.configuration, change), change)
+    data = configuration.ConfigurationData(changed(state.configuration, change), change)
     index = state.append_own(CONFIGURATION, configuration.encode_data(data))
     state.refresh_progress()
     return index

@@ -15,13 +15,11 @@ from vard_http.config.identity import format_id
 from vard_http.storage import StorageError
 from vard_http.store import CommandError, DumpError
 from vard_http.transfer import TransferError, backup
-from vard_http.transfer.accounts import copy_accounts
-from vard_http.transfer.copying import Ahead, Copying, V2Missing
+from vard_http.transfer.copying import Ahead, ChangedPaths, Copying, V2Missing, follow
 from vard_http.transfer.etcd import read_data_directory, read_snapshot_file
-from vard_http.transfer.following import ChangedPaths, follow
 from vard_http.transfer.new_cluster import make_data_directory, plan_cluster, refuse_existing
 from vard_http.transfer.tree import path_of
-from vard_http.transfer.v3 import Side, copy_v3
+from vard_http.transfer.v3 import Side, copy_accounts, copy_v3
 
 T = TypeVar("T")
 Run = Callable[[argparse.Namespace], None]

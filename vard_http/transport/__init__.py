@@ -5,8 +5,13 @@ import ssl
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, Protocol
 
-from vard_http.raft import messages as msg
-from vard_http.raft.messages import AnyMessage
+from vard_http.raft.messages import (
+    AnyMessage,
+    AppendEntriesReply,
+    InstallSnapshotReply,
+    ReadIndexReply,
+    RequestVoteReply,
+)
 from vard_http.transport.codec import encode_frame
 from vard_http.transport.handshake import Handshake as Handshake
 from vard_http.transport.handshake import HandshakeRefused as HandshakeRefused
@@ -18,12 +23,7 @@ from vard_http.transport.outbound import Peer
 MAX_UNREAD_ANSWERS: Final = 1 << 20
 """Bytes; a caller who reads no answers gets no more."""
 
-_ANSWERS: Final = (
-    msg.RequestVoteReply,
-    msg.AppendEntriesReply,
-    msg.InstallSnapshotReply,
-    msg.ReadIndexReply,
-)
+_ANSWERS: Final = (RequestVoteReply, AppendEntriesReply, InstallSnapshotReply, ReadIndexReply)
 
 
 class Line(Protocol):

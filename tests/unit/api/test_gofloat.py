@@ -3,7 +3,7 @@
 import orjson
 import pytest
 
-from vard_http.api.stats import go_float
+from vard_http.api.diagnostics import go_float
 
 
 @pytest.mark.parametrize(

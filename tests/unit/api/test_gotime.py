@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from vard_http.api.stats import duration, local_time
+from vard_http.api.diagnostics import duration, local_time
 
 SECOND = 1_000_000_000
 

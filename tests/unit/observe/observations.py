@@ -7,9 +7,8 @@ from typing import Any
 
 from tests.unit.observe.snapshots import CLUSTER, snapshot, told
 from vard_http.client import Health
-from vard_http.observe.clocks import Offset
 from vard_http.observe.figures import Figures
-from vard_http.observe.snapshot import Listing, Observed, Snapshot
+from vard_http.observe.snapshot import Listing, Observed, Offset, Snapshot
 
 ENDPOINTS = ("http://n1:2379", "http://n2:2379", "http://n3:2379")
 

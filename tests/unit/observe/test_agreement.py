@@ -11,7 +11,7 @@ from tests.unit.observe.observations import observed, of
 from tests.unit.observe.snapshots import HOUR, START, member, snapshot, told
 from vard_http.client import Health
 from vard_http.observe import rules
-from vard_http.observe.finding import Finding, Level
+from vard_http.observe.rules import Finding, Level
 from vard_http.observe.snapshot import Observed, Silence, Snapshot
 
 OK, WARN, FAIL = Level.OK, Level.WARN, Level.FAIL

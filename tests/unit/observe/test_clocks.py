@@ -7,8 +7,8 @@ import random
 
 import pytest
 
-from vard_http.observe.clocks import Offset, largest_skew
 from vard_http.observe.poll import MOMENTS, PAUSE_SECONDS
+from vard_http.observe.snapshot import Offset, largest_skew
 
 NOW = 1_764_000_000.25
 

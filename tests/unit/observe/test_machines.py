@@ -9,8 +9,8 @@ import pytest
 from tests.unit.observe.observations import observed
 from tests.unit.observe.snapshots import told
 from vard_http.observe import rules
-from vard_http.observe.clocks import Offset
-from vard_http.observe.finding import Level, worst
+from vard_http.observe.rules import Level, worst
+from vard_http.observe.snapshot import Offset
 
 OK, WARN, FAIL = Level.OK, Level.WARN, Level.FAIL
 GIB = 1 << 30

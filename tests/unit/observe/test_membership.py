@@ -8,7 +8,7 @@ from typing import Any
 from tests.unit.observe.observations import observed
 from tests.unit.observe.snapshots import CLUSTER, member, sample, told
 from vard_http.observe import rules
-from vard_http.observe.finding import Level
+from vard_http.observe.rules import Level
 from vard_http.observe.snapshot import Listing, Observed, Silence
 
 WELL = observed()

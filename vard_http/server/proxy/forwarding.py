@@ -1,9 +1,13 @@
-"""One request, from a client to an endpoint and back (contract 17)."""
+"""The proxy: each request goes from a client to an endpoint and back (contract 17)."""
 
 import asyncio
+import signal
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import AsyncExitStack
+from functools import partial
+from pathlib import Path
 from typing import Final
 
 import aiohttp
@@ -20,12 +24,15 @@ from vard_http.api.urls import UrlError, clean, escape_non_ascii, escape_path, s
 from vard_http.config import Config
 from vard_http.node import Histogram
 from vard_http.node.measures import REQUEST_SECONDS
-from vard_http.server.proxy.endpoints import Upstreams
-from vard_http.wire import BadRequest, BrokenBody, Cors, Head, Reply, Site
+from vard_http.server.discovery import peer_urls_of
+from vard_http.server.process import keep_watchdog, notify, stop_signal, unless_stopped
+from vard_http.server.proxy.endpoints import Upstreams, read_peer_urls
+from vard_http.wire import BadRequest, BrokenBody, Cors, Crowd, Head, Http1Connection, Reply, Site
 from vard_http.wire.answers import PHRASES, header_block, header_pairs
 from vard_http.wire.http1 import all_fields
+from vard_http.wire.listening import bind, serve
 from vard_http.wire.render import LAST_CHUNK, chunk
-from vard_http.wire.tls import Security
+from vard_http.wire.tls import Security, client_settings, peer_settings
 
 log = structlog.get_logger("proxy")
 
@@ -40,6 +47,10 @@ METRICS_PATH: Final = b"/metrics"
 
 _ADDED: Final = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
 """Headers that aiohttp would add of its own."""
+
+DIRECTORY: Final = "proxy"
+IDLE_SECONDS: Final = 90.0
+"""For how long unused connections to endpoints stay open, as in Go."""
 
 
 class ProxyMetrics:
@@ -278,3 +289,64 @@ async def _next(response: aiohttp.ClientResponse) -> bytes:
         return await response.content.readany()
     except (aiohttp.ClientError, OSError, TimeoutError):
         return b""
+
+
+async def run_proxy(config: Config) -> signal.Signals:
+    """Serve until a signal comes, which is returned.
+
+    Raises OSError if an address or the directory cannot be used, TlsError, DiscoveryError and
+    Stopped.
+    """
+    log.info("this proxy supports v2 API only!", notice=True)
+    for_clients = Security(client_settings(config))
+    among_peers = Security(peer_settings(config))
+    own = for_clients.settings
+    to_members = for_clients if own.cert_file or own.trusted_ca_file else among_peers
+    listening = bind(config.listen_client_urls)
+    path = Path(config.data_dir, DIRECTORY, "cluster")
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    peer_urls = await _peer_urls(config, path)
+    async with AsyncExitStack() as stack:
+        session = await stack.enter_async_context(_session())
+        endpoints = Upstreams(config, tuple(peer_urls), path, session, among_peers)
+        await unless_stopped(endpoints.refresh())
+        following = asyncio.ensure_future(endpoints.follow())
+        stack.callback(following.cancel)
+        site, crowd = ProxySite(config, endpoints, session, to_members), Crowd()
+        stack.callback(crowd.close)
+        for server in await serve(listening, partial(Http1Connection, site, crowd), for_clients):
+            stack.callback(server.close)
+        for url in config.listen_client_urls:
+            log.info(f"v2 proxy started listening on client requests on {url}")
+        stop = stop_signal()
+        stack.callback(asyncio.ensure_future(keep_watchdog()).cancel)
+        notify("READY=1\nSTATUS=forwarding to members")
+        await asyncio.wait((stop, following), return_when=asyncio.FIRST_COMPLETED)
+        notify("STOPPING=1")
+        if not stop.done():
+            following.result()
+        return stop.result()
+
+
+def _session() -> aiohttp.ClientSession:
+    """Responses come as they are: no cookies are kept, nothing is decoded, no number is too big."""
+    return aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_SECONDS),
+        cookie_jar=aiohttp.DummyCookieJar(),
+        auto_decompress=False,
+        max_line_size=1 << 20,
+        max_field_size=1 << 20,
+    )
+
+
+async def _peer_urls(config: Config, path: Path) -> Sequence[str]:
+    """Those that were kept, or else those of the configuration."""
+    kept = read_peer_urls(path)
+    if kept is None:
+        found = await unless_stopped(peer_urls_of(config))
+        log.info(f"using peer urls {found}")
+        return found
+    if config.discovery or config.discovery_srv:
+        log.warning(f"discovery ignored: a valid cluster file was found at {path}")
+    log.info(f"using peer urls {list(kept)} from cluster file {path}")
+    return kept
