@@ -8,6 +8,9 @@
 | 4 | send votes and acknowledgements | they promise what step 2 has done |
 | 5 | install, apply, answer; confirm reads | in the order of the log, each entry once |
 
+A leader applies what earlier turns made durable right after step 1: its clients need not wait for a
+write that is not theirs, and their next requests are read while the disk works.
+
 What must never happen: that something is acknowledged, to a client or a member, which is not
 durable here or on a quorum; that a member goes on after an error in between, for then core, disk
 and machine are out of step.
@@ -82,6 +85,10 @@ def carry_out(raft: Raft, hands: Hands) -> Iterator[None]:
     while (ready := raft.ready()) is not None:
         if ready.appends:
             hands.replicate(ready.appends)
+            committed, entries = ready.committed, ready.entries
+            if committed and entries and committed[-1].index < entries[0].index:
+                ready.committed = []
+                hands.apply(committed)
         if not hands.write(ready):
             return
         finish(raft, ready, hands)
