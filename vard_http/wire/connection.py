@@ -323,8 +323,9 @@ class Http1Connection(asyncio.Protocol, Reply):
             return
         cors, date = site.cors.block(head.fields.origin), site.clock.date()
         if type(answer) is Success and head.usual and not self._close and len(answer.body) < LARGE:
-            transport.write(render_success(answer, cors, date))
-            self._finish()
+            whole = render_success(answer, cors, date)
+            if self._buffer or not self._crowd.outbox.takes(id(self), self._hand_out, whole):
+                self._hand_out(whole)
             return
         keep_alive = head.fields.keep_alive and not self._close
         parts, stays = render(answer, head, cors, date, keep_alive=keep_alive)
@@ -333,6 +334,11 @@ class Http1Connection(asyncio.Protocol, Reply):
             return
         self.write(b"".join(parts))
         self.done(stays=stays)
+
+    def _hand_out(self, whole: bytes) -> None:
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.write(whole)
+            self._finish()
 
     def begin(self, block: bytes, *, cors: bool = True) -> None:
         head, transport, site = self._head, self._transport, self._site

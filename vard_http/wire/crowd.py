@@ -1,7 +1,7 @@
 """What all clients together may take of this process: connections, and bytes that wait for them."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, Protocol
 
 import msgspec
@@ -13,6 +13,7 @@ MAX_HELD: Final = 256 << 20
 """Bytes of unfinished requests and unread answers; memory is the process's, not theirs."""
 
 LOOK_SECONDS: Final = 1.0
+OUTBOX: Final = 16
 
 
 class Abortable(Protocol):
@@ -129,6 +130,35 @@ class Memory:
         self._timer = loop.call_later(LOOK_SECONDS, self._look) if self._of else None
 
 
+class Outbox:
+    """Small answers to several connections, which leave together.
+
+    A write between any two answers wakes a client each time and leaves the processor's caches cold.
+    They wait until there are OUTBOX of them, or until the event loop has seen to all that has come.
+    """
+
+    def __init__(self) -> None:
+        self._waiting: list[tuple[Callable[[bytes], None], bytes]] = []
+        self._last = 0
+
+    def takes(self, connection: int, write: Callable[[bytes], None], answer: bytes) -> bool:
+        """Have `write` called soon; but not if the last answer was for this connection, too."""
+        last, self._last, waiting = self._last, connection, self._waiting
+        if last == connection or not last:
+            return False
+        if not waiting:
+            asyncio.get_running_loop().call_soon(self._flush)
+        waiting.append((write, answer))
+        if len(waiting) == OUTBOX:
+            self._flush()
+        return True
+
+    def _flush(self) -> None:
+        waiting, self._waiting = self._waiting, []
+        for write, answer in waiting:
+            write(answer)
+
+
 class Crowd:
     """The connections to some ports: at most `limit`, 0 for any number.
 
@@ -141,6 +171,7 @@ class Crowd:
         self.memory = memory or Memory()
         self._limit = limit
         self._renews = renews
+        self.outbox = Outbox()
         self._here: dict[Abortable, None] = {}
         self._full = False
 
