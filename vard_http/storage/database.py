@@ -20,11 +20,11 @@ from vard_http.storage.errors import StorageError, StorageFailed, damaged, expla
 from vard_http.storage.types import Space
 
 PAGE_SIZE = 4096
-CHECKPOINT_PAGES = range(1600, 3200)
-"""A checkpoint comes after so many WAL pages, and takes 10 to 20 ms on a disk that syncs in 0.2 ms.
+CHECKPOINT_PAGES = range(400, 800)
+"""A checkpoint comes after so many WAL pages: 2.5 MB, 10 ms on a disk that takes 250 MB a second.
 
-Fewer pages would make more than one request in a hundred wait for one under full load. The number
-is drawn anew each time, so that not all members, whose logs grow alike, stand still together.
+Writes wait for it, so more pages make a longer tail. The number is drawn anew each time, so that
+not all members, whose logs grow alike, stand still together.
 """
 
 WAL_BYTES = 16 << 20
