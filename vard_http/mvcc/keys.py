@@ -6,6 +6,7 @@ at once as the index grows, and a count of a large range adds up chunks.
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
+from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -79,8 +80,8 @@ class KeyIndex:
         self._chunks: list[_Chunk] = []
         for start in range(0, len(items), CHUNK // 2):
             part = [*items[start : start + CHUNK // 2]]
-            alive = sum(1 for item in part if item.created)
-            self._chunks.append(_Chunk([item.key for item in part], part, alive))
+            alive = len(part) - [*map(attrgetter("created"), part)].count(0)
+            self._chunks.append(_Chunk([*map(attrgetter("key"), part)], part, alive))
         self._firsts = [chunk.keys[0] for chunk in self._chunks]
         """The first key of each chunk; chunks are never empty."""
 

@@ -66,10 +66,11 @@ def fields_of(kv: bytes) -> Fields:
     return Fields(created, modified, version, value, lease, before, at)
 
 
-def life_of(kv: bytes) -> tuple[bytes, int, int, int]:
+def life_of(kv: bytes, modified: int) -> tuple[bytes, int, int, int]:
     """The key, and of its fields `created`, `version` and `lease`; a deletion has zeros.
 
-    A start reads millions, so numbers of one byte are read here, and the value is passed over.
+    A start reads millions, so numbers of one byte are read here, and all else is passed over
+    where that can be: version 1 was created at the revision at which it was `modified`.
     """
     size, at = kv[1], 2
     if size > 0x7F:
@@ -77,14 +78,19 @@ def life_of(kv: bytes) -> tuple[bytes, int, int, int]:
     key, at = kv[at : at + size], at + size
     if at == len(kv):
         return key, 0, 0, 0
-    created, at = read_varint(kv, at + 1)
-    while kv[at + 1] > 0x7F:
+    first = at = at + 1
+    while kv[at] > 0x7F:
         at += 1
-    version, at = kv[at + 3], at + 4
-    if version > 0x7F:
-        version, at = read_varint(kv, at - 1)
+    at += 2
+    while kv[at] > 0x7F:
+        at += 1
+    created, version, at = modified, kv[at + 2], at + 3
+    if version != 1:
+        created, (version, at) = read_varint(kv, first)[0], read_varint(kv, at - 1)
     if at < len(kv) and kv[at] == _VALUE:
-        size, at = read_varint(kv, at + 1)
+        size, at = kv[at + 1], at + 2
+        if size > 0x7F:
+            size, at = read_varint(kv, at - 1)
         at += size
     if at == len(kv):
         return key, created, version, 0

@@ -92,15 +92,20 @@ class Revisions:
         self._swept, self._swept_to = 1, NEVER
         self.rows.cut(next_number)
         items: dict[bytes, Item] = {}
+        leased: dict[bytes, Item] = {}
+        made = 0
         for row in self.rows.read(0):
-            key, created, version, lease = life_of(row.kv)
-            if (item := items.get(key)) is None:
-                items[key] = Item(key, row.stamp, (), created, version, lease)
-            else:
-                item.change(row.stamp)
-                item.created, item.version, item.lease = created, version, lease
+            key, created, version, lease = life_of(row.kv, row.revision)
+            if created != made:
+                made = created  # else one object serves the keys of a transaction
+            new = Item(key, row.stamp, (), made, version, lease)
+            if (item := items.setdefault(key, new)) is not new:
+                item.change(new.last)
+                item.created, item.version, item.lease = made, version, lease
+            if lease:
+                leased[key] = item
         self._index = KeyIndex(sorted(items.values(), key=attrgetter("key")))
-        return [item for item in items.values() if item.lease]
+        return [item for item in leased.values() if item.lease]
 
     @property
     def chunks(self) -> int:
@@ -202,7 +207,8 @@ class Revisions:
         item = item or self._item(key)
         item.lease = lease
         end, position = encode_end(value, lease), len(self._open)
-        self._record((self._put(item, self.revision + 1, self.next_number, position, end),))
+        revision = self._open[0].revision if position else self.revision + 1  # one object for all
+        self._record((self._put(item, revision, self.next_number, position, end),))
 
     def _put(self, item: Item, revision: int, number: int, position: int, end: bytes) -> Row:
         """Change a key, whose KeyValue will end with `end`; the row of that."""

@@ -17,11 +17,11 @@ log = structlog.get_logger("snapshot")
 CATCH_UP_ENTRIES: Final = 5000
 """Entries before a snapshot that stay for followers that are a little behind (as in etcd)."""
 
-LOG_BYTES: Final = 64 << 20
-"""So much log makes a snapshot due, unless a snapshot is larger; and so much stays before one."""
+LOG_BYTES: Final = 32 << 20
+"""So much log makes a snapshot due, unless a snapshot is larger; twice that stays before one."""
 
 SHORT_LOG_BYTES: Final = 8 << 20
-"""The same while the disk is short of space."""
+"""For both, while the disk is short of space."""
 
 LOOK_BYTES: Final = 1 << 20
 """After so much log the disk is looked at again."""
@@ -56,7 +56,7 @@ class Snapshotting:
         self._catch_up = catch_up
         self._covered = 0
         """Of storage's `appended_bytes`: those that the last snapshot has made needless."""
-        self._kept = LOG_BYTES
+        self._kept = 2 * LOG_BYTES
         """At most so much of the log stayed before the last snapshot."""
         self._received = False
         """Whether the last one is a leader's: it also has what our machine keeps by itself."""
@@ -148,7 +148,7 @@ class Snapshotting:
         self._writer = None
         self._received = False
         self._covered = appended
-        self._kept = SHORT_LOG_BYTES if self._quota.short else LOG_BYTES
+        self._kept = SHORT_LOG_BYTES if self._quota.short else 2 * LOG_BYTES
         keep = self._storage.entries_within(self._kept, meta.index, self._catch_up)
         self._raft.snapshot_taken(meta, keep)
         self._metrics.snapshot_save.observe(time.perf_counter() - started)

@@ -31,18 +31,8 @@ from vard_http.machine import REQUEST_NUMBER_BYTES, UNFINISHED
 from vard_http.node.measures import Metrics
 from vard_http.node.proposing import answer
 from vard_http.node.sending import Sending
-from vard_http.raft import (
-    CONFIGURATION,
-    NORMAL,
-    AnyMessage,
-    Entry,
-    InstallSnapshot,
-    Raft,
-    ReadState,
-    Ready,
-    SnapshotMeta,
-    decode_data,
-)
+from vard_http.raft import CONFIGURATION, NORMAL, Raft, Ready, decode_data
+from vard_http.raft.messages import AnyMessage, Entry, InstallSnapshot, ReadState, SnapshotMeta
 from vard_http.storage import Storage
 
 if TYPE_CHECKING:
@@ -135,16 +125,13 @@ class Execution:
         self._written = written
 
     def replicate(self, appends: Sequence[tuple[int, AnyMessage]]) -> None:
-        """Hands.replicate."""
         replica = self._replica
         replica.traffic.send(replica.transport, appends, replica.clock.monotonic())
 
     def write(self, ready: Ready) -> bool:
-        """Hands.write."""
         return self._writer.write(ready, self._written)
 
     def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> None:
-        """Hands.send."""
         filled = [(to, whole) for to, message in messages if (whole := self._filled(to, message))]
         self._replica.transport.send(filled)
 
@@ -160,7 +147,6 @@ class Execution:
         return self._replica.raft.filled(to, message, *chunk)
 
     def install(self, meta: SnapshotMeta) -> None:
-        """Hands.install."""
         self.behind.clear()
         self._snapshotting.abandon()
         self._machine.restore(self._replica.storage.read_snapshot(meta))
@@ -170,7 +156,6 @@ class Execution:
         log.info("snapshot installed", index=meta.index)
 
     def apply(self, entries: Sequence[Entry]) -> None:
-        """Hands.apply."""
         self.behind.extend(entries)
         self.go_on()
 
@@ -205,7 +190,6 @@ class Execution:
             replica.members_changed()
 
     def confirm(self, state: ReadState) -> None:
-        """Hands.confirm."""
         self._replica.reads.confirm(state)
 
 

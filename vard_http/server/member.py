@@ -1,7 +1,5 @@
 """One member as a process: sockets, node, API, and an orderly end."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import resource
@@ -69,11 +67,14 @@ async def run_member(config: Config) -> signal.Signals | None:
         for bound in (*peer_side, *client_side, *metrics_side, *vard_side):
             bound.socket.close()
         raise
-    node = start_replica(config, among_peers.client_context)
-    # The garbage collector passes over what is there by now, modules above all: nothing of it
-    # becomes garbage, but looking through it takes 40 ms, and under load that is due every second.
-    gc.collect()
-    gc.freeze()
+    # The garbage collector passes over modules and what is loaded now: nothing of it becomes
+    # garbage, but looking through it takes 40 ms and more, and under load that is due every second.
+    gc.disable()
+    try:
+        node = start_replica(config, among_peers.client_context)
+    finally:
+        gc.freeze()
+        gc.enable()
     stop = stop_signal()
     peers = PeerSite(node)
     servers = await _serve_peers(node, peers, peer_side, among_peers, memory)

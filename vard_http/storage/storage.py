@@ -18,7 +18,7 @@ from vard_http.storage.snapshots import Snapshot, Snapshots
 from vard_http.storage.types import Durable, Identity
 from vard_http.storage.worker import Worker
 
-CACHE_BYTES = 64 << 20
+CACHE_BYTES = 32 << 20
 """Of values of the v3 API."""
 
 CLOSE_SECONDS = 5.0
