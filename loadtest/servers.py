@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import itertools
 import os
 import random
 import shutil
@@ -30,6 +31,7 @@ START_SECONDS = 30.0
 
 # Below Linux's ephemeral range, and apart from the ports of the tests' harness.
 _PORTS = range(11_000, 20_000)
+_UNTRIED = itertools.cycle(random.sample(_PORTS, len(_PORTS)))
 _ROOT = Path(__file__).parents[1]
 _PR_SET_PDEATHSIG = 1
 _LIBC = ctypes.CDLL(None, use_errno=True)
@@ -208,8 +210,8 @@ def _leads(host: str, port: int) -> bool:
 
 
 def free_port() -> int:
-    """A port of 127.0.0.1 that nobody listens on now."""
-    for port in random.sample(_PORTS, 200):
+    """A port of 127.0.0.1 that nobody listens on now, and that was not just given away."""
+    for port in itertools.islice(_UNTRIED, 200):
         with socket.socket() as probe:
             try:
                 probe.bind(("127.0.0.1", port))

@@ -27,8 +27,7 @@ from vard_http.etcdpb.messages import (
 )
 from vard_http.etcdpb.protobuf import Message
 from vard_http.v3 import gateway
-from vard_http.v3.host import ServiceLimits
-from vard_http.v3.services import Services
+from vard_http.v3.services import ServiceLimits, Services
 from vard_http.wire.frames import DATA, END_STREAM, FRAME_HEAD, frame
 
 _key = st.sampled_from((b"", b"a", b"b", b"\xff"))

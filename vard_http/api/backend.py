@@ -67,14 +67,6 @@ class Backend(Protocol):
     ) -> Watcher:
         """Tell `deliver` of events, as Store.watch. Raises StoreError (401)."""
 
-    @property
-    def watchers(self) -> int:
-        """How many watches are open."""
-
-    @property
-    def index(self) -> int:
-        """The etcd index."""
-
     def position(self) -> tuple[int, int]:
         """The index and the term of Raft."""
 
@@ -118,14 +110,6 @@ class MemberBackend:
             done(_NO_SPACE)
         else:
             self._replica.propose(Authored(by, command), done)
-
-    @property
-    def watchers(self) -> int:
-        return self.store.watchers
-
-    @property
-    def index(self) -> int:
-        return self.store.index
 
     def position(self) -> tuple[int, int]:
         state = self._replica.raft.state

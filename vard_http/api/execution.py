@@ -124,7 +124,7 @@ class KeysService:
             self.received[method] += 1
             done = partial(self._answer, method, begun, respond, operation.brief)
             backend.do(operation.command, done, by)
-        elif 0 < self.limits.watchers <= backend.watchers:
+        elif 0 < self.limits.watchers <= backend.store.watchers:
             respond(self.watch_refused(_TOO_MANY_WATCHERS))
         else:
             watch(operation)

@@ -1,7 +1,4 @@
-"""/v2/keys: from parameters to operations (contract 4 and 5.1).
-
-A value that breaks the rule of its parameter (contract 4.3) raises StoreError, with index 0.
-"""
+"""/v2/keys: from parameters to operations (contract 4 and 5.1)."""
 
 import contextlib
 from typing import Final, final
@@ -9,8 +6,9 @@ from typing import Final, final
 import msgspec
 
 from vard_http import store
-from vard_http.api.urls import FORM, Form, check_media_type, uint64
-from vard_http.store import Command, StoreError, errors, expiration
+from vard_http.api import parameters
+from vard_http.api.urls import FORM, Form, check_media_type
+from vard_http.store import Command, StoreError, errors
 from vard_http.wire import BrokenBody
 
 PREFIX: Final = b"/v2/keys"
@@ -20,9 +18,6 @@ MAX_FORM_BYTES: Final = 10 << 20
 MAX_NAMES: Final = 1024
 """In the path of a key that is written: each makes a directory, much larger than its name. In etcd
 there may be any number."""
-
-_TRUE: Final = frozenset((b"1", b"t", b"T", b"true", b"TRUE", b"True"))
-_FALSE: Final = frozenset((b"0", b"f", b"F", b"false", b"FALSE", b"False"))
 
 
 @final
@@ -120,23 +115,23 @@ def parse(
 
 
 def _operation(method: bytes, path: bytes, values: dict[bytes, bytes], now: int) -> Operation:
-    prev_index = _number(values, b"prevIndex")
-    since = _number(values, b"waitIndex")
-    recursive = _flag(values, b"recursive")
-    in_order = _flag(values, b"sorted")
-    wait = _flag(values, b"wait")
-    directory = _flag(values, b"dir")
-    quorum = _flag(values, b"quorum")
-    stream = _flag(values, b"stream")
+    prev_index = parameters.number(values, b"prevIndex")
+    since = parameters.number(values, b"waitIndex")
+    recursive = parameters.flag(values, b"recursive")
+    in_order = parameters.flag(values, b"sorted")
+    wait = parameters.flag(values, b"wait")
+    directory = parameters.flag(values, b"dir")
+    quorum = parameters.flag(values, b"quorum")
+    stream = parameters.flag(values, b"stream")
     if wait and method != b"GET":
         raise StoreError(errors.INVALID_FIELD, b'"wait" can only be used with GET requests', 0)
     prev_value = values.get(b"prevValue")
     if prev_value == b"":
         raise StoreError(errors.PREV_VALUE_REQUIRED, b'"prevValue" cannot be empty', 0)
-    brief = _flag(values, b"noValueOnSuccess")
-    expires = _expires(values, now)
-    prev_exist = _prev_exist(values)
-    refresh = _refresh(values, expires)
+    brief = parameters.flag(values, b"noValueOnSuccess")
+    expires = parameters.expires(values, now)
+    prev_exist = parameters.prev_exist(values)
+    refresh = parameters.refresh(values, expires)
 
     if method in _READS:
         if method == b"GET" and wait and not quorum:
@@ -178,57 +173,3 @@ def _form(method: bytes, query: bytes, content_type: bytes, body: bytes | Broken
     if error:
         raise StoreError(errors.INVALID_FORM, error.encode(), 0)
     return form
-
-
-def _number(values: dict[bytes, bytes], name: bytes) -> int:
-    """0 if it is not there."""
-    text = values.get(name)
-    if text is None:
-        return 0
-    value = uint64(text)
-    if value is None:
-        raise StoreError(errors.INDEX_NOT_A_NUMBER, b'invalid value for "%b"' % name, 0)
-    return value
-
-
-def _flag(values: dict[bytes, bytes], name: bytes) -> bool:
-    """False if it is not there."""
-    text = values.get(name)
-    return text is not None and _truth(text, b'invalid value for "%b"' % name)
-
-
-def _truth(text: bytes, cause: bytes) -> bool:
-    if text in _TRUE:
-        return True
-    if text in _FALSE:
-        return False
-    raise StoreError(errors.INVALID_FIELD, cause, 0)
-
-
-def _prev_exist(values: dict[bytes, bytes]) -> bool | None:
-    """None if it is not there."""
-    text = values.get(b"prevExist")
-    return None if text is None else _truth(text, b"invalid value for prevExist")
-
-
-def _expires(values: dict[bytes, bytes], now: int) -> int | None:
-    """When what is written now with this `ttl` expires, in nanoseconds since 1970."""
-    text = values.get(b"ttl")
-    if not text:
-        return None
-    ttl = uint64(text)
-    if ttl is None:
-        raise StoreError(errors.TTL_NOT_A_NUMBER, b'invalid value for "ttl"', 0)
-    return expiration(now, ttl)
-
-
-def _refresh(values: dict[bytes, bytes], expires: int | None) -> bool:
-    """Whether only the expiry changes."""
-    text = values.get(b"refresh")
-    if text is None or not _truth(text, b"invalid value for refresh"):
-        return False
-    if values.get(b"value"):
-        raise StoreError(errors.REFRESH_VALUE, b"A value was provided on a refresh", 0)
-    if expires is None:
-        raise StoreError(errors.REFRESH_TTL_REQUIRED, b"No TTL value set", 0)
-    return True

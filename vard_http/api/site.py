@@ -113,7 +113,7 @@ class MemberSite(Site):
             reply.respond(service.watch_refused(error))
             return
         reply.gone = stream.close
-        reply.begin(service.success_headers(service.backend.index))
+        reply.begin(service.success_headers(service.backend.store.index))
         stream.begin()
 
 

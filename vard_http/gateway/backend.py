@@ -127,14 +127,6 @@ class GatewayBackend:
         except ClientError as error:
             raise ReplicaError(b"etcdserver: request timed out") from error
 
-    @property
-    def watchers(self) -> int:
-        return self._mirror.watchers
-
-    @property
-    def index(self) -> int:
-        return self._mirror.index
-
     def position(self) -> tuple[int, int]:
         """Backend.position; v3 tells no index of Raft's, so that is the revision."""
         return self._mirror.index, int(self.following.header.get("raft_term", 0))

@@ -13,11 +13,12 @@ from typing import Generic
 import structlog
 
 from vard_http.machine import Cluster, M
+from vard_http.node.admission import Admission
 from vard_http.node.leadership import Leadership
 from vard_http.node.loop import TurnLoop
 from vard_http.node.measures import Metrics, Traffic
 from vard_http.node.presence import Presence
-from vard_http.node.proposing import Admission, Done, Proposals, outcome_of
+from vard_http.node.proposing import Done, Proposals, outcome_of
 from vard_http.node.quota import Quota, free_bytes
 from vard_http.node.reads import LinearizableReads, ReadDone
 from vard_http.node.reconfiguration import Reconfiguration
@@ -65,15 +66,7 @@ class Replica(Generic[M]):
         """The data directory; for others to read only."""
         free = functools.partial(free_bytes, settings.data_dir)
         self.quota = Quota(machine, settings.quota_bytes, free, storage.space)
-        self._snapshotting = Snapshotting(
-            raft,
-            storage,
-            machine,
-            self.metrics,
-            self.quota,
-            count=settings.snapshot_count,
-            catch_up=settings.catch_up_entries,
-        )
+        self._snapshotting = Snapshotting(self)
         self._turns = turns = TurnLoop(self, applied, self._snapshotting)
         self.schedule = turns.schedule
         self.leadership = Leadership(self)

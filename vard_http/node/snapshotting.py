@@ -2,15 +2,15 @@
 
 import time
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import structlog
 
 from vard_http.machine import Machine
-from vard_http.node.measures import Metrics
-from vard_http.node.quota import Quota
-from vard_http.raft import Raft
-from vard_http.storage import SnapshotWriter, Storage, StorageError
+from vard_http.storage import SnapshotWriter, StorageError
+
+if TYPE_CHECKING:
+    from vard_http.node.replica import Replica
 
 log = structlog.get_logger("snapshot")
 
@@ -30,30 +30,16 @@ LOOK_BYTES: Final = 1 << 20
 class Snapshotting:
     """Makes snapshots, then drops the log and the snapshots before them.
 
-    One is due every `count` entries, and when the log since the last has outgrown what a snapshot
+    One is due every --snapshot-count entries, and when the log since the last has outgrown what a snapshot
     takes: so neither the log's size, which is in memory too, nor what is written for snapshots is
     ever more than in proportion to what is stored and written.
     """
 
-    def __init__(
-        self,
-        raft: Raft,
-        storage: Storage,
-        machine: Machine,
-        metrics: Metrics,
-        quota: Quota,
-        *,
-        count: int,
-        catch_up: int,
-    ) -> None:
-        """`catch_up` is how many entries before a snapshot stay."""
-        self._raft = raft
-        self._storage = storage
-        self._machine = machine
-        self._metrics = metrics
-        self._quota = quota
-        self._count = count
-        self._catch_up = catch_up
+    def __init__(self, replica: "Replica[Machine]") -> None:
+        self._raft, self._storage, self._machine = replica.raft, replica.storage, replica.machine
+        self._metrics, self._quota = replica.metrics, replica.quota
+        self._count = replica.settings.snapshot_count
+        self._catch_up = replica.settings.catch_up_entries
         self._covered = 0
         """Of storage's `appended_bytes`: those that the last snapshot has made needless."""
         self._kept = 2 * LOG_BYTES

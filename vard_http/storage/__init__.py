@@ -1,11 +1,11 @@
 """One SQLite file a node: its log, term and vote, and snapshots, made durable before any answer."""
 
+from vard_http.storage.database import Space as Space
+from vard_http.storage.durable import Durable as Durable
+from vard_http.storage.durable import Identity as Identity
 from vard_http.storage.errors import StorageError as StorageError
 from vard_http.storage.errors import StorageFailed as StorageFailed
 from vard_http.storage.opening import exists as exists
 from vard_http.storage.opening import open_storage as open_storage
 from vard_http.storage.storage import SnapshotWriter as SnapshotWriter
 from vard_http.storage.storage import Storage as Storage
-from vard_http.storage.types import Durable as Durable
-from vard_http.storage.types import Identity as Identity
-from vard_http.storage.types import Space as Space

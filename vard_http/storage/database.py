@@ -10,14 +10,13 @@ import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from sqlite_utils import Migrations
 
 from vard_http.files import fsync_directory
 from vard_http.storage import files, schema
 from vard_http.storage.errors import StorageError, StorageFailed, damaged, explain
-from vard_http.storage.types import Space
 
 PAGE_SIZE = 4096
 CHECKPOINT_PAGES = range(400, 800)
@@ -42,6 +41,17 @@ _SETTINGS: Sequence[tuple[str, str, object]] = (
     ("secure_delete", "OFF", 0),
     ("cell_size_check", "ON", 1),
 )
+
+
+class Space(NamedTuple):
+    """Bytes that can be written without taking more of the disk.
+
+    `pages` are free inside the database. `log` is what the write-ahead log has to itself, less what
+    its next checkpoint will make the database grow by; it may be negative.
+    """
+
+    pages: int
+    log: int
 
 
 def _size(path: Path) -> int:
@@ -88,7 +98,6 @@ class Database:
         self._failure: str | None = None
         self._wal_pages = 0
         self._checkpoint_pages = random.choice(CHECKPOINT_PAGES)
-        self._room = files.Room(files.wal_path(path))
         files.check_files(path)
         self._connection = _connect(path)
         try:
@@ -173,7 +182,6 @@ class Database:
         # A small row mostly fits into the last page; a larger one makes new pages, and with them
         # their parent and the file's first page change.
         self._wal_pages += 1 if size < 700 else 3 + size // (PAGE_SIZE - 64)
-        self._room.make(self._wal_pages * (PAGE_SIZE + files.FRAME_HEADER))
 
     def _fail(self, message: str) -> StorageFailed:
         self._failure = message

@@ -18,12 +18,11 @@ Nothing is ever repaired by guessing. These checks come first because SQLite wri
 by opening it in WAL mode.
 """
 
-import contextlib
 import os
 import struct
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from vard_http.storage.errors import StorageError, damaged
 from vard_http.storage.schema import APPLICATION_ID
@@ -88,30 +87,6 @@ def check_files(path: Path) -> None:
         raise damaged(path, f"{wal.name}, which holds its latest writes, is missing or empty")
 
 
-class Room:
-    """Zeros behind the WAL's frames, written ahead of them a piece at a time.
-
-    A sync of a frame inside the file writes the frame alone; one of a frame that makes the file
-    grow takes twice as long, for the file system writes its own journal, too. To SQLite zeros are
-    the end of the log.
-    """
-
-    STEP: Final = 1 << 20
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self._end = 0
-
-    def make(self, used: int) -> None:
-        """Have room for another quarter of a STEP at least behind the first `used` bytes."""
-        if used + self.STEP // 4 <= self._end:
-            return
-        self._end = used + self.STEP
-        # Without room it goes on as without this; if the disk is full, SQLite will say so.
-        with contextlib.suppress(OSError), self._path.open("r+b") as file:
-            file.write(bytes(max(0, self._end - file.seek(0, os.SEEK_END))))
-
-
 def _page_size(field: bytes) -> int:
     size = int.from_bytes(field, "big")
     return 65536 if size == 1 else size
@@ -131,14 +106,8 @@ def _check_wal(path: Path, required: bool) -> None:
     valid = _count_valid(content, frames, page_size, order)
     # SQLite writes the frames after a commit only once that commit is durable. So a bad frame that
     # precedes a commit, and still more frames after it, is no write cut short by a crash.
-    commit = next(
-        (
-            number
-            for number in range(valid, len(frames))
-            if frames[number].salts == salts and frames[number].database_size
-        ),
-        len(frames),
-    )
+    ours = (number for number in range(valid, len(frames)) if frames[number].salts == salts)
+    commit = next((number for number in ours if frames[number].database_size), len(frames))
     if any(frame.salts == salts for frame in frames[commit + 1 :]):
         raise damaged(path, f"frame {valid + 1} is altered, and durable writes follow it")
     finished = max((n + 1 for n in range(valid) if frames[n].database_size), default=0)

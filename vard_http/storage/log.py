@@ -1,4 +1,4 @@
-"""The log in its table (append, truncate, compact, read back), and the hard state in its own."""
+"""The log in its table: append, truncate, compact, read back."""
 
 import sqlite3
 from collections.abc import Sequence
@@ -9,6 +9,7 @@ from vard_http.raft.log import batches
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 from vard_http.storage import codec
 from vard_http.storage.database import Database
+from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
 from vard_http.storage.errors import damaged
 from vard_http.storage.revisions import KeptRevisions
 
@@ -18,27 +19,8 @@ BATCH_BYTES = 1 << 20
 SQLite's rows end at 1e9 bytes; and compaction, which drops whole rows, goes in slices of this size.
 """
 
-INSERT_HARD_STATE = "INSERT OR REPLACE INTO hard_state VALUES (1, ?, ?, ?, ?)"
 _SELECT = "SELECT last, first, entries, crc FROM log"
 _INSERT_BATCH = "INSERT INTO log VALUES (?, ?, ?, ?)"
-
-
-def hard_state_row(state: HardState) -> tuple[int, int, int, int]:
-    """The columns of `INSERT_HARD_STATE`."""
-    crc = codec.checksum(state.term, state.vote, state.commit)
-    return codec.signed(state.term), codec.signed(state.vote), state.commit, crc
-
-
-def read_hard_state(database: Database) -> HardState:
-    """Raises StorageError if it is missing or damaged."""
-    rows = database.query("SELECT term, vote, commit_index, crc FROM hard_state")
-    if len(rows) != 1:
-        raise damaged(database.path, "its hard state (term and vote) is missing")
-    term, vote, commit, crc = rows[0]
-    state = HardState(codec.unsigned(term), codec.unsigned(vote), commit)
-    if codec.checksum(state.term, state.vote, state.commit) != crc:
-        raise damaged(database.path, "its hard state fails its checksum")
-    return state
 
 
 def _batch_row(entries: Sequence[Entry]) -> tuple[int, int, bytes, int]:

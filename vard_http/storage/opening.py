@@ -10,11 +10,10 @@ from vard_http.raft.messages import HardState
 from vard_http.storage import database, files
 from vard_http.storage.codec import checksum, signed, unsigned
 from vard_http.storage.database import Database
+from vard_http.storage.durable import INSERT_HARD_STATE, Identity, hard_state_row
 from vard_http.storage.errors import StorageError, damaged, unusable
-from vard_http.storage.log import INSERT_HARD_STATE, hard_state_row
 from vard_http.storage.schema import MIGRATIONS
 from vard_http.storage.storage import DirectoryLock, Storage
-from vard_http.storage.types import Identity
 
 DATABASE = "vard.db"
 _INSERT_IDENTITY = "INSERT INTO identity VALUES (1, ?, ?, ?, ?)"

@@ -284,21 +284,7 @@ class KeptRevisions:
         """Write what waits, or a slice of it, in the caller's transaction."""
         few = len(self._rows) <= SLICE_ROWS and self._waiting_bytes <= SLICE_BYTES
         self._slice = list(self._rows.values() if few else self._next_slice())
-        # sqlite3 takes an int and a bytearray as they are; for bool and bytes it seeks an adapter.
-        rows = [
-            (
-                r.number,
-                r.revision,
-                r.position,
-                +r.deleted,
-                bytearray(r.kv),
-                r.at,
-                r.by,
-                _checksum(r),
-            )
-            for r in self._slice
-        ]
-        insert_rows(connection, "change", rows)
+        insert_rows(connection, "change", [*map(_columns, self._slice)])
         self._history.write(connection)
         if len(self._slice) < len(self._rows):
             return
@@ -349,6 +335,12 @@ class KeptRevisions:
 
 def _now(fact: Fact) -> bytes | None:
     return fact() if callable(fact) else fact
+
+
+def _columns(row: Row) -> tuple[object, ...]:
+    """sqlite3 takes an int and a bytearray as they are; for bool and bytes it seeks an adapter."""
+    deleted, kv = int(row.deleted), bytearray(row.kv)
+    return row.number, row.revision, row.position, deleted, kv, row.at, row.by, _checksum(row)
 
 
 def _checksum(row: Row) -> int:

@@ -23,14 +23,13 @@ from vard_http.v3.auth import Auth
 from vard_http.v3.cluster import ClusterService
 from vard_http.v3.door import Door
 from vard_http.v3.grpc import Grpc, GrpcLimits, Server
-from vard_http.v3.host import MORE_THAN_REQUEST, ServiceLimits
 from vard_http.v3.led import guarded
 from vard_http.v3.locks import Locks
 from vard_http.v3.maintenance import Maintenance
 from vard_http.v3.member import MemberHost
 from vard_http.v3.metrics import of_calls, of_store
 from vard_http.v3.relay import Relay, decode_questions, encode_answers
-from vard_http.v3.services import Services
+from vard_http.v3.services import MORE_THAN_REQUEST, ServiceLimits, Services
 from vard_http.v3.tokens import Signed, Tokens
 from vard_http.wire.crowd import Crowd, Memory, Successor
 

@@ -25,7 +25,7 @@ class Auth:
 
     def methods(self) -> Methods:
         found: dict[str, Method] = {
-            "Authenticate": Unary(pb.AuthenticateRequest, in_task(self.authenticate)),
+            "Authenticate": Unary(pb.AuthenticateRequest, in_task(self.authenticate))
         }
         for request in (*CHANGES.values(), *QUESTIONS):
             name = request.__name__.removesuffix("Request")

@@ -10,7 +10,7 @@ from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc.errors import UNKNOWN, StatusError
 from vard_http.node import outcome_of
 from vard_http.v3.calls import Call
-from vard_http.v3.host import Host
+from vard_http.v3.member import MemberHost
 from vard_http.v3.tokens import Caller, Signed, Tokens
 
 Told = Callable[[StatusError | None], None]
@@ -19,7 +19,7 @@ Told = Callable[[StatusError | None], None]
 class Door:
     """Decides about calls by the users and roles in the store."""
 
-    def __init__(self, member: Host, tokens: Tokens | Signed | None = None) -> None:
+    def __init__(self, member: MemberHost, tokens: Tokens | Signed | None = None) -> None:
         self._member = member
         self.tokens = tokens or Tokens()
 

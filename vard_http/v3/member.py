@@ -48,7 +48,7 @@ _ALARMS: Final = {kind.value: kind.name for kind in pb.AlarmType}
 
 
 class MemberHost:
-    """See host.Host."""
+    """What the services need of the member they run on."""
 
     def __init__(
         self,
@@ -106,6 +106,7 @@ class MemberHost:
         return me is not None and me.learner
 
     def fill(self, header: pb.ResponseHeader) -> None:
+        """Say in a header who answers."""
         header.cluster_id = self._node.cluster_id
         header.member_id = self._node.me
         header.raft_term = self._node.term
@@ -177,7 +178,7 @@ class MemberHost:
         done: Callable[[Message | StatusError], None],
         user: str = "",
     ) -> None:
-        """Raises StatusError for what must not get into the log."""
+        """`done` gets the response. Raises StatusError for what must not get into the log."""
         if type(request) is pb.PutRequest and by:
             told = functools.partial(self._applied, done)
             if self.usual.gather(encode(request), by, told):
@@ -215,6 +216,7 @@ class MemberHost:
         done(outcome)
 
     def read(self, done: Callable[[StatusError | None], None]) -> None:
+        """Call `done` when the store may be read linearizably."""
         seen = self._node.metrics.leader_changes
 
         def confirmed(error: ReplicaError | None) -> None:
@@ -224,6 +226,7 @@ class MemberHost:
         self._node.read(confirmed)
 
     def when_free(self, again: Callable[[None], None]) -> None:
+        """Call `again` when what was Busy may be read."""
         self._node.when_free(again)
 
     def catch_up(self) -> None:
@@ -255,9 +258,11 @@ class MemberHost:
     # Leases.
 
     def renew(self, lease: int, done: Callable[[int | StatusError], None]) -> None:
+        """Give a lease its full time; `done` gets that, in seconds, or 0 if there is none."""
         self._ask(Question(lease, renew=True), done)
 
     def remaining(self, lease: int, done: Callable[[int | StatusError], None]) -> None:
+        """`done` gets the seconds that a lease has left, or -1."""
         self._ask(Question(lease, renew=False), done)
 
     def _ask(self, question: Question, done: Callable[[int | StatusError], None]) -> None:

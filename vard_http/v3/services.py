@@ -5,7 +5,7 @@ import functools
 import random
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final, NamedTuple
 
 import structlog
 
@@ -20,12 +20,24 @@ from vard_http.mvcc.watches import WatchStream
 from vard_http.node import outcome_of
 from vard_http.v3.calls import ALONE, Call, Method, Methods, Streaming, Unary
 from vard_http.v3.door import Door
-from vard_http.v3.host import MORE_THAN_REQUEST, Host, ServiceLimits
+from vard_http.v3.member import MemberHost
 from vard_http.v3.metrics import CODE_NAMES
 
 _Read = Callable[[MvccStore], Iterator[Any]]
 
 log = structlog.get_logger("v3")
+
+MORE_THAN_REQUEST: Final = 512 << 10
+"""By so many bytes a message may be larger than the request in it, both ways."""
+
+
+class ServiceLimits(NamedTuple):
+    """Of etcd's flags; `progress_seconds` is how often idle watches are told how far they are."""
+
+    txn_ops: int = checks.MAX_TXN_OPERATIONS
+    request_bytes: int = 1_572_864
+    shortest_lease: int = 2
+    progress_seconds: float = 600.0
 
 
 class KeepAlive:
@@ -33,7 +45,7 @@ class KeepAlive:
 
     request = pb.LeaseKeepAliveRequest
 
-    def __init__(self, member: Host, door: Door, call: Call) -> None:
+    def __init__(self, member: MemberHost, door: Door, call: Call) -> None:
         self._member = member
         self._door = door
         self._call = call
@@ -72,7 +84,7 @@ class KeepAlive:
 class WatchCall:
     request = WatchRequest
 
-    def __init__(self, member: Host, limits: ServiceLimits, door: Door, call: Call) -> None:
+    def __init__(self, member: MemberHost, limits: ServiceLimits, door: Door, call: Call) -> None:
         self._member = member
         self._door = door
         self._call = call
@@ -129,7 +141,7 @@ class WatchCall:
 class Services:
     """Requests from their arrival to their answer."""
 
-    def __init__(self, member: Host, limits: ServiceLimits, door: Door | None = None) -> None:
+    def __init__(self, member: MemberHost, limits: ServiceLimits, door: Door | None = None) -> None:
         self._member = member
         self._limits = limits
         self._door = door or Door(member)

@@ -36,7 +36,6 @@ MAX_HEADER_LIST_SIZE: Final = 6
 # Error codes.
 NO_ERROR: Final = 0
 PROTOCOL_ERROR: Final = 1
-INTERNAL_ERROR: Final = 2
 FLOW_CONTROL_ERROR: Final = 3
 STREAM_CLOSED: Final = 5
 FRAME_SIZE_ERROR: Final = 6

@@ -16,22 +16,19 @@ from vard_http.mvcc.errors import StatusError
 from vard_http.mvcc.leases import Lease
 from vard_http.mvcc.part import V3
 from vard_http.mvcc.rows import Busy
-from vard_http.mvcc.store import MvccStore
-from vard_http.mvcc.watches import Hub
 from vard_http.node import ServerReplica
 from vard_http.v3.grpc import Grpc, GrpcLimits, Server
-from vard_http.v3.host import ServiceLimits
 from vard_http.v3.member import MemberHost
 from vard_http.v3.relay import Relay
-from vard_http.v3.services import Services
+from vard_http.v3.services import ServiceLimits, Services
 from vard_http.wire.crowd import Crowd, Memory
 from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 from vard_http.wire.hpack import Encoder, Field
 from vard_http.wire.http2 import PREFACE
 
 
-class LocalMember:
-    """See host.Host."""
+class LocalMember(MemberHost):
+    """One without a replica."""
 
     has_leader = True
     short_of_space = False
@@ -40,15 +37,7 @@ class LocalMember:
         self.part = V3(MemoryRows())
         self.part.on_work = self.catch_up
         self._loop = asyncio.get_running_loop()
-        self._applied = 0
-
-    @property
-    def store(self) -> MvccStore:
-        return self.part.store
-
-    @property
-    def hub(self) -> Hub:
-        return self.part.hub
+        self._index = 0
 
     def header(self) -> ResponseHeader:
         header = ResponseHeader(revision=self.store.revisions.revision)
@@ -77,8 +66,8 @@ class LocalMember:
         self._loop.call_soon(self._apply, encode_command(request, 1, by), done)
 
     def _apply(self, body: bytes, done: Callable[[Message | StatusError], None]) -> None:
-        self._applied += 1
-        outcome = self.part.apply(self._applied, KIND, body)
+        self._index += 1
+        outcome = self.part.apply(self._index, KIND, body)
         assert isinstance(outcome, Message | StatusError)
         done(outcome)
 

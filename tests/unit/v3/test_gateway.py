@@ -10,8 +10,7 @@ from tests.unit.v3.support import LocalMember
 from vard_http.mvcc import errors
 from vard_http.v3.calls import Streaming, Unary
 from vard_http.v3.gateway import JsonReply, carry_out
-from vard_http.v3.host import ServiceLimits
-from vard_http.v3.services import Services
+from vard_http.v3.services import ServiceLimits, Services
 
 
 async def _keep_alive(body: bytes) -> tuple[JsonReply, int]:

@@ -12,9 +12,8 @@ from vard_http.etcdpb.messages import LeaseGrantRequest, LeaseRevokeRequest, Ran
 from vard_http.mvcc.errors import StatusError
 from vard_http.mvcc.keyvalue import key_of
 from vard_http.v3.calls import Single, ask
-from vard_http.v3.host import ServiceLimits
 from vard_http.v3.locks import Locks
-from vard_http.v3.services import Services
+from vard_http.v3.services import ServiceLimits, Services
 
 
 class Clients:

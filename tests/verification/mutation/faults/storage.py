@@ -15,7 +15,8 @@ from vard_http.storage import snapshots as storage_snapshots
 from vard_http.storage import storage as storage_module
 from vard_http.storage.codec import decode_entries, unsigned
 from vard_http.storage.database import Database
-from vard_http.storage.log import INSERT_HARD_STATE, LogTable, hard_state_row
+from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row
+from vard_http.storage.log import LogTable
 from vard_http.storage.snapshots import Snapshot, Snapshots
 
 
