@@ -30,9 +30,9 @@ LOOK_BYTES: Final = 1 << 20
 class Snapshotting:
     """Makes snapshots, then drops the log and the snapshots before them.
 
-    One is due every --snapshot-count entries, and when the log since the last has outgrown what a snapshot
-    takes: so neither the log's size, which is in memory too, nor what is written for snapshots is
-    ever more than in proportion to what is stored and written.
+    One is due every --snapshot-count entries, and when the log since the last has outgrown what a
+    snapshot takes: so the log, which is in memory too, and what is written for snapshots stay in
+    proportion to what is stored and written.
     """
 
     def __init__(self, replica: "Replica[Machine]") -> None:

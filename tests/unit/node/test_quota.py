@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from tests.unit.node.support import propose, put
@@ -124,9 +125,9 @@ async def test_what_a_snapshot_takes_of_the_disk_is_gone_for_writes(
         disk = storage.file_bytes - sum(storage.space())
         disk += RESERVE_BYTES + node.machine.snapshot_bytes + MB
         limited = Quota(node.machine, 0, lambda: disk - storage.file_bytes, storage.space)
-        snapshotting = Snapshotting(
-            node.raft, storage, node.machine, node.metrics, limited, count=1, catch_up=0
-        )
+        node.quota = limited
+        node.settings = replace(node.settings, snapshot_count=1, catch_up_entries=0)
+        snapshotting = Snapshotting(node)
         answers = []
         while not node.raft.state.snapshot.index:
             snapshotting.work()
