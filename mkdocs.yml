@@ -66,8 +66,7 @@ nav:
       - Runbooks: runbooks.md
       - Security: security.md
       - Benchmarks: benchmarks.md
-      - Raw figures of v2: benchmarks/report.md
-      - Raw figures of v3: benchmarks/v3/report.md
+      - Raw figures: benchmarks/report.md
       - Questions: faq.md
   - Understanding it:
       - Architecture: architecture.md

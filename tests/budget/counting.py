@@ -8,6 +8,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from statistics import median
 from types import FrameType
 from typing import Final, NamedTuple
 
@@ -84,10 +85,13 @@ async def _count(node: ServerReplica, site: Site, script: Script) -> Counts:
     clients = [Client(site) for _ in range(script.connections)]
     # The first round fills the caches, as the first requests of a client do.
     await _round(clients, script)
-    with _counted_statements(node.storage._database._connection) as statements, _calls() as calls:
-        for _ in range(REQUESTS // script.connections):
+    rounds = []
+    for _ in range(REQUESTS // script.connections):
+        with _counted_statements(node.storage._database._connection) as sql, _calls() as calls:
             await _round(clients, script)
-    return Counts(round(calls[0] / REQUESTS, 1), round(statements[0] / REQUESTS, 3))
+        rounds.append((calls[0] / script.connections, sql[0] / script.connections))
+    # The median: how many heartbeats come in between depends on how busy the machine is.
+    return Counts(*(round(median(each), 3) for each in zip(*rounds, strict=True)))
 
 
 async def _count_v3(client: V3Client, method: str, request: Message) -> Counts:

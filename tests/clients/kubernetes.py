@@ -143,12 +143,16 @@ class Informer:
 
     def wait(self, revision: int, ask: bool = False) -> None:
         """Take events until all up to `revision` are here, asking how far they are or not."""
+        silent = True
         while self.revision < revision:
-            if ask:
+            # Asking after each response would make more of them than are taken.
+            if ask and silent:
                 self._stream.send({"progress_request": {}})
             try:
                 self._take(self._stream.receive(0.1 if ask else 10))
+                silent = False
             except queue.Empty:
+                silent = True
                 assert ask, f"nothing came after revision {self.revision}"
 
     def _take(self, response: Json) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -43,12 +43,12 @@ def timed(server: Server, method: str, target: str) -> tuple[Response, float]:
     return answer, time.monotonic() - start
 
 
-def leave_alone(cluster: Cluster) -> Server:
-    """Kill all but one follower; returns it once it knows that there is no leader."""
+def leave_alone(cluster: Cluster, stop: Callable[[Server], object] = Server.kill) -> Server:
+    """Stop all but one follower; returns it once it knows that there is no leader."""
     alone = cluster.followers()[0]
     for server in cluster.servers:
         if server is not alone:
-            server.kill()
+            stop(server)
     wait_until(lambda: leader_name(alone) is None, "the loss of the leader is noticed")
     return alone
 
@@ -83,12 +83,12 @@ def test_without_a_quorum_reads_answer_and_writes_time_out_as_in_etcd(cluster: C
 
 
 def test_a_write_that_waits_for_a_quorum_succeeds_when_it_returns(cluster: Cluster) -> None:
-    alone = leave_alone(cluster)
+    # Paused, not killed: on a busy machine a start takes longer than a write waits.
+    alone = leave_alone(cluster, Server.pause)
     with alone.connect() as client, ThreadPoolExecutor() as pool:
         answer = pool.submit(put, client, "patient", "yes")
         for server in cluster.servers:
-            if not server.alive:
-                server.spawn()
+            server.resume()
         assert answer.result().status == 201
     for server in cluster.servers:
         server.wait_ready()

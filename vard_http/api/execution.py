@@ -1,4 +1,4 @@
-"""What is done for a request of keys: may they, is there room, and the outcome as an answer."""
+"""What is done for a request of keys: may they, and the outcome as an answer."""
 
 import asyncio
 import time

@@ -85,5 +85,5 @@ class WatchedWorld(World):
 
 def play(profile: str, seed: int, milliseconds: int) -> Played:
     """As run.play_nodes; raises SimulationFailed for theorems, too."""
-    with patch.object(start, "Raft", Watched):
+    with patch("vard_http.raft.Raft", Watched):
         return play_nodes(profile, seed, milliseconds, Schedule(), make=WatchedWorld)

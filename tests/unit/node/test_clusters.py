@@ -267,7 +267,7 @@ async def test_the_log_is_bounded_in_bytes_whatever_the_number_of_entries(
     storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(snapshotting, "SHORT_LOG_BYTES", 100_000)
-    monkeypatch.setattr(snapshotting, "LOG_BYTES", 1_000_000)
+    monkeypatch.setattr(snapshotting, "LOG_BYTES", 500_000)
     monkeypatch.setattr(history, "HISTORY_BYTES", 500_000)
     node = make_node(storage)
     node.start()
