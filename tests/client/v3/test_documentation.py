@@ -14,6 +14,7 @@ from typing import cast
 import pytest
 
 from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.patience import with_load
 from tests.harness.processes import Kind, Server, etcd_release
 from vard_http.client.v3 import Client
 
@@ -53,7 +54,7 @@ Run = Callable[..., "subprocess.Popen[str]"]
 
 @pytest.fixture
 def run(cluster: Cluster) -> Iterator[Run]:
-    """Starts a program that finds the cluster in its environment."""
+    """Starts a program that finds the cluster in its environment; killed members return after it."""
     endpoints = ",".join(server.endpoint.client_url for server in cluster.servers)
     with contextlib.ExitStack() as stack:
 
@@ -69,6 +70,9 @@ def run(cluster: Cluster) -> Iterator[Run]:
             return started
 
         yield start
+    for server in cluster.servers:
+        if not server.alive:
+            server.start()
 
 
 def read_until(program: subprocess.Popen[str], line: str) -> None:
@@ -87,7 +91,7 @@ def test_the_programs_go_on_when_the_leader_is_killed(cluster: Cluster, run: Run
     read_until(first, "leads")
     second = run(WORKER, "second")
     killed = cluster.leader()
-    with Client(killed.endpoint.client_url, timeout=2.0) as client:
+    with Client(killed.endpoint.client_url, timeout=with_load(3.0)) as client:
         assert set(client.sync()) == set(urls)
         killed.kill()
         with client.watch("/done") as done:
@@ -103,7 +107,6 @@ def test_the_programs_go_on_when_the_leader_is_killed(cluster: Cluster, run: Run
         leader = client.election("/worker", ttl=3).leader()
         assert leader is not None
         assert leader.value == "second"
-    killed.start()
 
 
 def test_the_registry_is_the_same_program_with_v2(cluster: Cluster, run: Run) -> None:
@@ -118,4 +121,3 @@ def test_the_registry_is_the_same_program_with_v2(cluster: Cluster, run: Run) ->
     killed.kill()
     two.kill()
     read_until(one, "there are one three")
-    killed.start()
