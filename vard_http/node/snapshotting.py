@@ -18,7 +18,7 @@ CATCH_UP_ENTRIES: Final = 5000
 """Entries before a snapshot that stay for followers that are a little behind (as in etcd)."""
 
 LOG_BYTES: Final = 32 << 20
-"""So much log makes a snapshot due, unless a snapshot is larger; twice that stays before one."""
+"""So much more log than a snapshot takes makes one due; twice that stays before one."""
 
 SHORT_LOG_BYTES: Final = 8 << 20
 """For both, while the disk is short of space."""
@@ -77,7 +77,7 @@ class Snapshotting:
         log_bytes = appended - self._covered
         if self._quota.short:
             return new > 0 and log_bytes + self._kept >= 2 * SHORT_LOG_BYTES
-        return log_bytes >= LOG_BYTES and log_bytes >= self._machine.own_snapshot_bytes
+        return log_bytes >= LOG_BYTES + self._machine.own_snapshot_bytes
 
     def work(self) -> None:
         """Do one slice."""
