@@ -54,7 +54,7 @@ Run = Callable[..., "subprocess.Popen[str]"]
 
 @pytest.fixture
 def run(cluster: Cluster) -> Iterator[Run]:
-    """Starts a program that finds the cluster in its environment; killed members return after it."""
+    """Starts a program that finds the cluster in its environment; killed members return later."""
     endpoints = ",".join(server.endpoint.client_url for server in cluster.servers)
     with contextlib.ExitStack() as stack:
 
