@@ -8,9 +8,9 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from statistics import median
 from types import FrameType
 from typing import Final, NamedTuple
+from unittest.mock import patch
 
 import hpack
 
@@ -22,11 +22,13 @@ from tests.unit.v3.support import headers, message, server_of
 from vard_http.etcdpb.messages import PutRequest, RangeRequest
 from vard_http.etcdpb.protobuf import Message
 from vard_http.node import ServerReplica
+from vard_http.raft import Settings
 from vard_http.wire import Site
 from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, HEADERS, WINDOW_UPDATE, frame
 
 BUDGET: Final = Path(__file__).with_name("budget.json")
 REQUESTS: Final = 1280
+RARE_HEARTBEATS: Final = Settings(heartbeat_interval=1000, election_timeout=10_000)
 
 
 class Script(NamedTuple):
@@ -73,7 +75,7 @@ class Counts(NamedTuple):
 
 async def count_all() -> dict[str, Counts]:
     """The counts of every script, by its name."""
-    async with running_node() as node, site_of(make_service(node)) as site:
+    async with running_node(RARE_HEARTBEATS) as node, site_of(make_service(node)) as site:
         counts = {name: await _count(node, site, script) for name, script in SCRIPTS.items()}
         for name, script in V3_SCRIPTS.items():
             async with server_of(node) as server:
@@ -90,8 +92,8 @@ async def _count(node: ServerReplica, site: Site, script: Script) -> Counts:
         with _counted_statements(node.storage._database._connection) as sql, _calls() as calls:
             await _round(clients, script)
         rounds.append((calls[0] / script.connections, sql[0] / script.connections))
-    # The median: how many heartbeats come in between depends on how busy the machine is.
-    return Counts(*(round(median(each), 3) for each in zip(*rounds, strict=True)))
+    # The least: what time makes due in between depends on how busy the machine is.
+    return Counts(*(round(min(each), 3) for each in zip(*rounds, strict=True)))
 
 
 async def _count_v3(client: V3Client, method: str, request: Message) -> Counts:
@@ -110,7 +112,8 @@ async def _count_v3(client: V3Client, method: str, request: Message) -> Counts:
         await until(lambda: client.grpc.http2.output.answers == first + 64)
 
     await ask(0)
-    with _calls() as counted:
+    # On a busy machine the calls of a round would be cut into several turns.
+    with patch("vard_http.v3.grpc.BURST_SECONDS", 60.0), _calls() as counted:
         for first in range(64, REQUESTS + 64, 64):
             await ask(first)
     client.close()

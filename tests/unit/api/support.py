@@ -10,20 +10,21 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from tests.harness.http1 import Response, ResponseParser
-from tests.unit.node.support import make_node, new_storage, settled, until
+from tests.unit.node.support import QUICK, make_node, new_storage, settled, until
 from vard_http.api.app import Application, make_app
 from vard_http.api.backend import MemberBackend
 from vard_http.api.service import Service
 from vard_http.api.site import MemberSite
 from vard_http.node import ServerReplica
+from vard_http.raft import Settings
 from vard_http.wire import Crowd, Http1Connection, Site
 
 
 @contextlib.asynccontextmanager
-async def running_node() -> AsyncIterator[ServerReplica]:
+async def running_node(settings: Settings = QUICK) -> AsyncIterator[ServerReplica]:
     """A cluster of one that has settled: its etcd index is 3."""
     with tempfile.TemporaryDirectory() as directory:
-        node = make_node(new_storage(Path(directory) / "data"))
+        node = make_node(new_storage(Path(directory) / "data"), settings=settings)
         node.start()
         await settled(node)
         try:
