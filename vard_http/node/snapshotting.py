@@ -119,6 +119,11 @@ class Snapshotting:
             self._writer = None
 
     def _snapshot(self) -> Iterator[None]:
+        # A process that ended within this work has left what would make the file grow for good.
+        while self._quota.short and self._storage.compact(self._raft.state.snapshot.index):
+            yield
+        while self._storage.release_snapshots(self._raft.snapshots_in_use()):
+            yield
         started = time.perf_counter()
         meta = self._raft.applied_position()
         appended = self._storage.appended_bytes

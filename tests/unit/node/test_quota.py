@@ -140,6 +140,32 @@ async def test_what_a_snapshot_takes_of_the_disk_is_gone_for_writes(
     assert all(answers)
 
 
+async def test_a_snapshot_takes_the_room_of_one_that_was_cut_short(
+    node: ServerReplica, storage: Storage
+) -> None:
+    """The file never shrinks, and writes are refused once it leaves too little of the disk."""
+    for number in range(4):
+        await propose(node, put(b"v" * MB, b"/1/%d" % number))
+    grown: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+
+    def take(_: object) -> None:
+        unfinished = storage.begin_snapshot(node.raft.applied_position())
+        for chunk in node.machine.freeze():
+            unfinished.write(chunk)
+        unfinished.abort()
+        storage.checkpoint()
+        before = storage.file_bytes
+        node.settings = replace(node.settings, snapshot_count=1)
+        snapshotting = Snapshotting(node)
+        while snapshotting.due:
+            snapshotting.work()
+        grown.set_result(storage.file_bytes - before)
+
+    node.when_free(take)
+    assert await grown < MB
+    assert node.raft.state.snapshot.index
+
+
 def test_the_log_says_once_when_refusing_begins_and_once_when_it_ends() -> None:
     free = RESERVE_BYTES
     limited = Quota(ServerMachine(), 0, lambda: free, lambda: NOTHING)
