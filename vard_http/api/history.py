@@ -268,7 +268,7 @@ async def _then(service: Service, asked: Inquiry) -> dict[bytes, bytes | None] |
     async for change in _kept(node, asked):
         if change.at > at if by_time else change.revision > then:
             found[change.key] = change.before
-            size += change.size
+            size += len(change.key) + len(change.before or b"")
         if size > MOST_THEN:
             return "Too much has changed since"
     for key, stamp in revisions.changed_since(*_bounds(asked), then) if v3 else ():

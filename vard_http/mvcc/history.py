@@ -32,11 +32,6 @@ class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
     since: int = 0
     before: bytes | None = None
 
-    @property
-    def size(self) -> int:
-        """Bytes that count."""
-        return len(self.key) + len(self.before or b"") + len(self.by)
-
 
 Span = tuple[int, int]
 """Numbers of the first and the last of some hundred changes that are read at once."""

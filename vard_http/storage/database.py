@@ -166,7 +166,7 @@ class Database:
             connection.execute("COMMIT")
         except sqlite3.Error as error:
             raise self._fail(explain(error, self.path)) from error
-        self._count(size)
+        self.count(size)
 
     def write(self, sql: str, parameters: Sequence[object], size: int) -> None:
         """A transaction of one statement, for the hot path: without BEGIN and COMMIT around it."""
@@ -176,9 +176,10 @@ class Database:
             self._connection.execute(sql, parameters)
         except sqlite3.Error as error:
             raise self._fail(explain(error, self.path)) from error
-        self._count(size)
+        self.count(size)
 
-    def _count(self, size: int) -> None:
+    def count(self, size: int) -> None:
+        """Note that about `size` bytes were written."""
         # A small row mostly fits into the last page; a larger one makes new pages, and with them
         # their parent and the file's first page change.
         self._wal_pages += 1 if size < 700 else 3 + size // (PAGE_SIZE - 64)

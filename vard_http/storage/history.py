@@ -1,6 +1,6 @@
 """The latest changes of keys, in the table `history` (see mvcc/history.py).
 
-They wait in memory until some hundred are written with an append of the log: no sync is theirs.
+They wait, encoded, until some hundred are written with an append of the log: no sync is theirs.
 What a crash takes is in the log still, and is told again. Under load they are written as one value
 in `history_packed`, a tenth of the work, and become rows when there is time. Both tables are read
 and cut in spans, each what one write has added, so neither needs an index on disk. Texts are texts
@@ -10,7 +10,7 @@ there, for who looks with other tools; keys and values that are not UTF-8 are bl
 import sqlite3
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, islice
+from itertools import chain
 from time import monotonic
 from typing import Final
 from zlib import crc32
@@ -28,8 +28,9 @@ HISTORY_AGE: Final = 30 * 24 * 3600 * 10**9
 
 _DUE_ROWS: Final = 512
 _DUE_BYTES: Final = 1 << 20
-_SLICE_ROWS: Final = 4096
-_SLICE_BYTES: Final = 4 << 20
+_SLICE: Final = 4
+"""Packs that are written at once."""
+
 _AT_ONCE: Final = 64
 _ROW_BYTES: Final = 60
 """What a change takes on disk beside its key, value and author."""
@@ -40,7 +41,7 @@ IDLE_SECONDS: Final = 1.0
 _REST: Final = 0.09
 """Of that time, between two values that become rows in some 3 ms each: reads want the rest."""
 
-_encode: Final = msgspec.msgpack.Encoder().encode
+_encode_into: Final = msgspec.msgpack.Encoder().encode_into
 _decode: Final = msgspec.msgpack.Decoder(list[Change]).decode
 
 _Shown = str | bytes | None
@@ -54,6 +55,30 @@ class _Written(msgspec.Struct, gc=False):
     at: int
 
 
+class _Pack(msgspec.Struct, gc=False):
+    """Changes that become one value: MessagePack's head of an array, then each of them."""
+
+    data: bytearray = msgspec.field(default_factory=lambda: bytearray(b"\xdd\0\0\0\0"))
+    count: int = 0
+    at: int = 0
+
+    def add(self, change: Change) -> bool:
+        """Whether it is full now. Encoding costs least while the change is fresh."""
+        _encode_into(change, self.data, -1)
+        self.at = change.at
+        self.count += 1
+        return self.count >= _DUE_ROWS or len(self.data) >= _DUE_BYTES
+
+
+def _packs(changes: Iterable[Change]) -> Iterator[_Pack]:
+    pack = _Pack()
+    for change in changes:
+        if pack.add(change):
+            yield pack
+            pack = _Pack()
+    yield pack
+
+
 class KeptHistory:
     """See mvcc.history.Changes."""
 
@@ -61,10 +86,10 @@ class KeptHistory:
         """`worker` is whose thread uses the database beside this one."""
         self._database = database
         self._worker = worker
-        self._waiting: deque[Change | Iterator[Change]] = deque()
-        self._waiting_bytes = 0
-        self._long = 0
-        """How many of them are iterators."""
+        self._waiting: deque[Iterator[_Pack]] = deque()
+        self._open = _Pack()
+        """The latest changes; those that are `_waiting` came before."""
+        self._behind = False
         self._most_bytes, self._most_age = HISTORY_BYTES, HISTORY_AGE
         self.wanted = True
         self._measure()
@@ -99,12 +124,17 @@ class KeptHistory:
         return self._spans[-1].at if self._spans else 0
 
     def add(self, change: Change) -> None:
-        self._waiting.append(change)
-        self._waiting_bytes += len(change.before or b"")
+        if self._open.add(change):
+            self._close()
 
     def add_all(self, changes: Iterator[Change]) -> None:
-        self._waiting.append(changes)
-        self._long += 1
+        if any(map(self._open.add, changes)):  # what does not fit is encoded when it is written
+            self._close()
+            self._waiting.append(_packs(changes))
+
+    def _close(self) -> None:
+        self._waiting.append(iter((self._open,)))
+        self._open = _Pack()
 
     def resume(self, index: int) -> int:
         for span in reversed(self.spans()):
@@ -172,10 +202,10 @@ class KeptHistory:
             connection.execute("DELETE FROM history")
             connection.execute("DELETE FROM history_packed")
         self._waiting.clear()
-        self._waiting_bytes = self._long = 0
+        self._open = _Pack()
         self._measure()
         for some in changes if self.wanted else ():
-            with self._database.transaction(sum(change.size for change in some)) as connection:
+            with self._database.transaction() as connection:
                 self.insert(connection, some)
 
     # Writing.
@@ -183,64 +213,50 @@ class KeptHistory:
     @property
     def waits(self) -> bool:
         """Whether anything waits to be written."""
-        return bool(self._waiting)
+        return bool(self._waiting or self._open.count)
 
     @property
     def due(self) -> bool:
         """Whether enough waits to be written."""
-        return len(self._waiting) >= _DUE_ROWS or self._waiting_bytes >= _DUE_BYTES
+        return bool(self._waiting)
 
     @property
     def crowded(self) -> bool:
         """Whether more waits than is written at once."""
-        return len(self._waiting) > _SLICE_ROWS or self._waiting_bytes > _SLICE_BYTES
-
-    @property
-    def slice_bytes(self) -> int:
-        """About what the next `write` takes on disk."""
-        rows = min(len(self._waiting), _SLICE_ROWS)
-        return min(self._waiting_bytes, _SLICE_BYTES) + rows * _ROW_BYTES
+        return self._behind or len(self._waiting) > _SLICE
 
     def write(self, connection: sqlite3.Connection) -> None:
         """Write what waits, or a slice of it, in the caller's transaction."""
-        if self._long or self.crowded:
-            self.insert(connection, list(islice(self._slice(), _SLICE_ROWS)))
-        else:
-            changes = list(self._waiting)
-            self._waiting.clear()
-            self._waiting_bytes = 0
-            self.insert(connection, changes)  # type: ignore[arg-type]
-
-    def _slice(self) -> Iterator[Change]:
-        size, waiting = 0, self._waiting
-        while waiting and size < _SLICE_BYTES:
-            change = waiting[0]
-            if not isinstance(change, Change):
-                if (some := next(change, None)) is None:
-                    waiting.popleft()
-                    self._long -= 1
-                    continue
-                change = some
+        left = _SLICE
+        if not self._waiting:
+            self._close()
+        while left and self._waiting:
+            if (pack := next(self._waiting[0], None)) is None:
+                self._waiting.popleft()
             else:
-                waiting.popleft()
-                self._waiting_bytes -= len(change.before or b"")
-            size += change.size
-            yield change
+                self._insert(connection, pack)
+                left -= 1
+        self._behind = bool(self._waiting)
 
-    def insert(self, connection: sqlite3.Connection, changes: Sequence[Change]) -> None:
+    def insert(self, connection: sqlite3.Connection, changes: Iterable[Change]) -> None:
         """Write these in the caller's transaction, and delete what there is no room for."""
-        if not changes:
+        for pack in _packs(changes):
+            self._insert(connection, pack)
+
+    def _insert(self, connection: sqlite3.Connection, pack: _Pack) -> None:
+        if not pack.count:
             return
-        self._next += len(changes)
+        self._next += pack.count
         self._wrote = monotonic()
-        last, packed = self._next - 1, _encode(changes)
-        row = (last, changes[-1].at, packed, crc32(packed, last & 0xFFFFFFFF))
+        last, data = self._next - 1, pack.data
+        data[1:5] = pack.count.to_bytes(4)
+        row = (last, pack.at, data, crc32(data, last & 0xFFFFFFFF))
         connection.execute("INSERT INTO history_packed VALUES (?, ?, ?, ?)", row)
+        self._database.count(len(data))
         self._packed += 1
-        size = len(packed)
-        self.size += size
-        self._spans.append(_Written(self._next - 1, size, changes[-1].at))
-        oldest, last = changes[-1].at - self._most_age, 0
+        self.size += len(data)
+        self._spans.append(_Written(last, len(data), pack.at))
+        oldest, last = pack.at - self._most_age, 0
         while self._spans and (self.size > self._most_bytes or self._spans[0].at < oldest):
             span = self._spans.popleft()
             self.size -= span.size

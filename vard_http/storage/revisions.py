@@ -277,8 +277,7 @@ class KeptRevisions:
     def slice_bytes(self) -> int:
         """About what the next `write` takes on disk."""
         rows = min(len(self._rows), SLICE_ROWS)
-        own = min(self._waiting_bytes, SLICE_BYTES) + rows * _ROW_BYTES
-        return own + self._history.slice_bytes
+        return min(self._waiting_bytes, SLICE_BYTES) + rows * _ROW_BYTES
 
     def write(self, connection: sqlite3.Connection) -> None:
         """Write what waits, or a slice of it, in the caller's transaction."""

@@ -66,7 +66,7 @@ class SnapshotWriter:
 
     def commit(self) -> None:
         """Make this the current snapshot; ValueError if one as new has been installed since."""
-        while self._kept.crowded:
+        while self._kept.crowded or self._kept.due:
             self._kept.write_slice()
         with self._database.transaction() as connection:
             self._snapshots.make_whole(connection, self._snapshot)

@@ -63,6 +63,19 @@ def test_changes_are_read_as_they_were_written_and_after_a_start(
         assert found == changes
 
 
+def test_a_large_removal_is_written_in_slices_and_in_its_place(opened: Database) -> None:
+    kept = KeptHistory(opened, Worker())
+    kept.add(change(1))
+    kept.add_all(change(2, key=b"/d/%d" % number) for number in range(5000))
+    kept.add(change(3))
+    with opened.transaction() as connection:
+        kept.write(connection)
+    assert kept.crowded
+    write(kept, opened)
+    assert not kept.crowded
+    assert revisions(kept) == [1, *[2] * 5000, 3]
+
+
 def test_only_those_of_the_wanted_keys_are_read(opened: Database) -> None:
     kept = KeptHistory(opened, Worker())
     keys = (b"/a", b"/b", b"/b/c", b"/b\xff", b"/c")
