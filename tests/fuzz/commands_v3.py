@@ -23,7 +23,7 @@ from vard_http.etcdpb.messages import (
     TxnRequest,
 )
 from vard_http.etcdpb.protobuf import Message, encode
-from vard_http.mvcc.commands import KIND, PUTS, encode_command, encode_puts
+from vard_http.mvcc.commands import KIND, PUTS, SWAPS, encode_command, encode_puts
 from vard_http.mvcc.part import V3
 from vard_http.mvcc.store import MvccStore
 
@@ -78,10 +78,12 @@ _commands = st.builds(lambda request: encode_command(request, 1, "me"), REQUESTS
 _ends = st.sampled_from((b"", b"*\x01v", b"*\x00", b"*"))
 _gathered = st.lists(st.tuples(st.just("me"), _key, _ends), max_size=3)
 _together = st.builds(lambda puts: encode_puts(puts, 1), _gathered)
+_conditions = st.dictionaries(st.integers(-1, 3), st.tuples(_compares, _flag))
+_swaps = st.builds(encode_puts, _gathered, st.just(1), _conditions)
 _bodies = st.one_of(
     *(
         st.tuples(st.just(kind), bodies | mutated(bodies, most=2))
-        for kind, bodies in ((KIND, _commands), (PUTS, _together))
+        for kind, bodies in ((KIND, _commands), (PUTS, _together), (SWAPS, _swaps))
     )
 )
 

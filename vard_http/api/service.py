@@ -13,9 +13,12 @@ from vard_http.api.execution import ClientLimits, KeysService
 from vard_http.api.request import Handler
 from vard_http.api.urls import without_port
 from vard_http.node import ServerReplica
-from vard_http.wire import Cors, DateClock
+from vard_http.wire import Cors, DateClock, Head, Reply
 
 NO_LIMITS: Final = ClientLimits()
+
+Quick = Callable[[Head, bytes, Reply, Callable[[], None]], bool]
+"""Gets a request before its handler, which it may still call for; whether it has seen to it."""
 
 
 class Service(KeysService):
@@ -47,6 +50,8 @@ class Service(KeysService):
         self.hosts = frozenset(host.encode() for host in host_whitelist)
         self.v2 = v2
         self.client_cert_auth = client_cert_auth
+        self.quick: dict[bytes, Quick] = {}
+        """By the target of requests."""
         self._mounts: dict[bytes, tuple[Handler, int, bool]] = {}
 
     @property

@@ -73,12 +73,18 @@ class MemberSite(Site):
             sender = Credentials(head.fields.authorization, reply.peer_names, reply.address)
             self._service.keys(place, body, sender, reply.respond, lambda w: self._watch(w, reply))
         else:
-            self.work(self._ask(head, place, body, reply), reply)
+            self._serve_other(head, place, body if isinstance(body, bytes) else b"", reply)
 
-    async def _ask(self, head: Head, to: Other, body: bytes | BrokenBody, reply: Reply) -> None:
+    def _serve_other(self, head: Head, to: Other, body: bytes, reply: Reply) -> None:
+        def handle() -> None:
+            self.work(self._ask(head, to, body, reply), reply)
+
+        quick = self._service.quick.get(head.target)
+        if quick is None or not quick(head, body, reply, handle):
+            handle()
+
+    async def _ask(self, head: Head, to: Other, body: bytes, reply: Reply) -> None:
         """Have the application answer."""
-        if isinstance(body, BrokenBody):
-            body = b""
         try:
             if len(body) > to.max_body and self.wants(head, to):
                 answer = message(413, TOO_LARGE)

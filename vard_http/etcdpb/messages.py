@@ -168,7 +168,7 @@ class ResponseOp(Message):
     response_txn: "Annotated[TxnResponse | None, 4]" = None
 
 
-class Compare(Message):
+class Compare(Message, omit_defaults=True):
     ONEOF: ClassVar[frozenset[str]] = frozenset(
         {"version", "create_revision", "mod_revision", "value", "lease"}
     )

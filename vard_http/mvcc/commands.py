@@ -1,7 +1,8 @@
 """Requests that write, as the log holds them: each as its client sent it, when, and by whom.
 
 Most are Puts of the usual kind: a key and a value, and nothing else. Those that come at the same
-time share an entry. Each gets a revision of its own, as if it had come alone.
+time share an entry. Each gets a revision of its own, as if it had come alone. So do swaps: Txns
+that make such a Put if one key compares so, and else read its key or do nothing, as Kubernetes'.
 """
 
 import struct
@@ -11,12 +12,13 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from vard_http.etcdpb import messages as pb
-from vard_http.etcdpb.protobuf import DecodeError, Message, decode, encode
+from vard_http.etcdpb.protobuf import DecodeError, Message, decode, encode, read_varint, varint
 from vard_http.mvcc import checks
 from vard_http.mvcc.access import CHANGES
 from vard_http.mvcc.errors import CORRUPT, NO_SPACE, StatusError
 from vard_http.mvcc.revisions import Put
 from vard_http.mvcc.store import MvccStore
+from vard_http.mvcc.transactions import holds
 
 KIND: Final = "v3 0.3.0"
 """What members call these commands, and the version that brought them."""
@@ -30,6 +32,9 @@ A cluster whose members know this kind knows members that stay learners, too.
 PUTS: Final = "puts 0.3.0"
 """What members call these commands, and the version that brought them."""
 
+SWAPS: Final = "swaps 0.4.0"
+"""As PUTS, with swaps among them."""
+
 MOST: Final = 500
 """Puts of one entry: members do nothing else while they carry it out."""
 
@@ -39,10 +44,20 @@ _REQUEST: Final = pb.PutRequest(key=b"\0")
 _KEY, _VALUE = b"\n\x12"
 """The tags of a PutRequest's first fields."""
 
+_SWAP: Final = tuple(b"\n\x12\x12")
+"""The tags of `compare`, `success`, and `request_put` within that."""
+
 _LENGTH: Final = 4
 
 _HEAD: Final = struct.Struct(">BQB")
 """Number of the operation, nanoseconds since 1970, bytes of the name that follows."""
+
+
+Outcome = Message | StatusError | Sequence[int | pb.TxnResponse]
+"""Of Puts that came together: the revision of each, or the answer to a swap that failed."""
+
+Condition = tuple[pb.Compare, bool]
+"""Of a swap: what has to hold, and whether the key is read otherwise."""
 
 
 class _Operation(NamedTuple):
@@ -130,8 +145,8 @@ def request_size(body: bytes) -> int:
 
 def check_command(body: bytes, kind: str = KIND) -> None:
     """Raises ValueError for what cannot be applied."""
-    if kind == PUTS:
-        _check_puts(body)
+    if kind in (PUTS, SWAPS):
+        _check_puts(body, kind)
         return
     operation, request = _decode(open_users(body)[1] if kind == ACCESS else body)
     if kind == KIND and operation.request in ABOUT_USERS:
@@ -142,15 +157,12 @@ def check_command(body: bytes, kind: str = KIND) -> None:
         raise ValueError(error.text) from error
 
 
-def apply_command(
-    store: MvccStore, body: bytes, kind: str = KIND
-) -> Message | StatusError | int | None:
+def apply_command(store: MvccStore, body: bytes, kind: str = KIND) -> Outcome | None:
     """What the client is to be told; None if only a slice is done, and the same has to be called.
 
-    Of Puts that came together it is the first one's revision, on which those of the others follow.
     The cluster's own commands are by nobody, and need no user.
     """
-    if kind == PUTS:
+    if kind in (PUTS, SWAPS):
         return _apply_puts(store, body)
     user = ""
     if kind == ACCESS:
@@ -197,10 +209,11 @@ def _decode(body: bytes) -> tuple[_Operation, Message]:
 
 
 class _Puts(msgspec.Struct, array_like=True):
-    """`at` is when they were proposed, in nanoseconds since 1970."""
+    """`at` is when they were proposed, in nanoseconds since 1970; `conditions` are by place."""
 
     at: int
     puts: Sequence[Put]
+    conditions: dict[int, Condition] = {}
 
 
 _decode_puts: Final = msgspec.msgpack.Decoder(_Puts).decode
@@ -226,29 +239,64 @@ def read_put(request: bytes) -> tuple[bytes, bytes] | None:
     return request[2:end], b"*" + request[end + 1 :]
 
 
-def encode_puts(puts: Sequence[Put], now: int) -> bytes:
+def read_swap(request: bytes) -> tuple[bytes, Condition] | None:
+    """The encoded PutRequest in an encoded TxnRequest, and its condition; None if it is no swap."""
+    try:
+        success = request[1] + 2
+        size, operation = read_varint(request, success + 1)
+        inner, start = read_varint(request, operation + 1)
+        tags, end = (request[0], request[success], request[operation]), operation + size
+        if tags != _SWAP or success > 0x81 or not start + inner == end <= len(request):
+            return None
+        compare = decode(pb.Compare, request[2:success])
+        key = request[start : start + 2 + request[start + 1]]
+    except (IndexError, DecodeError):
+        return None
+    read = b"\x1a%b\n%b%b" % (varint(len(key) + 2), varint(len(key)), key)
+    if not compare.key or compare.range_end or len(key) > 0x7F or request[end:] not in (b"", read):
+        return None
+    return request[start:end], (compare, end < len(request))
+
+
+def encode_puts(puts: Sequence[Put], now: int, swaps: dict[int, Condition] | None = None) -> bytes:
     """The body of a command; `now` is in nanoseconds since 1970."""
-    return msgspec.msgpack.encode((now, puts))
+    return msgspec.msgpack.encode((now, puts, swaps) if swaps else (now, puts))
 
 
-def _check_puts(body: bytes) -> None:
+def _check_puts(body: bytes, kind: str) -> None:
     """Raises ValueError for what no member proposes."""
-    puts = _decode_puts(body).puts
-    if not 0 < len(puts) <= MOST:
+    command = _decode_puts(body)
+    if not 0 < len(command.puts) <= MOST:
         raise DecodeError("too many Puts in one command, or none")
-    for _, key, end in puts:
+    if any(kind == PUTS or compare.range_end for compare, _ in command.conditions.values()):
+        raise DecodeError("a condition of another kind")
+    for _, key, end in command.puts:
         if read_put(b"\n%b%b\x12%b" % (bytes((len(key),)), key, end[1:])) != (key, end):
             raise DecodeError("a Put of another kind")
 
 
-def _apply_puts(store: MvccStore, body: bytes) -> int | StatusError:
-    command = _decode_puts(body)
+def _apply_puts(store: MvccStore, body: bytes) -> Outcome:
+    command, revisions = _decode_puts(body), store.revisions
     try:
         _heed(store, "", _REQUEST)
     except StatusError as error:
         error.forget()
         return error
-    store.revisions.at = command.at
-    store.done.puts += len(command.puts)
-    store.changes = store.revisions.put_each(command.puts, store.leases.move)
-    return store.changes[0].revision
+    revisions.at = command.at
+    outcomes: list[int | pb.TxnResponse] = []
+    if command.conditions:
+        rows = []
+        for place, put in enumerate(command.puts):
+            compare, reads = command.conditions.get(place, (None, False))
+            if compare is None or holds(revisions, compare):
+                rows += revisions.put_each((put,), store.leases.move)
+                outcomes.append(revisions.revision)
+            else:
+                read = [pb.RequestOp(request_range=pb.RangeRequest(key=put[1]))] if reads else ()
+                outcomes.append(store.txn(pb.TxnRequest(compare=[compare], failure=read)))
+    else:
+        rows = revisions.put_each(command.puts, store.leases.move)
+        outcomes += range(rows[0].revision, revisions.revision + 1)
+    store.done.puts += len(rows)
+    store.changes = rows
+    return outcomes

@@ -13,9 +13,8 @@ from typing import Final
 import msgspec
 
 from vard_http.etcdpb.messages import CompactionResponse
-from vard_http.etcdpb.protobuf import Message
-from vard_http.mvcc.commands import ACCESS, KIND, PUTS, apply_command, check_command
-from vard_http.mvcc.errors import TIMED_OUT, StatusError
+from vard_http.mvcc.commands import ACCESS, KIND, PUTS, SWAPS, Outcome, apply_command, check_command
+from vard_http.mvcc.errors import TIMED_OUT
 from vard_http.mvcc.rows import Row, Rows
 from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.watches import Hub
@@ -41,7 +40,7 @@ class V3:
     """See machine.parts.Part. Nothing in it ends by itself: the leader has leases revoked."""
 
     is_kept = True
-    kinds = (KIND, ACCESS, PUTS)
+    kinds = (KIND, ACCESS, PUTS, SWAPS)
 
     def __init__(self, rows: Rows) -> None:
         self.store = MvccStore(rows)
@@ -59,7 +58,7 @@ class V3:
         """Raises ValueError for what could not be applied."""
         check_command(body, kind)
 
-    def apply(self, index: int, kind: str, body: bytes) -> Message | StatusError | int | None:
+    def apply(self, index: int, kind: str, body: bytes) -> Outcome | None:
         """What the client is to be told; those who watch are told at once."""
         store = self.store
         if index <= store.applied:
@@ -72,7 +71,7 @@ class V3:
         store.keep()
         if store.changes:
             if self.hub.is_watched:
-                several = type(outcome) is int
+                several = type(outcome) is list
                 for changes in [[row] for row in store.changes] if several else [store.changes]:
                     if self.hub.publish(changes):
                         self.on_work()

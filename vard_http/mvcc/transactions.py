@@ -68,7 +68,7 @@ def check_ranges(revisions: Revisions, request: pb.TxnRequest, left: int) -> int
 
 def choose(revisions: Revisions, request: pb.TxnRequest) -> Chosen:
     """Evaluate the comparisons."""
-    succeeded = all(_holds(revisions, compare) for compare in request.compare)
+    succeeded = all(holds(revisions, compare) for compare in request.compare)
     operations = request.success if succeeded else request.failure
     within = {
         number: choose(revisions, operation.request_txn)
@@ -103,7 +103,7 @@ def _flat(chosen: Chosen) -> Iterator[pb.RequestOp]:
             yield operation
 
 
-def _holds(revisions: Revisions, compare: pb.Compare) -> bool:
+def holds(revisions: Revisions, compare: pb.Compare) -> bool:
     """Whether every key in the range compares so; a range without keys counts as one of zeros."""
     items = revisions.living_between(compare.key, compare.range_end)
     if len(items) == 1:

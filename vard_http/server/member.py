@@ -195,6 +195,7 @@ def _mount_v3(v3: V3Api, service: Service, peers: PeerSite) -> None:
     """Have `v3` answer its JSON requests, and what other members ask about leases."""
     peers.mount(LEASES, v3.answer_member)
     service.more_metrics.append(v3.metrics)
+    service.quick.update(v3.quick)
     for prefix in V3_PREFIXES:
         service.mount(prefix + b"/kv", v3.answer, v3.max_body, often=True)
         service.mount(prefix, v3.answer, v3.max_body)

@@ -106,8 +106,10 @@ class V3Api:
                 by_certificate=by_certificate,
             ),
         )
-        self._server.quick = member.usual.methods()
+        self._server.quick = member.usual.methods() if limits.txn_ops > 0 else {}
         self._gateway = config.enable_grpc_gateway
+        targets = [prefix + path for prefix in PREFIXES for path in (b"/kv/put", b"/kv/range")]
+        self.quick = dict.fromkeys(targets if self._gateway else (), member.usual.json)
         self._by_path = {
             b"%b/%b" % (prefix, path.encode()): self._methods[f"/{name}".encode()]
             for prefix in PREFIXES
@@ -139,7 +141,7 @@ class V3Api:
         self._server.close()
         await self._member.close()
 
-    async def ask(self, path: str, body: bytes, token: str) -> gateway.JsonReply:
+    async def ask(self, path: str, body: bytes, token: str) -> Answer:
         """What a method such as `kv/range` answers to a part of this process.
 
         Without a token that is root, who may do all.
@@ -164,10 +166,8 @@ class V3Api:
             return plain_error(405, b"Method Not Allowed")
         if request.peer_names and self._member.store.access.enabled:
             return plain_error(400, _NO_NAMES)
-        reply = await gateway.carry_out(
-            method, request.headers, request.body, request.address or "unix"
-        )
-        return Answer(reply.status, reply.headers, reply.body, lines=reply.lines)
+        peer = request.address or "unix"
+        return await gateway.carry_out(method, request.headers, request.body, peer)
 
 
 def _retention(config: Config) -> Retention | None:

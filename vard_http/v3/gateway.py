@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from vard_http.etcdpb.jsonpb import behind_space, from_json, read_value, to_json
 from vard_http.etcdpb.messages import RangeResponse, WatchResponse
@@ -16,6 +16,7 @@ from vard_http.mvcc import errors
 from vard_http.mvcc.errors import StatusError
 from vard_http.store import json_string
 from vard_http.v3.calls import ALONE, Method, Single, Streaming, read_timeout
+from vard_http.wire.answers import Answer, header_block
 
 PATHS: Final[Mapping[str, str]] = dict(
     line.split() for line in Path(__file__).with_name("paths.txt").read_text("utf-8").splitlines()
@@ -41,19 +42,10 @@ _MANY_KEYS: Final = 2000
 """An answer with more is made into JSON beside the event loop."""
 
 _JSON: Final = (b"Content-Type", b"application/json")
-_GRPC: Final = (b"Grpc-Metadata-Content-Type", b"application/grpc")
-_FROM_SERVER: Final = (b"Trailer", b"Grpc-Trailer-Content-Type")
+ANSWERED: Final = header_block((_JSON, (b"Grpc-Metadata-Content-Type", b"application/grpc")))
+FROM_SERVER: Final = (b"Trailer", b"Grpc-Trailer-Content-Type")
 
 _PREFIX: Final = b"grpc-metadata-"
-
-
-class JsonReply(NamedTuple):
-    """An answer; `lines` go on for as long as the call does."""
-
-    status: int
-    headers: tuple[tuple[bytes, bytes], ...]
-    body: bytes = b""
-    lines: AsyncIterator[bytes] | None = None
 
 
 async def carry_out(
@@ -62,13 +54,13 @@ async def carry_out(
     body: bytes,
     peer: str,
     names: tuple[bytes, ...] = (),
-) -> JsonReply:
+) -> Answer:
     """The answer to a request that names `method`; the names of `headers` are in lower case.
 
     `names` prove who asks, as those of a certificate would.
     """
     if body.count(b",") > MAX_PARTS:
-        return _refused(StatusError(errors.RESOURCE_EXHAUSTED, "too many values in a request"))
+        return refused(StatusError(errors.RESOURCE_EXHAUSTED, "too many values in a request"))
     text = body.decode("utf-8", "surrogateescape")
     try:
         seconds = _timeout(headers)
@@ -78,24 +70,20 @@ async def carry_out(
         request = from_json(method.request, read_value(text)[0])
     except GoJsonError as error:
         code = errors.UNKNOWN if isinstance(method, Streaming) else errors.INVALID_ARGUMENT
-        return _refused(StatusError(code, str(error)))
+        return refused(StatusError(code, str(error)))
     try:
         method.handle(call, request)
-        if seconds is None:
-            message = await call.answered
-        else:
-            async with asyncio.timeout(seconds):
-                message = await call.answered
+        message = await asyncio.wait_for(call.answered, seconds)
     except TimeoutError:
-        return _refused(StatusError(errors.DEADLINE_EXCEEDED, "context deadline exceeded"))
+        return refused(StatusError(errors.DEADLINE_EXCEEDED, "context deadline exceeded"))
     except StatusError as error:
-        return _refused(error, _FROM_SERVER)
+        return refused(error, FROM_SERVER)
     finally:
         if call.when_over is not None:
             call.when_over()
     if isinstance(message, RangeResponse) and len(message.kvs) > _MANY_KEYS:
-        return JsonReply(200, (_JSON, _GRPC), await asyncio.to_thread(to_json, message))
-    return JsonReply(200, (_JSON, _GRPC), to_json(message))
+        return Answer(200, ANSWERED, await asyncio.to_thread(to_json, message))
+    return Answer(200, ANSWERED, to_json(message))
 
 
 def metadata_of(headers: Mapping[bytes, bytes]) -> Mapping[bytes, bytes]:
@@ -118,11 +106,11 @@ def _timeout(headers: Mapping[bytes, bytes]) -> float | None:
         raise GoJsonError(str(error)) from None
 
 
-def _refused(error: StatusError, *more: tuple[bytes, bytes]) -> JsonReply:
+def refused(error: StatusError, *more: tuple[bytes, bytes]) -> Answer:
     error.forget()
     text = json_string(error.text.encode("utf-8", "surrogateescape"))
     body = b'{"error":%b,"message":%b,"code":%d}' % (text, text, error.code)
-    return JsonReply(_HTTP_STATUS.get(error.code, 500), (_JSON, *more), body)
+    return Answer(_HTTP_STATUS.get(error.code, 500), (_JSON, *more), body)
 
 
 @dataclass(eq=False, repr=False)
@@ -166,7 +154,7 @@ class _JsonCall:
         self._error = error
         self._changed.set()
 
-    async def begin(self, text: str) -> JsonReply:
+    async def begin(self, text: str) -> Answer:
         """Hand in all requests, and wait for the first answer. Raises GoJsonError."""
         try:
             for number, request in enumerate(_requests(self._receiver.request, text), 1):
@@ -179,11 +167,11 @@ class _JsonCall:
             self._receiver.close()
             raise
         if self._lines:
-            return JsonReply(200, (_JSON, _GRPC), lines=self._read())
+            return Answer(200, ANSWERED, lines=self._read())
         self._receiver.close()
         if self._error is None:
-            return JsonReply(200, (_JSON,))
-        return JsonReply(_HTTP_STATUS[self._error.code], (_JSON,), _last_line(self._error))
+            return Answer(200, (_JSON,))
+        return Answer(_HTTP_STATUS[self._error.code], (_JSON,), _last_line(self._error))
 
     async def _read(self) -> AsyncIterator[bytes]:
         try:

@@ -47,6 +47,16 @@ _ETCD_OVERHEAD: Final = 15
 _ALARMS: Final = {kind.value: kind.name for kind in pb.AlarmType}
 
 
+def _tell_gathered(done: Callable[[Message | StatusError], None], swap: bool, outcome: Any) -> None:
+    """Make a response of what `Usual.gather` tells."""
+    if type(revision := outcome) is int:
+        outcome = pb.PutResponse(header=pb.ResponseHeader(revision=revision))
+        if swap:
+            header, put = pb.ResponseHeader(revision=revision), pb.ResponseOp(response_put=outcome)
+            outcome = pb.TxnResponse(header=header, succeeded=True, responses=[put])
+    done(outcome)
+
+
 class MemberHost:
     """What the services need of the member they run on."""
 
@@ -179,9 +189,10 @@ class MemberHost:
         user: str = "",
     ) -> None:
         """`done` gets the response. Raises StatusError for what must not get into the log."""
-        if type(request) is pb.PutRequest and by:
-            told = functools.partial(self._applied, done)
-            if self.usual.gather(encode(request), by, told):
+        swap = type(request) is pb.TxnRequest and len(request.compare) == len(request.success) == 1
+        if by and (swap or type(request) is pb.PutRequest):
+            told = functools.partial(_tell_gathered, done, swap)
+            if self.usual.gather(encode(request), by, told, swap=swap):
                 return
         body = commands.encode_command(request, self._node.clock.time_ns(), by)
         most = self._max_request - _ETCD_OVERHEAD
@@ -199,7 +210,8 @@ class MemberHost:
         def applied(outcome: Any) -> None:
             if left is not None:
                 self._memory.release(left)
-            self._applied(done, outcome)
+            failed = isinstance(outcome, ReplicaError)
+            done(write_failure(self._node, outcome) if failed else outcome)
 
         try:
             self._node.propose(command, applied)
@@ -207,13 +219,6 @@ class MemberHost:
             raise errors.NOT_CAPABLE from None
         if left is not None:
             self._memory.hold(left, len(body), None)
-
-    def _applied(self, done: Callable[[Message | StatusError], None], outcome: Any) -> None:
-        if type(outcome) is int:
-            outcome = pb.PutResponse(header=pb.ResponseHeader(revision=outcome))
-        elif isinstance(outcome, ReplicaError):
-            outcome = write_failure(self._node, outcome)
-        done(outcome)
 
     def read(self, done: Callable[[StatusError | None], None]) -> None:
         """Call `done` when the store may be read linearizably."""

@@ -4,11 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 
+import msgspec
+
 from tests.simulation.promises import require
 from tests.unit.mvcc.rows import MemoryRows
-from vard_http.etcdpb.messages import PutResponse, RangeRequest, ResponseHeader
+from vard_http.etcdpb.messages import (
+    PutResponse,
+    RangeRequest,
+    ResponseHeader,
+    ResponseOp,
+    TxnResponse,
+)
 from vard_http.etcdpb.protobuf import Message, encode
 from vard_http.machine import ServerMachine, replay
+from vard_http.mvcc.commands import Outcome
 from vard_http.mvcc.errors import StatusError
 from vard_http.mvcc.part import V3
 from vard_http.mvcc.ranges import read_range
@@ -47,22 +56,32 @@ class V3Reference(V3):
     def revision(self) -> int:
         return self.store.revisions.revision
 
-    def apply(self, index: int, kind: str, body: bytes) -> Message | StatusError | int:
+    def apply(self, index: int, kind: str, body: bytes) -> Outcome:
         before = self.revision
         while (answer := super().apply(index, kind, body)) is None:
             """A long one takes several slices."""
         revisions = self.store.revisions
-        if not isinstance(answer, int):
+        if isinstance(answer, Message | StatusError):
             self.answers[revisions.by] = outcome(answer)
+        else:
+            _, puts, *swaps = msgspec.msgpack.decode(body)
+            for place, ((by, _, _), one) in enumerate(zip(puts, answer, strict=True)):
+                self.answers[by] = encode(response(one, swap=bool(swaps) and place in swaps[0]))
         self.digests[index] = "".join(self.digest())
         for revision in range(before + 1, self.revision + 1):
             rows = [row for row in revisions.since(revision) if row.revision == revision]
             self.events[revision] = [encode_event(row, None) for row in rows]
             self.keys[revision] = read_range(revisions, _all_at(revision)).kvs
-            if isinstance(answer, int):
-                put = PutResponse(header=ResponseHeader(revision=revision))
-                self.answers[rows[0].by] = encode(put)
         return answer
+
+
+def response(one: int | TxnResponse, *, swap: bool) -> Message:
+    """To one of the Puts and swaps that shared an entry."""
+    if not isinstance(one, int):
+        return one
+    put = PutResponse(header=ResponseHeader(revision=one))
+    txn = TxnResponse(header=put.header, succeeded=True, responses=[ResponseOp(response_put=put)])
+    return txn if swap else put
 
 
 def _all_at(revision: int) -> RangeRequest:

@@ -54,8 +54,8 @@ def test_each_gets_a_revision_and_rows_as_if_it_had_come_alone(seed: int) -> Non
         ]
         body = encode_puts([put(one) for one in puts], index)
         together.check(PUTS, body)
-        first = together.apply(index, PUTS, body)
-        assert first == alone.store.revisions.revision + 1
+        first = alone.store.revisions.revision + 1
+        assert together.apply(index, PUTS, body) == list(range(first, first + len(puts)))
         for one in puts:
             alone.apply(index, KIND, encode_command(one, index, "me"))
             alone.store.applied = 0  # else it would pass over the next one

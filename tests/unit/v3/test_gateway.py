@@ -9,11 +9,12 @@ import pytest
 from tests.unit.v3.support import LocalMember
 from vard_http.mvcc import errors
 from vard_http.v3.calls import Streaming, Unary
-from vard_http.v3.gateway import JsonReply, carry_out
+from vard_http.v3.gateway import carry_out
 from vard_http.v3.services import ServiceLimits, Services
+from vard_http.wire.answers import Answer
 
 
-async def _keep_alive(body: bytes) -> tuple[JsonReply, int]:
+async def _keep_alive(body: bytes) -> tuple[Answer, int]:
     """The reply, and how many lines it has."""
     methods = Services(LocalMember(), ServiceLimits()).methods()
     method = methods[b"/etcdserverpb.Lease/LeaseKeepAlive"]
@@ -52,7 +53,7 @@ def test_a_stream_whose_first_request_is_none_is_refused() -> None:
 def test_what_was_refused_is_not_kept(body: bytes, error: errors.StatusError) -> None:
     """Neither when it arrives nor when the log is applied."""
 
-    async def put() -> JsonReply:
+    async def put() -> Answer:
         method = Services(LocalMember(), ServiceLimits()).methods()[b"/etcdserverpb.KV/Put"]
         assert isinstance(method, Unary)
         return await carry_out(method, {}, body, "")

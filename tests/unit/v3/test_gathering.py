@@ -11,6 +11,7 @@ from tests.unit.api.support import running_node
 from tests.unit.node.support import until
 from vard_http.etcdpb.messages import PutRequest, PutResponse
 from vard_http.mvcc.commands import ACCESS, KIND
+from vard_http.mvcc.errors import NOT_CAPABLE
 from vard_http.node import ServerReplica
 from vard_http.v3.member import MemberHost
 from vard_http.v3.relay import Relay
@@ -39,3 +40,14 @@ async def test_puts_that_come_before_a_turn(all_know: bool, entries: int) -> Non
         assert node.applied == before + entries
         answers = [cast(PutResponse, answer).header for answer in told]
         assert [header and header.revision for header in answers] == [2, 3, 4, 5, 6]
+
+
+async def test_an_older_member_that_comes_before_the_turn_stops_nobody() -> None:
+    async with running_node() as node:
+        host = MemberHost(node, cast(Relay, None), 1 << 20, 1 << 30, None, Memory(1 << 30))
+        told = list[object]()
+        host.propose(PutRequest(key=b"k", value=b"v"), "me", told.append)
+        forget_puts(node)
+        await until(lambda: bool(told) or node.finished.done())
+        host._timer.cancel()
+        assert told == [NOT_CAPABLE]

@@ -1,11 +1,13 @@
-"""The short way of a Range gives the bytes that the services give."""
+"""The short way gives the bytes that the services give."""
 
 import pytest
 
 from tests.unit.api.support import running_node
+from tests.unit.mvcc.test_swaps import swap
 from tests.unit.node.support import until
 from tests.unit.v3.support import Client, headers, server_of
-from vard_http.etcdpb.messages import PutRequest, RangeRequest
+from tests.unit.v3.test_gathering import forget_puts
+from vard_http.etcdpb.messages import Compare, PutRequest, RangeRequest
 from vard_http.etcdpb.protobuf import encode
 from vard_http.v3.grpc import Server
 from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
@@ -41,3 +43,16 @@ async def test_a_range_is_answered_as_the_services_answer_it(asked: bytes) -> No
         slow = Server(server.methods, server.limits)
         assert await answered(server, "KV/Range", asked) == await answered(slow, "KV/Range", asked)
         slow.close()
+
+
+@pytest.mark.parametrize("reads", [False, True])
+async def test_a_swap_is_answered_as_any_transaction_is(reads: bool) -> None:
+    """The first one creates its key, so the second one fails."""
+    asked, answers = encode(swap(b"k", b"v", Compare(key=b"k"), reads)), []
+    for short in (True, False):
+        async with running_node() as node, server_of(node) as server:
+            if not short:
+                forget_puts(node)
+            answers.append([await answered(server, "KV/Txn", asked) for _ in range(2)])
+            assert node.v3.store.revisions.revision == 2
+    assert answers[0] == answers[1]
