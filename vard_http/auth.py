@@ -182,10 +182,8 @@ def allows(role: Role, key: bytes, *, write: bool, recursive: bool) -> bool:
 
 def read_basic(header: bytes) -> tuple[bytes, bytes] | None:
     """User name and password in an Authorization header; None if it does not parse, as in Go."""
-    if header[: len(_SCHEME)].lower() != _SCHEME:
-        return None
-    encoded = header[len(_SCHEME) :]
-    if not _BASE64.fullmatch(encoded):
+    scheme, encoded = header[: len(_SCHEME)], header[len(_SCHEME) :]
+    if scheme.lower() != _SCHEME or not _BASE64.fullmatch(encoded):
         return None
     name, colon, password = binascii.a2b_base64(encoded).partition(b":")
     return (name, password) if colon else None
@@ -262,9 +260,7 @@ def write_role(role: Role) -> bytes:
 
 def write_names(names: Names) -> bytes:
     """A list of strings, or null."""
-    if names is None:
-        return b"null"
-    return b"[%b]" % b",".join(json_string(name) for name in names)
+    return b"null" if names is None else b"[%b]" % b",".join(map(json_string, names))
 
 
 T = TypeVar("T", User, Role)

@@ -38,12 +38,9 @@ def configure(config: Config) -> None:
     """Set up structlog for the process. Raises OSError if a log file cannot be opened."""
     set_level(Level.DEBUG if config.debug else _FLAG.get(config.log_level, Level.CRITICAL))
     streams = [_open(output) for output in config.log_outputs]
+    render = _zap if config.logger == "zap" else _capnslog
     structlog.configure(
-        processors=[
-            _threshold,
-            structlog.processors.format_exc_info,
-            _zap if config.logger == "zap" else _capnslog,
-        ],
+        processors=[_threshold, structlog.processors.format_exc_info, render],
         wrapper_class=structlog.make_filtering_bound_logger(0),
         logger_factory=lambda *names: _Logger(names[0] if names else "vard_http", streams),
         cache_logger_on_first_use=True,

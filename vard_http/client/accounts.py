@@ -116,10 +116,8 @@ def _permissions(read: Sequence[str], write: Sequence[str]) -> dict[str, Any]:
 
 def _user(raw: Any) -> User:
     """Reads give whole roles, changes give their names."""
-    roles = raw.get("roles") or ()
-    return User(
-        raw["user"], tuple(each if isinstance(each, str) else each["role"] for each in roles)
-    )
+    names = (each if isinstance(each, str) else each["role"] for each in raw.get("roles") or ())
+    return User(raw["user"], tuple(names))
 
 
 def _role(raw: Any) -> Role:

@@ -7,7 +7,6 @@ import os
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from os import PathLike
 from typing import Any, Self, TypeAlias, TypeVar
 
 from vard_http.client import requests
@@ -24,7 +23,7 @@ T = TypeVar("T")
 
 _FOR_EVER = 1e6
 
-Path: TypeAlias = str | PathLike[str]
+Path: TypeAlias = str | os.PathLike[str]
 
 
 @dataclass(frozen=True, slots=True)

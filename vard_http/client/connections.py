@@ -179,10 +179,8 @@ class Connections:
                 connection.cut()
             if not isinstance(error, _BROKEN):
                 raise
-            stale = (
-                connection is not None and connection.kept and not isinstance(error, TimeoutError)
-            )
-            if stale and attempt.request.repeatable:
+            was_kept = connection is not None and connection.kept
+            if was_kept and attempt.request.repeatable and not isinstance(error, TimeoutError):
                 return await self.send(attempt)  # the server had just closed it
             self._note(attempt.endpoint, False)
             return Failure(_text(error), sent)

@@ -109,7 +109,9 @@ def decide(outcome: Response | Failure, *, repeatable: bool, final: bool = False
         return Decision.NEXT if repeatable or not outcome.sent else Decision.UNKNOWN
     if outcome.status in (301, 302, 307, 308) and "location" in outcome.headers:
         return Decision.FOLLOW
-    if outcome.status < 500 or final or _refused(outcome):
+    if outcome.status < 500 or final:
+        return Decision.DONE
+    if isinstance(error := refusal(outcome), EtcdError) and error.cause in _REFUSED:
         return Decision.DONE
     return Decision.NEXT if repeatable else Decision.UNKNOWN
 
@@ -187,14 +189,5 @@ def _redirected(attempt: Attempt, location: str, endpoints: Endpoints) -> Attemp
     parts = urlsplit(urljoin(attempt.endpoint + attempt.request.target, location))
     origin = f"{parts.scheme}://{parts.netloc}"
     target = parts._replace(scheme="", netloc="", fragment="").geturl() or "/"
-    return replace(
-        attempt,
-        endpoint=origin,
-        request=replace(attempt.request, target=target),
-        trusted=origin in endpoints.urls,
-    )
-
-
-def _refused(response: Response) -> bool:
-    error = refusal(response)
-    return isinstance(error, EtcdError) and error.cause in _REFUSED
+    request = replace(attempt.request, target=target)
+    return replace(attempt, endpoint=origin, request=request, trusted=origin in endpoints.urls)

@@ -130,9 +130,8 @@ class Method(Generic[P, T, A]):
         shown = inspect.signature(stated)
         this = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
         others = [each for name, each in shown.parameters.items() if name not in ("self", "client")]
-        result = result or re.sub(
-            r"^(Call|Operation)\[(.*)\]$", r"\2", str(shown.return_annotation)
-        )
+        returned = str(shown.return_annotation)
+        result = result or re.sub(r"^(Call|Operation)\[(.*)\]$", r"\2", returned)
         method.__signature__ = inspect.Signature(  # type: ignore[attr-defined]
             [this, *others], return_annotation=result
         )

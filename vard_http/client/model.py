@@ -152,12 +152,8 @@ def refusal(response: Response) -> ClientError:
     try:
         body = json.loads(response.body)
         if "errorCode" in body:
-            return etcd_error(
-                int(body["errorCode"]),
-                str(body.get("message", "")),
-                str(body.get("cause", "")),
-                int(body.get("index", 0)),
-            )
+            message, cause = str(body.get("message", "")), str(body.get("cause", ""))
+            return etcd_error(int(body["errorCode"]), message, cause, int(body.get("index", 0)))
         return ApiError(response.status, str(body["message"]))
     except (ValueError, KeyError, TypeError):
         text = response.body[:200].decode(errors="replace").strip()

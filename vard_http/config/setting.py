@@ -84,6 +84,12 @@ def _listed(
     return lambda text: tuple(read(text.split(","))) if text else empty
 
 
+def _urls(*schemes: str) -> Kind[tuple[str, ...]]:
+    parse = _listed(partial(parse_urls, schemes=schemes))
+    allowed = f"a comma-separated list of scheme://host:port, scheme {choice(*schemes).allowed}"
+    return Kind(parse, allowed, (str, list), empty_is_default=True)
+
+
 def _sorted_once(texts: Iterable[str]) -> list[str]:
     return sorted(set(texts))
 
@@ -152,18 +158,8 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
         lambda text: _matching(r"(own|v3:(/[^/]+)+/?)?", text).rstrip("/"),
         "own, or v3: and a prefix such as /legacy",
     ),
-    "urls": Kind(
-        _listed(parse_urls),
-        "a comma-separated list of scheme://host:port, scheme http, https, unix or unixs",
-        (str, list),
-        empty_is_default=True,
-    ),
-    "vard-urls": Kind(
-        _listed(partial(parse_urls, schemes=("tcp", "tls"))),
-        "a comma-separated list of scheme://host:port, scheme tcp or tls",
-        (str, list),
-        empty_is_default=True,
-    ),
+    "urls": _urls("http", "https", "unix", "unixs"),
+    "vard-urls": _urls("tcp", "tls"),
     "origins": Kind(
         _parse_origins, '"*" or a comma-separated list of scheme://host:port', (str, list)
     ),

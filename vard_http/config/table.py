@@ -23,8 +23,7 @@ def _read(text: str) -> Iterator[Setting]:
         for name, (word, default, help, *more) in rows.items():
             if word == "none":
                 kind = _SWITCH if default == "false" else _VALUE
-                told = f"No effect: {help}."
-                yield Setting(name, kind, default, told, group, no_effect=help)
+                yield Setting(name, kind, default, f"No effect: {help}.", group, no_effect=help)
                 continue
             kind = KINDS.get(word) or choice(*word.split("|"))
             allowed = "".join(more)
@@ -34,15 +33,14 @@ def _read(text: str) -> Iterator[Setting]:
             yield Setting(name, kind, default, help, group, allowed, late_status=_LATE.get(name, 0))
 
 
-_ALL = {
+ETCD_SETTINGS = {
     one.name: one for one in _read(Path(__file__).with_name("settings.toml").read_text("utf-8"))
 }
 
-VARD_SETTINGS = {name: _ALL.pop(name) for name in ("me", "node", "port", "dbpath")}
+"""What a configuration file may hold, by name."""
+VARD_SETTINGS = {name: ETCD_SETTINGS.pop(name) for name in ("me", "node", "port", "dbpath")}
 """Those of vard's own form, which are flags only."""
 
-ETCD_SETTINGS = _ALL
-"""What a configuration file may hold, by name."""
 
 _NO_LONGER_SUPPORTED = (
     "cluster-active-size cluster-remove-delay cluster-sync-interval config force max-result-buffer"

@@ -1,6 +1,5 @@
 """The rules between settings that etcd checks before it touches its data (contract 16.2, 16.3)."""
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from vard_http.config.model import Config, TlsSettings, tls_among_peers, tls_for_clients
@@ -30,9 +29,8 @@ def validate(config: Config, given: Mapping[str, Given]) -> None:
 
 def may_be_proxy(config: Config) -> bool:
     """Whether this process may run as a proxy, which advertises nothing."""
-    return config.proxy != "off" or (
-        bool(config.discovery) and config.discovery_fallback == "proxy"
-    )
+    falls_back = bool(config.discovery) and config.discovery_fallback == "proxy"
+    return config.proxy != "off" or falls_back
 
 
 def advice(config: Config) -> Iterator[str]:
@@ -65,12 +63,8 @@ def _broken_rules(config: Config) -> Iterator[Broken]:
     elif outputs not in (("default",), ("stderr",), ("stdout",)):
         yield "capnslog has one output, and none in files", "log-outputs", "logger"
     yield from _broken_urls(config)
-    ways = {
-        "initial-cluster": config.initial_cluster,
-        "discovery": config.discovery,
-        "discovery-srv": config.discovery_srv,
-    }
-    chosen = [name for name, value in ways.items() if value]
+    ways = ("initial-cluster", "discovery", "discovery-srv")
+    chosen = [name for name in ways if getattr(config, name.replace("-", "_"))]
     if len(chosen) > 1:
         yield (
             "multiple discovery or bootstrap flags are set."
@@ -113,18 +107,11 @@ def _broken_times(heartbeat: int, election: int) -> Iterator[Broken]:
     if election == 0:
         yield "--election-timeout must be >0 (set to 0ms)", "election-timeout"
     if 5 * heartbeat > election:
-        yield (
-            f"--election-timeout[{election}ms] should be at least as 5 times as"
-            f" --heartbeat-interval[{heartbeat}ms]",
-            "election-timeout",
-            "heartbeat-interval",
-        )
+        reason = f"should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"
+        yield f"--election-timeout[{election}ms] {reason}", "election-timeout", "heartbeat-interval"
     if election > MAX_ELECTION_TIMEOUT:
-        yield (
-            f"--election-timeout[{election}ms] is too long, and should be set less than"
-            f" {MAX_ELECTION_TIMEOUT}ms",
-            "election-timeout",
-        )
+        reason = f"is too long, and should be set less than {MAX_ELECTION_TIMEOUT}ms"
+        yield f"--election-timeout[{election}ms] {reason}", "election-timeout"
 
 
 def _missing_certificates(config: Config) -> Iterator[Broken]:
@@ -196,8 +183,8 @@ def check_bootstrap(config: Config, resolve: Callable[[str], str] = str) -> None
             f"--initial-cluster has {_pairs(config.name, listed)}, but"
             f" --initial-advertise-peer-urls is {','.join(advertised)}: both must name the same"
         )
-    urls = Counter(url for own in config.initial_cluster.values() for url in own)
-    if any(count > 1 for count in urls.values()):
+    urls = _urls(config, "initial-cluster")
+    if len(set(urls)) < len(urls):
         raise ConfigError(f"initial cluster {cluster} has duplicate url")
 
 

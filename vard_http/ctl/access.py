@@ -147,7 +147,10 @@ def _changes_permissions(name: str, change: Callable[..., Call[Any]], done: str,
     ) -> None:
         if not path:
             raise Failed(Exit.BAD_ARGUMENTS, "No path specified; please use `--path`")
-        if (canonical := _canonical(path)) != path:
+        canonical = text_of(path_of(path))
+        if path.endswith("/") and canonical != "/":
+            canonical += "/"
+        if canonical != path:
             reason = f"Not canonical path; please use `--path={canonical}`"
             raise Failed(Exit.BAD_ARGUMENTS, reason)
         if [read, write, readwrite].count(True) != 1:
@@ -167,11 +170,6 @@ _changes_permissions(
 _changes_permissions(
     "revoke", accounts.revoke_permissions, "revoked", "No longer let a role read or write keys."
 )
-
-
-def _canonical(path: str) -> str:
-    clean = text_of(path_of(path))
-    return clean + "/" if path.endswith("/") and clean != "/" else clean
 
 
 def _lists_and_removes(

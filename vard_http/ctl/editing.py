@@ -1,12 +1,11 @@
 """`vardctl edit`: a value in the user's own editor, written only over what was shown there."""
 
-import contextlib
 import os
 import re
 import signal
 import tempfile
 import time
-from collections.abc import Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -108,7 +107,11 @@ def swap(client: Client | v3.Client, key: str, base: Found, value: bytes, ttl: i
 
 def _edited(client: Client | v3.Client, key: str, ttl: int | None, base: Found, path: Path) -> str:
     """Let the user edit the file, and write it; returns what was done."""
-    with _interrupts_for_the_editor():
+    # Ctrl-C in the editor must not end this process, which has yet to save the text.
+    # A handler, unlike SIG_IGN, is not handed down to the editor.
+    with ExitStack() as end:
+        for number in (signal.SIGINT, signal.SIGQUIT):
+            end.callback(signal.signal, number, signal.signal(number, lambda *_: None))
         click.edit(filename=path)
     text = path.read_bytes()
     if text == base.text:
@@ -119,16 +122,3 @@ def _edited(client: Client | v3.Client, key: str, ttl: int | None, base: Found, 
         message = f"{key}: somebody else changed it meanwhile ({conflict})"
         raise failed(Exit.SERVER_ERROR, message) from None
     return f"{'written' if base.index else 'created'}, index {index}"
-
-
-@contextlib.contextmanager
-def _interrupts_for_the_editor() -> Iterator[None]:
-    """Ctrl-C in the editor must not end this process, which has yet to save the text."""
-    typed = (signal.SIGINT, signal.SIGQUIT)
-    # A handler, unlike SIG_IGN, is not handed down to the editor.
-    before = {number: signal.signal(number, lambda *_: None) for number in typed}
-    try:
-        yield
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)

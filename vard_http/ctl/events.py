@@ -91,5 +91,4 @@ def _shown(node: Node) -> Node:
 
 
 def _value(node: Node) -> str:
-    value: str = node.get("value") or ""
-    return value
+    return node.get("value") or ""

@@ -113,14 +113,8 @@ def rm(
     session: Session, directory: bool, recursive: bool, value: str, index: int, key: str
 ) -> None:
     """Remove a key or a directory."""
-    call = keys.delete(
-        key,
-        recursive=recursive,
-        dir=directory,
-        prev_value=value or None,
-        prev_index=_unsigned(index),
-    )
-    show(session, ask(session, call))
+    only_if: dict[str, Any] = {"prev_value": value or None, "prev_index": _unsigned(index)}
+    show(session, ask(session, keys.delete(key, recursive=recursive, dir=directory, **only_if)))
 
 
 @click.command(cls=GoCommand)

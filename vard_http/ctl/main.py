@@ -122,7 +122,14 @@ def _run(argv: Sequence[str] | None) -> int:
         say(error.ctx.get_help())
         return Exit.SUCCESS
     except click.UsageError as error:
-        return _refuse(error)
+        # etcdctl's commands show their help page with a command line that cannot be read.
+        if error.ctx is not None and isinstance(error.ctx.command, GoCommand):
+            mark = "." if isinstance(error.ctx.command, GoGroup) else ":"
+            say(f"Incorrect Usage{mark} {error.message}\n\n{error.ctx.get_help()}")
+            complain(error.message)
+        else:
+            error.show()
+        return Exit.BAD_ARGUMENTS
     except click.ClickException as error:
         complain(f"Error:  {error.format_message()}")
         return Exit.BAD_ARGUMENTS
@@ -132,14 +139,3 @@ def _run(argv: Sequence[str] | None) -> int:
             complain(failure.message)
         return failure.status
     return status if isinstance(status, int) else Exit.SUCCESS
-
-
-def _refuse(error: click.UsageError) -> int:
-    """A command line that cannot be read: etcdctl's commands show their help page with it."""
-    if error.ctx is not None and isinstance(error.ctx.command, GoCommand):
-        mark = "." if isinstance(error.ctx.command, GoGroup) else ":"
-        say(f"Incorrect Usage{mark} {error.message}\n\n{error.ctx.get_help()}")
-        complain(error.message)
-    else:
-        error.show()
-    return Exit.BAD_ARGUMENTS

@@ -119,15 +119,9 @@ class Session:
         name, password = self.credentials or (None, None)
         # All of them may have to be asked within the whole time.
         limit = min(options.timeout or math.inf, options.total_timeout / len(endpoints))
+        limits = {"timeout": limit, "connect_timeout": limit}
         try:
-            return kind(
-                endpoints,
-                username=name,
-                password=password,
-                tls=tls,
-                timeout=limit,
-                connect_timeout=limit,
-            )
+            return kind(endpoints, username=name, password=password, tls=tls, **limits)
         except (OSError, ValueError) as error:  # the files of TLS; URLs
             reason = str(error)
             if isinstance(error, OSError) and error.filename:

@@ -142,8 +142,9 @@ def table(snapshot: Snapshot) -> Text:
     widths = [max(map(len, column)) for column in zip(_TITLES, *cells, strict=True)]
     shown = []
     for row in (_TITLES, *cells):
-        padded = (cell.ljust(width) for cell, width in zip(row, widths, strict=True))
-        line = Text("  ".join(padded).rstrip(), style="dim" if row is _TITLES else "")
+        line = Text(
+            "  ".join(map(str.ljust, row, widths)).rstrip(), style="dim" if row is _TITLES else ""
+        )
         role = widths[0] + widths[1] + 4
         line.stylize(_STYLES.get(row[2], ""), role, role + len(row[2]))
         shown.append(line)

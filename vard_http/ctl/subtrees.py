@@ -144,19 +144,15 @@ def dump(
             raise failed(Exit.BAD_ARGUMENTS, f"{output}: {error.strerror}") from error
         complain(f"{output}: {counted(len(reading.tree), 'node', 'nodes')} of {readable(top)}")
     if not exact:
-        _say_what_is_missing(reading)
-
-
-def _say_what_is_missing(reading: Subtree) -> None:
-    complain(
-        f"Not exact, as {reading.why_not_exact}: hidden nodes, whose names begin with _, are"
-        " missing but for those named with --hidden"
-    )
-    if paths := trees.doubtful(reading.tree):
         complain(
-            f"{counted(len(paths), 'node holds', 'nodes hold')} U+FFFD, which servers show for"
-            f" bytes that are not UTF-8: {trees.some(paths)}"
+            f"Not exact, as {reading.why_not_exact}: hidden nodes, whose names begin with _, are"
+            " missing but for those named with --hidden"
         )
+        if paths := trees.doubtful(reading.tree):
+            complain(
+                f"{counted(len(paths), 'node holds', 'nodes hold')} U+FFFD, which servers show for"
+                f" bytes that are not UTF-8: {trees.some(paths)}"
+            )
 
 
 @click.command()

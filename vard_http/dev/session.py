@@ -175,7 +175,10 @@ class Session:
             case Process.PAUSED:
                 self._say(f"{name} paused")
             case Process.DOWN:
-                self._say(f"{name} {_end(member)}", None if member.asked else "red")
+                status = member.status
+                how = f"by signal {-status}" if status < 0 else f"with status {status}"
+                ended = "ended" if member.asked else "ended by itself,"
+                self._say(f"{name} {ended} {how}", None if member.asked else "red")
                 if not (member.asked or self._was_ready):
                     for line in member.log.read_text(errors="replace").splitlines()[-_LAST_WORDS:]:
                         self._say(f"  {line}", "red")
@@ -255,12 +258,6 @@ class Session:
                     self._say(f"{member.endpoint.name} is down")
                 member.send(*_SIGNALS[word])
         self._links.follow()
-
-
-def _end(member: MemberProcess) -> str:
-    number = member.status
-    how = f"by signal {-number}" if number < 0 else f"with status {number}"
-    return f"ended {how}" if member.asked else f"ended by itself, {how}"
 
 
 def _read_stdin(loop: asyncio.AbstractEventLoop, typed: Callable[[str], None]) -> None:

@@ -150,13 +150,9 @@ def summary(view: ClusterView) -> str:
         number, term = view.leader
         state = "ready" if view.ready else f"{len(view.healthy())} of {len(view.nodes)} healthy"
         parts = [state, f"leader node{number}, term {term}, commit index {view.commit_index}"]
-    for what, which in (
-        ("down", view.that_are(Process.DOWN)),
-        ("paused", view.that_are(Process.PAUSED)),
-        ("partitioned", view.partitioned()),
-    ):
-        if which:
-            parts.append(f"{what}: {names(which)}")
+    troubled = {state.value: view.that_are(state) for state in (Process.DOWN, Process.PAUSED)}
+    troubled["partitioned"] = view.partitioned()
+    parts += [f"{what}: {names(which)}" for what, which in troubled.items() if which]
     return "; ".join(parts)
 
 

@@ -135,6 +135,8 @@ def figures(metrics: Exposition, raft: RaftStatus) -> Figures:
     if metrics.value("etcd_server_is_learner"):
         raft = replace(raft, role="learner")
     peers = metrics.by("etcd_network_active_peers", "Remote")
+    own = metrics.label("vard_build_info", "version")
+    etcd = metrics.label("etcd_server_version", "server_version")
     return Figures(
         **vars(raft),
         leader_changes=metrics.value("etcd_server_leader_changes_seen_total"),
@@ -148,16 +150,10 @@ def figures(metrics: Exposition, raft: RaftStatus) -> Figures:
         no_space=bool(metrics.value("vard_nospace_alarm")),
         open_files=metrics.value("process_open_fds"),
         max_files=metrics.value("process_max_fds"),
-        version=_version(metrics),
+        version=f"vard_http {own}" if own else f"etcd {etcd}" if etcd else "",
         cluster_version=metrics.label("etcd_cluster_version", "cluster_version"),
         connected={id: bool(active) for id, active in peers.items()},
     )
-
-
-def _version(metrics: Exposition) -> str:
-    own = metrics.label("vard_build_info", "version")
-    etcd = metrics.label("etcd_server_version", "server_version")
-    return f"vard_http {own}" if own else f"etcd {etcd}" if etcd else ""
 
 
 UNKNOWN: Final = "-"
@@ -167,9 +163,7 @@ _SIZES: Final = "BKMGTP"
 
 def seconds(value: float) -> str:
     """`0.21ms`, `3.4ms`, `120ms`, `1.5s`."""
-    if value < 0.9995:
-        return f"{_three(value * 1000)}ms"
-    return f"{_three(value)}s"
+    return f"{_three(value * 1000)}ms" if value < 0.9995 else f"{_three(value)}s"
 
 
 def size(value: float | None) -> str:

@@ -6,7 +6,7 @@ They are about what the members have to agree on, about the list of members, and
 import math
 import tomllib
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from pathlib import Path
@@ -97,20 +97,18 @@ def health(seen: Observed) -> Iterator[Finding]:
     if seen.after.nobody:
         yield found("health", "nobody", reason=seen.after.nobody)
         return
-    yield from list(_sick(seen)) or [found("health", "all", count=len(seen.after.members))]
-
-
-def _sick(seen: Observed) -> Iterator[Finding]:
+    sick = []
     for member in seen.after.members:
         name, answer = seen.after.name(member.id), seen.after.answers[member.id]
         told = seen.health.get(member.id)
         if not member.client_urls:
-            yield found("health", "not-started", name)
+            sick.append(found("health", "not-started", name))
         elif isinstance(answer, Silence):
-            yield found("health", "unreachable", name, reason=answer.reason)
+            sick.append(found("health", "unreachable", name, reason=answer.reason))
         elif told is None or not told.healthy:
             reason = told.reason if told else "no answer to /health"
-            yield found("health", "sick", name, reason=reason)
+            sick.append(found("health", "sick", name, reason=reason))
+    yield from sick or [found("health", "all", count=len(seen.after.members))]
 
 
 def quorum(seen: Observed) -> Iterator[Finding]:
@@ -216,8 +214,7 @@ def lists(seen: Observed) -> Iterator[Finding]:
         elif listing.members != usual:
             level = Level.FAIL if cluster != usual_id else Level.WARN
             wrong.append(found("members", "others", name, level=level))
-    names = Counter(one.name for one in usual if one.name)
-    for name, count in names.items():
+    for name, count in Counter(one.name for one in usual if one.name).items():
         if count > 1:
             wrong.append(found("members", "namesakes", count=count, name=name))
     yield from wrong or [found("members", "same", count=len(usual))]
@@ -339,22 +336,10 @@ def _level(value: float, bounds: tuple[float, float]) -> Level:
     return Level.FAIL if value > fail else Level.WARN if value > warn else Level.OK
 
 
-RULES: Final[tuple[Callable[[Observed], Iterator[Finding]], ...]] = (
-    health,
-    quorum,
-    leader,
-    term,
-    raft_lag,
-    peers,
-    lists,
-    learners,
-    urls,
-    versions,
-    clocks,
-    disk,
-    room,
-    files,
-)
+_OF_AGREEMENT: Final = (health, quorum, leader, term, raft_lag, peers)
+_OF_MEMBERS: Final = (lists, learners, urls, versions)
+_OF_MACHINES: Final = (clocks, disk, room, files)
+RULES: Final = (*_OF_AGREEMENT, *_OF_MEMBERS, *_OF_MACHINES)
 
 
 def judge(seen: Observed) -> list[Finding]:

@@ -17,7 +17,7 @@ import dns.exception
 import structlog
 from yarl import URL
 
-from vard_http.client import ClientError, EtcdError, Node, Response, Result
+from vard_http.client import ClientError, EtcdError, Node, NodeExists, Response, Result
 from vard_http.client.model import read_result
 from vard_http.config import Config, check_bootstrap, member_id
 from vard_http.config.identity import format_id
@@ -29,7 +29,6 @@ log = structlog.get_logger("discovery")
 
 SERVICES: Final = (("etcd-server-ssl", "https"), ("etcd-server", "http"))
 
-NODE_EXISTS: Final = 105
 WATCH_ERRORS: Final = frozenset({400, 401})
 """Codes of a watch that came too late for the history: the list has to be read again."""
 
@@ -126,11 +125,9 @@ class Registry:
             except ServiceDown as error:
                 await self._pause("cluster status check", error)
                 continue
-            nodes = sorted(
-                (node for node in found.node.nodes if _name(node) != "_config"),
-                key=lambda node: node.created_index,
-            )
-            taken = [_name(node) for node in nodes[:size]]
+            nodes = [node for node in found.node.nodes if posixpath.basename(node.key) != "_config"]
+            nodes.sort(key=lambda node: node.created_index)
+            taken = [posixpath.basename(node.key) for node in nodes[:size]]
             if len(taken) == size and self._own not in taken and not full_is_fine:
                 raise ClusterFull("discovery: cluster is full")
             return nodes, size, found.etcd_index
@@ -179,7 +176,7 @@ class Registry:
         except EtcdError as error:
             if waits and error.code in WATCH_ERRORS:
                 raise ServiceDown(str(error)) from error
-            taken = method == "PUT" and error.code == NODE_EXISTS
+            taken = method == "PUT" and isinstance(error, NodeExists)
             raise DiscoveryError(_DUPLICATE_ID if taken else str(error)) from error
         except ClientError as error:
             raise DiscoveryError("discovery: bad discovery endpoint") from error
@@ -201,10 +198,6 @@ def _size(text: str) -> int:
     if not (text.isascii() and text.isdecimal()) or not 0 < int(text) < 1 << 64:
         raise DiscoveryError("discovery: size key is bad")
     return int(text)
-
-
-def _name(node: Node) -> str:
-    return node.key.rpartition("/")[2]
 
 
 def _proxy_url(text: str) -> str | None:
@@ -267,9 +260,8 @@ async def _registered(config: Config, own: int) -> Members:
 
 
 def _stated(config: Config, members: Members) -> Config:
-    return replace(
-        config, discovery="", discovery_srv="", initial_cluster=MappingProxyType(dict(members))
-    )
+    cluster = MappingProxyType(dict(members))
+    return replace(config, discovery="", discovery_srv="", initial_cluster=cluster)
 
 
 async def members_in_dns(config: Config) -> Members:

@@ -8,6 +8,7 @@ backup of any size takes little memory, and one that was cut short anywhere is k
 
 import io
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from hashlib import sha256
 from http import HTTPStatus
 from itertools import chain
@@ -209,13 +210,11 @@ def read_member(data_dir: Path, root_password: bytes = b"") -> Content:
     acknowledged. Raises StorageError, TransferError, and DumpError or CommandError for content that
     this program did not write.
     """
-    storage = open_storage(data_dir, None)
     try:
-        return _replay(storage, data_dir, root_password)
+        with closing(open_storage(data_dir, None)) as storage:
+            return _replay(storage, data_dir, root_password)
     except UnknownCommand as error:
         raise TransferError(str(error)) from error
-    finally:
-        storage.close()
 
 
 def _replay(storage: Storage, data_dir: Path, root_password: bytes) -> Content:
@@ -237,8 +236,7 @@ def _replay(storage: Storage, data_dir: Path, root_password: bytes) -> Content:
         machine.store.set(b"%b/%b" % (USERS, ROOT), root, now=0)
         v3.store.access.reset_root(hashed)
     later = list(machine.freeze_later())
-    cluster = storage.identity.cluster_id
-    return Content(machine, cluster, index, term, f"{index:x}", later)
+    return Content(machine, storage.identity.cluster_id, index, term, f"{index:x}", later)
 
 
 Progress = Callable[[int], None]

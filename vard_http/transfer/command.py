@@ -85,9 +85,8 @@ def _backup(arguments: argparse.Namespace) -> None:
 
     if arguments.data_dir is not None:
         content = backup.read_member(arguments.data_dir, password.encode())
-        head = backup.write_whole(
-            path, backup.write_archive(content.head, content.chunks()), progress
-        )
+        parts = backup.write_archive(content.head, content.chunks())
+        head = backup.write_whole(path, parts, progress)
     else:
         url = arguments.endpoint or "http://127.0.0.1:2379"
         client = client_of(Client, arguments, url, "", login_of(arguments, ""))
@@ -215,14 +214,9 @@ def client_of(
     options = vars(arguments)
     ca, cert, key = (options[f"{prefix}{name}_file"] for name in ("ca", "cert", "key"))
     name, password = login or (None, None)
+    tls = Tls(ca, cert, key) if ca or cert else None
     try:
-        return kind(
-            [url],
-            username=name,
-            password=password,
-            tls=Tls(ca, cert, key) if ca or cert else None,
-            timeout=REQUEST_SECONDS,
-        )
+        return kind([url], username=name, password=password, tls=tls, timeout=REQUEST_SECONDS)
     except ValueError as error:
         raise TransferError(str(error)) from error
 

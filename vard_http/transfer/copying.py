@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from dataclasses import KW_ONLY, dataclass
 from http import HTTPStatus
 from queue import Empty, SimpleQueue
 from typing import Final, Protocol, TypeVar
@@ -45,6 +46,7 @@ class V2Missing(TransferError):
         self.url = url
 
 
+@dataclass(eq=False)
 class Copying:
     """Makes `target` contain what `source` has, with TTLs.
 
@@ -53,22 +55,15 @@ class Copying:
     paths of hidden nodes, which servers do not list.
     """
 
-    def __init__(
-        self,
-        source: Client,
-        target: Client,
-        hidden: Sequence[bytes],
-        progress: Progress,
-        *,
-        overwrite: bool = False,
-        ahead: Ahead | None = None,
-    ) -> None:
-        self._source = source
-        self._target = target
-        self._hidden = hidden
-        self._progress = progress
-        self.overwrite = overwrite
-        self.ahead = ahead
+    source: Client
+    target: Client
+    hidden: Sequence[bytes]
+    progress: Progress
+    _: KW_ONLY
+    overwrite: bool = False
+    ahead: Ahead | None = None
+
+    def __post_init__(self) -> None:
         self.written = 0
         self._copied: Copied = {}
         self._ending: dict[bytes, float] = {}
@@ -83,7 +78,7 @@ class Copying:
         Raises TransferError: for keys in the way, or if the source changes faster than it is
         copied; V2Missing; ClusterUnavailable.
         """
-        source, target = self._source.endpoints[0], self._target.endpoints[0]
+        source, target = self.source.endpoints[0], self.target.endpoints[0]
         for _ in range(PASSES):
             wanted, found, index = self._read_all()
             if not follows:
@@ -130,9 +125,9 @@ class Copying:
             wanted, found, _ = self._read_all()
         else:
             with ThreadPoolExecutor(WORKERS) as pool:
-                wanted = _merged(pool.map(lambda path: _at(self._source, path, quorum=True), paths))
+                wanted = _merged(pool.map(lambda path: _at(self.source, path, quorum=True), paths))
                 # An old answer does no harm here: nothing is written that rests on it.
-                found = _merged(pool.map(lambda path: _at(self._target, path), paths))
+                found = _merged(pool.map(lambda path: _at(self.target, path), paths))
         return self._write(wanted, found)[1]
 
     def due(self) -> set[bytes]:
@@ -145,11 +140,11 @@ class Copying:
 
     def _read_all(self) -> tuple[Tree, Tree, int]:
         """Both trees, and the source's index."""
-        wanted, index = _list(self._source, self._hidden)
-        missing = [readable(path) for path in self._hidden if path not in wanted]
+        wanted, index = _list(self.source, self.hidden)
+        missing = [readable(path) for path in self.hidden if path not in wanted]
         if missing and not self._copied:
-            raise TransferError(f"{self._source.endpoints[0]} has no {', '.join(missing)}")
-        found = _list(self._target, self._hidden)[0] if wanted or self._copied else {}
+            raise TransferError(f"{self.source.endpoints[0]} has no {', '.join(missing)}")
+        found = _list(self.target, self.hidden)[0] if wanted or self._copied else {}
         return wanted, found, index
 
     def _write(self, wanted: Tree, found: Tree) -> tuple[Plan, set[bytes]]:
@@ -166,7 +161,7 @@ class Copying:
         failed: tuple[bytes, ClientError] | None = None
         for done, tried in enumerate(self._carry_out(plan), 1):
             if done % 100 == 0:
-                self._progress(done, steps)
+                self.progress(done, steps)
             path, entry = tried.step.path, tried.step.entry
             if tried.error is None:
                 self.written += 1
@@ -186,7 +181,7 @@ class Copying:
         if failed is not None:
             path, error = failed
             raise TransferError(
-                f"{self._target.endpoints[0]}: {readable(path)}: {error}; once the cause is gone,"
+                f"{self.target.endpoints[0]}: {readable(path)}: {error}; once the cause is gone,"
                 " run the same command again: it goes on where it stopped"
             ) from error
         return plan, overtaken
@@ -199,7 +194,7 @@ class Copying:
             yield tried
         if not has_failed:
             left = [[step for step in phase if step.path not in made] for phase in plan.phases]
-            yield from carry_out(self._target, left)
+            yield from carry_out(self.target, left)
 
 
 def _list(client: Client, hidden: Sequence[bytes]) -> tuple[Tree, int]:
@@ -279,9 +274,8 @@ class ChangedPaths:
                 assert isinstance(event, Result)
                 index, path = event.node.modified_index, event.node.key.encode()
                 # What is removed above a hidden node takes it along.
-                self._queue.put(
-                    (index if top == b"/" else 0, path if is_within(path, top) else top)
-                )
+                changed = path if is_within(path, top) else top
+                self._queue.put((index if top == b"/" else 0, changed))
         except errors.EventIndexCleared:
             del self._watches[top]
         except ClientError as error:

@@ -83,9 +83,8 @@ def rebased(image: Image, members: Mapping[int, Sequence[str]]) -> Image:
         attributes = Node(raft_attributes(urls), index, index, 0)
         own = Directory(Node(None, index, index, 0), {b"raftAttributes": attributes}, 0)
         listed[format_id(member).encode()] = own
-    bookkeeping = Directory(
-        Node(None, 0, 0, 0), {b"members": Directory(Node(None, index, index, 0), listed, 0)}, 0
-    )
+    everyone = Directory(Node(None, index, index, 0), listed, 0)
+    bookkeeping = Directory(Node(None, 0, 0, 0), {b"members": everyone}, 0)
     root = Directory(image.root.node, {**image.root.children, b"0": bookkeeping}, 0)
     return Image(index, image.stats, image.history, root, image.clients)
 

@@ -49,8 +49,7 @@ class Plan(msgspec.Struct, frozen=True):
 
     @property
     def steps(self) -> Iterator[Step]:
-        for phase in self.phases:
-            yield from phase
+        return (step for phase in self.phases for step in phase)
 
 
 Copied = dict[bytes, tuple[int | bytes, ...]]
@@ -107,7 +106,9 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: Copied | None = Non
     staying = set() if mode == "replace" else {path for path in found if not is_ours(path)}
     staying |= _above(staying)
     stuck = blocking & staying
-    conflicts.extend(Obstacle(path, _kind_conflict(found[path])) for path in sorted(stuck))
+    for path in sorted(stuck):
+        kind, other = ("directory", "key") if found[path].is_directory else ("key", "directory")
+        conflicts.append(Obstacle(path, f"is a {kind}, where the file has a {other}"))
     if stuck:
         creations = [step for step in creations if not stuck & {step.path, *parents(step.path)}]
     yielding = blocking - stuck
@@ -136,12 +137,6 @@ def _difference(wanted: TreeEntry, there: TreeEntry) -> str:
     if wanted.value != there.value:
         return "has another value"
     return "has no TTL" if there.ttl is None else f"has a TTL of {there.ttl} s"
-
-
-def _kind_conflict(there: TreeEntry) -> str:
-    if there.is_directory:
-        return "is a directory, where the file has a key"
-    return "is a key, where the file has a directory"
 
 
 def _was_there(copy: tuple[int | bytes, ...] | None) -> bool:

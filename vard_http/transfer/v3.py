@@ -273,14 +273,13 @@ def copy_accounts(source: Side, target: Side, *, overwrite: bool = False) -> Ite
 
 
 def _read(side: Side) -> Grants:
-    roles = {}
+    grants = {}
     for name in side.ask("auth/role/list").get("roles", ()):
-        roles["role", name] = _rights(side.ask("auth/role/get", role=name).get("perm", ()))
-    users = {}
+        grants["role", name] = _rights(side.ask("auth/role/get", role=name).get("perm", ()))
     for name in side.ask("auth/user/list").get("users", ()):
         granted = side.ask("auth/user/get", name=name).get("roles", ())
-        users["user", name] = frozenset((role,) for role in granted)
-    return roles | users
+        grants["user", name] = frozenset((role,) for role in granted)
+    return grants
 
 
 def _rights(permissions: Sequence[Mapping[str, str]]) -> frozenset[tuple[str, ...]]:

@@ -58,11 +58,8 @@ def _since(store: Store, path: bytes, after: int, view: View) -> tuple[list[Even
         inside = event.path.startswith(below) and b"/_" not in event.path[len(path) :]
         gone = event.removes_directory and below.startswith(event.path + b"/")
         key = event.path.removeprefix(inner(b""))
-        if (
-            not event.refresh
-            and (inside or gone or event.path == path)
-            and view.shows(key, directory=event.removes_directory)
-        ):
+        concerns = not event.refresh and (inside or gone or event.path == path)
+        if concerns and view.shows(key, directory=event.removes_directory):
             found.append(event)
             size += len(event.to_json())
             if size >= MAX_BYTES:

@@ -64,14 +64,13 @@ class SampledFigures:
 def sample(service: Service) -> dict[str, object]:
     """Times are milliseconds since 1970; `seconds` and `fsync` are the counts of histograms."""
     node = service.replica
+    counts = (one.counts for one in service.seconds.values())
     return {
         "now": node.clock.time_ns() // _MILLISECOND,
         "started": node.started // _MILLISECOND,
         "commit": node.raft.state.commit_index,
         "received": {method.decode(): n for method, n in service.received.items()},
-        "seconds": [
-            sum(some) for some in zip(*(h.counts for h in service.seconds.values()), strict=True)
-        ],
+        "seconds": [sum(some) for some in zip(*counts, strict=True)],
         "fsync": node.metrics.wal_fsync.counts,
     }
 

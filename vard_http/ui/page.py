@@ -40,8 +40,6 @@ _POLICY: Final = (
 
 log = structlog.get_logger("ui")
 
-_CUT: Final = len(b"/ui")
-
 
 def index_page(members: Iterable[str]) -> Answer:
     """The page, which may speak to its own member and to `members`, client URLs."""
@@ -167,7 +165,7 @@ async def relay(service: Service, request: Request) -> Answer:
 
     To v3 its own tokens count, not certificates: its gateway refuses who shows both.
     """
-    path = request.path[_CUT:]
+    path = request.path[len(PREFIX) :]
     inner = msgspec.structs.replace(request, path=path)
     if path == KEYS or path.startswith(KEYS + b"/"):
         answer = await service.ask_keys(inner)

@@ -63,15 +63,10 @@ async def tree(service: Service, request: Request) -> Answer:
         (b"%b/%b" % (below, name), children[name]) for name in names[:limit] if name in children
     ]
     nodes = await _entries(some, view)
-    return fresh(
-        {
-            "index": service.store.index,
-            "node": _entry(key, found, time.time_ns(), view),
-            "count": len(children) if view.whole else len(nodes),
-            "more": len(names) > limit,
-            "nodes": nodes,
-        }
-    )
+    node = _entry(key, found, time.time_ns(), view)
+    count = len(children) if view.whole else len(nodes)
+    index, more = service.store.index, len(names) > limit
+    return fresh({"index": index, "node": node, "count": count, "more": more, "nodes": nodes})
 
 
 async def _first(

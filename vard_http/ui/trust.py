@@ -37,9 +37,7 @@ class Trust:
     def __init__(self, members: Iterable[Member], hosts: Collection[bytes]) -> None:
         found = [_URL.fullmatch(url) for member in members for url in member.client_urls]
         urls = [match.group(1, 2, 3) for match in found if match is not None]
-        self.connectable = tuple(
-            sorted({f"{scheme}://{host}:{port}" for scheme, host, port in urls})
-        )
+        self.connectable = tuple(sorted({match[0] for match in found if match is not None}))
         """The client URLs that a browser can use."""
         self._origins = {
             _origin(scheme, alias, port)
@@ -95,12 +93,8 @@ class Trust:
         return origin.partition(b"://")[2] == host and self._names_us(without_port(host))
 
     def _names_us(self, host: bytes) -> bool:
-        return (
-            host == b"localhost"
-            or host in self._hosts
-            or b"[%b]" % host in self._hosts
-            or is_ip(host.decode("latin-1"))
-        )
+        is_known = host in self._hosts or b"[%b]" % host in self._hosts
+        return is_known or host == b"localhost" or is_ip(host.decode("latin-1"))
 
 
 def _origin(scheme: str, host: str, port: str) -> bytes:

@@ -134,13 +134,8 @@ class Session(asyncio.Protocol):
 
     @property
     def _has_room(self) -> bool:
-        transport = self._transport
-        return (
-            self._waiting < MAX_WAITING
-            and not self._paused
-            and transport is not None
-            and not transport.is_closing()
-        )
+        is_open = self._transport is not None and not self._transport.is_closing()
+        return is_open and self._waiting < MAX_WAITING and not self._paused
 
     def _take(self, frame: bytes) -> None:
         self._went_on = True

@@ -58,19 +58,16 @@ class Transacting(Shared):
         if failed:
             return
         compare = [keys.changed_at(key, revision) for key, revision in self._read.items()]
-        wanted = [_request(key, kv) for key, kv in self._written.items()]
+        wanted = [
+            keys.written(*kv[:3]) if kv else {"request_delete_range": {"key": text(key)}}
+            for key, kv in self._written.items()
+        ]
         try:
             commit = self._api.exchange(keys.commit(compare, wanted))
             self.revision = await self._carry_out(commit) if wanted else self._at
         except keys.Conflict:
             if not self._again:
                 raise
-
-
-def _request(key: bytes, kv: KeyValue | None) -> dict[str, Any]:
-    if kv is None:
-        return {"request_delete_range": {"key": text(key)}}
-    return keys.written(key, kv.value, kv.lease)
 
 
 class Txn(Blocking, Transacting): ...

@@ -70,8 +70,7 @@ class DatabaseWriter:
         root = self._write_leaf(sorted(self._buckets), _IS_BUCKET)
         free = self._write(_FREELIST, 0, b"")
         for number in (0, 1):
-            fields = (_MAGIC, _VERSION, PAGE, 0, root, 0, free, self._next, number)
-            meta = _Meta.pack(*fields)
+            meta = _Meta.pack(_MAGIC, _VERSION, PAGE, 0, root, 0, free, self._next, number)
             page = _PageHead.pack(number, _META, 0, 0) + meta + _fnv(meta).to_bytes(8, "little")
             self._file.seek(number * PAGE)
             self._file.write(page)
@@ -146,10 +145,7 @@ class DatabaseReader:
         if len(head) < _Bucket.size:
             raise self._damaged("a bucket has no root")
         root, _ = _Bucket.unpack_from(head)
-        if root:
-            yield from self._walk(root, 0)
-        else:
-            yield from self._elements(head[_Bucket.size :])
+        yield from self._walk(root, 0) if root else self._elements(head[_Bucket.size :])
 
     def _meta(self, at: int) -> tuple[int, int, int] | None:
         """Transaction, size of a page and root page of the meta page that begins at `at`."""

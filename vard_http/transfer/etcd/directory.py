@@ -85,7 +85,9 @@ def _read(data_dir: Path, files: Sequence[Path], part: V3) -> Content:
             f"the log of etcd ends at entry {last.index}, but {wal.state.commit} were committed;"
             " use another member's directory"
         )
-    if _is_empty(store) and part.store.revisions.revision == FIRST_REVISION:
+    tops = map(store.peek, (b"/1", b"/2/users", b"/2/roles"))
+    has_v2 = any(isinstance(top, Directory) and top.children for top in tops)
+    if not has_v2 and part.store.revisions.revision == FIRST_REVISION:
         raise TransferError(f"{data_dir} holds no keys")
     notes = _notes(store, wal.member.node, last, wal.state.commit) + without_costly_hashes(part)
     later = list(ServerMachine((part,)).freeze_later())
@@ -132,13 +134,6 @@ def without_costly_hashes(part: V3) -> list[str]:
             names.add(user.name)
     reset = "; for root `vard-http backup --data-dir DIR --reset-root FILE` does"
     return [left_out(names) + reset * ("root" in names)] if names else []
-
-
-def _is_empty(store: Store) -> bool:
-    return not any(
-        isinstance(found := store.peek(path), Directory) and found.children
-        for path in (b"/1", b"/2/users", b"/2/roles")
-    )
 
 
 def _lock(file: BinaryIO) -> None:

@@ -84,9 +84,7 @@ def _times(read: Sequence[object]) -> list[int]:
 
     Behind the last one it is a request's own expiry, for which no TTL is shown, or that SYNC's.
     """
-    requests = [
-        request if isinstance(request, pb.EtcdRequest) else pb.EtcdRequest() for request in read
-    ]
+    requests = [one if isinstance(one, pb.EtcdRequest) else pb.EtcdRequest() for one in read]
     following, times, latest = 0, [], max((one.time for one in requests), default=0)
     for request in reversed(requests):
         following = request.time or following
@@ -153,9 +151,8 @@ def _change(store: Store, change: pb.ConfChange) -> None:
     if member in cluster.removed or refused or kind not in (_ADD, _REMOVE, _UPDATE, _LEARN):
         return
     reason = encode_reason(Reason(tuple(urls)))
-    bookkeeping.apply_change(
-        store, Change("remove" if kind == _REMOVE else "update", member, reason)
-    )
+    made = Change("remove" if kind == _REMOVE else "update", member, reason)
+    bookkeeping.apply_change(store, made)
 
 
 def _unknown(entry: pb.EtcdEntry, why: str) -> TransferError:

@@ -142,16 +142,14 @@ def _directory(top: _Node) -> Directory:
             if child.children is None:
                 directory.children[name.encode()] = node
             else:
-                below = Directory(node, {}, 0)
-                directory.children[name.encode()] = below
+                below = directory.children[name.encode()] = Directory(node, {}, 0)
                 waiting.append((child, below))
     return root
 
 
 def _own(stored: _Node) -> Node:
     value = stored.value.encode() if stored.children is None else None
-    expires = _expires(stored.expire_time)
-    return Node(value, stored.modified_index, stored.created_index, expires)
+    return Node(value, stored.modified_index, stored.created_index, _expires(stored.expire_time))
 
 
 def _read_event(event: _Event) -> Event:
@@ -172,8 +170,7 @@ def _read_event(event: _Event) -> Event:
 
 def _as_node(shown: _Shown) -> Node:
     value = None if shown.dir else (shown.value or "").encode()
-    expires = _expires(shown.expiration)
-    return Node(value, shown.modified_index, shown.created_index, expires)
+    return Node(value, shown.modified_index, shown.created_index, _expires(shown.expiration))
 
 
 def _time_of(*nodes: _Shown | None) -> int:
