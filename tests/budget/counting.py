@@ -16,10 +16,11 @@ import hpack
 
 from tests.harness.wire import FORM, request_bytes
 from tests.unit.api.support import Client, make_service, running_node, site_of
+from tests.unit.mvcc.test_swaps import swap
 from tests.unit.node.support import until
 from tests.unit.v3.support import Client as V3Client
 from tests.unit.v3.support import headers, message, server_of
-from vard_http.etcdpb.messages import PutRequest, RangeRequest
+from vard_http.etcdpb.messages import Compare, PutRequest, RangeRequest
 from vard_http.etcdpb.protobuf import Message
 from vard_http.node import ServerReplica
 from vard_http.raft import Settings
@@ -62,6 +63,7 @@ SCRIPTS: Final = {
 V3_SCRIPTS: Final[dict[str, tuple[str, Message]]] = {
     "gRPC Put, 64 at once": ("Put", PutRequest(key=b"k", value=bytes(100))),
     "gRPC Range, 64 at once": ("Range", RangeRequest(key=b"k", serializable=True)),
+    "gRPC Txn, 64 at once": ("Txn", swap(b"k", bytes(100), Compare(key=b"none"), reads=True)),
 }
 """Each call has a deadline of its own."""
 
