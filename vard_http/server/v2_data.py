@@ -5,7 +5,7 @@ import contextlib
 import time
 from collections.abc import AsyncIterator
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from vard_http.api import MemberBackend
 from vard_http.client import ClientError
@@ -18,6 +18,7 @@ from vard_http.gateway.users import UsersService
 from vard_http.node import ReplicaError, ServerReplica, StartError, outcome_of
 from vard_http.store import Command, Create, Delete, Directory, Node, Store, StoreError
 from vard_http.v3.api import V3Api
+from vard_http.wire.answers import Answer
 
 T = TypeVar("T")
 
@@ -34,18 +35,18 @@ class OwnV3:
     """Set once it is made, before the first request."""
 
     async def call(self, call: Call[T]) -> T:
-        status, _, body, _ = await self._ask(call.request)
-        return call.read(Response(status, {}, body))
+        answer = await self._ask(call.request)
+        return call.read(Response(answer.status, {}, bytes(answer.body)))
 
     async def stream(self, request: Request) -> AsyncIterator[bytes]:
         """What is answered, piece by piece. Raises ClientError."""
-        _, _, body, lines = await self._ask(request)
-        if lines is None:
-            raise ClientError(body.decode())
-        async for line in lines:
+        answer = await self._ask(request)
+        if answer.lines is None:
+            raise ClientError(answer.body.decode())
+        async for line in answer.lines:
             yield line
 
-    async def _ask(self, request: Request) -> Any:
+    async def _ask(self, request: Request) -> Answer:
         path = request.target.removeprefix("/v3/")
         return await self.api.ask(path, request.body or b"", request.token or "")
 

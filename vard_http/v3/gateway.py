@@ -73,7 +73,11 @@ async def carry_out(
         return refused(StatusError(code, str(error)))
     try:
         method.handle(call, request)
-        message = await asyncio.wait_for(call.answered, seconds)
+        if seconds is None:
+            message = await call.answered
+        else:
+            async with asyncio.timeout(seconds):
+                message = await call.answered
     except TimeoutError:
         return refused(StatusError(errors.DEADLINE_EXCEEDED, "context deadline exceeded"))
     except StatusError as error:
