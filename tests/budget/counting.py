@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-import sqlite3
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -24,6 +24,7 @@ from vard_http.etcdpb.messages import Compare, PutRequest, RangeRequest
 from vard_http.etcdpb.protobuf import Message
 from vard_http.node import ServerReplica
 from vard_http.raft import Settings
+from vard_http.storage import Storage
 from vard_http.wire import Site
 from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, HEADERS, WINDOW_UPDATE, frame
 
@@ -91,7 +92,7 @@ async def _count(node: ServerReplica, site: Site, script: Script) -> Counts:
     await _round(clients, script)
     rounds = []
     for _ in range(REQUESTS // script.connections):
-        with _counted_statements(node.storage._database._connection) as sql, _calls() as calls:
+        with _counted_statements(node.storage) as sql, _calls() as calls:
             await _round(clients, script)
         rounds.append((calls[0] / script.connections, sql[0] / script.connections))
     # The least: what time makes due in between depends on how busy the machine is.
@@ -147,17 +148,23 @@ def _calls() -> Iterator[list[int]]:
 
 
 @contextmanager
-def _counted_statements(connection: sqlite3.Connection) -> Iterator[list[int]]:
-    counted = [0]
+def _counted_statements(storage: Storage) -> Iterator[list[int]]:
+    """Only the storage's thread may set a trace: beside a statement, that would wait for ever."""
+    counted, trace = [0], storage._database._connection.set_trace_callback
 
     def note(statement: str) -> None:
         counted[0] += 1
 
-    connection.set_trace_callback(note)
+    def trace_by(callback: Callable[[str], None] | None) -> None:
+        done = threading.Event()
+        storage.worker.run(lambda: trace(callback), lambda _: done.set())
+        done.wait()
+
+    trace_by(note)
     try:
         yield counted
     finally:
-        connection.set_trace_callback(None)
+        trace_by(None)
 
 
 def read_budget() -> dict[str, Counts]:
