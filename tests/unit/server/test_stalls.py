@@ -6,31 +6,38 @@ import asyncio
 import time
 from types import FunctionType
 
-from vard_http.server.stalls import BEAT_SECONDS, NO_CODE, STALL_SECONDS, Stalls
+from tests.unit.node.support import until
+from vard_http.server.stalls import BEAT_SECONDS, NO_CODE, Stalls
+
+HOUR = 3600
+"""What a stall of these tests seems to take: none that a busy machine adds is longer."""
 
 
 def stand_still(stalls: Stalls, deadline: float) -> None:
     while not stalls._place and time.monotonic() < deadline:
         time.sleep(0.01)
-    time.sleep(BEAT_SECONDS)
+    stalls._beat -= HOUR
+
+
+async def noted(stalls: Stalls) -> None:
+    await until(lambda: stalls.longest >= HOUR - BEAT_SECONDS)
 
 
 def test_the_longest_stall_is_told_with_the_line_where_the_loop_stood() -> None:
     stalls = Stalls()
     ours = FunctionType(
         stand_still.__code__,
-        {"__name__": "vard_http.example", "time": time, "BEAT_SECONDS": BEAT_SECONDS},
+        {"__name__": "vard_http.example", "time": time, "HOUR": HOUR},
     )
 
     async def run() -> None:
         watching = asyncio.ensure_future(stalls.watch())
         await asyncio.sleep(0)
         ours(stalls, time.monotonic() + 60)
-        await asyncio.sleep(2 * BEAT_SECONDS)
+        await noted(stalls)
         watching.cancel()
 
     asyncio.run(run())
-    assert stalls.longest > STALL_SECONDS
     module, line = stalls.longest_at.split(":")
     assert (module, line.split()[1]) == ("vard_http.example", "stand_still")
     (metric,) = stalls.metrics()
@@ -45,8 +52,8 @@ def test_a_process_that_did_not_run_is_not_blamed_on_our_code() -> None:
     async def run() -> None:
         watching = asyncio.ensure_future(stalls.watch())
         await asyncio.sleep(0)
-        stalls._beat -= 10
-        await asyncio.sleep(2 * BEAT_SECONDS)
+        stalls._beat -= HOUR
+        await noted(stalls)
         watching.cancel()
 
     asyncio.run(run())
