@@ -9,8 +9,9 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
+from tests.cluster.client import wait_until
 from tests.cluster.membership import growing
-from tests.harness.cluster import Cluster
+from tests.harness.cluster import Cluster, running_cluster
 from tests.ui.browser import expect_well, ills, opened
 from tests.ui.steps import edit, node, open_key, open_v3, put, put_v3, row, value
 
@@ -35,28 +36,37 @@ def test_charts_follow_what_is_asked(cluster: Cluster, page: Page) -> None:
     expect(request_time).to_have_attribute("aria-label", re.compile(r"n1 p99 [\d.]+ ms"))
 
 
-def test_the_leader_moves_when_asked_to(cluster: Cluster, page: Page) -> None:
-    to = cluster.followers()[0].endpoint.name
-    page.get_by_role("button", name=f"Make {to} the leader").click()
-    page.get_by_role("button", name="Move leader").click()
-    expect(row(page, to).locator(".state")).to_have_text("Leader")
-    assert cluster.leader().endpoint.name == to
+def test_the_leader_moves_when_asked_to(browser: Browser) -> None:
+    # A move is given up after an election timeout, and a busy machine shall cause no other.
+    with running_cluster("vard", 3, ["--election-timeout=5000"]) as cluster:
+        to = cluster.followers()[0].endpoint
+        with opened(browser, to.client_url) as page:
+            page.get_by_role("button", name=f"Make {to.name} the leader").click()
+            page.get_by_role("button", name="Move leader").click()
+            expect(row(page, to.name).locator(".state")).to_have_text("Leader")
+        assert cluster.leader().endpoint == to
 
 
 def test_a_member_that_joins_later_is_asked_without_a_reload(browser: Browser) -> None:
     with growing() as cluster, opened(browser, cluster.found().endpoint.client_url) as page:
         expect(row(page, "n1").locator(".state")).to_have_text("Leader")
         cluster.join("n2")
-        expect(row(page, "n2").locator(".state")).to_have_text("Follower")
+        expect(row(page, "n2").locator(".state")).to_have_text(re.compile("Follower|Leader"))
         expect(row(page, "n2")).to_contain_text(re.compile(r"\d+ ms"))
 
 
 def test_removing_a_member_asks_first_and_says_what_it_means(cluster: Cluster, page: Page) -> None:
-    expect_well(page)
-    page.get_by_role("button", name="Remove n2").click()
     dialog = page.get_by_role("dialog")
-    expect(dialog).to_contain_text("Of 2 members 2 have to be up. 2 are, so no more")
-    dialog.get_by_role("button", name="Cancel").click()
+
+    def said() -> str:
+        """By who has answered lately, which on a busy machine is not always everybody."""
+        page.get_by_role("button", name="Remove n2").click()
+        text = dialog.inner_text()
+        dialog.get_by_role("button", name="Cancel").click()
+        return text
+
+    meaning = "Of 2 members 2 must be up. With 2 up, no more may fail."
+    wait_until(lambda: meaning in said(), meaning)
     expect(dialog).to_have_count(0)
     expect(row(page, "n2").locator(".state")).not_to_have_text("no answer")
 

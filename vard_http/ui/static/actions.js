@@ -8,7 +8,7 @@ const majority = (n) => Math.floor(n / 2) + 1;
 const count = (n, one) => `${n} ${n === 1 ? one : `${one}s`}`;
 
 // What the cluster can bear with `voters`, of whom `alive` answer.
-const bears = (voters, alive) => `Of ${count(voters, "member")} ${majority(voters)} have to be up. ${alive >= majority(voters) ? `${alive} are, so ${alive - majority(voters) || "no"} more may fail.` : `Only ${alive} are: the cluster would stop taking writes.`}`;
+const bears = (voters, alive) => `Of ${count(voters, "member")} ${majority(voters)} must be up. ${alive >= majority(voters) ? `With ${alive} up, ${alive - majority(voters) || "no"} more may fail.` : `With only ${alive} up, the cluster would stop taking writes.`}`;
 
 async function attempt(cluster, what, send) {
 	try {
