@@ -7,6 +7,7 @@ import socket
 import tempfile
 import threading
 import time
+from abc import ABC, abstractmethod
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -16,7 +17,7 @@ from loadtest.figures import percentile
 _BLOCK = b"\0" * 4096
 
 
-class _Probe:
+class _Probe(ABC):
     def __init__(self) -> None:
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -34,8 +35,9 @@ class _Probe:
         self._stop.set()
         self._thread.join()
 
+    @abstractmethod
     def _run(self) -> None:
-        raise NotImplementedError
+        """Measure until `_stop` is set."""
 
 
 class FsyncProbe(_Probe):

@@ -7,6 +7,7 @@ import asyncio
 import random
 import sys
 import tempfile
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -70,9 +71,8 @@ def describe(report: Report) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _counts(counts: object) -> str:
-    items = dict(counts).items()  # type: ignore[call-overload]
-    return ", ".join(f"{name} {count}" for name, count in sorted(items)) or "none"
+def _counts(counts: Mapping[str, int]) -> str:
+    return ", ".join(f"{name} {count}" for name, count in sorted(counts.items())) or "none"
 
 
 if __name__ == "__main__":

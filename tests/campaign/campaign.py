@@ -40,6 +40,8 @@ class Plan(Struct, frozen=True):
     clients: int = 6
     pause: float = 0.02
     quorum_reads: bool = True
+    least_faults: int = 0
+    """It goes on beyond its `seconds` until so many have come."""
 
 
 class Report(Struct):
@@ -120,9 +122,10 @@ async def _battle(plan: Plan, field: Field, nemesis: Nemesis, sites: Sites) -> l
     havoc = asyncio.ensure_future(nemesis.run(no_more_faults))
     trouble: list[str] = []
     try:
-        await asyncio.wait(
-            {havoc, *working, *watching}, timeout=plan.seconds, return_when=asyncio.FIRST_EXCEPTION
-        )
+        tasks, seconds = {havoc, *working, *watching}, plan.seconds
+        while seconds:
+            ended, _ = await asyncio.wait(tasks, timeout=seconds, return_when="FIRST_EXCEPTION")
+            seconds = 0 if ended or nemesis.counts.total() >= plan.least_faults else 1
         no_more_faults.set()
         try:
             await havoc

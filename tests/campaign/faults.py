@@ -8,6 +8,7 @@ import errno
 import resource
 import signal
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from typing import Final
 
@@ -25,20 +26,20 @@ CATCH_UP_SECONDS: Final = 60.0
 FIVE_MB: Final = {"value": "x" * 5_000_000}
 
 
-class Fault:
+class Fault(ABC):
     """One fault, used once. `needs_shim` faults are left out without a C compiler."""
 
     needs_shim = False
     alone = False
     """Whether links have to be whole while it lasts."""
 
+    @abstractmethod
     async def inject(self, field: Field) -> str:
         """Returns what was done, for the timeline; empty if it could not be done now."""
-        raise NotImplementedError
 
+    @abstractmethod
     async def heal(self, field: Field) -> str:
         """Returns what was done."""
-        raise NotImplementedError
 
 
 class OnOne(Fault):
@@ -54,8 +55,9 @@ class OnOne(Fault):
         self.target = leader or field.chance.choice(candidates)
         return await self.strike(field)
 
+    @abstractmethod
     async def strike(self, field: Field) -> str:
-        raise NotImplementedError
+        """As `inject`, upon the target."""
 
 
 class Kill(OnOne):
@@ -136,9 +138,9 @@ class ShimFault(OnOne):
     needs_shim = True
     deadly = False
 
+    @abstractmethod
     def settings(self, field: Field) -> tuple[str, Mapping[str, int]]:
         """What it is, and the shim's settings that make it."""
-        raise NotImplementedError
 
     async def strike(self, field: Field) -> str:
         if self.deadly:

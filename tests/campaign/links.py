@@ -12,7 +12,7 @@ import asyncio
 import contextlib
 import random
 import re
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
 from typing import Final
 
 import msgspec
@@ -174,9 +174,9 @@ async def _bytes(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
         await writer.drain()
 
 
-async def _first(*work: object) -> None:
+async def _first(*work: Awaitable[object]) -> None:
     """Run all, and stop the others when the first has ended."""
-    tasks = [asyncio.ensure_future(each) for each in work]  # type: ignore[call-overload]
+    tasks = [asyncio.ensure_future(each) for each in work]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         for task in done:

@@ -122,21 +122,19 @@ def _short(content: tuple[str, int] | None) -> str:
     return "absent" if content is None else f"{content[0][:12]!r} at {content[1]}"
 
 
-async def cut_power(
-    cuts: int, seed: int, library: Path, *, lies: bool = False, seconds: float = float("inf")
-) -> PowerCuts:
-    """Cut the power of one member `cuts` times, or until the time is over.
+async def cut_power(cuts: int, seed: int, library: Path, *, lies: bool = False) -> PowerCuts:
+    """Cut the power of one member `cuts` times.
 
     With `lies` its disk says that it has synced and has not: then acknowledged writes get lost.
     """
     chance = random.Random(seed)
     [member] = found(1, library, ["--snapshot-count=100"])
-    result, deadline = PowerCuts(), time.monotonic() + seconds
+    result = PowerCuts()
     try:
         assert member.shim is not None
         member.shim.set(journal=1, sync_lies=int(lies))
         writers = [Writer(number, member, chance) for number in range(CLIENTS)]
-        while result.cuts < cuts and time.monotonic() < deadline and not result.violations:
+        while result.cuts < cuts and not result.violations:
             await _one(member, writers, chance, result)
         if not result.violations:
             await _start(member, writers, result)

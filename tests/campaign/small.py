@@ -16,5 +16,5 @@ if __name__ == "__main__":
     codec.MAX_FRAME = 11 << 20
     outbound.BUFFER_BYTES = 16 << 10
     log.BATCH_BYTES = 1 << 10
-    snapshotting.LOG_BYTES = 1 << 20  # type: ignore[misc]
+    snapshotting.LOG_BYTES = 1 << 20  # type: ignore[misc]  # it is Final
     sys.exit(cli.main())

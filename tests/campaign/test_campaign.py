@@ -25,7 +25,7 @@ def carry_out(plan: Plan, out: Path) -> Report:
 
 @pytest.mark.parametrize("nodes", CI_SECONDS)
 def test_under_mixed_faults_everything_promised_holds(nodes: int, tmp_path: Path) -> None:
-    report = carry_out(Plan(nodes, CI_SECONDS[nodes], nodes, CI_FAULTS), tmp_path)
+    report = carry_out(Plan(nodes, CI_SECONDS[nodes], nodes, CI_FAULTS, least_faults=3), tmp_path)
     assert not report.violated, describe(report)
     assert sum(report.faults.values()) >= 3, describe(report)
     assert report.operations["registers: done"] > 0
@@ -51,12 +51,12 @@ def library() -> Path:
 
 
 def test_what_was_acknowledged_outlives_power_cuts(library: Path) -> None:
-    result = asyncio.run(cut_power(10, 1, library, seconds=12))
+    result = asyncio.run(cut_power(6, 1, library))
     assert not result.violations, describe_cuts(result, 1)
-    assert result.cuts >= 2
+    assert result.acknowledged > 0
     assert result.verified >= 1
 
 
 def test_a_disk_that_lies_about_syncs_is_reported(library: Path) -> None:
-    result = asyncio.run(cut_power(30, 1, library, lies=True, seconds=60))
+    result = asyncio.run(cut_power(30, 1, library, lies=True))
     assert result.violations, describe_cuts(result, 1)

@@ -6,6 +6,7 @@ import asyncio
 import random
 import re
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -49,7 +50,7 @@ class Site(Struct):
         return time.monotonic() - self.started
 
 
-class Client:
+class Client(ABC):
     """Speaks to one member at a time, and to another after trouble or at random."""
 
     def __init__(self, name: str, site: Site, seed: int) -> None:
@@ -73,9 +74,9 @@ class Client:
             await asyncio.sleep(self.chance.random() * 2 * self.site.pause)
         self.connection.close()
 
+    @abstractmethod
     async def work(self) -> None:
         """One operation."""
-        raise NotImplementedError
 
     def move(self) -> None:
         """Go to another member."""

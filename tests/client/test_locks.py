@@ -37,7 +37,7 @@ def test_the_next_holds_after_the_holder_was_killed(server: Server) -> None:
         lock = client.lock("killed", ttl=2)
         assert not lock.acquire(timeout=2.5)  # it is being refreshed
         holder.send_signal(signal.SIGKILL)
-        assert lock.acquire(timeout=10)
+        assert lock.acquire(timeout=PATIENCE)
         assert lock.held
         assert lock.fencing_index > theirs
         lock.release()
@@ -66,7 +66,7 @@ def test_one_after_the_other_holds(server: Server) -> None:
 def test_a_lock_whose_key_is_deleted_is_lost(server: Server) -> None:
     with Client(server.endpoint.client_url) as client, client.lock("lost", ttl=1) as lock:
         client.delete(lock.key)
-        assert lock.lost.wait(5)
+        assert lock.lost.wait(PATIENCE)
         assert not lock.held
         assert "deleted" in lock.reason
 

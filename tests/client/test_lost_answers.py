@@ -10,6 +10,7 @@ import pytest
 
 from tests.client.clients import Manner, opened
 from tests.client.cutting_proxy import CuttingProxy, cutting_proxy
+from tests.harness.patience import PATIENCE
 from tests.harness.ports import lease_port
 from tests.harness.processes import Server, start_server
 from vard_http.client import AsyncClient, Client, ClusterUnavailable, OutcomeUnknown
@@ -76,7 +77,7 @@ def test_a_connection_that_was_closed_meanwhile_is_not_written_to(proxy: Cutting
         for value in "abc":
             proxy.closed.clear()
             client.set("k", value)
-            assert proxy.closed.wait(5)
+            assert proxy.closed.wait(PATIENCE)
     assert proxy.seen == ["PUT"] * 3
 
 
@@ -115,7 +116,7 @@ async def test_nor_is_one_that_the_event_loop_had_no_time_to_see_closed(
         for value in "abc":
             proxy.closed.clear()
             await client.set("k", value)
-            assert proxy.closed.wait(5)  # the loop stands still meanwhile
+            assert proxy.closed.wait(PATIENCE)  # the loop stands still meanwhile
     assert proxy.seen == ["PUT"] * 3
 
 

@@ -11,6 +11,7 @@ import etcd
 import etcd.auth
 import pytest
 
+from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server, start_server
 
 
@@ -180,8 +181,8 @@ def test_a_ttl_is_told_refreshed_and_taken_away(client: Any) -> None:
 def test_watches(client: Any) -> None:
     first = client.write("/w/a", "1").modifiedIndex
     client.write("/w/b", "2")
-    assert client.watch("/w", index=first, recursive=True, timeout=5).value == "1"
-    later = client.read("/w", wait=True, waitIndex=first + 1, recursive=True, timeout=5)
+    assert client.watch("/w", index=first, recursive=True, timeout=PATIENCE).value == "1"
+    later = client.read("/w", wait=True, waitIndex=first + 1, recursive=True, timeout=PATIENCE)
     assert later.value == "2"
     events = islice(client.eternal_watch("/w", index=first, recursive=True), 2)
     assert [event.value for event in events] == ["1", "2"]
@@ -191,7 +192,7 @@ def test_watches(client: Any) -> None:
 
 def test_an_expiry_ends_a_watch(client: Any) -> None:
     written = client.write("/w", "1", ttl=1)
-    event = client.watch("/w", index=written.modifiedIndex + 1, timeout=10)
+    event = client.watch("/w", index=written.modifiedIndex + 1, timeout=PATIENCE)
     assert event.action == "expire"
 
 
@@ -200,7 +201,7 @@ def test_an_index_that_history_has_lost(client: Any) -> None:
     for number in range(1001):
         client.write("/w", number)
     with pytest.raises(etcd.EtcdEventIndexCleared):
-        client.watch("/w", index=first, timeout=5)
+        client.watch("/w", index=first, timeout=PATIENCE)
 
 
 def test_a_lock_has_one_holder_and_passes_on(client: Any, server: Server) -> None:
@@ -241,7 +242,7 @@ def test_a_lock_that_ends_while_it_is_waited_for(client: Any, server: Server) ->
     client.delete(theirs.lock_key)
     # What acquire() goes on to, when it waits.
     with pytest.raises(etcd.EtcdLockExpired):
-        theirs._acquired(timeout=5)
+        theirs._acquired(timeout=PATIENCE)
     mine.release()
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.cluster import running_cluster
+from tests.harness.patience import PATIENCE
 from tests.harness.ports import lease_port
 from tests.harness.processes import EtcdMissing, Server, StartFailed, start_server
 from tests.harness.wire import FORM, Deadline
@@ -98,7 +99,7 @@ def test_no_server_outlives_a_killed_test_run(tmp_path: Path) -> None:
         text=True,
     )
     pid = int(run.stdout)
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + PATIENCE
     while _is_running(pid) and time.monotonic() < deadline:
         time.sleep(0.01)
     assert not _is_running(pid)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.patience import PATIENCE
 from tests.harness.stores import digest, dump, load
 from tests.known_bugs.crashes import Crashes, after_restart
 from tests.unit.node.support import make_node, new_storage, propose, put, read, settled, until
@@ -166,7 +167,7 @@ class StuckDisk:
         append = storage.append
 
         def slowly(batch: Sequence[Entry], hard_state: HardState | None) -> None:
-            self.go.wait(10)
+            self.go.wait(PATIENCE)
             append(batch, hard_state)
 
         patch.setattr(storage, "append", slowly)

@@ -169,7 +169,7 @@ async def test_v6_a_large_packet_ends_the_server() -> None:
         await one.say(2)
         await two.received.get()
         one.transport.send([(2, large)])
-        assert await asyncio.wait_for(two.received.get(), 10) == (1, large)
+        assert await asyncio.wait_for(two.received.get(), PATIENCE) == (1, large)
 
 
 async def test_v7_after_a_failed_send_nothing_is_sent_any_more() -> None:

@@ -14,11 +14,12 @@ from tests.known_bugs.crashes import values
 from tests.known_bugs.members import GET, ask, single, write
 from tests.unit.api.support import listening, make_service, running_node
 from tests.unit.node.support import (
+    CALM,
     Network,
+    lead_by_first,
     make_node,
     new_storage,
     propose,
-    settled,
     until,
 )
 from tests.unit.raft.support import entries, server, turn
@@ -155,10 +156,11 @@ async def test_vard_a_follower_that_missed_800_writes_never_catches_up(
     Here: a member that was away for some minutes would be lost to the cluster for good.
     """
     network = Network()
-    nodes = [make_node(new_storage(tmp_path / f"{me}", me, 3), network) for me in (1, 2, 3)]
-    for node in nodes:
-        node.start()
-    await settled(*nodes)
+    nodes = [
+        make_node(new_storage(tmp_path / f"{me}", me, 3), network, settings=CALM)
+        for me in (1, 2, 3)
+    ]
+    await lead_by_first(nodes)
     away = next(node for node in nodes if not node.is_leader)
     others = [node for node in nodes if node is not away]
     network.cut.add(away.me)

@@ -72,7 +72,7 @@ def test_no_click_is_lost_while_others_write(cluster: Cluster, page: Page) -> No
             page.mouse.down()
             page.wait_for_timeout(100)
             page.mouse.up()
-            expect(page.locator("h2.path")).to_have_text(f"/pressed/{name}", timeout=5000)
+            expect(page.locator("h2.path")).to_have_text(f"/pressed/{name}")
 
 
 def test_giving_up_in_a_conflict_shows_what_the_cluster_has(cluster: Cluster, page: Page) -> None:

@@ -104,7 +104,7 @@ class History:
         """Its commands are those of v2."""
 
     def apply(self, index: int, kind: str, body: bytes) -> object:
-        raise NotImplementedError
+        raise AssertionError("a write with an author is applied by the store of v2")
 
     def digest(self) -> Iterator[str]:
         """None: members may differ in how far back they go."""

@@ -9,6 +9,7 @@ import orjson
 import pytest
 from pytest_aiohttp import AiohttpClient
 
+from tests.harness.patience import PATIENCE
 from tests.harness.wire import FORM, request_bytes
 from tests.unit.api.support import Client, listening
 from tests.unit.node.support import propose, put, until
@@ -88,7 +89,7 @@ async def test_a_watch_goes_when_its_client_does(service: Service, query: str) -
 
 
 async def test_open_watches_are_cut_off_at_once_on_a_stop(service: Service) -> None:
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(PATIENCE):
         async with listening(service) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(request_bytes("GET", KEY + "?wait=true"))

@@ -11,6 +11,7 @@ from itertools import count, repeat
 import bcrypt
 import pytest
 
+from tests.harness.patience import PATIENCE
 from vard_http.api import passwords as module
 from vard_http.api.passwords import MAX_WAITING, NO_HASH, THREADS, Passwords
 from vard_http.auth import User
@@ -26,12 +27,14 @@ class Bcrypt:
     def __init__(self) -> None:
         self._checkpw = bcrypt.checkpw
         self.checks = 0
+        self.begun: list[bytes] = []
         self.gate = threading.Event()
         self.gate.set()
 
     def checkpw(self, password: bytes, stored: bytes) -> bool:
         self.checks += 1
-        self.gate.wait(5)
+        self.begun.append(password)
+        self.gate.wait(PATIENCE)
         return self._checkpw(password, stored)
 
 
@@ -142,7 +145,7 @@ async def test_a_right_password_gets_in_while_somebody_guesses(
     await asyncio.sleep(0)
     work.gate.set()
     assert await late
-    assert work.checks <= THREADS + turns + THREADS
+    assert work.begun.index(b"late") < THREADS + turns + THREADS
 
 
 async def test_many_addresses_of_one_ipv6_network_have_one_share(

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
+from tests.harness.patience import PATIENCE
 from tests.unit.node.support import KEY, make_node, propose, put, read, settled, until
 from vard_http.machine import server as machine_module
 from vard_http.machine.bookkeeping import VERSION, attributes_path
@@ -41,7 +42,7 @@ class Disk:
 
     def append(self, entries: Sequence[Entry], hard_state: HardState | None) -> None:
         self.threads.append(threading.get_ident())
-        assert self.gate.wait(5)
+        assert self.gate.wait(PATIENCE)
         if self.error is not None:
             raise self.error
         self._append(entries, hard_state)
@@ -80,7 +81,7 @@ async def test_when_the_storage_fails_nothing_is_answered_any_more(
     disk.error = StorageFailed("disk full")
     waiting: list[asyncio.Future[Any]] = [propose(node), propose(node)]
     with pytest.raises(StorageFailed, match="disk full"):
-        await asyncio.wait_for(asyncio.shield(node.finished), 5)
+        await asyncio.wait_for(asyncio.shield(node.finished), PATIENCE)
     disk.error = None
     waiting += [propose(node), read(node)]
     await asyncio.sleep(0.01)
@@ -96,7 +97,7 @@ async def test_a_bug_within_a_turn_stops_the_node(
     monkeypatch.setattr(node.machine, "apply", fail)
     waiting = propose(node)
     with pytest.raises(RuntimeError, match="a bug"):
-        await asyncio.wait_for(asyncio.shield(node.finished), 5)
+        await asyncio.wait_for(asyncio.shield(node.finished), PATIENCE)
     assert not waiting.done()
 
 
@@ -125,10 +126,12 @@ async def test_while_the_disk_hangs_requests_time_out_and_the_node_can_stop(
     disk = Disk(storage, monkeypatch)
     monkeypatch.setattr(storage_module, "CLOSE_SECONDS", 0.05)
     disk.gate.clear()
-    outcomes = await asyncio.wait_for(asyncio.gather(propose(node), propose(node), read(node)), 5)
+    outcomes = await asyncio.wait_for(
+        asyncio.gather(propose(node), propose(node), read(node)), PATIENCE
+    )
     assert [type(outcome) for outcome in outcomes] == [ReplicaError] * 3
     with capture_logs() as lines:
-        await asyncio.wait_for(node.stop(), 5)
+        await asyncio.wait_for(node.stop(), PATIENCE)
     assert [line["event"] for line in lines] == ["the disk does not answer: ending without it"]
     disk.gate.set()
 

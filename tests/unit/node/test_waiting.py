@@ -28,7 +28,7 @@ def alone(tmp_path: Path, patience: float) -> ServerReplica:
 async def test_without_a_leader_proposals_and_reads_time_out(tmp_path: Path) -> None:
     node = alone(tmp_path, patience=0.03)
     node.start()
-    outcomes = await asyncio.wait_for(asyncio.gather(propose(node), read(node)), 5)
+    outcomes = await asyncio.wait_for(asyncio.gather(propose(node), read(node)), PATIENCE)
     for outcome in outcomes:
         assert isinstance(outcome, ReplicaError)
         assert outcome.cause == TIMED_OUT

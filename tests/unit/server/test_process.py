@@ -9,12 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.patience import PATIENCE
 from vard_http.server.process import keep_watchdog, notify, watchdog_seconds
 
 
 def manager(address: str) -> socket.socket:
     listening = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-    listening.settimeout(5)
+    listening.settimeout(PATIENCE)
     listening.bind(address)
     return listening
 

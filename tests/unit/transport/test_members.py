@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from tests.harness.patience import PATIENCE
 from vard_http.raft.messages import (
     NORMAL,
     AnyMessage,
@@ -136,7 +137,7 @@ async def test_a_removed_server_is_told_when_it_calls(pair: tuple[Server, Server
     one.transport.on_removed = told.set
     two.removed = frozenset({1})
     one.transport.set_peers({2: [two.url]})
-    await asyncio.wait_for(told.wait(), 5)
+    await asyncio.wait_for(told.wait(), PATIENCE)
 
 
 async def test_a_server_that_is_removed_while_connected_is_told(
@@ -150,7 +151,7 @@ async def test_a_server_that_is_removed_while_connected_is_told(
     await two.received.get()
     two.removed = frozenset({1})
     await one.say(2)
-    await asyncio.wait_for(told.wait(), 5)
+    await asyncio.wait_for(told.wait(), PATIENCE)
     assert two.received.empty()
 
 
@@ -201,6 +202,6 @@ async def test_small_messages_overtake_large_ones_which_travel_in_frames_of_thei
     await two.received.get()
     large = [AppendEntries(1, n - 1, 1, (Entry(n, 1, 0, bytes(2 << 20)),), 0) for n in range(2, 17)]
     one.transport.send([*((2, message) for message in large), (2, TimeoutNow(2))])
-    arrived = [(await asyncio.wait_for(two.received.get(), 10))[1] for _ in range(16)]
+    arrived = [(await asyncio.wait_for(two.received.get(), PATIENCE))[1] for _ in range(16)]
     assert [message for message in arrived if message != TimeoutNow(2)] == large
     assert arrived.index(TimeoutNow(2)) < 15

@@ -30,12 +30,18 @@ async def test_there_are_none_at_first(make: Make) -> None:
     assert make(1000).available() == []
 
 
-async def test_one_that_failed_rests_for_a_while(make: Make) -> None:
-    some = make(50)
+async def test_one_that_failed_rests(make: Make) -> None:
+    some = make(60_000)
     some.replace(["a", "b"])
     some.failed("a")
     assert some.available() == ["b"]
-    await asyncio.sleep(0.1)
+
+
+async def test_one_that_has_rested_is_asked_again(make: Make) -> None:
+    some = make(1)
+    some.replace(["a", "b"])
+    some.failed("a")
+    await asyncio.sleep(0.01)
     assert set(some.available()) == {"a", "b"}
 
 

@@ -13,12 +13,13 @@ from vard_http.wire.tls.server import MAX_KINDS, Rejections
 
 async def test_each_kind_is_logged_once_in_a_period(monkeypatch: pytest.MonkeyPatch) -> None:
     rejections = Rejections()
-    monkeypatch.setattr(server, "PERIOD_SECONDS", 0.1)
-    with capture_logs() as lines:
+    loop = asyncio.get_running_loop()
+    with capture_logs() as lines, monkeypatch.context() as patch:
+        patch.setattr(loop, "time", lambda: 1.0)
         for port in (1, 2, 3):
             rejections.note(("10.0.0.1", port), "why")
         rejections.note(("::1", 4), "why")
-        await asyncio.sleep(0.2)
+        patch.setattr(loop, "time", lambda: 2.0 + server.PERIOD_SECONDS)
         rejections.note(("10.0.0.1", 5), "why")
     assert [line["event"] for line in lines] == [
         'rejected connection from "10.0.0.1:1" (error "why")',
