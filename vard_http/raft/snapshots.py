@@ -15,6 +15,8 @@ def next_chunk(state: State, progress: Progress) -> InstallSnapshot | None:
     settings = state.settings
     if progress.inflight and state.now - progress.sent_at >= settings.election_timeout // 2:
         progress.go_on_from(progress.chunk)
+        if not progress.chunk and progress.snapshot and progress.snapshot.index < state.log.offset:
+            progress.become_snapshot(state.snapshot)  # the log does not follow on the old one
     if progress.snapshot is None or progress.whole or progress.paused(settings.max_inflight_bytes):
         return None
     if not progress.inflight:
@@ -35,12 +37,15 @@ def chunk_filled(progress: Progress, size: int, last: bool) -> None:
 def handle_install_snapshot(state: State, leader: int, m: InstallSnapshot) -> None:
     """Take the chunk that comes next; the caller has compared terms and noted the leader.
 
-    One is made durable at a time: others wait, for the next `Ready`.
+    One is made durable at a time: others wait in their order, each for a `Ready`.
     """
-    if state.chunk is not None:
-        if len(state.more_chunks) < MAX_INFLIGHT:
-            state.more_chunks.append((leader, m))
-        return
+    if state.chunk is None and not state.more_chunks:
+        take_chunk(state, leader, m)
+    elif len(state.more_chunks) < MAX_INFLIGHT:
+        state.more_chunks.append((leader, m))
+
+
+def take_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
     term = state.current_term
     if m.meta.index <= state.commit_index:
         state.send(leader, AppendEntriesReply(term, True, state.commit_index))
@@ -78,7 +83,7 @@ def take_waiting_chunk(state: State) -> None:
     while state.more_chunks and state.chunk is None:
         leader, m = state.more_chunks.popleft()
         if (leader, m.term) == (state.leader_id, state.current_term):
-            handle_install_snapshot(state, leader, m)
+            take_chunk(state, leader, m)
 
 
 def install(state: State, meta: msg.SnapshotMeta) -> None:

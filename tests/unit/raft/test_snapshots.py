@@ -74,6 +74,17 @@ def test_chunks_that_come_together_are_made_durable_one_by_one() -> None:
         assert ready.messages == [(2, InstallSnapshotReply(3, 5, number + 1))]
 
 
+def test_a_chunk_does_not_overtake_those_that_wait() -> None:
+    raft = server(term=3)
+    for number in (0, 1):
+        raft.step(2, chunk(number))
+    first = raft.ready()
+    assert first is not None
+    raft.persisted(first)
+    raft.step(2, chunk(2))
+    assert [ready.chunk.number for ready in turn(raft) if ready.chunk] == [1, 2]
+
+
 def test_chunks_of_two_leaders_are_not_mixed() -> None:
     """They may have cut the same state differently."""
     raft = server(term=3)
@@ -163,6 +174,22 @@ def test_after_the_first_answer_chunks_are_pipelined_up_to_a_bound_in_bytes() ->
     assert next_chunks(raft, size) == [1, 2, 3, 4]
     raft.step(2, next_chunk(3))
     assert next_chunks(raft, size) == [5, 6]
+
+
+@pytest.mark.parametrize(("taken", "keep", "index"), [(0, 0, 6), (0, 1, 5), (1, 0, 5)])
+def test_a_snapshot_that_the_log_has_left_behind_gives_way_unless_it_is_being_taken(
+    taken: int, keep: int, index: int
+) -> None:
+    raft = sending()
+    next_chunks(raft)
+    if taken:
+        raft.step(2, next_chunk(taken))
+    raft.step(3, AppendEntriesReply(raft.term, True, 6))
+    next_chunks(raft)
+    raft.snapshot_taken(raft.applied_position(), keep)
+    raft.tick(raft.state.now + raft.state.settings.election_timeout // 2)
+    (message,) = said_to(raft, 2, InstallSnapshot)
+    assert (message.meta.index, message.chunk) == (index, taken)
 
 
 def test_nothing_is_sent_after_the_last_chunk() -> None:
