@@ -244,6 +244,8 @@ class KeptRevisions:
     def settle(self) -> None:
         while self.due:
             self.write_slice()
+            if self._database.checkpoint_due:
+                self._database.checkpoint()
 
     def write_slice(self) -> None:
         """Write some of what waits by itself, without an append of the log."""

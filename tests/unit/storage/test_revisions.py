@@ -59,6 +59,16 @@ def test_rows_are_the_same_written_or_waiting(opened: Database) -> None:
     assert kept.first_of(502) == 1000
 
 
+def test_rows_of_a_whole_snapshot_do_not_pile_up_in_the_wal(
+    opened: Database, tmp_path: Path
+) -> None:
+    kept = KeptRevisions(opened, CACHE, Worker())
+    for number in range(1, 10):
+        kept.add([row(number, number, size=1 << 20)])
+        kept.settle()
+    assert (tmp_path / "vard.db-wal").stat().st_size < 5 << 20
+
+
 def test_dropped_rows_are_gone_and_the_others_found(opened: Database) -> None:
     kept = KeptRevisions(opened, CACHE, Worker())
     for number in range(1, 101):
