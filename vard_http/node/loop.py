@@ -169,7 +169,7 @@ class TurnLoop:
             self._next_round_trips = now + ROUND_TRIP_EVERY
             replica.metrics.note_round_trips(replica.transport.peers)
             replica.quota.look()
-            self.execution.sending.look(now)
+            self._snapshotting.sending.look(now)
         if replica.reads:
             for context in replica.reads.ask(now, now - READ_RETRY_SECONDS):
                 raft.read_index(context)

@@ -22,7 +22,7 @@ from typing import Final
 import msgspec
 
 from vard_http.machine import Machine
-from vard_http.raft import SnapshotMeta
+from vard_http.raft import Raft, SnapshotMeta
 from vard_http.storage import Storage
 
 PATIENCE_SECONDS: Final = 60.0
@@ -95,6 +95,13 @@ class Sending:
     def _is_whole(self, last: bytes) -> bool:
         """Whether nothing follows on the last stored chunk."""
         return self._machine.is_kept(last) or next(self._machine.freeze_kept(), None) is None
+
+    def lacking(self, raft: Raft, index: int) -> int:
+        """How many entries up to `index` those need who have lately taken a chunk."""
+        taken = {to: one.index for to, one in self._transfers.items() if one.end > 1}
+        known = raft.state.progress
+        has = (max(taken[to], known[to].match_index) for to in taken.keys() & known)
+        return index - min([index, *has])
 
     def look(self, now: float) -> None:
         """Let go of what nobody has taken a new chunk of for long."""

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 import structlog
 
 from vard_http.machine import Machine
+from vard_http.node.sending import Sending
 from vard_http.storage import SnapshotWriter, StorageError
 
 if TYPE_CHECKING:
@@ -18,10 +19,13 @@ CATCH_UP_ENTRIES: Final = 5000
 """Entries before a snapshot that stay for followers that are a little behind (as in etcd)."""
 
 LOG_BYTES: Final = 32 << 20
-"""So much more log than a snapshot takes makes one due; twice that stays before one."""
+"""So much more log than a snapshot takes makes one due; as much stays before one."""
+
+SENDING_LOG_BYTES: Final = 256 << 20
+"""For a follower that is being sent a snapshot: without what follows on it, it needs the next."""
 
 SHORT_LOG_BYTES: Final = 8 << 20
-"""For both, while the disk is short of space."""
+"""For all three, while the disk is short of space."""
 
 LOOK_BYTES: Final = 1 << 20
 """After so much log the disk is looked at again."""
@@ -40,9 +44,10 @@ class Snapshotting:
         self._metrics, self._quota = replica.metrics, replica.quota
         self._count = replica.settings.snapshot_count
         self._catch_up = replica.settings.catch_up_entries
+        self.sending = Sending(replica.storage, replica.machine)
         self._covered = 0
         """Of storage's `appended_bytes`: those that the last snapshot has made needless."""
-        self._kept = 2 * LOG_BYTES
+        self._kept = LOG_BYTES
         """At most so much of the log stayed before the last snapshot."""
         self._received = False
         """Whether the last one is a leader's: it also has what our machine keeps by itself."""
@@ -139,8 +144,10 @@ class Snapshotting:
         self._writer = None
         self._received = False
         self._covered = appended
-        self._kept = SHORT_LOG_BYTES if self._quota.short else 2 * LOG_BYTES
-        keep = self._storage.entries_within(self._kept, meta.index, self._catch_up)
+        lacking = self.sending.lacking(self._raft, meta.index)
+        most = SENDING_LOG_BYTES if lacking else LOG_BYTES
+        self._kept = SHORT_LOG_BYTES if self._quota.short else most
+        keep = self._storage.entries_within(self._kept, meta.index, max(lacking, self._catch_up))
         self._raft.snapshot_taken(meta, keep)
         self._metrics.snapshot_save.observe(time.perf_counter() - started)
         log.info("snapshot taken", index=meta.index)

@@ -30,7 +30,6 @@ import structlog
 from vard_http.machine import REQUEST_NUMBER_BYTES, UNFINISHED
 from vard_http.node.measures import Metrics
 from vard_http.node.proposing import answer
-from vard_http.node.sending import Sending
 from vard_http.raft import CONFIGURATION, NORMAL, Raft, Ready, decode_data
 from vard_http.raft.messages import AnyMessage, Entry, InstallSnapshot, ReadState, SnapshotMeta
 from vard_http.storage import Storage
@@ -117,7 +116,6 @@ class Execution:
         self.applied = applied
         self.behind: deque[Entry] = deque()
         """Entries that the machine does not have yet: it has a long command in hand."""
-        self.sending = Sending(replica.storage, replica.machine)
         self._replica = replica
         self._machine = replica.machine
         self._snapshotting = snapshotting
@@ -140,7 +138,7 @@ class Execution:
         if type(message) is not InstallSnapshot:
             return message
         now = self._replica.clock.monotonic()
-        chunk = self.sending.chunk(to, message.meta, message.chunk, now)
+        chunk = self._snapshotting.sending.chunk(to, message.meta, message.chunk, now)
         if chunk is None:
             self._replica.raft.send_anew(to)
             return None

@@ -227,6 +227,56 @@ async def test_one_that_was_away_too_long_gets_a_snapshot(tmp_path: Path) -> Non
     storage.close()
 
 
+class Narrow(Network):
+    """Of a snapshot only so many `chunks` arrive."""
+
+    chunks = 0
+
+    def _arrive(self, source: int, target: int, message: AnyMessage) -> None:
+        if not isinstance(message, InstallSnapshot) or message.chunk < self.chunks:
+            super()._arrive(source, target, message)
+
+
+@pytest.mark.parametrize(
+    ("chunks", "size", "stays"),
+    [(1, 10, True), (1, 10_000, False), (0, 10, False)],
+    ids=["stays", "goes beyond a bound", "goes if the follower is silent"],
+)
+async def test_the_log_after_a_snapshot_that_is_being_sent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chunks: int, size: int, stays: bool
+) -> None:
+    monkeypatch.setattr(snapshotting, "SENDING_LOG_BYTES", 100_000)
+    network = Narrow()
+    network.chunks = chunks
+    nodes = [
+        make_node(
+            new_storage(tmp_path / f"{me}", me, 3),
+            network,
+            settings=CALM,
+            snapshot_count=20,
+            catch_up_entries=5,
+        )
+        for me in (1, 2, 3)
+    ]
+    await lead_by_first(nodes)
+    lost, _, leader = sorted(nodes, key=lambda node: node.is_leader)
+    state = leader.raft.state
+    network.cut.add(lost.me)
+    while state.log.offset < 30:
+        await propose(leader)
+    network.cut.clear()
+    progress = state.progress[lost.me]
+    await until(lambda: progress.mode == "snapshot" and progress.chunk_end > chunks)
+    sent = min(leader.raft.snapshots_in_use())
+    while state.snapshot.index < sent + 40:
+        await propose(leader, put(b"v" * size))
+    assert (state.log.offset <= sent) == stays
+    network.chunks = 1000
+    await until(lambda: same(nodes))
+    for node in nodes:
+        await node.stop()
+
+
 async def test_a_snapshot_is_made_in_slices_while_writes_go_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
