@@ -70,11 +70,10 @@ class Leases:
 
     def move(self, key: bytes, old: int, new: int) -> None:
         """Take `key` from lease `old` to lease `new`; 0 is none."""
-        if old != new:
-            if old and (lease := self._leases.get(old)) is not None:
-                lease.keys.discard(key)
-            if new:
-                self._leases[new].keys.add(key)
+        if old and (lease := self._leases.get(old)) is not None:
+            lease.keys.discard(key)
+        if new:
+            self._leases[new].keys.add(key)
 
 
 class Deadlines:

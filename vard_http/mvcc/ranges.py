@@ -1,7 +1,7 @@
 """Reading keys: which, in what order, how many (contract 3.3)."""
 
 import enum
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from heapq import merge
 from itertools import chain, islice
 from typing import Any, Final
@@ -90,7 +90,7 @@ def read_in_slices(
         seen += len(stamps)
         if enough is not None:
             del stamps[enough - found :]
-        while (kvs := _kvs(revisions, stamps)) is None:
+        while (kvs := revisions.kvs(stamps)) is None:
             yield Pause.BUSY
             revisions.check(revision)
         if filtered:
@@ -109,14 +109,6 @@ def read_in_slices(
         kvs += map(without_value, part) if request.keys_only else part
     count = seen if count is None else count
     yield pb.RangeResponse(header=header, kvs=kvs, more=0 < limit < found, count=count)
-
-
-def _kvs(revisions: Revisions, stamps: Sequence[int]) -> list[bytes] | None:
-    """What is read, unless that is Busy."""
-    try:
-        return [revisions.kv(stamp) for stamp in stamps]
-    except Busy:
-        return None
 
 
 def _is_filtered(request: pb.RangeRequest) -> bool:

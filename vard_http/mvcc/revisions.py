@@ -133,6 +133,12 @@ class Revisions:
         """The encoded KeyValue of a change."""
         return self.rows.kv(stamp >> 1 & _NUMBER_MASK)
 
+    def kvs(self, stamps: Sequence[int]) -> list[bytes] | None:
+        """Those of several, unless that is Busy."""
+        with contextlib.suppress(Busy):
+            return [*map(self.kv, stamps)]
+        return None
+
     def newest(self, item: Item) -> bytes:
         """The encoded KeyValue of a living key."""
         return self.rows.kv(item.last >> 1 & _NUMBER_MASK)
@@ -189,16 +195,11 @@ class Revisions:
                 first = max(0, bisect_left(stamps, compacted) - 1)
                 for stamp in stamps[first : bisect_left(stamps, end)]:
                     if not stamp & 1 or stamp >= compacted:
-                        while (kv := self._kv_unless_busy(stamp)) is None:
+                        while (kvs := self.kvs((stamp,))) is None:
                             yield
-                        into.update(b"%d " % (stamp >> REVISION_SHIFT) + kv)
+                        into.update(b"%d " % (stamp >> REVISION_SHIFT) + kvs[0])
             key = items[-1].key + b"\0"
             yield
-
-    def _kv_unless_busy(self, stamp: int) -> bytes | None:
-        with contextlib.suppress(Busy):
-            return self.kv(stamp)
-        return None
 
     # Writing.
 

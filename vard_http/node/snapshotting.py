@@ -61,12 +61,7 @@ class Snapshotting:
     def due(self) -> bool:
         """Whether `work` has anything to do."""
         storage = self._storage
-        if (
-            self._work is not None
-            or self.defragmenting
-            or storage.checkpoint_due
-            or storage.is_crowded
-        ):
+        if self._work or self.defragmenting or storage.checkpoint_due or storage.is_crowded:
             return True
         return self._snapshot_due()
 

@@ -77,7 +77,8 @@ def check_files(path: Path) -> None:
     wal = wal_path(path)
     journal = path.with_name(path.name + "-journal")
     has_wal = wal.exists() and wal.stat().st_size > 0
-    expected = int.from_bytes(header[28:32], "big") * _page_size(header[16:18])
+    page_size = int.from_bytes(header[16:18], "big")
+    expected = int.from_bytes(header[28:32], "big") * (65536 if page_size == 1 else page_size)
     if size < expected and not has_wal and not journal.exists():
         raise damaged(path, f"it is truncated, {size} of {expected} bytes are left")
     in_use = int.from_bytes(header[60:64], "big") != AT_REST
@@ -85,11 +86,6 @@ def check_files(path: Path) -> None:
         _check_wal(wal, in_use)
     elif in_use:
         raise damaged(path, f"{wal.name}, which holds its latest writes, is missing or empty")
-
-
-def _page_size(field: bytes) -> int:
-    size = int.from_bytes(field, "big")
-    return 65536 if size == 1 else size
 
 
 def _check_wal(path: Path, required: bool) -> None:
