@@ -29,11 +29,16 @@ def test_it_shows_the_members_and_who_leads(cluster: Cluster, page: Page) -> Non
 def test_charts_follow_what_is_asked(cluster: Cluster, page: Page) -> None:
     chart = page.get_by_role("img", name=re.compile("Requests a second"))
     expect(chart).to_have_attribute("aria-label", re.compile(r"PUT \d"))
-    for number in range(50):
-        put(cluster.servers[0], "/load", str(number))
-    expect(chart).to_have_attribute("aria-label", re.compile(r"PUT [1-9]"))
-    request_time = page.get_by_role("img", name=re.compile("Request time"))
-    expect(request_time).to_have_attribute("aria-label", re.compile(r"n1 p99 [\d.]+ ms"))
+
+    def shown(name: str, pattern: str) -> bool:
+        """A label tells of the last moment only, so writes go on."""
+        for number in range(10):
+            put(cluster.servers[0], "/load", str(number))
+        label = page.get_by_role("img", name=re.compile(name)).get_attribute("aria-label")
+        return re.search(pattern, label or "") is not None
+
+    wait_until(lambda: shown("Requests a second", r"PUT [1-9]"), "PUTs in the chart")
+    wait_until(lambda: shown("Request time", r"n1 p99 [\d.]+ ms"), "their time in the chart")
 
 
 def test_the_leader_moves_when_asked_to(browser: Browser) -> None:
