@@ -97,7 +97,7 @@ class Sending:
         return self._machine.is_kept(last) or next(self._machine.freeze_kept(), None) is None
 
     def lacking(self, raft: Raft, index: int) -> int:
-        """How many entries up to `index` those need who have lately taken a chunk."""
+        """How many entries up to `index` the slowest recent receiver of a snapshot lacks."""
         taken = {to: one.index for to, one in self._transfers.items() if one.end > 1}
         known = raft.state.progress
         has = (max(taken[to], known[to].match_index) for to in taken.keys() & known)

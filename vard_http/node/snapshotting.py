@@ -22,7 +22,7 @@ LOG_BYTES: Final = 32 << 20
 """So much more log than a snapshot takes makes one due; as much stays before one."""
 
 SENDING_LOG_BYTES: Final = 256 << 20
-"""For a follower that is being sent a snapshot: without what follows on it, it needs the next."""
+"""So much log stays while a snapshot is sent: else its receiver would need another one."""
 
 SHORT_LOG_BYTES: Final = 8 << 20
 """For all three, while the disk is short of space."""

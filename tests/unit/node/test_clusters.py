@@ -196,8 +196,8 @@ async def test_two_go_on_without_the_third_which_catches_up(trio: list[ServerRep
     assert lost.store.index == 17
 
 
-async def test_one_that_was_away_too_long_gets_a_snapshot(tmp_path: Path) -> None:
-    network = Network()
+async def with_short_logs(tmp_path: Path, network: Network) -> list[ServerReplica]:
+    """Three at work, which take a snapshot every 20 entries."""
     nodes = [
         make_node(
             new_storage(tmp_path / f"{me}", me, 3),
@@ -209,6 +209,12 @@ async def test_one_that_was_away_too_long_gets_a_snapshot(tmp_path: Path) -> Non
         for me in (1, 2, 3)
     ]
     await lead_by_first(nodes)
+    return nodes
+
+
+async def test_one_that_was_away_too_long_gets_a_snapshot(tmp_path: Path) -> None:
+    network = Network()
+    nodes = await with_short_logs(tmp_path, network)
     lost = next(node for node in nodes if not node.is_leader)
     others = [node for node in nodes if node is not lost]
     network.cut.add(lost.me)
@@ -248,17 +254,7 @@ async def test_the_log_after_a_snapshot_that_is_being_sent(
     monkeypatch.setattr(snapshotting, "SENDING_LOG_BYTES", 100_000)
     network = Narrow()
     network.chunks = chunks
-    nodes = [
-        make_node(
-            new_storage(tmp_path / f"{me}", me, 3),
-            network,
-            settings=CALM,
-            snapshot_count=20,
-            catch_up_entries=5,
-        )
-        for me in (1, 2, 3)
-    ]
-    await lead_by_first(nodes)
+    nodes = await with_short_logs(tmp_path, network)
     lost, _, leader = sorted(nodes, key=lambda node: node.is_leader)
     state = leader.raft.state
     network.cut.add(lost.me)
