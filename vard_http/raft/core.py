@@ -183,7 +183,7 @@ class Raft:
         if type(message) is Propose:
             self.propose(message.proposals)
             if (progress := self.state.progress.get(source)) is not None:
-                progress.proposed = self.state.log.last_index
+                progress.awaited = self.state.log.last_index
         else:
             handle_message(self.state, source, message)
 

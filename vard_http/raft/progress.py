@@ -30,9 +30,10 @@ class Progress:
         `waiting` one at a time is sent: an answer to that says from which one on to go on.
 
     `inflight` is what it has not answered, `inflight_bytes` the data in it: no more is sent beyond
-    MAX_INFLIGHT messages or a bound in bytes. `proposed` is the last entry that came from the
-    server's own clients. Of a snapshot, `whole` says that the last chunk is on its way, `chunk_end`
-    up to where the server may ask: for the chunk after those it was ever sent, or the last one.
+    MAX_INFLIGHT messages or a bound in bytes. `awaited` is the last entry that the server's own
+    clients wait for, `quick` whether it was of the last quorum. Of a snapshot, `whole` says that
+    the last chunk is on its way, `chunk_end` up to where the server may ask: for the chunk after
+    those it was ever sent, or the last one.
     """
 
     next_index: int
@@ -43,7 +44,8 @@ class Progress:
     inflight: deque[Sent] = field(default_factory=deque)
     inflight_bytes: int = 0
     commit_sent: int = 0
-    proposed: int = 0
+    awaited: int = 0
+    quick: bool = True
     read_round: int = 0
     read_sent: int = 0
     snapshot: SnapshotMeta | None = None

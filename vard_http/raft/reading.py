@@ -14,6 +14,8 @@ def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
         # Not knowing yet what earlier leaders committed, a new one must not answer.
         state.reads.postpone(node, m.context)
         return
+    if (progress := state.progress.get(node)) is not None:
+        progress.awaited = max(progress.awaited, state.commit_index)
     state.reads.add(node, m.context, state.commit_index)
     confirm_reads(state)
 
@@ -31,6 +33,8 @@ def confirm_reads(state: State) -> None:
     rounds = {node: p.read_round for node, p in state.progress.items()}
     rounds[state.me] = state.reads.round
     for read in state.reads.confirmed(quorum_value(state.configuration, rounds)):
+        for progress in state.progress.values():
+            progress.quick = progress.read_round >= read.number
         answer(state, read)
 
 

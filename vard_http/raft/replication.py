@@ -1,4 +1,17 @@
-"""Log replication: Raft.v handleAppendEntries, handleAppendEntriesReply, doLeader."""
+"""Log replication: Raft.v handleAppendEntries, handleAppendEntriesReply, doLeader.
+
+A leader needs a quorum for each entry and each round of reads, not everybody. So a follower gets
+
+| what | at once | else |
+| --- | --- | --- |
+| entries, a round of reads | if it was of the last quorum, or its clients wait | with the notice |
+| the commit index | if its clients wait | with the next entries, or the notice |
+
+The notice brings everybody all that they lack. It is due a millisecond after something was held
+back, but `notice_delay` after the last one at the earliest: a quiet cluster hardly waits, a busy
+one has a follower write in larger batches. So long a follower that stops answering holds the
+cluster up: once, for the next quorum is without it. Safety is not touched: any message may be late.
+"""
 
 from vard_http.raft import messages as msg
 from vard_http.raft.configuration import quorum_value
@@ -78,6 +91,8 @@ def advance_commit_index(state: State) -> None:
     index = quorum_value(state.log.configuration, matched)
     if index > state.commit_index and state.log.term_at(index) == state.current_term:
         state.commit_index = index
+        for progress in state.progress.values():
+            progress.quick = progress.match_index >= index
         release_postponed(state)
 
 
@@ -93,7 +108,7 @@ def do_leader(state: State) -> Appends:
         state.heartbeat_deadline = state.now + state.settings.heartbeat_interval
     state.notice_due = state.now >= state.notice_deadline
     if state.notice_due:
-        state.notice_deadline = NEVER
+        state.notice_deadline, state.noticed = NEVER, state.now
     appends: Appends = []
     for node, progress in state.progress.items():
         replicate(state, node, progress, heartbeat, appends)
@@ -114,6 +129,13 @@ def replicate(
         if heartbeat or progress.read_sent < state.reads.round:
             appends.append((node, bare_heartbeat(state, progress)))
         return
+    commit = min(state.commit_index, progress.match_index)
+    urgent = heartbeat or state.notice_due or progress.commit_sent < progress.awaited
+    if not (urgent or progress.quick or progress.mode == "probe"):
+        lacks = progress.next_index <= state.log.last_index or progress.commit_sent < commit
+        if lacks or progress.read_sent < state.reads.round:
+            notify_later(state)
+        return
     max_bytes = state.settings.max_inflight_bytes
     while progress.next_index <= state.log.last_index and not progress.paused(max_bytes):
         appends.append((node, append_message(state, progress)))
@@ -126,21 +148,18 @@ def replicate(
             appends.append((node, bare_heartbeat(state, progress)))
     if heartbeat or progress.read_sent < state.reads.round:
         appends.append((node, append_message(state, progress, entries=False)))
-    elif progress.commit_sent < (commit := min(state.commit_index, progress.match_index)):
-        tell_commit_index(state, node, progress, commit, appends)
-
-
-def tell_commit_index(
-    state: State, node: int, progress: Progress, commit: int, appends: Appends
-) -> None:
-    """Tell `node` at once if its clients wait for it; else the next entries will, or a little later
-    a message of its own."""
-    if state.notice_due or progress.commit_sent < progress.proposed:
+    elif progress.commit_sent < commit and urgent:
         progress.commit_sent = commit
         appends.append((node, CommitIndex(state.current_term, commit)))
-    else:
-        due = state.now + state.settings.notice_delay
-        state.notice_deadline = min(state.notice_deadline, due)
+    elif progress.commit_sent < commit:
+        notify_later(state)
+
+
+def notify_later(state: State) -> None:
+    """Something is held back: see that the notice comes."""
+    delay = state.settings.notice_delay
+    due = max(state.now + min(1, delay), state.noticed + delay)
+    state.notice_deadline = min(state.notice_deadline, due)
 
 
 def append_message(state: State, progress: Progress, *, entries: bool = True) -> AppendEntries:

@@ -35,14 +35,13 @@ class Chance(Protocol):
 class Settings(msgspec.Struct, frozen=True):
     """Times are milliseconds; bytes count entry data.
 
-    `notice_delay` is how long a follower whose clients do not wait for it may go without being told
-    that entries are committed, in the hope that the next entries will tell it.
+    `notice_delay` is how long a message may be held back that nobody waits for (replication.py).
     """
 
     heartbeat_interval: int = 100
     election_timeout: int = 1000
     pre_vote: bool = True
-    notice_delay: int = 2
+    notice_delay: int = 5
     initial_election_advance: bool = True
     max_append_bytes: int = 1 << 20
     max_inflight_bytes: int = 8 << 20
@@ -96,6 +95,7 @@ class State:
         self.heartbeat_deadline = 0
         self.notice_deadline = NEVER
         self.notice_due = False
+        self.noticed = now
         self.reset_election_deadline()
         self.advance_first_election()
 

@@ -285,7 +285,7 @@ def test_followers_are_told_a_little_later_what_is_committed() -> None:
     raft = leader()
     accept(raft, 2, 1)
     assert said_to(raft, 2, CommitIndex) == []
-    assert raft.deadline() == raft.state.now + SETTINGS.notice_delay
+    assert raft.deadline() == raft.state.now + 1
     raft.tick(raft.deadline())
     assert said_to(raft, 2, CommitIndex) == [CommitIndex(1, 1)]
     assert raft.deadline() == raft.state.heartbeat_deadline

@@ -44,6 +44,7 @@ CLOCK = {
     "transfer_deadline",
     "leader_contact",
     "patience",
+    "noticed",
 }
 """Variables of `State` that say only when something happens."""
 
@@ -121,7 +122,8 @@ def progress(p: Progress, names: Names, now: int, timeout: int) -> Form:
         p.inflight_bytes,
         now - p.contact > timeout,
         p.commit_sent,
-        p.proposed,
+        p.awaited,
+        p.quick,
         p.read_round,
         p.read_sent,
         meta(p.snapshot, names),

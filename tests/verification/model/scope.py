@@ -23,6 +23,8 @@ class Scope(msgspec.Struct, frozen=True):
     wider: other bounds, for when there is time; `terms` of them in `wider_terms`.
     changes: what an operator may ask for. forward: whether followers have clients too.
     notice: whether followers are told of commits by a message of its own.
+    holds_back: whether a leader turns to its last quorum first. Else everybody is sent everything
+        at once, which takes fewer events to get anywhere.
     cut: between whom nothing arrives once the search begins. chunks: pieces of a snapshot.
     groups: names that may be swapped: those of servers that start alike.
     prologue: plays what comes before the search; it uses nothing of `bounds`.
@@ -42,6 +44,7 @@ class Scope(msgspec.Struct, frozen=True):
     cut: frozenset[tuple[int, int]] = frozenset()
     chunks: int = 1
     notice: bool = False
+    holds_back: bool = False
     max_append_bytes: int = 1
     groups: tuple[tuple[int, ...], ...] = ((1, 2, 3),)
     prologue: Callable[[Script], None] = lambda script: None

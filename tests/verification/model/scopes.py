@@ -82,6 +82,14 @@ SCOPES = {
             prologue=led,
         ),
         Scope(
+            "held-back",
+            "an entry goes to one follower, and to the other one later",
+            Left(entries=1, heartbeats=1, duplicates=1),
+            wider=Left(timeouts=1, entries=1, heartbeats=1),
+            holds_back=True,
+            prologue=led,
+        ),
+        Scope(
             "crash",
             "an entry, and a crash at any moment",
             Left(timeouts=1, entries=1, crashes=1),

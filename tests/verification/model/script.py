@@ -20,7 +20,7 @@ class Script:
 
     def __init__(self, scope: Scope, space: Space | None = None) -> None:
         configurations = scope.configurations
-        model = Node(scope.settings, scope.chunks)
+        model = Node(scope.settings, scope.chunks, scope.holds_back)
         self.space = space or Space(model, scope.groups, len(configurations))
         self.world: World = self.space.first(configurations, scope.terms, scope.bounds)
         self.steps: list[tuple[int, Event]] = []

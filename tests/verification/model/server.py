@@ -149,9 +149,10 @@ _decode = msgspec.msgpack.Decoder(tuple[Entry, ...]).decode
 
 
 class Node:
-    """Takes steps; `chunks` is how many pieces a snapshot is sent in."""
+    """Takes steps; `chunks` is how many pieces a snapshot is sent in; see Scope.holds_back."""
 
-    def __init__(self, settings: Settings, chunks: int) -> None:
+    def __init__(self, settings: Settings, chunks: int, holds_back: bool) -> None:
+        self.holds_back = holds_back
         self._settings = settings
         self._chunks = chunks
 
@@ -303,9 +304,14 @@ class _Turn:
 
     def _work(self) -> None:
         """Carry out what the core wants."""
+        self._forget_quorum()
         for _ in carry_out(self.raft, self):
-            pass
+            self._forget_quorum()
         self._observe()
+
+    def _forget_quorum(self) -> None:
+        for progress in self.raft.state.progress.values():
+            progress.quick |= not self._model.holds_back
 
     # Its hands (turn.Hands)
 

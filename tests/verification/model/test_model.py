@@ -116,7 +116,7 @@ def test_a_copy_shares_nothing_that_changes() -> None:
     [
         (State, 21 + len(canonical.CLOCK | canonical.CONSTANT | canonical.PASSING) + 1),
         (Log, 5 + 1),
-        (Progress, 15 + 1),
+        (Progress, 16 + 1),
     ],
     ids=["State", "Log", "Progress"],
 )

@@ -114,6 +114,7 @@ REPLICATION = (
     caught(
         replication.count_what_was_sent,
         model("replication", "committed_by_quorum"),
+        model("held-back", "committed_by_quorum"),
         core("calm", "committed_by_quorum"),
     ),
     caught(

@@ -110,7 +110,7 @@ NODE = (
     ),
     caught(
         node.number_requests_from_one,
-        nodes("nodes-chaos", "output_correct"),
+        nodes("nodes-chaos", "output_correct", "state_machine_safety"),
         unit(f"{WAITING}::test_request_numbers_are_the_nodes_own"),
     ),
     caught(node.answer_whoever_waits_longest, nodes("nodes", "answered_once", "output_correct")),
@@ -125,7 +125,7 @@ NODE = (
     caught(
         node.expire_by_the_local_clock, nodes("nodes", "state_machine_safety", "output_correct")
     ),
-    caught(node.expire_on_every_node, nodes("nodes", "output_correct")),
+    caught(node.expire_on_every_node, nodes("nodes", "output_correct", "state_machine_safety")),
 )
 
 STORE = (
