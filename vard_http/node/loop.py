@@ -240,6 +240,8 @@ class TurnLoop:
         if replica.reads:
             for read in list(replica.reads.ready(self.execution.applied)):
                 answer(read.done, None)
+            if replica.reads.due(self._turn_began):
+                self.schedule()
         if state.leader_id != replica.leadership.leader:
             replica.leadership.changed()
         waits = replica.proposals.own or replica.admission.passed_on

@@ -1,6 +1,7 @@
 """Linearizable reads of this member's clients: confirmed in batches, served once applied."""
 
 from collections.abc import Callable, Iterator
+from typing import Final
 
 import msgspec
 
@@ -8,6 +9,9 @@ from vard_http.node.errors import ReplicaError
 from vard_http.raft import ReadState
 
 ReadDone = Callable[[ReplicaError | None], None]
+
+GATHER_SECONDS: Final = 0.01
+"""So long new reads wait for the confirmation that is under way: they share the next one."""
 
 
 class WaitingRead(msgspec.Struct):
@@ -36,6 +40,7 @@ class LinearizableReads:
         self._context = first
         self._new: list[WaitingRead] = []
         self._batches: dict[int, Batch] = {}
+        self._gather_until = 0.0
 
     def __bool__(self) -> bool:
         return bool(self._new or self._batches)
@@ -43,13 +48,18 @@ class LinearizableReads:
     def add(self, done: ReadDone, now: float) -> None:
         self._new.append(WaitingRead(done, now))
 
+    def due(self, now: float) -> bool:
+        """Whether there are new reads to ask for."""
+        return bool(self._new) and now >= self._gather_until
+
     def ask(self, now: float, again_before: float) -> Iterator[int]:
         """The contexts to ask the core for: that of the new reads, and those asked too long ago."""
         for context, batch in self._batches.items():
             if batch.index is None and batch.asked <= again_before:
                 batch.asked = now
                 yield context
-        if self._new:
+        if self.due(now):
+            self._gather_until = now + GATHER_SECONDS
             self._context += 1
             self._batches[self._context] = Batch(self._new, now)
             self._new = []
@@ -57,6 +67,8 @@ class LinearizableReads:
 
     def confirm(self, state: ReadState) -> None:
         """From `state.index` on the batch may be served."""
+        if state.context == self._context:
+            self._gather_until = 0.0
         batch = self._batches.get(state.context)
         if batch is not None and batch.index is None:
             batch.index = state.index
@@ -80,3 +92,6 @@ class LinearizableReads:
                 if not batch.reads:
                     del self._batches[context]
                 yield from late
+        if self._new and self._new[0].started <= before:  # no turn runs while the disk hangs
+            yield from (read for read in self._new if read.started <= before)
+            self._new = [read for read in self._new if read.started > before]

@@ -114,8 +114,9 @@ class Replica(Generic[M]):
 
     def read(self, done: ReadDone) -> None:
         """Call `done` when the machine may be read linearizably, or with a ReplicaError."""
-        self.reads.add(done, self.clock.monotonic())
-        self.schedule()
+        self.reads.add(done, now := self.clock.monotonic())
+        if self.reads.due(now):
+            self.schedule()
 
     def when_free(self, again: Callable[[None], None]) -> None:
         """Call `again` once the storage may be read, which was Busy."""

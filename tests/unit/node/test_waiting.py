@@ -13,7 +13,7 @@ from tests.harness.patience import PATIENCE
 from tests.unit.node.support import Network, make_node, new_storage, propose, put, read, until
 from vard_http.node import ReplicaError, ServerReplica
 from vard_http.node.proposing import Pending
-from vard_http.node.reads import LinearizableReads
+from vard_http.node.reads import GATHER_SECONDS, LinearizableReads
 from vard_http.raft import ReadState, Settings
 from vard_http.raft.messages import ReadIndex
 
@@ -169,3 +169,27 @@ def test_overdue_reads_leave_the_others_of_their_batch(reads: LinearizableReads)
     assert [read.started for read in reads.overdue(1.5)] == [1.0]
     reads.confirm(ReadState(101, 1))
     assert [read.started for read in reads.ready(1)] == [2.0]
+
+
+@pytest.mark.parametrize(
+    ("confirmed", "later", "asked"),
+    [(False, GATHER_SECONDS / 2, []), (False, GATHER_SECONDS, [102]), (True, 0.0, [102])],
+    ids=["under way", "under way for long", "confirmed"],
+)
+def test_new_reads_gather_while_a_confirmation_is_under_way(
+    reads: LinearizableReads, confirmed: bool, later: float, asked: list[int]
+) -> None:
+    reads.add(lambda _: None, 1.0)
+    list(reads.ask(1.0, 0.5))
+    reads.add(lambda _: None, 1.0)
+    if confirmed:
+        reads.confirm(ReadState(101, 7))
+    assert list(reads.ask(1.0 + later, 0.5)) == asked
+
+
+def test_reads_that_no_turn_has_asked_for_are_overdue_too(reads: LinearizableReads) -> None:
+    for started in (1.0, 2.0):
+        reads.add(lambda _: None, started)
+    assert [read.started for read in reads.overdue(1.5)] == [1.0]
+    assert [read.started for read in reads.overdue(2.5)] == [2.0]
+    assert not reads
