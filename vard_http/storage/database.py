@@ -9,6 +9,7 @@ import random
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
+from itertools import chain
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -28,6 +29,8 @@ not all members, whose logs grow alike, stand still together.
 
 WAL_BYTES = 16 << 20
 """To this size a WAL that a large transaction has made longer is cut when it begins anew."""
+
+_AT_ONCE = 64
 
 _SETTINGS: Sequence[tuple[str, str, object]] = (
     # Exclusive before WAL: the index of the WAL is then in memory, and there is no -shm file.
@@ -87,6 +90,19 @@ def create(
         raise StorageFailed(explain(error, draft)) from error
     os.rename(draft, path)
     fsync_directory(path.parent)
+
+
+def insert_rows(
+    connection: sqlite3.Connection, table: str, rows: Sequence[Sequence[object]]
+) -> None:
+    """Insert whole rows, many with one statement.
+
+    Between statements this thread has to get the interpreter back from the event loop's.
+    """
+    for start in range(0, len(rows), _AT_ONCE):
+        some = rows[start : start + _AT_ONCE]
+        places = ", ".join([f"({', '.join('?' * len(some[0]))})"] * len(some))
+        connection.execute(f"INSERT INTO {table} VALUES {places}", [*chain.from_iterable(some)])
 
 
 class Database:

@@ -10,7 +10,6 @@ there, for who looks with other tools; keys and values that are not UTF-8 are bl
 import sqlite3
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
 from time import monotonic
 from typing import Final
 from zlib import crc32
@@ -19,7 +18,7 @@ import msgspec
 
 from vard_http.mvcc.history import V2, Change, Span
 from vard_http.mvcc.rows import Busy
-from vard_http.storage.database import Database
+from vard_http.storage.database import Database, insert_rows
 from vard_http.storage.errors import damaged
 from vard_http.storage.worker import Worker
 
@@ -31,7 +30,6 @@ _DUE_BYTES: Final = 1 << 20
 _SLICE: Final = 4
 """Packs that are written at once."""
 
-_AT_ONCE: Final = 64
 _ROW_BYTES: Final = 60
 """What a change takes on disk beside its key, value and author."""
 
@@ -283,24 +281,6 @@ class KeptHistory:
         self._packed -= 1
         self._wrote = monotonic() - IDLE_SECONDS * (1 - _REST)
         _write_rows(connection, last - len(changes) + 1, changes)
-
-
-def insert_rows(
-    connection: sqlite3.Connection, table: str, rows: Sequence[Sequence[object]]
-) -> None:
-    """Insert whole rows, many with one statement.
-
-    Between statements this thread has to get the interpreter back from the event loop's.
-    """
-    if not rows:
-        return
-    row = f"({', '.join('?' * len(rows[0]))})"
-    whole = len(rows) - len(rows) % _AT_ONCE
-    many = f"INSERT INTO {table} VALUES {', '.join([row] * _AT_ONCE)}"
-    for start in range(0, whole, _AT_ONCE):
-        some = rows[start : start + _AT_ONCE]
-        connection.execute(many, [*chain.from_iterable(some)])
-    connection.executemany(f"INSERT INTO {table} VALUES {row}", rows[whole:])
 
 
 def _write_rows(connection: sqlite3.Connection, first: int, changes: Sequence[Change]) -> None:

@@ -1,4 +1,4 @@
-"""What the v3 API's store keeps, in the tables `change` and `fact` (see mvcc/revisions.py).
+"""What the v3 API's store keeps, in the tables `change` and `fact` (see packs.py).
 
 Rows and facts wait in memory until they are written with an append of the log, some hundred at a
 time: that costs no sync of its own. What is not written when a process dies is still in the log,
@@ -27,9 +27,10 @@ from msgspec import structs
 
 from vard_http.mvcc.history import Change, undone
 from vard_http.mvcc.rows import Busy, Fact, Row
+from vard_http.storage import packs
 from vard_http.storage.database import Database
 from vard_http.storage.errors import damaged
-from vard_http.storage.history import KeptHistory, insert_rows
+from vard_http.storage.history import KeptHistory
 from vard_http.storage.worker import Worker
 
 WAITING_ROWS: Final = 512
@@ -40,9 +41,12 @@ SLICE_ROWS: Final = 4096
 SLICE_BYTES: Final = 4 << 20
 """At most so many are written at once, or one row: some 20 ms."""
 
-_PAGE: Final = 256
+SLICE_PACKS: Final = 512
+"""Rows are deleted from so many packs at once, in about as long."""
+
+_PAGE: Final = 64
 _PAGE_BYTES: Final = 1 << 20
-"""Rows that are read at once: fewer, where they are large."""
+"""Packs that are read at once: fewer, where they are large."""
 
 _NO_END: Final = (1 << 63) - 1
 
@@ -93,8 +97,9 @@ class KeptRevisions:
         self._measure()
 
     def _measure(self) -> None:
-        sql = "SELECT coalesce(sum(length(kv)), 0), coalesce(max(number), 0) FROM change"
-        self.size, self._last = self._database.query(sql)[0]
+        self.size, self._last = packs.measure(self._database)
+        self._pack: dict[int, Row] = {}
+        """The last one that was read for a single row: neighbours are often asked for next."""
 
     # Rows.
 
@@ -123,7 +128,12 @@ class KeptRevisions:
         return kv
 
     def row(self, number: int) -> Row:
-        return self._rows.get(number) or self._select("number = ?", (number,), 1)[0]
+        if (row := self._rows.get(number)) is not None:
+            return row
+        self._claim()
+        if number not in self._pack:
+            self._pack = {row.number: row for row in packs.read(self._database, number, 1)}
+        return self._pack[number]
 
     def _claim(self) -> None:
         """Raises Busy unless the database is the caller's."""
@@ -138,7 +148,7 @@ class KeptRevisions:
             low, high = 1, last + 1
             while low < high:
                 middle = (low + high) // 2
-                row = self._select("number >= ?", (middle,), 1)[0]
+                row = self._select(middle, _NO_END, 1)[0]
                 if row.revision < revision:
                     low = row.number + 1
                 else:
@@ -149,7 +159,7 @@ class KeptRevisions:
         return next(waiting, max(self._rows, default=last) + 1)
 
     def read(self, number: int) -> Iterator[Row]:
-        last, most = self._last, 16
+        last, most = self._last, 1
         while rows := self._page(number, last, most):
             for row in rows:
                 if row.number not in self._dropped:
@@ -161,12 +171,10 @@ class KeptRevisions:
     def _page(self, number: int, last: int, most: int) -> list[Row]:
         """The next rows from `number` to `last`: those that wait may be written between pages."""
         first = next(iter(self._rows), _NO_END)
-        if number < first:
-            where, end = "number >= ? AND number < ?", min(first, last + 1)
-            if rows := self._select(where, (number, end), most):
-                return rows
+        if number < first and (rows := self._select(number, min(first, last + 1), most)):
+            return rows
         waiting = map(self._rows.get, range(max(number, first), last + 1))
-        return list(islice((row for row in waiting if row is not None), most))
+        return list(islice((row for row in waiting if row is not None), 4 * most))
 
     def drop(self, freed: Mapping[int, Row]) -> None:
         self._claim()
@@ -181,18 +189,10 @@ class KeptRevisions:
                 self._young.pop(number, None)
                 self._old.pop(number, None)
 
-    def _select(self, where: str, numbers: tuple[int, ...], limit: int) -> list[Row]:
+    def _select(self, first: int, end: int, most: int) -> list[Row]:
+        """Those from number `first` to before `end`, out of `most` packs."""
         self._claim()
-        rows = self._database.query(
-            f"SELECT * FROM change WHERE {where} ORDER BY number LIMIT ?", (*numbers, limit)
-        )
-        found = []
-        for number, revision, position, deleted, kv, at, by, crc in rows:
-            row = Row(number, revision, position, deleted != 0, kv, at, by)
-            if crc != _checksum(row):
-                raise damaged(self._database.path, f"the change {row.number} fails its checksum")
-            found.append(row)
-        return found
+        return [row for row in packs.read(self._database, first, most) if first <= row.number < end]
 
     def _remember(self, kvs: Sequence[tuple[int, bytes]]) -> int:
         """Keep values by their numbers, which are not among the young ones; returns their bytes."""
@@ -226,9 +226,10 @@ class KeptRevisions:
         return found
 
     def cut(self, number: int) -> None:
-        if self._database.query("SELECT 1 FROM change WHERE number >= ? LIMIT 1", (number,)):
+        if rows := packs.read(self._database, number, 1):
             with self._database.transaction() as connection:
                 connection.execute("DELETE FROM change WHERE number >= ?", (number,))
+                packs.insert(connection, [row for row in rows if row.number < number])
             self._measure()
 
     def clear(self) -> None:
@@ -285,7 +286,7 @@ class KeptRevisions:
         """Write what waits, or a slice of it, in the caller's transaction."""
         few = len(self._rows) <= SLICE_ROWS and self._waiting_bytes <= SLICE_BYTES
         self._slice = list(self._rows.values() if few else self._next_slice())
-        insert_rows(connection, "change", [*map(_columns, self._slice)])
+        packs.insert(connection, self._slice)
         self._history.write(connection)
         if len(self._slice) < len(self._rows):
             return
@@ -302,16 +303,22 @@ class KeptRevisions:
     def _delete(self, connection: sqlite3.Connection) -> Iterator[Change]:
         """Delete what was dropped, or some of it; what is to be kept of that."""
         wanted, size = self._history.wanted, 0
+        opened: list[list[Row]] = []
+        left: dict[int, Row] = {}
         for number, later in list(islice(self._dropped.items(), SLICE_ROWS)):
-            if size > SLICE_BYTES:
-                return
+            if size > SLICE_BYTES or len(opened) == SLICE_PACKS:
+                break
+            if number not in left:
+                opened.append(rows := packs.read(self._database, number, 1))
+                connection.execute("DELETE FROM change WHERE number = ?", (rows[-1].number,))
+                left.update({row.number: row for row in rows})
             del self._dropped[number]
-            sql = "DELETE FROM change WHERE number = ? RETURNING *"
-            old = Row(*connection.execute(sql, (number,)).fetchone()[:-1])
+            old = left.pop(number)
             self.size -= len(old.kv)
             size += len(old.kv)
             if wanted and number != later.number:
                 yield from undone(later, old)
+        packs.insert(connection, *([row for row in rows if row.number in left] for rows in opened))
 
     def _next_slice(self) -> Iterator[Row]:
         # More where much waits: else rows could come faster than they are written.
@@ -336,14 +343,3 @@ class KeptRevisions:
 
 def _now(fact: Fact) -> bytes | None:
     return fact() if callable(fact) else fact
-
-
-def _columns(row: Row) -> tuple[object, ...]:
-    """sqlite3 takes an int and a bytearray as they are; for bool and bytes it seeks an adapter."""
-    deleted, kv = int(row.deleted), bytearray(row.kv)
-    return row.number, row.revision, row.position, deleted, kv, row.at, row.by, _checksum(row)
-
-
-def _checksum(row: Row) -> int:
-    fields = f"{row.number} {row.revision} {row.position} {+row.deleted} {row.at} {row.by}"
-    return crc32(row.kv, crc32(fields.encode()))

@@ -1,7 +1,7 @@
 """Tables and their migrations. The schema's version is the number of migrations applied.
 
 All tables are STRICT and keyed by rowid: there is no secondary index that could disagree with its
-table. Unsigned 64-bit integers are stored as signed ones of the same bits. Every row ends in a
+table. Unsigned 64-bit integers are stored as signed ones of the same bits. Every row has a
 CRC-32 of its other columns.
 """
 
@@ -59,6 +59,12 @@ def create_history(db: Database) -> None:
 @MIGRATIONS()
 def create_history_packed(db: Database) -> None:
     _create(db, "history_packed", {"last": int, "at": int, "changes": bytes, "crc": int}, "last")
+
+
+@MIGRATIONS()
+def pack_changes(db: Database) -> None:
+    db.execute("ALTER TABLE change ADD earlier_bytes INTEGER NOT NULL DEFAULT 0")
+    db.execute("ALTER TABLE change ADD earlier BLOB NOT NULL DEFAULT x''")
 
 
 def wrap(connection: sqlite3.Connection) -> Database:

@@ -6,7 +6,9 @@ from pathlib import Path
 import pytest
 
 from tests.unit.storage.builders import IDENTITY
-from vard_http.storage import Storage, open_storage
+from vard_http.storage import Storage, database, open_storage
+from vard_http.storage.database import Database
+from vard_http.storage.schema import MIGRATIONS
 
 
 @pytest.fixture
@@ -15,3 +17,10 @@ def storage(tmp_path: Path) -> Iterator[Storage]:
     opened = open_storage(tmp_path / "data", IDENTITY)
     yield opened
     opened.close()
+
+
+@pytest.fixture
+def opened(tmp_path: Path) -> Database:
+    """An empty database."""
+    database.create(tmp_path / "vard.db", MIGRATIONS, ())
+    return Database(tmp_path / "vard.db", MIGRATIONS)

@@ -30,12 +30,6 @@ def row(number: int, revision: int, *, position: int = 0, size: int = 20) -> Row
     return Row(number, revision, position, number % 7 == 0, kv)
 
 
-@pytest.fixture
-def opened(tmp_path: Path) -> Database:
-    database.create(tmp_path / "vard.db", MIGRATIONS, ())
-    return Database(tmp_path / "vard.db", MIGRATIONS)
-
-
 def write(kept: KeptRevisions, opened: Database) -> None:
     with opened.transaction() as connection:
         kept.write(connection)

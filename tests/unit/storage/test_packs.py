@@ -1,0 +1,106 @@
+"""Changes that share a row of their table are still read, dropped and cut off one by one."""
+
+from __future__ import annotations
+
+import random
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from zlib import crc32
+
+import pytest
+from msgspec import structs
+
+from tests.unit.storage.test_migrations import versions
+from tests.unit.storage.test_revisions import CACHE, row, write
+from vard_http.mvcc.rows import Row
+from vard_http.storage import StorageError, database
+from vard_http.storage.database import PAGE_SIZE, Database
+from vard_http.storage.revisions import SLICE_PACKS, KeptRevisions
+from vard_http.storage.schema import MIGRATIONS
+from vard_http.storage.worker import Worker
+
+
+def kept_with(opened: Database, rows: list[Row]) -> KeptRevisions:
+    """They are on disk, and not in memory."""
+    kept = KeptRevisions(opened, CACHE, Worker())
+    kept.add(rows)
+    while kept._rows:
+        write(kept, opened)
+    return KeptRevisions(opened, CACHE, Worker())
+
+
+def assert_holds(opened: Database, rows: list[Row]) -> None:
+    """As a start would find it."""
+    kept = KeptRevisions(opened, CACHE, Worker())
+    assert list(kept.read(0)) == rows
+    assert [kept.row(one.number) for one in reversed(rows)] == rows[::-1]
+    assert kept.size == sum(len(one.kv) for one in rows)
+
+
+def test_small_changes_share_a_page_and_a_large_one_is_alone(opened: Database) -> None:
+    rows = [row(n, n + 1, size=PAGE_SIZE if n == 50 else 10) for n in range(1, 200)]
+    kept_with(opened, rows)
+    packs = dict(opened.query("SELECT number, length(earlier) FROM change"))
+    assert len(packs) < 8
+    assert max(packs.values()) < PAGE_SIZE
+    assert packs[50] == 0
+    assert_holds(opened, rows)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_any_are_dropped_in_any_order_and_the_others_stay(opened: Database, seed: int) -> None:
+    chance = random.Random(seed)
+    rows = [row(n, n + 1, size=chance.choice((1, 20, 500))) for n in range(1, 300)]
+    kept = kept_with(opened, rows)
+    while rows:
+        dropped = chance.sample(rows, chance.randint(1, len(rows)))
+        kept.drop({one.number: one for one in dropped})
+        write(kept, opened)
+        rows = [one for one in rows if one not in dropped]
+        assert kept.size == sum(len(one.kv) for one in rows)
+        assert_holds(opened, rows)
+
+
+def test_changes_of_many_packs_are_dropped_in_slices(opened: Database) -> None:
+    rows = [row(n, n + 1, size=PAGE_SIZE // 4) for n in range(1000, 1010 + SLICE_PACKS)]
+    kept = kept_with(opened, rows)
+    kept.drop({one.number: one for one in rows})
+    write(kept, opened)
+    assert_holds(opened, rows[SLICE_PACKS:])
+
+
+@pytest.mark.parametrize("end", [0, 1, 2, 70, 199, 200])
+def test_a_cut_may_go_through_a_pack(opened: Database, end: int) -> None:
+    rows = [row(n, n + 1) for n in range(1, 200)]
+    kept_with(opened, rows).cut(end)
+    assert_holds(opened, [one for one in rows if one.number < end])
+
+
+def test_what_was_cut_off_is_not_read_in_place_of_what_follows(opened: Database) -> None:
+    kept = kept_with(opened, [row(1, 2), row(2, 3)])
+    kept.row(2)
+    kept.cut(2)
+    kept.add([other := row(2, 3, size=5)])
+    write(kept, opened)
+    assert kept.row(2) == other
+
+
+@pytest.mark.parametrize("damage", ["earlier = x''", "earlier = x'90'", "earlier_bytes = 1"])
+def test_damage_to_earlier_changes_is_found(opened: Database, damage: str) -> None:
+    kept = kept_with(opened, [row(1, 2), row(2, 3)])
+    with opened.transaction() as connection:
+        connection.execute(f"UPDATE change SET {damage}")
+    with pytest.raises(StorageError, match="change 2 fails its checksum"):
+        kept.kv(1)
+
+
+def test_rows_that_version_0_4_has_written_are_packs_of_one(tmp_path: Path) -> None:
+    path, old = tmp_path / "vard.db", row(1, 2)
+    database.create(path, versions(4), ())
+    with closing(sqlite3.connect(path)) as connection, connection:
+        columns = *structs.astuple(old), crc32(old.kv, crc32(b"1 2 0 0 0 "))
+        connection.execute("INSERT INTO change VALUES (?, ?, ?, ?, ?, ?, ?, ?)", columns)
+    migrated = Database(path, MIGRATIONS)
+    kept_with(migrated, [row(2, 3), row(3, 4)])
+    assert_holds(migrated, [old, row(2, 3), row(3, 4)])
