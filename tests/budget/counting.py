@@ -116,7 +116,7 @@ async def _count_v3(client: V3Client, method: str, request: Message) -> Counts:
 
     await ask(0)
     # On a busy machine the calls of a round would be cut into several turns.
-    with patch("vard_http.v3.grpc.BURST_SECONDS", 60.0), _calls() as counted:
+    with patch("vard_http.v3.grpc_connection.BURST_SECONDS", 60.0), _calls() as counted:
         for first in range(64, REQUESTS + 64, 64):
             await ask(first)
     client.close()

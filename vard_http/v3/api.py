@@ -22,7 +22,8 @@ from vard_http.v3 import gateway
 from vard_http.v3.auth import Auth
 from vard_http.v3.cluster import ClusterService
 from vard_http.v3.door import Door
-from vard_http.v3.grpc import Grpc, GrpcLimits, Server
+from vard_http.v3.grpc import GrpcLimits, Server
+from vard_http.v3.grpc_connection import Grpc
 from vard_http.v3.led import guarded
 from vard_http.v3.locks import Locks
 from vard_http.v3.maintenance import Maintenance
@@ -105,6 +106,7 @@ class V3Api:
                 ping_timeout=config.grpc_keepalive_timeout / SECOND,
                 by_certificate=by_certificate,
             ),
+            member.usual,
         )
         self._server.quick = member.usual.methods() if limits.txn_ops > 0 else {}
         self._gateway = config.enable_grpc_gateway

@@ -7,23 +7,18 @@ without messages is all in one block of headers.
 
 import asyncio
 import functools
-from collections import deque
-from time import monotonic
-from typing import Final, NamedTuple, cast
-
-import structlog
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from vard_http.mvcc.errors import DEADLINE, RESOURCE_EXHAUSTED, UNIMPLEMENTED, StatusError
-from vard_http.v3.calls import Methods, read_timeout
-from vard_http.v3.grpc_call import OK, GrpcCall, Meaning, Quick
+from vard_http.v3.calls import Methods
+from vard_http.v3.grpc_call import HEADERS, Meaning, Quick
 from vard_http.v3.metrics import Calls
-from vard_http.wire.crowd import Crowd, Successor
-from vard_http.wire.frames import ENHANCE_YOUR_CALM, PING, PROTOCOL_ERROR, Http2Head, read_head
-from vard_http.wire.http2 import Aborted, Connection, Ended, Event, Http2Error, Opened, Received
-from vard_http.wire.output import Stream
-from vard_http.wire.tls import caller_names
+from vard_http.wire.frames import Http2Head, read_head
+from vard_http.wire.http2 import Connection
 
-log = structlog.get_logger("grpc")
+if TYPE_CHECKING:
+    from vard_http.v3.grpc_connection import Grpc
 
 SWEEP_SECONDS: Final = 0.1
 """How often deadlines are looked at: a call may last that much longer.
@@ -35,21 +30,7 @@ under way, and each costs both sides a write.
 LOOK_SECONDS: Final = 5.0
 """How often silent clients are looked for."""
 
-MAX_UNSENT: Final = 1 << 20
-"""Bytes of answers that wait for a client before its next requests wait, too."""
-
-BURST_SECONDS: Final = 0.005
-"""For so long one connection is seen to before others get their turn."""
-
-_CALL_BYTES: Final = 2 << 10
-"""About what a call takes beside its request and its answer."""
-
-_NOTED: Final = 16 << 10
-"""What is kept for a connection counts from so many bytes on."""
-
-_STATUS: Final = (b":status", b"200")
-_CONTENT_TYPE: Final = (b"content-type", b"application/grpc")
-
+_RANGE: Final = b"/etcdserverpb.KV/Range"
 _WISHES: Final = frozenset((b"token", b"authorization", b"hasleader"))
 
 _HEADS: Final = 1000
@@ -97,12 +78,26 @@ class Pings:
         return self._strikes > _MAX_STRIKES
 
 
+class Ranges(Protocol):
+    """The short way of Ranges of one key (usual.py)."""
+
+    def answer(self, body: bytes) -> bytes | None:
+        """The body of the answer to a call's, by what the store has now; None if it cannot say."""
+
+    def confirm(self, done: Callable[[StatusError | None], None]) -> None:
+        """Call `done` when the store may be read linearizably, or with the reason why not."""
+
+
+class _Ends(Protocol):
+    def end(self, error: StatusError) -> None: ...
+
+
 class Server:
     """The gRPC connections of a member."""
 
-    def __init__(self, methods: Methods, limits: GrpcLimits) -> None:
-        self.methods = methods
-        self.quick: dict[bytes, Quick] = {}
+    def __init__(self, methods: Methods, limits: GrpcLimits, ranges: Ranges) -> None:
+        self.methods, self.ranges = methods, ranges
+        self.quick: Mapping[bytes, Quick] = {}
         self.limits = limits
         self.read_head = functools.lru_cache(_HEADS)(read_head)
         self.connections: set[Grpc] = set()
@@ -110,7 +105,7 @@ class Server:
         self.calls = {path: Calls() for path in methods}
         self._strange = Calls()
         """Of unknown methods, which nobody is told of."""
-        self.deadlines: dict[GrpcCall, float] = {}
+        self.deadlines: dict[_Ends, float] = {}
         """By which time of the event loop's clock calls have to be answered."""
         self._pinged: set[Grpc] = set()
         self._sweeping = False
@@ -137,10 +132,14 @@ class Server:
     def pong_soon(self, connection: "Grpc") -> None:
         """Have a client's PINGs answered."""
         self._pinged.add(connection)
-        self.sweep_soon()
+        self._sweep_soon()
 
-    def sweep_soon(self) -> None:
-        """Have deadlines looked at, and PINGs answered."""
+    def limit(self, call: _Ends, deadline: float) -> None:
+        """Have a call ended at its deadline, unless it has left `deadlines` by then."""
+        self.deadlines[call] = deadline
+        self._sweep_soon()
+
+    def _sweep_soon(self) -> None:
         if not self._sweeping:
             self._sweeping = True
             self._loop.call_later(SWEEP_SECONDS, self._sweep)
@@ -154,7 +153,7 @@ class Server:
         for connection in pinged:
             connection.flush(pongs=True)
         if self.deadlines:
-            self.sweep_soon()
+            self._sweep_soon()
 
     def understand(self, head: Http2Head) -> Meaning:
         """What a head says, which is kept with it. Raises ValueError if this is no gRPC."""
@@ -170,9 +169,10 @@ class Server:
             reason = f'grpc: Decompressor is not installed for grpc-encoding "{shown}"'
             refusal = StatusError(UNIMPLEMENTED, reason)
         counted = self.calls.get(head.path, self._strange)
-        quick = None if _WISHES & metadata.keys() else self.quick.get(head.path)
-        headers = _STATUS, (b"content-type", content_type)
-        head.meaning = meaning = Meaning(method, metadata, headers, refusal, counted, quick)
+        headers = HEADERS[0], (b"content-type", content_type)
+        head.meaning = meaning = Meaning(method, metadata, headers, refusal, counted)
+        if refusal is None and headers == HEADERS and not _WISHES & metadata.keys():
+            meaning.quick, meaning.reads = self.quick.get(head.path), head.path == _RANGE
         return meaning
 
     def _unknown(self, path: bytes) -> StatusError:
@@ -183,226 +183,3 @@ class Server:
         if path.rpartition(b"/")[0] in self._services:
             return StatusError(UNIMPLEMENTED, f"unknown method {method} for service {service}")
         return StatusError(UNIMPLEMENTED, f"unknown service {service}")
-
-
-class Grpc(Successor):
-    """One connection. What is read at once is answered in one write, as far as it can be.
-
-    A client that does not read is not read from. One that gives no leave for more answers may give
-    it, but its requests wait. What is kept for it counts in the crowd's memory.
-    """
-
-    def __init__(self, server: Server, crowd: Crowd) -> None:
-        self.peer = "unix"
-        self.names: tuple[bytes, ...] = ()
-        self.kept = 0
-        """Bytes of requests, whole or not, that are not answered."""
-        self._crowd = crowd
-        self._noted = False
-        self._events: deque[Event] = deque()
-        """What the client sent and is not seen to yet; nothing is read meanwhile."""
-        self._scheduled = False
-        """Whether the event loop will come back to them."""
-        self._reads = True
-        self._postponed: deque[GrpcCall] = deque()
-        """Whole requests, until the client has taken more of the answers."""
-        self.http2 = Connection((_CONTENT_TYPE, *OK), b"grpc-timeout", server.read_head)
-        self.calls: dict[int, GrpcCall] = {}
-        """By the number of their stream."""
-        self.paused = False
-        """Whether the client reads too slowly for more to be written."""
-        self.server = server
-        self.max_message = server.limits.message
-        self._loop = asyncio.get_running_loop()
-        self._transport: asyncio.Transport | None = None
-        self._flushing = False
-        self.heard = self._loop.time()
-        """When the client last sent something."""
-        self.pinged = 0.0
-        self._pings = Pings(server.limits.min_ping_time)
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)
-        self.server.connections.add(self)
-        peer = transport.get_extra_info("peername")
-        if peer:
-            self.peer = f"[{peer[0]}]:{peer[1]}" if ":" in peer[0] else f"{peer[0]}:{peer[1]}"
-        if self.server.limits.by_certificate:
-            self.names = caller_names(transport)
-        self.flush_soon()
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._transport = None
-        self._crowd.leave(self)
-        self._crowd.memory.release(self)
-        self.server.connections.discard(self)
-        self._events.clear()
-        for call in list(self.calls.values()):
-            call.close()
-
-    def abort(self) -> None:
-        """Close at once."""
-        if self._transport is not None:
-            self._transport.abort()
-
-    def pause_writing(self) -> None:
-        self.paused = True
-        self._note_kept()
-        self._read_or_not()
-
-    def resume_writing(self) -> None:
-        self.paused = False
-        for call in list(self.calls.values()):
-            call.resume()
-        self._work()
-
-    def ping(self) -> None:
-        """Have the client show that it is there."""
-        self.pinged = self._loop.time()
-        self.http2.output.add(PING, 0, 0, bytes(8))
-        self.flush_soon()
-
-    def data_received(self, data: bytes) -> None:
-        self.heard = self._loop.time()
-        try:
-            self._events += self.http2.receive(data)
-            if self.http2.pings != self._pings.seen and self._pings.are_too_many(
-                self.http2, self.heard, idle=not self.calls
-            ):
-                self.http2.go_away(ENHANCE_YOUR_CALM, "too_many_pings")
-                raise Http2Error("too many pings")
-        except Http2Error as error:
-            log.debug("a client was sent away", peer=self.peer, reason=str(error))
-            self._events.clear()
-            self.flush()
-            if self._transport is not None:
-                self._transport.close()
-        else:
-            self._work()
-
-    def _work(self) -> None:
-        """See to what the client sent, and to what was postponed."""
-        self._flushing = True
-        events = self._events
-        try:
-            until = monotonic() + BURST_SECONDS
-            while events:
-                event = events.popleft()
-                if type(event) is Opened:
-                    self._open(event)
-                else:
-                    self._go_on(event)
-                if events and monotonic() > until:
-                    break
-            while self._postponed and not self.is_full:
-                self._postponed.popleft().half_close()
-        except Exception:
-            log.exception("a connection failed", peer=self.peer)
-            self.abort()
-        self.flush()
-        if not self._noted and (self.calls or self.http2.output.unsent):
-            self._note_kept()
-        if events or not self._reads:
-            self._read_or_not()
-        if events and not self._scheduled:
-            self._scheduled = True
-            self._loop.call_soon(self._work_on)
-
-    def _work_on(self) -> None:
-        self._scheduled = False
-        self._work()
-
-    def _read_or_not(self) -> None:
-        reads = not (self.paused or self._events)
-        if reads != self._reads and self._transport is not None:
-            self._reads = reads
-            if reads:
-                self._transport.resume_reading()
-            else:
-                self._transport.pause_reading()
-
-    @property
-    def is_full(self) -> bool:
-        """Whether the client has to take answers before it gets more."""
-        return self.paused or self.http2.output.unsent > MAX_UNSENT
-
-    def come_back(self, stream: Stream) -> None:
-        """Come back to the messages of a stream before anything else that its client sent."""
-        self._events.appendleft(Received(stream, b""))
-
-    def postpone(self, call: GrpcCall) -> None:
-        """Have a whole request carried out later."""
-        self._postponed.append(call)
-
-    def make_room(self, size: int) -> bool:
-        """Whether a large message may be sent; otherwise the connection ends."""
-        self.flush()
-        self._note_kept()
-        if self._transport is None or self._transport.is_closing():
-            return False
-        if not self._crowd.memory.has_room(size):
-            self.abort()
-            return False
-        return True
-
-    def _note_kept(self) -> None:
-        """Tell the crowd how much is kept for this client."""
-        size = self.kept + self.http2.output.unsent + _CALL_BYTES * len(self.calls)
-        if self.paused and self._transport is not None:
-            size += self._transport.get_write_buffer_size()
-        if size > _NOTED and self._transport is not None:
-            self._noted = True
-            self._crowd.memory.hold(self, size, None)
-        elif self._noted:
-            self._noted = False
-            self._crowd.memory.release(self)
-
-    def flush_soon(self) -> None:
-        """Write what was sent, with all else that is sent in the same turn of the event loop."""
-        if not self._flushing:
-            self._flushing = True
-            self._loop.call_soon(self.flush)
-
-    def flush(self, *, pongs: bool = False) -> None:
-        """Write what was sent; with `pongs`, answers to PINGs, too."""
-        self._flushing = False
-        output = self.http2.output
-        if (output.frames or output.pongs) and self._transport is not None:
-            if sent := output.take(due=pongs):
-                self._transport.write(sent)
-            if output.pongs:
-                self.server.pong_soon(self)
-        if self._noted:
-            self._note_kept()
-
-    def _go_on(self, event: Event) -> None:
-        """What concerns a call that has begun."""
-        call = self.calls.get(event.stream.id)
-        if call is None:
-            return
-        if isinstance(event, Received):
-            call.receive(event.data)
-        elif isinstance(event, Ended):
-            call.half_close()
-        elif isinstance(event, Aborted):
-            call.close()
-        else:
-            call.resume()
-
-    def _open(self, event: Opened) -> None:
-        stream, head, server = event.stream, event.head, self.server
-        try:
-            meaning = head.meaning or server.understand(head)
-            deadline = 0.0 if event.apart is None else self.heard + read_timeout(event.apart)
-        except ValueError:
-            self.http2.output.reset(stream, PROTOCOL_ERROR)
-            return
-        call = self.calls[stream.id] = GrpcCall(self, stream, meaning)
-        if meaning.refusal is not None:
-            call.end(meaning.refusal)
-            return
-        if not call.begin(event.body):
-            self._events.extendleft((Ended(stream), Received(stream, event.body or b"")))
-        if deadline and not call.over:
-            server.deadlines[call] = deadline
-            server.sweep_soon()

@@ -16,7 +16,7 @@ from vard_http.wire.hpack import Field
 from vard_http.wire.output import Stream
 
 if TYPE_CHECKING:
-    from vard_http.v3.grpc import Grpc
+    from vard_http.v3.grpc_connection import Grpc
 
 log = structlog.get_logger("grpc")
 
@@ -25,25 +25,29 @@ BURST: Final = 32
 
 LARGE: Final = 64 << 10
 """Bytes of a message for which there has to be room among what waits for all clients."""
-_PREFIX: Final = 5
+PREFIX: Final = 5
 _PRINTABLE: Final = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 
+HEADERS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
 OK: Final = ((b"grpc-status", b"0"), (b"grpc-message", b""))
 
 Quick = Callable[["GrpcCall", bytes], bool]
-"""Gets an encoded request before its method does, unless its client shows a token or asks for a
-leader, and returns whether it has seen to it."""
+"""Gets an encoded request before its method does, and returns whether it has seen to it."""
 
 
-class Meaning(msgspec.Struct, frozen=True):
-    """What a request's head says to gRPC; `headers` are those of the answer."""
+class Meaning(msgspec.Struct):
+    """What a request's head says to gRPC; `headers` are those of the answer.
+
+    There is no short way, `quick` or that of `reads`, for who shows a token or asks for a leader.
+    """
 
     method: Method | None
     metadata: Mapping[bytes, bytes]
     headers: tuple[Field, Field]
     refusal: StatusError | None
     counted: Calls
-    quick: Quick | None
+    quick: Quick | None = None
+    reads: bool = False
 
 
 class GrpcCall(msgspec.Struct, eq=False):
@@ -90,7 +94,7 @@ class GrpcCall(msgspec.Struct, eq=False):
             if not self._stream.answered:
                 output.send_headers(self._stream, *self._meaning.headers)
             wholes = [message + ending for ending in endings]
-            data = b"".join([len(whole).to_bytes(_PREFIX, "big") + whole for whole in wholes])
+            data = b"".join([len(whole).to_bytes(PREFIX, "big") + whole for whole in wholes])
             output.send_data(self._stream, data)
             self._connection.flush_soon()
             self._meaning.counted.sent += len(endings)
@@ -103,11 +107,14 @@ class GrpcCall(msgspec.Struct, eq=False):
         if self.over:
             return
         size = len(message)
-        if size <= LARGE or self._connection.make_room(size):
-            connection, meaning = self._connection, self._meaning
+        connection, meaning, stream = self._connection, self._meaning, self._stream
+        if size <= LARGE or connection.make_room(size):
             meaning.counted.sent_bytes += size
-            message = size.to_bytes(_PREFIX, "big") + message
-            connection.http2.output.send_answer(self._stream, meaning.headers, message, OK)
+            message, output = size.to_bytes(PREFIX) + message, connection.http2.output
+            if meaning.headers != HEADERS or not output.send_usual(stream, message):
+                output.send_headers(stream, *meaning.headers)
+                output.send_data(stream, message)
+                output.send_headers(stream, *OK, last=True)
             connection.flush_soon()
             self.close(0)
 
@@ -129,7 +136,6 @@ class GrpcCall(msgspec.Struct, eq=False):
         False if that has to be read as a stream.
         """
         meaning, connection = self._meaning, self._connection
-        meaning.counted.started += 1
         if type(meaning.method) is Streaming:
             try:
                 self._receiver = meaning.method.open(self)
@@ -138,15 +144,14 @@ class GrpcCall(msgspec.Struct, eq=False):
             return body is None
         if body is None:
             return True
-        message = body[_PREFIX:]
+        message = body[PREFIX:]
         size = len(message)
-        if body[:_PREFIX] != size.to_bytes(_PREFIX) or size > connection.max_message:
+        if body[:PREFIX] != size.to_bytes(PREFIX) or size > connection.max_message:
             return False
         self._message, self._kept = message, size
         meaning.counted.received_bytes += size
         connection.kept += size
-        if meaning.quick is None or connection.is_full or not meaning.quick(self, message):
-            self.half_close()
+        self.half_close()
         return True
 
     def receive(self, data: bytes) -> None:
@@ -163,24 +168,24 @@ class GrpcCall(msgspec.Struct, eq=False):
     def _read_messages(self, buffer: bytearray) -> None:
         most = self._connection.max_message
         for number in itertools.count():
-            if len(buffer) < _PREFIX or self.over:
+            if len(buffer) < PREFIX or self.over:
                 return
             if number == BURST:
                 self._connection.come_back(self._stream)
                 return
-            size = int.from_bytes(buffer[1:_PREFIX], "big")
+            size = int.from_bytes(buffer[1:PREFIX], "big")
             if size > most:
                 text = f"grpc: received message larger than max ({size} vs. {most})"
                 self.end(StatusError(RESOURCE_EXHAUSTED, text))
                 return
-            if len(buffer) < _PREFIX + size:
+            if len(buffer) < PREFIX + size:
                 return
             if buffer[0]:
                 text = "grpc: compressed flag set with identity or empty encoding"
                 self.end(StatusError(INTERNAL, text))
                 return
-            message = bytes(buffer[_PREFIX : _PREFIX + size])
-            del buffer[: _PREFIX + size]
+            message = bytes(buffer[PREFIX : PREFIX + size])
+            del buffer[: PREFIX + size]
             self._meaning.counted.received += 1
             self._meaning.counted.received_bytes += size
             if self._receiver is None:
@@ -197,6 +202,9 @@ class GrpcCall(msgspec.Struct, eq=False):
             return
         if self._receiver is None and self._connection.is_full:
             self._connection.postpone(self)
+            return
+        quick = self._meaning.quick
+        if quick is not None and self._message is not None and quick(self, self._message):
             return
         try:
             if self._receiver is not None:

@@ -28,7 +28,7 @@ from vard_http.node import ReplicaError, ServerReplica, outcome_of
 from vard_http.raft import NOBODY
 from vard_http.v3.relay import Question, Relay
 from vard_http.v3.tokens import Signed, Tokens
-from vard_http.v3.usual import Usual, read_failure, write_failure
+from vard_http.v3.usual import Usual, write_failure
 from vard_http.wire.crowd import Left, Memory
 
 LOOK_SECONDS: Final = 0.5
@@ -222,13 +222,7 @@ class MemberHost:
 
     def read(self, done: Callable[[StatusError | None], None]) -> None:
         """Call `done` when the store may be read linearizably."""
-        seen = self._node.metrics.leader_changes
-
-        def confirmed(error: ReplicaError | None) -> None:
-            failed = error is not None or self._node.metrics.leader_changes != seen
-            done(read_failure(error) if failed else None)
-
-        self._node.read(confirmed)
+        self.usual.confirm(done)
 
     def when_free(self, again: Callable[[None], None]) -> None:
         """Call `again` when what was Busy may be read."""

@@ -1,7 +1,8 @@
 """The usual Put, Range and Txn, of one key and with no user to look at, from bytes to bytes.
 
 Whatever needs a closer look is left to services.py, which would answer these the same. Puts that
-come before a turn share an entry of the log (mvcc/commands.py).
+come before a turn share an entry of the log (mvcc/commands.py). Answers to Ranges are kept until
+the store changes: many clients ask for the same keys.
 """
 
 from base64 import b64encode
@@ -23,17 +24,22 @@ from vard_http.node import ReplicaError, ServerReplica
 from vard_http.node.proposing import Done, answer
 from vard_http.raft import NOBODY
 from vard_http.v3.gateway import ANSWERED, FROM_SERVER, refused
-from vard_http.v3.grpc_call import GrpcCall, Quick
+from vard_http.v3.grpc_call import PREFIX, GrpcCall, Quick
 from vard_http.wire import Head, Reply
 from vard_http.wire.answers import Success
 
 _OVERHEAD: Final = 256
 """Bytes that a key counts for in the store beside its own."""
 
-_KEY_ENDS: Final = {b"\n%c" % size: 2 + size for size in range(1, 0x80)}
-"""By how a RangeRequest with a short key begins: where the key ends."""
+KEY_AT: Final = PREFIX + 2
+LINEARIZABLE: Final = {(2 + n).to_bytes(PREFIX) + b"\n%c" % n: KEY_AT + n for n in range(1, 0x80)}
+"""By how the body of a Range begins that has a short key and nothing else: where the key ends."""
 
 _SERIALIZABLE: Final = b"8\x01"
+
+KNOWN: Final = 4096
+KNOWN_BYTES: Final = 1024
+"""So many answers of at most this size are kept until the store changes."""
 
 _KVS: Final = (
     b',"kvs":[{"key":"%b","create_revision":"%d","mod_revision":"%d","version":"%d"%b}],"count":"1"'
@@ -52,10 +58,10 @@ _read_json: Final = msgspec.json.Decoder(_Asked).decode
 
 
 class _JsonCall(msgspec.Struct):
-    """`half_close` has the request carried out by services.py, as a GrpcCall's does."""
+    """`carry_out` has the request carried out by services.py, as a GrpcCall's does."""
 
     reply: Reply
-    half_close: Callable[[], None]
+    carry_out: Callable[[], None]
 
     def end(self, error: StatusError) -> None:
         self.reply.respond(refused(error, FROM_SERVER))
@@ -66,12 +72,9 @@ _Call = GrpcCall | _JsonCall
 
 def write_failure(node: ServerReplica, error: ReplicaError) -> StatusError:
     """What is told of a write that the cluster has not answered."""
-    return errors.DEADLINE if node.leader == NOBODY else read_failure(error)
-
-
-def read_failure(error: ReplicaError | None) -> StatusError:
-    """The same of a read. As in etcd, one that has met an election is for the client to repeat."""
-    return StatusError(errors.UNAVAILABLE, error.cause.decode()) if error else errors.LEADER_CHANGED
+    if node.leader == NOBODY:
+        return errors.DEADLINE
+    return StatusError(errors.UNAVAILABLE, error.cause.decode())
 
 
 class Usual:
@@ -87,11 +90,14 @@ class Usual:
         self._cluster: object = None
         self._fits = False
         """Whether all members of `_cluster` know shared entries, and this one is no learner."""
+        self._state, self._term, self._applied = node.raft.state, 0, 0
+        self._known: dict[bytes, bytes] = {}
+        """Answers to Ranges by their calls' bodies, in that term and with that entry applied."""
         node.proposals.more = self._take
 
     def methods(self) -> dict[bytes, Quick]:
         """By their path."""
-        named = {b"Put": self.put, b"Range": self.range, b"Txn": self.txn}
+        named = {b"Put": self.put, b"Txn": self.txn}
         return {b"/etcdserverpb.KV/" + name: method for name, method in named.items()}
 
     def _is_open(self) -> bool:
@@ -104,12 +110,11 @@ class Usual:
 
     def _header(self, revision: int) -> bytes:
         """The first field of every response."""
-        term = varint(self._node.raft.state.current_term)
-        header = b"".join((self._me, b"\x18", varint(revision), b" ", term))
-        return b"\n" + varint(len(header)) + header
+        header = b"%b\x18%b %b" % (self._me, varint(revision), varint(self._state.current_term))
+        return b"\n%c%b" % (len(header), header)
 
     def _answer_json(self, call: _JsonCall, revision: int, more: bytes = b"") -> None:
-        fields = self._json_me, revision, self._node.raft.state.current_term, more
+        fields = self._json_me, revision, self._state.current_term, more
         body = b'{"header":{%b,"revision":"%d","raft_term":"%d"}%b}' % fields
         call.reply.respond(Success(200, ANSWERED, body))
 
@@ -119,49 +124,69 @@ class Usual:
         if wishes or head.method != b"POST" or len(body) > self._most or not self._is_open():
             return False
         try:
-            asked, call, node = _read_json(body), _JsonCall(reply, otherwise), self._node
+            asked, call = _read_json(body), _JsonCall(reply, otherwise)
         except (msgspec.MsgspecError, UnicodeDecodeError):
             return False
         if head.target.endswith(b"/put"):
             request = encode(PutRequest(key=asked.key, value=asked.value))
             return self.gather(request, reply.address or "unix", partial(self._written, call))
         if asked.key and not asked.serializable:
-            node.read(partial(self._confirmed, call, asked.key, node.metrics.leader_changes))
+            self.confirm(partial(self._confirmed, call, asked.key))
             return True
-        return bool(asked.key) and self._read(call, asked.key)
+        return self._read_json(call, asked.key)
 
-    def range(self, call: GrpcCall, request: bytes) -> bool:
-        end = _KEY_ENDS.get(request[:2])
-        if end is None or not self._is_open():
-            return False
-        node, key = self._node, request[2:end]
-        if end == len(request):
-            node.read(partial(self._confirmed, call, key, node.metrics.leader_changes))
-            return True
-        return request[end:] == _SERIALIZABLE and self._read(call, key)
+    def confirm(self, done: Callable[[StatusError | None], None]) -> None:
+        """See grpc.Ranges. As in etcd, a read that has met an election is to be repeated."""
+        metrics = self._node.metrics
+        seen = metrics.leader_changes
 
-    def _confirmed(self, call: _Call, key: bytes, seen: int, error: ReplicaError | None) -> None:
-        if error is not None or self._node.metrics.leader_changes != seen:
-            call.end(read_failure(error))
-        elif self._part.store.access.enabled or not self._read(call, key):
-            call.half_close()
+        def confirmed(error: ReplicaError | None) -> None:
+            if error is not None:
+                done(StatusError(errors.UNAVAILABLE, error.cause.decode()))
+            else:
+                done(None if metrics.leader_changes == seen else errors.LEADER_CHANGED)
 
-    def _read(self, call: _Call, key: bytes) -> bool:
-        store = self._part.store
-        revisions = store.revisions
-        if revisions.is_writing:
-            return False
-        try:
-            kv = b"" if (item := revisions.living(key)) is None else revisions.newest(item)
-        except Busy:
-            return False
+        self._node.read(confirmed)
+
+    def _confirmed(self, call: _JsonCall, key: bytes, error: StatusError | None) -> None:
+        if error is not None:
+            call.end(error)
+        elif not self._read_json(call, key):
+            call.carry_out()
+
+    def answer(self, body: bytes) -> bytes | None:
+        """See grpc.Ranges."""
+        store, known = self._part.store, self._known
+        if store.applied != self._applied or self._state.current_term != self._term:
+            self._applied, self._term = store.applied, self._state.current_term
+            known.clear()
+        if (answer := known.get(body)) is None:
+            if (kv := self._newest(_key_of(body))) is None:
+                return None
+            kvs = kv and b"\x12%b%b \x01" % (varint(len(kv)), kv)
+            response = self._header(store.revisions.revision) + kvs
+            answer = len(response).to_bytes(PREFIX) + response
+            if len(known) < KNOWN and len(answer) <= KNOWN_BYTES:
+                known[body] = answer
         store.done.ranges += 1
-        if isinstance(call, GrpcCall):
-            kvs = kv and b"".join((b"\x12", varint(len(kv)), kv, b" \x01"))
-            call.answer_encoded(self._header(revisions.revision) + kvs)
-        else:
-            self._answer_json(call, revisions.revision, kv and _kvs_as_json(key, kv))
-        return True
+        return answer
+
+    def _newest(self, key: bytes) -> bytes | None:
+        """The KeyValue of a key, empty if there is none; None if that needs a closer look."""
+        revisions = self._part.store.revisions
+        if not key or revisions.is_writing or not self._is_open():
+            return None
+        try:
+            return b"" if (item := revisions.living(key)) is None else revisions.newest(item)
+        except Busy:
+            return None
+
+    def _read_json(self, call: _JsonCall, key: bytes) -> bool:
+        if (kv := self._newest(key)) is not None:
+            store = self._part.store
+            store.done.ranges += 1
+            self._answer_json(call, store.revisions.revision, kv and _kvs_as_json(key, kv))
+        return kv is not None
 
     def put(self, call: GrpcCall, request: bytes) -> bool:
         return self.gather(request, call.peer, partial(self._written, call))
@@ -229,6 +254,13 @@ class Usual:
         outcomes = outcome if type(outcome) is list else [outcome] * len(waiting)
         for done, one in zip(waiting, outcomes, strict=True):
             answer(done, one)
+
+
+def _key_of(body: bytes) -> bytes:
+    """That of a Range which has a short key and at most `serializable`; empty for any other."""
+    key = body[KEY_AT : KEY_AT + int.from_bytes(body[KEY_AT - 1 : KEY_AT])]
+    request = b"\n%c%b%b" % (len(key), key, _SERIALIZABLE * (len(body) > KEY_AT + len(key)))
+    return key if len(key) < 0x80 and body == len(request).to_bytes(PREFIX) + request else b""
 
 
 def _kvs_as_json(key: bytes, kv: bytes) -> bytes:

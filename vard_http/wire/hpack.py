@@ -239,7 +239,7 @@ class Encoder:
     """
 
     def __init__(self, common: Iterable[Field]) -> None:
-        self._common = frozenset(common)
+        self._common = frozenset(common).difference(_STATIC)
         self._added: dict[Field, int] = {}
         self._limited = False
         self.known: dict[tuple[Field, ...], bytes] = {}

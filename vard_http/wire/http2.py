@@ -21,13 +21,13 @@ streams only to reset them, or changes the windows of all streams again and agai
 """
 
 import struct
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 import msgspec
 
 from vard_http.wire import frames
-from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, FRAME_BYTES, FRAME_HEAD, HEADERS
+from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, FRAME_BYTES, HEADERS
 from vard_http.wire.hpack import Decoder, Field, HpackError
 from vard_http.wire.output import Output, Stream
 
@@ -42,7 +42,14 @@ MAX_RESETS: Final = 1000
 MAX_WINDOW_CHANGES: Final = 100
 """How often the initial window may change, which concerns all streams."""
 
-_HEAD_BYTES: Final = FRAME_HEAD.size
+_HEAD: Final = struct.Struct(">BHHI")
+"""Of a frame: its length in two parts, type and flags together, its stream."""
+
+_WHOLE_HEAD: Final = HEADERS << 8 | END_HEADERS
+_WHOLE_BODY: Final = DATA << 8 | END_STREAM
+"""Most requests are these two frames."""
+
+_HEAD_BYTES: Final = _HEAD.size
 _MAX_CACHED_BLOCK: Final = 512
 _MAX_CACHED_BLOCKS: Final = 32
 _MAX_WINDOW: Final = (1 << 31) - 1
@@ -109,16 +116,16 @@ class Connection:
 
     def __init__(
         self,
-        common: Iterable[Field] = (),
+        usual: tuple[tuple[Field, ...], tuple[Field, ...]] = ((), ()),
         apart: bytes = b"",
         read: Callable[[tuple[Field, ...]], frames.Http2Head | None] | None = None,
     ) -> None:
-        """`common` are fields that most answers have (see hpack.Encoder).
+        """`usual` are the headers and the trailers that most answers have.
 
         `apart` is the name of a field whose value may differ in each request, so that nothing else
         does. `read` is `read_head`, or the same with a memory.
         """
-        self.output = Output(common)
+        self.output = Output(*usual)
         self._apart = apart, b""
         self._read = read or frames.read_head
         self.pings = 0
@@ -156,27 +163,24 @@ class Connection:
                 return []
             self._greeted = True
             position = len(PREFACE)
-        size, unpack, opened = len(data), FRAME_HEAD.unpack_from, self._opened
+        size, unpack, opened = len(data), _HEAD.unpack_from, self._opened
         while (start := position + _HEAD_BYTES) <= size:
-            length, flags, number = unpack(data, position)
-            kind = length & 0xFF
-            length >>= 8
-            if length > FRAME_BYTES:
+            huge, length, kind, number = unpack(data, position)
+            if huge or length > FRAME_BYTES:
                 raise self._fail(frames.FRAME_SIZE_ERROR, "too large a frame")
-            if start + length > size:
+            if (end := start + length) > size:
                 break
-            position = start + length
-            if self._block is not None and kind != frames.CONTINUATION:
+            position = end
+            if self._block is not None and kind >> 8 != frames.CONTINUATION:
                 raise self._fail(frames.PROTOCOL_ERROR, "a header block was interrupted")
-            # Most requests are these two frames: all of the head, and all of the body.
-            if flags == END_HEADERS and kind == HEADERS:
-                self._on_block(flags, number & 0x7FFFFFFF, data[start:position])
-            elif kind == DATA and flags == END_STREAM and (request := opened.pop(number, None)):
-                request.body = data[start:position]
+            if kind == _WHOLE_HEAD:
+                self._on_block(END_HEADERS, number & 0x7FFFFFFF, data[start:end])
+            elif kind == _WHOLE_BODY and (request := opened.pop(number, None)) is not None:
+                request.body = data[start:end]
                 request.stream.ended = True
                 self._received += length
-            elif (handle := _HANDLERS.get(kind)) is not None:
-                handle(self, flags, number & 0x7FFFFFFF, data[start:position])
+            elif (handle := _HANDLERS.get(kind >> 8)) is not None:
+                handle(self, kind & 0xFF, number & 0x7FFFFFFF, data[start:end])
         self._buffer = data[position:]
         if self._received >= _CREDIT_AT:
             self.output.add(frames.WINDOW_UPDATE, 0, 0, self._received.to_bytes(4, "big"))
@@ -337,7 +341,7 @@ class Connection:
         ):
             raise self._fail(frames.PROTOCOL_ERROR, "a setting out of range")
         if frames.HEADER_TABLE_SIZE in changed:
-            self.output.encoder.limit(changed[frames.HEADER_TABLE_SIZE])
+            self.output.limit_table(changed[frames.HEADER_TABLE_SIZE])
         if frames.INITIAL_WINDOW_SIZE in changed:
             self._change_windows(changed[frames.INITIAL_WINDOW_SIZE])
         self.output.add(frames.SETTINGS, frames.ACK, 0, b"")

@@ -1,13 +1,12 @@
 """What an HTTP/2 server sends, as far as its client's windows allow (RFC 9113 5.2)."""
 
 from collections import deque
-from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 import msgspec
 
 from vard_http.wire import frames
-from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, FRAME_BYTES, FRAME_HEAD, HEADERS
+from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, FRAME_BYTES, HEADERS
 from vard_http.wire.hpack import Encoder, Field
 
 
@@ -46,8 +45,8 @@ class Output:
     connection. Fields wait unencoded, since blocks have to leave in the order they are encoded.
     """
 
-    def __init__(self, common: Iterable[Field]) -> None:
-        """`common` are fields that most answers have (see hpack.Encoder)."""
+    def __init__(self, headers: tuple[Field, ...], trailers: tuple[Field, ...]) -> None:
+        """Most answers have these `headers` and `trailers`."""
         self.streams: dict[int, Stream] = {}
         """Those whose answer is not complete."""
         self.unsent = 0
@@ -55,8 +54,11 @@ class Output:
         self.answers = 0
         """Complete answers so far."""
         self.sent = 0
-        """Frames of answers so far."""
-        self.encoder = Encoder(common)
+        """Parts of answers so far."""
+        self._encoder = Encoder((*headers, *trailers))
+        self._usual = headers, trailers
+        self._around: tuple[bytes, bytes, bytes, bytes] | None = None
+        """Their two frames, each before and behind its stream's number, once they stay the same."""
         self.window = frames.WINDOW
         self.frames: list[bytes] = []
         """What is to be written now."""
@@ -102,38 +104,36 @@ class Output:
             data = rest
         self._wait(stream, _Piece(data, None, last))
 
-    def send_answer(
-        self, stream: Stream, fields: tuple[Field, ...], data: bytes, trailers: tuple[Field, ...]
-    ) -> None:
-        """Send all of an answer: headers, data and trailers."""
-        size, number, known = len(data), stream.id, self.encoder.known
-        head, tail = known.get(fields), known.get(trailers)
-        if (
-            head is None
-            or tail is None
-            or size > FRAME_BYTES
-            or size > self.window
-            or size > stream.window
-            or stream.answered
-            or not stream.ended
-            or number not in self.streams
-        ):
-            self.send_headers(stream, *fields)
-            self.send_data(stream, data)
-            self.send_headers(stream, *trailers, last=True)
-            return
-        # Most answers, in few steps.
-        pack = FRAME_HEAD.pack
-        self.frames += (
-            pack(len(head) << 8 | HEADERS, END_HEADERS, number), head,
-            pack(size << 8 | DATA, 0, number), data,
-            pack(len(tail) << 8 | HEADERS, END_HEADERS | END_STREAM, number), tail,
-        )  # fmt: skip
-        self.sent += 3
+    def send_usual(self, stream: Stream, data: bytes) -> bool:
+        """Send `data` between the usual headers and trailers, in few steps.
+
+        False if that cannot be all of the answer, or cannot leave at once: then nothing is sent.
+        """
+        size, around = len(data), self._around or self._encode_usual()
+        if around is None or size > FRAME_BYTES or size > self.window or size > stream.window:
+            return False
+        if stream.answered or not stream.ended or self.streams.pop(stream.id, None) is None:
+            return False
+        first, headers, last, trailers = around
+        parts = first, headers + (size << 16).to_bytes(5), data + last, trailers
+        self.frames.append(stream.id.to_bytes(4).join(parts))
+        self.sent += 1
         self.answers += 1
         self.window -= size
-        stream.answered = True
-        del self.streams[number]
+        return True
+
+    def _encode_usual(self) -> tuple[bytes, bytes, bytes, bytes] | None:
+        headers, trailers = map(self._encoder.known.get, self._usual)
+        if headers is not None and trailers is not None:
+            first = frames.frame(HEADERS, END_HEADERS, 0, headers)
+            last = frames.frame(HEADERS, END_HEADERS | END_STREAM, 0, trailers)
+            self._around = first[:5], headers, last[:5], trailers
+        return self._around
+
+    def limit_table(self, size: int) -> None:
+        """Follow the client's SETTINGS_HEADER_TABLE_SIZE."""
+        self._encoder.limit(size)
+        self._around = None
 
     def reset(self, stream: Stream, code: int = frames.CANCEL) -> None:
         """End a stream at once, whatever is still to be sent."""
@@ -195,7 +195,7 @@ class Output:
         if stream.id not in self.streams:
             return
         self.sent += 1
-        block = self.encoder.encode(fields)
+        block = self._encoder.encode(fields)
         kind, end = HEADERS, END_STREAM if last else 0
         while len(block) > FRAME_BYTES:
             self.add(kind, end, stream.id, block[:FRAME_BYTES])

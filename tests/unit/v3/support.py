@@ -17,7 +17,8 @@ from vard_http.mvcc.leases import Lease
 from vard_http.mvcc.part import V3
 from vard_http.mvcc.rows import Busy
 from vard_http.node import ServerReplica
-from vard_http.v3.grpc import Grpc, GrpcLimits, Server
+from vard_http.v3.grpc import GrpcLimits, Server
+from vard_http.v3.grpc_connection import Grpc
 from vard_http.v3.member import MemberHost
 from vard_http.v3.relay import Relay
 from vard_http.v3.services import ServiceLimits, Services
@@ -101,12 +102,22 @@ class LocalMember(MemberHost):
         return 1
 
 
+class NoShortWay:
+    """Leaves all Ranges to the services; see grpc.Ranges."""
+
+    def __init__(self, member: LocalMember) -> None:
+        self.confirm = member.read
+
+    def answer(self, body: bytes) -> None:
+        return None
+
+
 @contextlib.asynccontextmanager
 async def server_of(node: ServerReplica) -> AsyncIterator[Server]:
     """The same services on a member with a log."""
     relay = Relay(node, ssl.create_default_context)
     member = MemberHost(node, relay, 1 << 20, 1 << 30, None, Memory())
-    server = Server(Services(member, ServiceLimits()).methods(), GrpcLimits())
+    server = Server(Services(member, ServiceLimits()).methods(), GrpcLimits(), member.usual)
     server.quick = member.usual.methods()
     yield server
     server.close()
@@ -151,7 +162,7 @@ class Client:
     ) -> None:
         self.member = member or LocalMember()
         self.server = server or Server(
-            Services(self.member, ServiceLimits()).methods(), GrpcLimits()
+            Services(self.member, ServiceLimits()).methods(), GrpcLimits(), NoShortWay(self.member)
         )
         self.crowd = Crowd(memory=Memory(held))
         self.wire = Wire()

@@ -23,9 +23,9 @@ from vard_http.etcdpb.messages import (
 from vard_http.etcdpb.protobuf import DecodeError, decode
 from vard_http.mvcc.checks import check_txn
 from vard_http.mvcc.commands import KIND, encode_command
-from vard_http.v3 import grpc
-from vard_http.v3.grpc import MAX_UNSENT
+from vard_http.v3 import grpc_connection
 from vard_http.v3.grpc_call import BURST
+from vard_http.v3.grpc_connection import MAX_UNSENT
 from vard_http.wire.frames import DATA, FRAME_BYTES, WINDOW_UPDATE, frame
 
 Story = Callable[[], Awaitable[None]]
@@ -86,7 +86,7 @@ def test_many_requests_at_once_leave_others_their_turns(monkeypatch: pytest.Monk
         assert client.member.store.revisions.revision == 1001
         client.close()
 
-    monkeypatch.setattr(grpc, "BURST_SECONDS", 0)
+    monkeypatch.setattr(grpc_connection, "BURST_SECONDS", 0)
     run(story)
 
 
@@ -105,7 +105,7 @@ def test_many_messages_of_one_stream_leave_others_their_turns(
         assert len(client.member.hub) == 1000
         client.close()
 
-    monkeypatch.setattr(grpc, "BURST_SECONDS", 0)
+    monkeypatch.setattr(grpc_connection, "BURST_SECONDS", 0)
     run(story)
 
 

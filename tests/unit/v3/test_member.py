@@ -34,7 +34,7 @@ async def test_large_requests_count_until_they_are_applied_whoever_has_gone() ->
         clock=time,
         leader=NOBODY,
         has_settled=False,
-        raft=SimpleNamespace(is_leader=False),
+        raft=SimpleNamespace(is_leader=False, state=None),
         propose=lambda _, done: under_way.append(done),
     )
     memory = Memory(limit=500_000)
@@ -71,7 +71,7 @@ async def test_a_lease_that_the_leader_has_yet_to_apply_is_no_unknown_one() -> N
         me=1,
         clock=time,
         has_settled=True,
-        raft=SimpleNamespace(term=1),
+        raft=SimpleNamespace(term=1, state=None),
         settings=SimpleNamespace(election_timeout=1),
         metrics=SimpleNamespace(leader_changes=1),
         read=catch_up,
@@ -86,7 +86,13 @@ async def test_a_lease_that_the_leader_has_yet_to_apply_is_no_unknown_one() -> N
 async def test_the_garbage_collector_passes_over_the_index_as_it_grows() -> None:
     part = V3(MemoryRows())
     node = SimpleNamespace(
-        v3=part, proposals=SimpleNamespace(), cluster_id=1, me=1, clock=time, has_settled=False
+        v3=part,
+        proposals=SimpleNamespace(),
+        cluster_id=1,
+        me=1,
+        clock=time,
+        has_settled=False,
+        raft=SimpleNamespace(state=None),
     )
     member = MemberHost(
         cast(ServerReplica, node), cast(Relay, None), 1 << 20, 1 << 30, None, Memory(limit=1)

@@ -5,7 +5,7 @@ import pytest
 from tests.unit.api.support import running_node
 from tests.unit.mvcc.test_swaps import swap
 from tests.unit.node.support import until
-from tests.unit.v3.support import Client, headers, server_of
+from tests.unit.v3.support import Client, LocalMember, NoShortWay, headers, server_of
 from tests.unit.v3.test_gathering import forget_puts
 from vard_http.etcdpb.messages import Compare, PutRequest, RangeRequest
 from vard_http.etcdpb.protobuf import encode
@@ -20,17 +20,24 @@ RANGES = {
     "a key that ends like an option": encode(RangeRequest(key=b"k8\x01")),
     "a long key": encode(RangeRequest(key=b"k" * 128)),
     "one more option": encode(RangeRequest(key=b"k", serializable=True, keys_only=True)),
+    "not serializable, and says so": b"\n\x01k8\0",
+    "the option twice": b"\n\x01k8\x018\x01",
+    "nothing": b"",
     "an empty key": b"\n\0",
     "cut short": b"\n\x05k",
 }
 
 
-async def answered(server: Server, method: str, request: bytes) -> bytes:
+async def answered(server: Server, method: str, request: bytes, times: int = 1) -> bytes:
+    """All that a new client is sent; its first answer has fields that later ones refer to."""
     client = Client(server=server)
     block = Encoder(()).encode(tuple(headers(method)))
     body = len(request).to_bytes(5) + request
-    client.send(frame(HEADERS, END_HEADERS, 1, block), frame(DATA, END_STREAM, 1, body))
-    await until(lambda: client.grpc.http2.output.answers == 1)
+    for stream in range(1, 2 * times, 2):
+        client.send(
+            frame(HEADERS, END_HEADERS, stream, block), frame(DATA, END_STREAM, stream, body)
+        )
+        await until(lambda: not client.grpc.http2.output.streams)
     client.grpc.flush()
     return client.wire.written
 
@@ -40,8 +47,9 @@ async def test_a_range_is_answered_as_the_services_answer_it(asked: bytes) -> No
     async with running_node() as node, server_of(node) as server:
         await answered(server, "KV/Put", encode(PutRequest(key=b"k", value=b"v" * 200)))
         assert node.v3.store.revisions.revision == 2
-        slow = Server(server.methods, server.limits)
-        assert await answered(server, "KV/Range", asked) == await answered(slow, "KV/Range", asked)
+        slow = Server(server.methods, server.limits, NoShortWay(LocalMember()))
+        expected = await answered(slow, "KV/Range", asked, times=3)
+        assert await answered(server, "KV/Range", asked, times=3) == expected
         slow.close()
 
 

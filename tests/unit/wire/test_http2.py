@@ -224,7 +224,7 @@ def test_malformed_heads_are_found(fields: list[tuple[bytes, bytes]]) -> None:
 
 def test_a_value_that_differs_in_each_request_is_told_apart_from_a_head_they_share() -> None:
     chance, encoder = random.Random(1), hpack.Encoder()
-    connection = Connection((), b"until", functools.cache(frames.read_head))
+    connection = Connection(((), ()), b"until", functools.cache(frames.read_head))
     connection.receive(PREFACE)
     heads = set()
     for stream in range(1, 999, 2):
