@@ -11,6 +11,8 @@ import sys
 
 def main() -> int:
     """The command `vard-http`."""
+    # sqlite-utils would load these wherever they are installed: 15 MB and more that nothing uses.
+    sys.modules.update(dict.fromkeys(("numpy", "pandas")))  # type: ignore[arg-type]
     return _run("vard_http.cli")
 
 

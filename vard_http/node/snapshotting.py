@@ -19,7 +19,7 @@ CATCH_UP_ENTRIES: Final = 5000
 """Entries before a snapshot that stay for followers that are a little behind (as in etcd)."""
 
 LOG_BYTES: Final = 32 << 20
-"""So much more log than a snapshot takes makes one due; as much stays before one."""
+"""So much log stays before a snapshot. Half as much beyond what one takes makes the next due."""
 
 SENDING_LOG_BYTES: Final = 256 << 20
 """So much log stays while a snapshot is sent: else its receiver would need another one."""
@@ -77,7 +77,7 @@ class Snapshotting:
         log_bytes = appended - self._covered
         if self._quota.short:
             return new > 0 and log_bytes + self._kept >= 2 * SHORT_LOG_BYTES
-        return log_bytes >= LOG_BYTES + self._machine.own_snapshot_bytes
+        return log_bytes >= LOG_BYTES // 2 + self._machine.own_snapshot_bytes
 
     def work(self) -> None:
         """Do one slice."""

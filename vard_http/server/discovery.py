@@ -12,8 +12,6 @@ from urllib.parse import quote as percent_encode
 from urllib.parse import unquote, urlencode, urlsplit, urlunsplit
 
 import aiohttp
-import dns.asyncresolver
-import dns.exception
 import structlog
 from yarl import URL
 
@@ -300,6 +298,8 @@ async def _urls(name: str, scheme: str, own: Mapping[str, str]) -> dict[str, boo
     `own` are the schemes of our peer URLs by their resolved addresses. Targets that no address is
     known of are left out. Raises LookupError if there are none left.
     """
+    import dns.asyncresolver  # it takes 3 MB, and most members never need it
+
     try:
         records = await dns.asyncresolver.resolve(name, "SRV")
     except dns.exception.DNSException as error:

@@ -7,6 +7,6 @@ from vard_http.config.model import TlsSettings as TlsSettings
 from vard_http.wire.tls.contexts import TlsError as TlsError
 from vard_http.wire.tls.security import Security as Security
 from vard_http.wire.tls.security import caller_names as caller_names
-from vard_http.wire.tls.self_signed import client_settings as client_settings
-from vard_http.wire.tls.self_signed import peer_settings as peer_settings
+from vard_http.wire.tls.security import client_settings as client_settings
+from vard_http.wire.tls.security import peer_settings as peer_settings
 from vard_http.wire.tls.server import TlsServer as TlsServer

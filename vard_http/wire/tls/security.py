@@ -11,12 +11,14 @@ import socket
 import ssl
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
+from pathlib import Path
 from typing import Any
 
 import structlog
-from cryptography import x509
 
-from vard_http.config.model import TlsSettings
+from vard_http.config import Config
+from vard_http.config.model import TlsSettings, tls_among_peers, tls_for_clients
+from vard_http.config.urls import address_of
 from vard_http.govalues import quote
 from vard_http.wire.tls import contexts
 from vard_http.wire.tls.contexts import Context, HandshakeFailed, TlsError, read
@@ -105,8 +107,10 @@ class Security:
 
 
 @lru_cache(maxsize=4)
-def _revocations(path: str, _: Version) -> x509.CertificateRevocationList:
+def _revocations(path: str, _: Version) -> Any:
     """The list in a file, read once for each version of it. Raises OSError, ValueError."""
+    from cryptography import x509  # it takes 8 MB, and most members never need it
+
     data = read(path)
     is_pem = data.lstrip().startswith(b"-----BEGIN")
     return x509.load_pem_x509_crl(data) if is_pem else x509.load_der_x509_crl(data)
@@ -114,6 +118,8 @@ def _revocations(path: str, _: Version) -> x509.CertificateRevocationList:
 
 def presented_serials(session: ssl.SSLObject) -> list[int]:
     """The serial numbers of all certificates that the other end has sent."""
+    from cryptography import x509
+
     if hasattr(session, "get_unverified_chain"):
         chain = session.get_unverified_chain()
     else:
@@ -194,3 +200,34 @@ async def _belongs(address: str, names: Iterable[str]) -> bool:
             if any(one[4][0] == address for one in await loop.getaddrinfo(name, None)):
                 return True
     return False
+
+
+def client_settings(config: Config) -> TlsSettings:
+    """For the listeners that clients use; makes a certificate if `auto-tls` asks for one.
+
+    Raises OSError if it cannot be written.
+    """
+    return _with_certificate(tls_for_clients(config), config, "client", config.listen_client_urls)
+
+
+def peer_settings(config: Config) -> TlsSettings:
+    """For both ends of the connections between peers, like `client_settings`."""
+    return _with_certificate(tls_among_peers(config), config, "peer", config.listen_peer_urls)
+
+
+def _with_certificate(
+    given: TlsSettings, config: Config, side: str, urls: Iterable[str]
+) -> TlsSettings:
+    """As in etcd, a certificate of our own making leaves nothing of the side's other settings."""
+    if not given.auto or given.cert_file or given.key_file:
+        return given
+    from vard_http.wire.tls.self_signed import self_signed  # and with it `cryptography`
+
+    hosts = [address_of(url).rpartition(":")[0].strip("[]") for url in urls]
+    cert_file, key_file = self_signed(Path(config.data_dir, "fixtures", side), hosts)
+    return TlsSettings(
+        cert_file=str(cert_file),
+        key_file=str(key_file),
+        unverified=True,
+        cipher_suites=config.cipher_suites,
+    )

@@ -14,43 +14,11 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from vard_http.config import Config
-from vard_http.config.model import TlsSettings, tls_among_peers, tls_for_clients
-from vard_http.config.urls import address_of
 from vard_http.files import fsync_directory, replacing
 
 log = structlog.get_logger("tls")
 
 VALIDITY: Final = timedelta(days=365)
-
-
-def client_settings(config: Config) -> TlsSettings:
-    """For the listeners that clients use; makes a certificate if `auto-tls` asks for one.
-
-    Raises OSError if it cannot be written.
-    """
-    return _with_certificate(tls_for_clients(config), config, "client", config.listen_client_urls)
-
-
-def peer_settings(config: Config) -> TlsSettings:
-    """For both ends of the connections between peers, like `client_settings`."""
-    return _with_certificate(tls_among_peers(config), config, "peer", config.listen_peer_urls)
-
-
-def _with_certificate(
-    given: TlsSettings, config: Config, side: str, urls: Iterable[str]
-) -> TlsSettings:
-    """As in etcd, a certificate of our own making leaves nothing of the side's other settings."""
-    if not given.auto or given.cert_file or given.key_file:
-        return given
-    hosts = [address_of(url).rpartition(":")[0].strip("[]") for url in urls]
-    cert_file, key_file = self_signed(Path(config.data_dir, "fixtures", side), hosts)
-    return TlsSettings(
-        cert_file=str(cert_file),
-        key_file=str(key_file),
-        unverified=True,
-        cipher_suites=config.cipher_suites,
-    )
 
 
 def self_signed(directory: Path, hosts: Iterable[str]) -> tuple[Path, Path]:
