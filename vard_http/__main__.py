@@ -11,8 +11,9 @@ import sys
 
 def main() -> int:
     """The command `vard-http`."""
-    # sqlite-utils would load these wherever they are installed: 15 MB and more that nothing uses.
-    sys.modules.update(dict.fromkeys(("numpy", "pandas")))  # type: ignore[arg-type]
+    # sqlite-utils would load these wherever they are installed: 10 MB and more that nothing uses.
+    for unused in ("numpy", "pandas"):
+        sys.modules.setdefault(unused, None)  # type: ignore[arg-type]
     return _run("vard_http.cli")
 
 
