@@ -16,8 +16,8 @@ from vard_http.client.v3.messages import NO_USERS, ask
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import Exit, Failed, ask_password, say
 from vard_http.ctl.goflags import GoGroup
-from vard_http.ctl.options import only, options, takes
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.options import go_command, only, own_command
+from vard_http.ctl.session import Session
 from vard_http.transfer.tree import path_of, readable, text_of
 
 _the_user = only("Please provide a username")
@@ -34,16 +34,14 @@ def auth() -> None:
     """Turn authentication on or off."""
 
 
-@auth.command()
-@takes("")
+@go_command("enable", below=auth)
 def enable(session: Session) -> None:
     """Insist on users and their passwords; there must be a user root."""
     session.ask(accounts.enable_auth())
     say("Authentication Enabled")
 
 
-@auth.command()
-@takes("")
+@go_command("disable", below=auth)
 def disable(session: Session) -> None:
     """Let everybody do everything."""
     session.ask(accounts.disable_auth())
@@ -55,16 +53,14 @@ def user() -> None:
     """Add, show, change and remove users."""
 
 
-@user.command("get")
-@takes("USER", "name", _the_user)
+@go_command("get USER", _the_user, "name", below=user)
 def get_user(session: Session, name: str) -> None:
     """Show a user's roles."""
     found = session.ask(accounts.user(name))
     say(f"User: {found.name}\nRoles: {' '.join(found.roles)}")
 
 
-@user.command("add")
-@takes("USER[:PASSWORD]", "given", _the_user)
+@go_command("add USER[:PASSWORD]", _the_user, "given", below=user)
 def add_user(session: Session, given: str) -> None:
     """Add a user; the password is asked for if it is not given."""
     name, colon, password = given.partition(":")
@@ -74,8 +70,7 @@ def add_user(session: Session, given: str) -> None:
     say(f"User {name} created")
 
 
-@user.command()
-@takes("USER", "name", _the_user)
+@go_command("passwd USER", _the_user, "name", below=user)
 def passwd(session: Session, name: str) -> None:
     """Change a user's password, which is asked for."""
     change = accounts.change_password(name, ask_password("New password: ")).request
@@ -93,9 +88,7 @@ def _is_changed(response: Response) -> bool:
 def _changes_roles(
     name: str, change: Callable[[str, tuple[str, ...]], Call[Any]], help: str
 ) -> None:
-    @user.command(name, help=help)
-    @options("user")
-    @takes("USER")
+    @go_command(f"{name} USER", below=user, table="user", help=help)
     def command(session: Session, roles: tuple[str, ...], arguments: tuple[str, ...]) -> None:
         if not roles:
             raise Failed(Exit.BAD_ARGUMENTS, "No roles specified; please use `--roles`")
@@ -113,8 +106,7 @@ def role() -> None:
     """Add, show, change and remove roles."""
 
 
-@role.command("get")
-@takes("ROLE", "name", _the_role)
+@go_command("get ROLE", _the_role, "name", below=role)
 def get_role(session: Session, name: str) -> None:
     """Show what a role may do."""
     found = session.ask(accounts.role(name))
@@ -123,8 +115,7 @@ def get_role(session: Session, name: str) -> None:
         say("\n\t".join([f"KV {title}:", *paths]))
 
 
-@role.command("add")
-@takes("ROLE", "name", _the_role)
+@go_command("add ROLE", _the_role, "name", below=role)
 def add_role(session: Session, name: str) -> None:
     """Add a role that may do nothing yet."""
     if name in [each.name for each in session.ask(accounts.roles())]:
@@ -134,9 +125,7 @@ def add_role(session: Session, name: str) -> None:
 
 
 def _changes_permissions(name: str, change: Callable[..., Call[Any]], done: str, help: str) -> None:
-    @role.command(name, help=help)
-    @options("role")
-    @takes("ROLE")
+    @go_command(f"{name} ROLE", below=role, table="role", help=help)
     def command(
         session: Session,
         path: str,
@@ -179,14 +168,14 @@ def _lists_and_removes(
     removal: Callable[[str], Call[None]],
     told: Container[int],
 ) -> None:
-    @group.command("list", help=f"List the {metavar.lower()}s.")
-    @takes("")
+    kind, the_one = metavar.lower(), _the_user if metavar == "USER" else _the_role
+
+    @go_command("list", below=group, help=f"List the {kind}s.")
     def list_(session: Session) -> None:
         for each in session.ask(listing(), told):
             say(each.name)
 
-    @group.command("remove", help=f"Remove a {metavar.lower()}.")
-    @takes(metavar, "name", _the_user if metavar == "USER" else _the_role)
+    @go_command(f"remove {metavar}", the_one, "name", below=group, help=f"Remove a {kind}.")
     def remove(session: Session, name: str) -> None:
         session.ask(removal(name))
         say(f"{metavar.capitalize()} {name} removed")
@@ -205,10 +194,8 @@ class Rule(NamedTuple):
     holds: bool
 
 
-@click.command()
+@own_command
 @click.argument("key", shell_complete=complete_key)
-@options("why")
-@pass_session
 def why(session: Session, key: str, user: str) -> int:
     """Show which rule lets USER read and write KEY, or that none does.
 

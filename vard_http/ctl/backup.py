@@ -3,17 +3,12 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-import click
-
 from vard_http.ctl.console import Exit, Failed, complain, failed
-from vard_http.ctl.goflags import GoCommand
-from vard_http.ctl.options import options, takes
+from vard_http.ctl.options import go_command
 from vard_http.ctl.session import Session
 
 
-@click.command(cls=GoCommand)
-@options("backup")
-@takes("[FILE]")
+@go_command("backup [FILE]")
 def backup(
     session: Session,
     data_dir: str,

@@ -10,18 +10,16 @@ from typing import NamedTuple
 import click
 
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.options import options
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.options import own_command
+from vard_http.ctl.session import Session
 from vard_http.transfer.tree import Tree, TreeEntry, counted, path_of, readable, text_of, tree_of
 
 PIPE_WIDTH = 100
 _LEAST_VALUE = 10
 
 
-@click.command()
+@own_command
 @click.argument("key", default="/", shell_complete=complete_key)
-@options("tree")
-@pass_session
 def tree(session: Session, key: str, depth: int | None, values: bool, quorum: bool) -> None:
     """Draw KEY and all below it, with values and TTLs.
 

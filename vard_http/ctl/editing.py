@@ -14,17 +14,15 @@ import click
 from vard_http.client import Client, CompareFailed, KeyNotFound, NodeExists, v3
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import Exit, complain, failed, say
-from vard_http.ctl.options import options
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.options import own_command
+from vard_http.ctl.session import Session
 from vard_http.transfer.tree import REPLACEMENT, path_of, text_of
 
 CONFLICTS = (CompareFailed, KeyNotFound, NodeExists, v3.Conflict)
 
 
-@click.command()
+@own_command
 @click.argument("key", shell_complete=complete_key)
-@options("edit")
-@pass_session
 def edit(session: Session, key: str, ttl: int | None, force: bool, of_v3: bool) -> None:
     """Edit the value of KEY in $VISUAL or $EDITOR.
 

@@ -12,18 +12,16 @@ from vard_http.client import ClientError, KeyNotFound
 from vard_http.client.v3 import V3Missing
 from vard_http.ctl.console import Exit, Failed, complain, failure_of, say
 from vard_http.ctl.drawing import PIPE_WIDTH, shortened
-from vard_http.ctl.options import options
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.options import own_command
+from vard_http.ctl.session import Session
 from vard_http.transfer.tree import path_of, readable, text_of, tree_of
 
 Keys = Iterator[tuple[bytes, bytes]]
 """Names with their values."""
 
 
-@click.command()
+@own_command
 @click.argument("text")
-@options("find")
-@pass_session
 def find(session: Session, text: str, under: str) -> int:
     """List the keys that have TEXT in their name or value, in capitals or not.
 

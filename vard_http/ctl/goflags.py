@@ -24,12 +24,12 @@ _NO_SUCH_TOPIC = 3
 
 
 class GoCommand(click.Command):
-    """A command of etcdctl's: flags come before its arguments or after them.
+    """A command of etcdctl's: flags come before its arguments or after them."""
 
-    With `keeps_dashes` a `--` behind an argument stays one.
-    """
-
-    keeps_dashes = False
+    @property
+    def keeps_dashes(self) -> bool:
+        """Whether a `--` behind an argument stays one: where the usage shows it there."""
+        return any(" -- " in (one.metavar or "") for one in self.params)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:

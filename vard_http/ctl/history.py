@@ -17,7 +17,8 @@ from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import Exit, complain, failed, say
 from vard_http.ctl.drawing import shortened
 from vard_http.ctl.editing import CONFLICTS, Found, look_up, swap
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.options import own_command
+from vard_http.ctl.session import Session
 from vard_http.govalues import parse_duration
 from vard_http.transfer.tree import counted, path_of, readable, text_of
 
@@ -28,11 +29,10 @@ _HEAD: Final = ("INDEX", "WHEN", "BY", "CHANGE", "VALUE")
 _of_v3 = click.option("--v3", "of_v3", is_flag=True, help="KEY is one of the v3 API.")
 
 
-@click.command()
+@own_command
 @click.argument("key", shell_complete=complete_key)
 @click.option("-n", "count", type=click.IntRange(min=1), default=20, help="So many. [default: 20]")
 @_of_v3
-@pass_session
 def history(session: Session, key: str, count: int, of_v3: bool) -> None:
     """Show who changed KEY, when, and to what, the last change first.
 
@@ -73,10 +73,9 @@ class _Then(NamedTuple):
     now: Found
 
 
-@click.command()
+@own_command
 @click.argument("moment", metavar="KEY@WHEN", shell_complete=complete_key)
 @_of_v3
-@pass_session
 def diff(session: Session, moment: str, of_v3: bool) -> None:
     """Show what has changed in KEY, and in all below it, since WHEN.
 
@@ -87,12 +86,11 @@ def diff(session: Session, moment: str, of_v3: bool) -> None:
         _show(one.key, one.was, one.now.value, moment.rpartition("@")[2], "now")
 
 
-@click.command()
+@own_command
 @click.argument("moment", metavar="KEY@WHEN", shell_complete=complete_key)
 @click.option("--yes", "-y", is_flag=True, help="Do not ask.")
 @click.option("--dry-run", is_flag=True, help="Only say what would be done.")
 @_of_v3
-@pass_session
 def restore(session: Session, moment: str, yes: bool, dry_run: bool, of_v3: bool) -> None:
     """Put KEY, and all below it, back to what it was at WHEN, which is said as in `vardctl diff`.
 

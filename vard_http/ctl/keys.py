@@ -8,14 +8,11 @@ import click
 from vard_http.client import keys
 from vard_http.ctl.console import Exit, Failed, say
 from vard_http.ctl.events import Node, ask, show
-from vard_http.ctl.goflags import GoCommand
-from vard_http.ctl.options import first_key, options, takes, value_of
+from vard_http.ctl.options import first_key, go_command, value_of
 from vard_http.ctl.session import Session
 
 
-@click.command(cls=GoCommand)
-@options("get")
-@takes("KEY", "key", first_key)
+@go_command("get KEY", first_key, "key")
 def get(session: Session, sort: bool, quorum: bool, key: str) -> None:
     """Show the value of a key."""
     event = ask(session, keys.get(key, sorted=sort, quorum=quorum))
@@ -24,9 +21,7 @@ def get(session: Session, sort: bool, quorum: bool, key: str) -> None:
     show(session, event)
 
 
-@click.command(cls=GoCommand)
-@options("ls")
-@takes("[KEY]", "key", lambda arguments: first_key(arguments or "/"))
+@go_command("ls [KEY]", lambda arguments: first_key(arguments or "/"), "key")
 def ls(session: Session, sort: bool, recursive: bool, slash: bool, quorum: bool, key: str) -> None:
     """List a directory."""
     event = ask(session, keys.get(key, recursive=recursive, sorted=sort, quorum=quorum))
@@ -44,9 +39,7 @@ def _list(nodes: Sequence[Node], slash: bool) -> None:
         _list(node.get("nodes") or (), slash)
 
 
-@click.command("set", cls=GoCommand)
-@options("set")
-@takes("KEY [VALUE]")
+@go_command("set KEY [VALUE]")
 def set(session: Session, ttl: int, value: str, index: int, arguments: Sequence[str]) -> None:
     """Set the value of a key.
 
@@ -60,9 +53,7 @@ put = set
 """vard's name for it."""
 
 
-@click.command(cls=GoCommand)
-@options("mk")
-@takes("KEY [VALUE]")
+@go_command("mk KEY [VALUE]")
 def mk(session: Session, in_order: bool, ttl: int, arguments: Sequence[str]) -> None:
     """Make a key that does not exist.
 
@@ -75,9 +66,7 @@ def mk(session: Session, in_order: bool, ttl: int, arguments: Sequence[str]) -> 
     show(session, ask(session, keys.create_in_order(key, value, ttl=_given(ttl))))
 
 
-@click.command(cls=GoCommand)
-@options("update")
-@takes("KEY [VALUE]")
+@go_command("update KEY [VALUE]")
 def update(session: Session, ttl: int, arguments: Sequence[str]) -> None:
     """Set the value of a key that exists.
 
@@ -92,9 +81,7 @@ def _write(session: Session, arguments: Sequence[str], ttl: int, **conditions: A
 
 
 def _makes_directory(name: str, exists: bool | None, help: str) -> click.Command:
-    @click.command(name, cls=GoCommand, help=help)
-    @options("mkdir")
-    @takes("KEY", "key", first_key)
+    @go_command(f"{name} KEY", first_key, "key", table="mkdir", help=help)
     def command(session: Session, ttl: int, key: str) -> None:
         show(session, ask(session, keys.make_directory(key, ttl=_given(ttl), prev_exist=exists)))
 
@@ -106,9 +93,7 @@ setdir = _makes_directory("setdir", None, "Make a directory, in place of a key o
 updatedir = _makes_directory("updatedir", True, "Give a directory another time to live, or none.")
 
 
-@click.command(cls=GoCommand)
-@options("rm")
-@takes("KEY", "key", first_key)
+@go_command("rm KEY", first_key, "key")
 def rm(
     session: Session, directory: bool, recursive: bool, value: str, index: int, key: str
 ) -> None:
@@ -117,8 +102,7 @@ def rm(
     show(session, ask(session, keys.delete(key, recursive=recursive, dir=directory, **only_if)))
 
 
-@click.command(cls=GoCommand)
-@takes("KEY", "key", first_key)
+@go_command("rmdir KEY", first_key, "key")
 def rmdir(session: Session, key: str) -> None:
     """Remove a key or an empty directory."""
     show(session, ask(session, keys.delete(key, dir=True)))

@@ -12,9 +12,9 @@ import click
 
 from vard_http.client import ClientError, Lock
 from vard_http.ctl.console import Exit, complain, failed, say
-from vard_http.ctl.options import options
+from vard_http.ctl.options import own_command
 from vard_http.ctl.processes import Signalled, Signals
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.session import Session
 
 
 class Ended(IntEnum):
@@ -26,11 +26,9 @@ class Ended(IntEnum):
     NOT_FOUND = 127
 
 
-@click.command()
+@own_command
 @click.argument("name")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
-@options("lock")
-@pass_session
 def lock(
     session: Session,
     name: str,
@@ -77,11 +75,9 @@ def lock(
             held.release()
 
 
-@click.command()
+@own_command
 @click.argument("name")
 @click.argument("value", required=False)
-@options("elect")
-@pass_session
 def elect(
     session: Session, name: str, value: str | None, listen: bool, ttl: int, timeout: float | None
 ) -> int:

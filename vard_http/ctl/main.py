@@ -86,11 +86,11 @@ def _with_examples(command: click.Command, name: str) -> click.Command:
 
 @click.group(
     cls=Table,
+    params=options("vardctl"),
     context_settings={"help_option_names": ["--help", "-h"]},
     epilog="To begin: `vardctl check`, `vardctl tree`, `vardctl find TEXT`. The page of each"
     " command has examples: `vardctl help COMMAND`.",
 )
-@options("vardctl")
 @click.version_option(
     __version__, "--version", "-v", message="vardctl version: %(version)s\nAPI version: 2"
 )

@@ -8,8 +8,8 @@ import click
 
 from vard_http.client import ClientError, Member, cluster
 from vard_http.ctl.console import Exit, Failed, complain, failed, interruptible, say
-from vard_http.ctl.goflags import GoCommand, GoGroup
-from vard_http.ctl.options import only, options, takes
+from vard_http.ctl.goflags import GoGroup
+from vard_http.ctl.options import go_command, only
 from vard_http.ctl.session import Session
 from vard_http.govalues import quote
 
@@ -25,8 +25,7 @@ def member() -> None:
     """List, add, remove and update members."""
 
 
-@member.command("list")
-@takes("")
+@go_command("list", below=member)
 def list_(session: Session) -> None:
     """List the members, and which of them leads."""
     members = session.ask(cluster.members(), told=())
@@ -43,8 +42,12 @@ def list_(session: Session) -> None:
             say(f"{each.id}[unstarted]: peerURLs={peers}")
 
 
-@member.command()
-@takes("NAME PEER_URL", "given", only("Provide a name and a single member peerURL", 2))
+@go_command(
+    "add NAME PEER_URL",
+    only("Provide a name and a single member peerURL", 2),
+    "given",
+    below=member,
+)
 def add(session: Session, given: Sequence[str]) -> None:
     """Add a member, and show the settings that it is to start with."""
     name, url = given
@@ -60,8 +63,7 @@ def add(session: Session, given: Sequence[str]) -> None:
     say('ETCD_INITIAL_CLUSTER_STATE="existing"')
 
 
-@member.command()
-@takes("MEMBER_ID", "id", only("Provide a single member ID"))
+@go_command("remove MEMBER_ID", only("Provide a single member ID"), "id", below=member)
 def remove(session: Session, id: str) -> None:
     """Remove a member."""
     verifying = "Error while verifying ID against known members: "
@@ -86,8 +88,7 @@ _LIST_OF_URLS = (
 )
 
 
-@member.command()
-@takes("MEMBER_ID PEER_URL,...", "given", only(_LIST_OF_URLS, 2))
+@go_command("update MEMBER_ID PEER_URL,...", only(_LIST_OF_URLS, 2), "given", below=member)
 def update(session: Session, given: Sequence[str]) -> None:
     """Give a member other peer URLs."""
     id, urls = given
@@ -96,9 +97,7 @@ def update(session: Session, given: Sequence[str]) -> None:
     say(f"Updated member with ID {id} in cluster")
 
 
-@click.command("cluster-health", cls=GoCommand)
-@options("cluster-health")
-@takes("")
+@go_command("cluster-health")
 def cluster_health(session: Session, forever: bool) -> None:
     """Ask all members whether they are healthy."""
     with interruptible():

@@ -13,11 +13,9 @@ import click
 
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import Exit, Failed, failed
-from vard_http.ctl.goflags import GO_DURATION, GO_INT
+from vard_http.ctl.goflags import GO_DURATION, GO_INT, GoCommand
 from vard_http.ctl.session import Options, pass_session
 from vard_http.transfer.tree import path_of, text_of
-
-Command = Callable[..., Any]
 
 _TYPES: Final = {
     "number": GO_INT,
@@ -31,37 +29,49 @@ _TYPES: Final = {
 _TABLE: Final = tomllib.loads(Path(__file__).with_name("options.toml").read_text("utf-8"))
 
 
-def options(command: str) -> Callable[[Command], Command]:
-    """Gives a command the options of options.toml; `vardctl` has the defaults of Options."""
-
-    def decorated(function: Command) -> Command:
-        for names, settings in reversed(_TABLE[command].items()):
-            one = {"is_flag": not settings.keys() & {"metavar", "choice"}, **settings}
-            if "choice" in one:
-                one["type"] = click.Choice(one.pop("choice"))
-            elif "type" in one:
-                one["type"] = _TYPES[one["type"]]
-            if one.pop("keys", False):
-                one["shell_complete"] = complete_key
-            if command == "vardctl":
-                one["default"] = getattr(Options, names.split()[0].strip("-").replace("-", "_"))
-            function = click.option(*names.split(), **one)(function)
-        return function
-
-    return decorated
+def options(table: str) -> list[click.Parameter]:
+    """Those of a table of options.toml, if there is one; `vardctl` has the defaults of Options."""
+    made: list[click.Parameter] = []
+    for names, settings in _TABLE.get(table, {}).items():
+        one = {"is_flag": not settings.keys() & {"metavar", "choice"}, **settings}
+        if "choice" in one:
+            one["type"] = click.Choice(one.pop("choice"))
+        elif "type" in one:
+            one["type"] = _TYPES[one["type"]]
+        if one.pop("keys", False):
+            one["shell_complete"] = complete_key
+        if table == "vardctl":
+            one["default"] = getattr(Options, names.split()[0].strip("-").replace("-", "_"))
+        made.append(click.Option(names.split(), **one))
+    return made
 
 
-def takes(
-    metavar: str, name: str = "arguments", read: Callable[[Sequence[str]], Any] = tuple
-) -> Callable[[Command], Command]:
-    """Gives a command its Session, and as `name` what `read` makes of all arguments.
+def own_command(function: Callable[..., Any]) -> click.Command:
+    """A command of our own, which is given its Session and the options of its name."""
+    made = click.command(pass_session(function))
+    made.params += options(function.__name__)
+    return made
 
-    Without a `metavar` there may be none.
+
+def go_command(
+    usage: str,
+    read: Callable[[Sequence[str]], Any] = tuple,
+    parameter: str = "arguments",
+    *,
+    below: click.Group | None = None,
+    table: str = "",
+    help: str | None = None,
+) -> Callable[[Callable[..., Any]], click.Command]:
+    """A command of etcdctl's; `usage` is its name, and then its arguments if it may have any.
+
+    It is given its Session, the options of `table`, and as `parameter` what `read` makes of all
+    arguments. Unless it is `below` a group, its name is the default for `table`.
     """
+    name, _, metavar = usage.partition(" ")
     if not metavar:
         read = only("No arguments accepted", 0)
-    argument = click.argument(
-        name,
+    arguments = click.Argument(
+        [parameter],
         nargs=-1,
         type=click.UNPROCESSED,
         metavar=metavar,
@@ -69,7 +79,9 @@ def takes(
         expose_value=bool(metavar),
         callback=lambda _ctx, _parameter, given: read(given),
     )
-    return lambda command: argument(pass_session(command))
+    params = [*options(table if below else table or name), arguments]
+    make = (below or click).command(name, cls=GoCommand, params=params, help=help)
+    return lambda function: make(pass_session(function))
 
 
 def only(complaint: str, count: int = 1) -> Callable[[Sequence[str]], Any]:

@@ -13,7 +13,7 @@ from rich.text import Text
 from vard_http.client import AsyncClient
 from vard_http.ctl.console import Exit, console, failed, interruptible, say
 from vard_http.ctl.goflags import GoCommand
-from vard_http.ctl.options import options
+from vard_http.ctl.options import options, own_command
 from vard_http.ctl.session import Session, pass_session
 from vard_http.observe import figures
 from vard_http.observe.poll import Observer, Questions, observe
@@ -28,9 +28,7 @@ _STYLES = {"leader": "bold green", UNREACHABLE: "bold red", "candidate": "yellow
 _LEVELS = {Level.OK: "green", Level.WARN: "bold yellow", Level.FAIL: "bold red"}
 
 
-@click.command()
-@options("status")
-@pass_session
+@own_command
 def status(session: Session, watch: bool, interval: float) -> int:
     """Show the members: who leads, their terms, indexes, versions and sizes.
 
@@ -48,8 +46,7 @@ def status(session: Session, watch: bool, interval: float) -> int:
     return Exit.SUCCESS if is_whole(roles) else Exit.UNHEALTHY
 
 
-@click.command(cls=GoCommand)
-@options("check")
+@click.command(cls=GoCommand, params=options("check"))
 @pass_session
 def check(session: Session, output: str | None) -> int:
     """Look for what is wrong with the cluster, and say what to do about it.

@@ -16,8 +16,8 @@ from vard_http.client.requests import Call, Request
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import Exit, Failed, complain, console, failed, say
 from vard_http.ctl.document import Document, DocumentError, Form, read_document, write_document
-from vard_http.ctl.options import options
-from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.options import own_command
+from vard_http.ctl.session import Session
 from vard_http.files import replacing
 from vard_http.transfer import tree as trees
 from vard_http.transfer.plan import Mode, Plan, Step, Tried, carry_out, make_plan
@@ -105,10 +105,8 @@ def _refusal(answer: Response) -> str:
     return f"the server answers {answer.status}: {answer.body[:200].decode(errors='replace')}"
 
 
-@click.command()
+@own_command
 @click.argument("key", default="/", shell_complete=complete_key)
-@options("dump")
-@pass_session
 def dump(
     session: Session,
     key: str,
@@ -155,10 +153,8 @@ def dump(
             )
 
 
-@click.command()
+@own_command
 @click.argument("file", type=click.File("rb"), default="-")
-@options("load")
-@pass_session
 def load(
     session: Session, file: BinaryIO, to: str | None, mode: Mode, form: Form | None, dry_run: bool
 ) -> None:

@@ -8,15 +8,12 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-import click
-
 from vard_http.client.model import read_result
 from vard_http.client.requests import Call, Request, key_path, with_query
 from vard_http.ctl.console import Exit, Failed, complain, failed, interruptible, say
 from vard_http.ctl.drawing import shortened
 from vard_http.ctl.events import KeyEvent, Nothing, ask, show
-from vard_http.ctl.goflags import GoCommand
-from vard_http.ctl.options import first_key, options, takes
+from vard_http.ctl.options import first_key, go_command
 from vard_http.ctl.session import Session
 from vard_http.govalues import quote
 
@@ -40,9 +37,7 @@ def _events(session: Session, key: str, after_index: int, recursive: bool) -> It
         index = event.node["modifiedIndex"]
 
 
-@click.command(cls=GoCommand)
-@options("watch")
-@takes("KEY", "key", first_key)
+@go_command("watch KEY", first_key, "key")
 def watch(session: Session, forever: bool, after_index: int, recursive: bool, key: str) -> None:
     """Wait for a change of a key, and show it.
 
@@ -79,15 +74,7 @@ def _line(event: KeyEvent, begun: int) -> str:
     return line + (f" = {value}" if value is not None else "") + (f"  (was {old})" if old else "")
 
 
-class _ExecWatch(GoCommand):
-    """Has `--` between the key and the command."""
-
-    keeps_dashes = True
-
-
-@click.command("exec-watch", cls=_ExecWatch)
-@options("exec-watch")
-@takes("KEY -- COMMAND [ARGUMENT]...")
+@go_command("exec-watch KEY -- COMMAND [ARGUMENT]...")
 def exec_watch(
     session: Session, after_index: int, recursive: bool, arguments: Sequence[str]
 ) -> None:
