@@ -28,10 +28,9 @@ _ROOT = "root"
 _NOBODY = "who names no user"
 _EVERYBODY = "yes  auth is off, so everybody may do everything"
 
-
-@click.group(cls=GoGroup)
-def auth() -> None:
-    """Turn authentication on or off."""
+auth = GoGroup("auth", help="Turn authentication on or off.")
+user = GoGroup("user", help="Add, show, change and remove users.")
+role = GoGroup("role", help="Add, show, change and remove roles.")
 
 
 @go_command("enable", below=auth)
@@ -46,11 +45,6 @@ def disable(session: Session) -> None:
     """Let everybody do everything."""
     session.ask(accounts.disable_auth())
     say("Authentication Disabled")
-
-
-@click.group(cls=GoGroup)
-def user() -> None:
-    """Add, show, change and remove users."""
 
 
 @go_command("get USER", _the_user, "name", below=user)
@@ -99,11 +93,6 @@ def _changes_roles(
 
 _changes_roles("grant", accounts.grant_roles, "Give a user roles.")
 _changes_roles("revoke", accounts.revoke_roles, "Take roles from a user.")
-
-
-@click.group(cls=GoGroup)
-def role() -> None:
-    """Add, show, change and remove roles."""
 
 
 @go_command("get ROLE", _the_role, "name", below=role)

@@ -15,7 +15,6 @@ def backup(
     wal_dir: str,
     backup_dir: str,
     backup_wal_dir: str,
-    with_v3: bool,
     arguments: Sequence[str],
 ) -> None:
     """Write all that a cluster holds to FILE, or make a data directory of another one.

@@ -65,9 +65,10 @@ def options_of(ctx: click.Context) -> Options:
     return Options(**{**ctx.params, **own})
 
 
-@click.group(cls=GoGroup)
-def context() -> None:
-    """Keep clusters under names, for `vardctl --context NAME` or for all that follows."""
+context = GoGroup(
+    "context",
+    help="Keep clusters under names, for `vardctl --context NAME` or for all that follows.",
+)
 
 
 @context.command("save")

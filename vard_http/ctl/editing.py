@@ -1,6 +1,5 @@
 """`vardctl edit`: a value in the user's own editor, written only over what was shown there."""
 
-import os
 import re
 import signal
 import tempfile
@@ -42,10 +41,9 @@ def edit(session: Session, key: str, ttl: int | None, force: bool, of_v3: bool) 
             " UTF-8; those would be lost. --force edits what is shown",
         )
     name = re.sub(r"[^\w.-]", "_", key.rsplit("/", 1)[-1])[-64:]
-    handle, file = tempfile.mkstemp(f"-{name}", "vardctl-")
-    os.close(handle)
-    path = Path(file)
-    path.write_bytes(base.text)
+    with tempfile.NamedTemporaryFile(prefix="vardctl-", suffix=f"-{name}", delete=False) as file:
+        file.write(base.text)
+    path = Path(file.name)
     try:
         say(f"{key}: {_edited(client, key, ttl, base, path)}")
     except BaseException:

@@ -5,6 +5,7 @@ import json
 import sys
 import time
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 
@@ -133,14 +134,11 @@ def _changed(session: Session, moment: str, of_v3: bool) -> Iterator[_Then]:
 def _read(when: str) -> Mapping[str, Any]:
     if when.isascii() and when.isdigit():
         return {"revision": int(when)}
-    try:
+    with suppress(ValueError):
         return {"at": datetime.fromisoformat(when).timestamp()}
-    except ValueError:
-        pass
-    try:
+    with suppress(ValueError):
         return {"at": time.time() - parse_duration(when) / 1e9}
-    except ValueError:
-        raise failed(Exit.BAD_ARGUMENTS, f"{when!r} is no index, time or duration") from None
+    raise failed(Exit.BAD_ARGUMENTS, f"{when!r} is no index, time or duration")
 
 
 def _put_back(client: Client | v3.Client, one: _Then) -> None:

@@ -4,8 +4,6 @@ import time
 from collections.abc import Sequence
 from http import HTTPStatus
 
-import click
-
 from vard_http.client import ClientError, Member, cluster
 from vard_http.ctl.console import Exit, Failed, complain, failed, interruptible, say
 from vard_http.ctl.goflags import GoGroup
@@ -19,10 +17,14 @@ _BETWEEN = 10.0
 _TOLD = (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT)
 """Refusals that say in words what is wrong with an id or a URL."""
 
+_name_and_url = only("Provide a name and a single member peerURL", 2)
+_id_and_urls = only(
+    "Provide an ID and a list of comma separated peerURL"
+    " (0xabcd http://example.com,http://example1.com)",
+    count=2,
+)
 
-@click.group(cls=GoGroup)
-def member() -> None:
-    """List, add, remove and update members."""
+member = GoGroup("member", help="List, add, remove and update members.")
 
 
 @go_command("list", below=member)
@@ -42,12 +44,7 @@ def list_(session: Session) -> None:
             say(f"{each.id}[unstarted]: peerURLs={peers}")
 
 
-@go_command(
-    "add NAME PEER_URL",
-    only("Provide a name and a single member peerURL", 2),
-    "given",
-    below=member,
-)
+@go_command("add NAME PEER_URL", _name_and_url, "given", below=member)
 def add(session: Session, given: Sequence[str]) -> None:
     """Add a member, and show the settings that it is to start with."""
     name, url = given
@@ -82,13 +79,7 @@ def remove(session: Session, id: str) -> None:
     say(f"Removed member {id} from cluster")
 
 
-_LIST_OF_URLS = (
-    "Provide an ID and a list of comma separated peerURL"
-    " (0xabcd http://example.com,http://example1.com)"
-)
-
-
-@go_command("update MEMBER_ID PEER_URL,...", only(_LIST_OF_URLS, 2), "given", below=member)
+@go_command("update MEMBER_ID PEER_URL,...", _id_and_urls, "given", below=member)
 def update(session: Session, given: Sequence[str]) -> None:
     """Give a member other peer URLs."""
     id, urls = given

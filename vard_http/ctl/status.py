@@ -89,22 +89,21 @@ async def _watch(session: Session, questions: Questions, interval: float) -> Non
 
 def _print(session: Session, snapshot: Snapshot) -> None:
     if session.options.output == "json":
-        say(json.dumps({"members": rows(snapshot)}))
+        say(json.dumps({"members": list(rows(snapshot))}))
     else:
         console().print(table(snapshot))
 
 
-def rows(snapshot: Snapshot) -> list[dict[str, Any]]:
+def rows(snapshot: Snapshot) -> Iterator[dict[str, Any]]:
     """What is known of each member, in the order of their names.
 
     `index` is the last that it applied of Raft's log; `database` in bytes; `reason` is why it did
     not answer.
     """
-    found = []
     for member in snapshot.members:
         answer = snapshot.answers[member.id]
         sample = answer if isinstance(answer, Sample) else None
-        row = {
+        yield {
             "name": member.name,
             "id": member.id,
             "role": sample.figures.role if sample else UNREACHABLE,
@@ -115,8 +114,6 @@ def rows(snapshot: Snapshot) -> list[dict[str, Any]]:
             "database": sample and sample.figures.database,
             "reason": f"({answer.reason})" if isinstance(answer, Silence) else "",
         }
-        found.append(row)
-    return found
 
 
 def is_whole(roles: Sequence[str]) -> bool:

@@ -27,8 +27,7 @@ def _events(session: Session, key: str, after_index: int, recursive: bool) -> It
     while True:
         next_index = index + 1 if index else None
         query = {"wait": True, "waitIndex": next_index, "recursive": recursive or None}
-        target = with_query(key_path(key), query)
-        request = Request("GET", target, repeatable=True, hold=_LONGEST)
+        request = Request("GET", with_query(key_path(key), query), repeatable=True, hold=_LONGEST)
         try:
             event = ask(session, Call(request, read_result))
         except Nothing:
