@@ -90,12 +90,10 @@ class Decision(Enum):
 _MOST_REDIRECTS = 5
 
 # With these causes of error 300 the server refuses before it proposes anything.
-_REFUSED = frozenset(
-    {
-        "etcdserver: too many requests",
-        "etcdserver: too many watchers",
-        "etcdserver: mvcc: database space exceeded",
-    }
+_REFUSED = (
+    "etcdserver: too many requests",
+    "etcdserver: too many watchers",
+    "etcdserver: mvcc: database space exceeded",
 )
 
 

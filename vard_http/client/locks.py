@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import socket
 import threading
 from collections.abc import Callable
 from dataclasses import replace
@@ -10,7 +12,7 @@ from typing import Any
 
 from vard_http.client.exchange import Operation
 from vard_http.client.faces import Asynchronous, Blocking, Shared, drives, tells
-from vard_http.client.queueing import Leader, Observing, Place, Queue, now, owner
+from vard_http.client.queueing import Leader, Observing, Place, Queue, now
 
 
 class Holding(Shared):
@@ -33,7 +35,7 @@ class Holding(Shared):
             raise ValueError("a lock or election needs a name")
         super().__init__(client)
         self._queue = Queue(self._space, self._space.prefix(name, self._kind))
-        self._text = text or owner()
+        self._text = text or f"{socket.gethostname()}:{os.getpid()}"
         self._place = Place(self._queue, self._text, ttl, self._connections.timeout)
         self._keeping: asyncio.Task[None] | None = None
         self._busy = False

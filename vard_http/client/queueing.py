@@ -10,8 +10,6 @@ one whose answer was lost can be written again, and there is never a second one 
 
 import contextlib
 import math
-import os
-import socket
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -52,11 +50,6 @@ class Queue:
         """The places in their order, and the index at which they were so."""
         places, index = yield from self.space.read(self.prefix)
         return sorted(places, key=lambda place: place.created_index), index
-
-
-def owner() -> str:
-    """Who we are, for people who look into the queue."""
-    return f"{socket.gethostname()}:{os.getpid()}"
 
 
 def patiently(

@@ -15,8 +15,6 @@ A poll may be open for days. Every ten seconds the member is asked whether it ha
 does not answer, or is cut off from the others, would be silent for ever.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Generic, Literal, TypeAlias, TypeVar
 
@@ -62,7 +60,7 @@ class Listening(Generic[T]):
         self.after = after
         """Every event up to this index has been told; -1 until it is known where they begin."""
         self._endpoints = endpoints
-        self._endpoint: str | None = None
+        self._endpoint = ""
         self._open: Open | None = None
         self._fruitless = 0
         self._quiet = 0.0
@@ -95,7 +93,6 @@ class Listening(Generic[T]):
         """The member that is listened to: the one that answered last, to begin with."""
         if self._endpoint not in self._endpoints.urls:
             self._endpoint = self._endpoints.order()[0]
-        assert self._endpoint is not None
         return self._endpoint
 
     def _move_on(self) -> Operation[None]:

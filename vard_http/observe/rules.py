@@ -222,27 +222,24 @@ def lists(seen: Observed) -> Iterator[Finding]:
 
 def urls(seen: Observed) -> Iterator[Finding]:
     """Each advertised client URL leads to its member."""
-    wrong = list(_wrong_urls(seen))
-    yield from wrong
-    if seen.after.samples() and not wrong:
-        yield found("urls", "right")
-
-
-def _wrong_urls(seen: Observed) -> Iterator[Finding]:
+    wrong = []
     for member in seen.after.members:
         name, answering = seen.after.name(member.id), seen.after.samples().get(member.id)
         for url in member.client_urls:
             answer = seen.urls.get(url)
             if isinstance(answer, Sample) and answer.figures.id != member.id:
                 other = seen.after.name(answer.figures.id) or "something else"
-                yield found("urls", "elsewhere", name, url=url, other=other)
+                wrong.append(found("urls", "elsewhere", name, url=url, other=other))
             elif isinstance(answer, Silence) and answering is not None:
                 reason, address = answer.reason, answering.address
-                yield found("urls", "silent", name, url=url, reason=reason, address=address)
+                wrong.append(found("urls", "silent", name, url=url, reason=reason, address=address))
     for url in seen.endpoints:
         answer = seen.urls.get(url)
         if isinstance(answer, Sample) and answer.figures.id not in seen.after.answers:
-            yield found("urls", "stranger", url=url)
+            wrong.append(found("urls", "stranger", url=url))
+    yield from wrong
+    if seen.after.samples() and not wrong:
+        yield found("urls", "right")
 
 
 def learners(seen: Observed) -> Iterator[Finding]:
@@ -318,15 +315,13 @@ def _room(one: Figures, name: str) -> Iterator[Finding]:
 
 def files(seen: Observed) -> Iterator[Finding]:
     """There are file descriptors left for connections."""
-    parts = {
-        id: one.figures.open_files / one.figures.max_files
-        for id, one in seen.after.samples().items()
-        if one.figures.open_files is not None and one.figures.max_files
-    }
-    for id, part in parts.items():
-        if level := _level(part, FULL):
-            yield found("files", "many", seen.after.name(id), level=level, part=f"{part:.0%}")
-    most = max(parts.values(), default=0.0)
+    parts = []
+    for name, one in seen.after.figures():
+        if one.open_files is not None and one.max_files:
+            parts.append(one.open_files / one.max_files)
+            if level := _level(parts[-1], FULL):
+                yield found("files", "many", name, level=level, part=f"{parts[-1]:.0%}")
+    most = max(parts, default=0.0)
     if parts and not _level(most, FULL):
         yield found("files", "few", most=math.ceil(most * 100))
 

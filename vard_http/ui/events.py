@@ -5,7 +5,6 @@ A busy store makes thousands of events a second: one answer for each would drown
 
 import asyncio
 import contextlib
-from collections.abc import Sequence
 from typing import Final
 
 import msgspec
@@ -39,14 +38,15 @@ async def events(service: Service, request: Request) -> Answer:
     if 0 < service.limits.watchers <= store.watchers:
         return message(503, "Too many watches")
     if after is None:
-        return _answer([], store.index, missed=False)
+        return fresh({"index": store.index, "missed": False, "events": []})
     found, index = _since(store, inner(key), after, view)
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(WAIT_SECONDS):
             while not found and after + 1 >= store.history.start_index:
                 await _next(store, inner(key))
                 found, index = _since(store, inner(key), after, view)
-    return _answer(found, index, missed=after + 1 < store.history.start_index)
+    told = [msgspec.Raw(event.to_json()) for event in found]
+    return fresh({"index": index, "missed": after + 1 < store.history.start_index, "events": told})
 
 
 def _since(store: Store, path: bytes, after: int, view: View) -> tuple[list[Event], int]:
@@ -81,8 +81,3 @@ async def _next(store: Store, path: bytes) -> None:
     finally:
         watcher.cancel()
     await asyncio.sleep(GATHER_SECONDS)
-
-
-def _answer(found: Sequence[Event], index: int, *, missed: bool) -> Answer:
-    told = [msgspec.Raw(event.to_json()) for event in found]
-    return fresh({"index": index, "missed": missed, "events": told})

@@ -15,7 +15,6 @@ from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request, json_request
 
 INVALID = 3
-NOT_FOUND = 5
 DENIED = 7
 NO_USERS = 9
 COMPACTED = 11

@@ -5,8 +5,6 @@ told twice. A member that is silent is asked every ten seconds for something tha
 with a leader can answer.
 """
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from dataclasses import replace
