@@ -1,4 +1,4 @@
-"""What locks, kept keys and mirrors need of an API, as v2 does it; v3/space.py has the same."""
+"""What locks, kept keys and mirrors need of an API, as v2 does it; v3 has a `LeasedSpace`."""
 
 import contextlib
 import uuid

@@ -12,7 +12,7 @@ from vard_http.client.model import read_result
 from vard_http.client.requests import Call, Request, key_path, with_query
 from vard_http.ctl.console import Exit, Failed, complain, failed, interruptible, say
 from vard_http.ctl.drawing import shortened
-from vard_http.ctl.events import KeyEvent, Nothing, ask, show
+from vard_http.ctl.keys import KeyEvent, Nothing, ask, show
 from vard_http.ctl.options import first_key, go_command
 from vard_http.ctl.session import Session
 from vard_http.govalues import quote

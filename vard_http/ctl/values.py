@@ -1,33 +1,140 @@
-"""`vardctl history`, `diff` and `restore`: who changed a key, what it was, and that put back."""
+"""`vardctl edit`, `history`, `diff` and `restore`: a value in the user's own editor; who changed a
+key, what it was, and that put back. A value is written only over what was shown."""
 
 import difflib
 import json
+import re
+import signal
 import sys
+import tempfile
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
 from datetime import datetime
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import click
 
-from vard_http.client import Client, v3
+from vard_http.client import Client, CompareFailed, KeyNotFound, NodeExists, v3
 from vard_http.client import history as calls
 from vard_http.client.v3.keys import changed_at, commit, span
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import Exit, complain, failed, say
 from vard_http.ctl.drawing import shortened
-from vard_http.ctl.editing import CONFLICTS, Found, look_up, swap
 from vard_http.ctl.options import own_command
 from vard_http.ctl.session import Session
 from vard_http.govalues import parse_duration
-from vard_http.transfer.tree import counted, path_of, readable, text_of
+from vard_http.transfer.tree import REPLACEMENT, counted, path_of, readable, text_of
+
+_CONFLICTS: Final = (CompareFailed, KeyNotFound, NodeExists, v3.Conflict)
 
 _SHOWN: Final = 60
 """Characters of a value in a list."""
 
 _HEAD: Final = ("INDEX", "WHEN", "BY", "CHANGE", "VALUE")
 _of_v3 = click.option("--v3", "of_v3", is_flag=True, help="KEY is one of the v3 API.")
+
+
+@own_command
+@click.argument("key", shell_complete=complete_key)
+def edit(session: Session, key: str, ttl: int | None, force: bool, of_v3: bool) -> None:
+    """Edit the value of KEY in $VISUAL or $EDITOR.
+
+    It is written by compare-and-swap: if somebody else changed KEY meanwhile, nothing is written,
+    and your text is kept in a file. A KEY that does not exist is created. What was not changed is
+    not written.
+    """
+    key = key if of_v3 else text_of(path_of(key))
+    client = session.v3 if of_v3 else session.client
+    base = _look_up(client, key)
+    if base.is_directory:
+        raise failed(Exit.SERVER_ERROR, f"{key} is a directory, which has no value to edit")
+    if REPLACEMENT in base.text and not force and not of_v3:
+        raise failed(
+            Exit.SERVER_ERROR,
+            f"{key} has U+FFFD in its value, which servers show in place of bytes that are not"
+            " UTF-8; those would be lost. --force edits what is shown",
+        )
+    name = re.sub(r"[^\w.-]", "_", key.rsplit("/", 1)[-1])[-64:]
+    with tempfile.NamedTemporaryFile(prefix="vardctl-", suffix=f"-{name}", delete=False) as file:
+        file.write(base.text)
+    path = Path(file.name)
+    try:
+        say(f"{key}: {_edited(client, key, ttl, base, path)}")
+    except BaseException:
+        if path.read_bytes() != base.text:
+            complain(f"Your text is kept in {path}")
+        else:
+            path.unlink()
+        raise
+    path.unlink()
+
+
+@dataclass(frozen=True)
+class Found:
+    """A key of either API as it was read, at the moment `read`; `index` is 0 if there was none.
+
+    A key of v3 has its revision for an index, and a lease in place of a TTL.
+    """
+
+    value: bytes | None = None
+    index: int = 0
+    ttl: int | None = None
+    read: float = 0.0
+    lease: int = 0
+    is_directory: bool = False
+
+    @property
+    def text(self) -> bytes:
+        """What the editor is given: it ends the last line, which the value does not have to."""
+        return self.value + b"\n" if self.value else b""
+
+    def ttl_left(self) -> int | None:
+        """What is left of the TTL: a swap without one would make the key last for ever."""
+        return None if self.ttl is None else max(1, round(self.ttl - time.monotonic() + self.read))
+
+
+def _look_up(client: Client | v3.Client, key: str) -> Found:
+    if isinstance(client, v3.Client):
+        found = client.get(key)
+        return Found(found.value, found.revision, lease=found.lease) if found else Found()
+    moment = time.monotonic()
+    try:
+        node = client.get(key, quorum=True).node
+    except KeyNotFound:
+        return Found()
+    value = None if node.dir else (node.value or "").encode(errors="surrogateescape")
+    return Found(value, node.modified_index, node.ttl, moment, is_directory=node.dir)
+
+
+def _swap(client: Client | v3.Client, key: str, base: Found, value: bytes, ttl: int | None) -> int:
+    """Write a key if it is still `base`; returns its new index. Raises one of _CONFLICTS."""
+    if isinstance(client, v3.Client):
+        lease = client.grant(ttl) if ttl else base.lease
+        return client.put(key, value, lease=lease, if_revision=base.index)
+    there = {"prev_index": base.index} if base.index else {"prev_exist": False}
+    return client.set(key, text_of(value), ttl=ttl or base.ttl_left(), **there).node.modified_index
+
+
+def _edited(client: Client | v3.Client, key: str, ttl: int | None, base: Found, path: Path) -> str:
+    """Let the user edit the file, and write it; returns what was done."""
+    # Ctrl-C in the editor must not end this process, which has yet to save the text.
+    # A handler, unlike SIG_IGN, is not handed down to the editor.
+    with ExitStack() as end:
+        for number in (signal.SIGINT, signal.SIGQUIT):
+            end.callback(signal.signal, number, signal.signal(number, lambda *_: None))
+        click.edit(filename=path)
+    text = path.read_bytes()
+    if text == base.text:
+        return "not changed, nothing written"
+    try:
+        index = _swap(client, key, base, text.removesuffix(b"\n"), ttl)
+    except _CONFLICTS as conflict:
+        message = f"{key}: somebody else changed it meanwhile ({conflict})"
+        raise failed(Exit.SERVER_ERROR, message) from None
+    return f"{'written' if base.index else 'created'}, index {index}"
 
 
 @own_command
@@ -110,7 +217,7 @@ def restore(session: Session, moment: str, yes: bool, dry_run: bool, of_v3: bool
     for one in found:
         try:
             _put_back(session.v3 if of_v3 else session.client, one)
-        except CONFLICTS:
+        except _CONFLICTS:
             missed += 1
             complain(f"{readable(one.key)}: somebody has changed it meanwhile, nothing written")
     if missed:
@@ -126,7 +233,7 @@ def _changed(session: Session, moment: str, of_v3: bool) -> Iterator[_Then]:
     client, api = (session.v3, 3) if of_v3 else (session.client, 2)
     name = key if of_v3 else text_of(path_of(key))
     for path, was in client.call(calls.was(name, **_read(when), api=api)).items():
-        now = look_up(client, text_of(path))
+        now = _look_up(client, text_of(path))
         if now.value != was:
             yield _Then(path, was, now)
 
@@ -143,7 +250,7 @@ def _read(when: str) -> Mapping[str, Any]:
 
 def _put_back(client: Client | v3.Client, one: _Then) -> None:
     if one.was is not None:
-        swap(client, text_of(one.key), one.now, one.was, ttl=None)
+        _swap(client, text_of(one.key), one.now, one.was, ttl=None)
     elif isinstance(client, v3.Client):
         wanted = {"request_delete_range": span(one.key, False)}
         client.call(commit([changed_at(one.key, one.now.index)], [wanted]))
