@@ -30,7 +30,6 @@ _BODILESS = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
 _ENDED = "the connection ended within the answer"
 _BROKEN = (OSError, EOFError, ValueError, asyncio.LimitOverrunError)
 
-
 # Lets the kernel find out within some 25 s that the host of a long poll is gone.
 _KEEPALIVE = (
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),

@@ -12,7 +12,8 @@ class ClientError(Exception):
     """The base of all errors of this client."""
 
 
-_BY_CODE: dict[int, type[EtcdError]] = {}
+BY_CODE: dict[int, type[EtcdError]] = {}
+"""The exceptions for etcd's codes, as far as they have a class of their own."""
 
 
 class EtcdError(ClientError):
@@ -23,7 +24,7 @@ class EtcdError(ClientError):
     """
 
     def __init_subclass__(cls, codes: Iterable[int]) -> None:
-        _BY_CODE.update(dict.fromkeys(codes, cls))
+        BY_CODE.update(dict.fromkeys(codes, cls))
 
     def __init__(self, code: int, message: str, cause: str = "", index: int = 0) -> None:
         super().__init__(code, message, cause, index)
@@ -130,8 +131,3 @@ class InvalidAnswer(ClientError):
 
 class NotHeld(ClientError):
     """The lock is not held, or nobody was elected, so there is no fencing index."""
-
-
-def etcd_error(code: int, message: str, cause: str, index: int) -> EtcdError:
-    """The exception for one of etcd's codes; codes without a class of their own give the base."""
-    return _BY_CODE.get(code, EtcdError)(code, message, cause, index)

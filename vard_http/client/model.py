@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from vard_http.client.errors import ApiError, ClientError, InvalidAnswer, etcd_error
+from vard_http.client.errors import BY_CODE, ApiError, ClientError, EtcdError, InvalidAnswer
 
 T = TypeVar("T")
 
@@ -153,7 +153,8 @@ def refusal(response: Response) -> ClientError:
         body = json.loads(response.body)
         if "errorCode" in body:
             message, cause = str(body.get("message", "")), str(body.get("cause", ""))
-            return etcd_error(int(body["errorCode"]), message, cause, int(body.get("index", 0)))
+            code, index = int(body["errorCode"]), int(body.get("index", 0))
+            return BY_CODE.get(code, EtcdError)(code, message, cause, index)
         return ApiError(response.status, str(body["message"]))
     except (ValueError, KeyError, TypeError):
         text = response.body[:200].decode(errors="replace").strip()

@@ -41,7 +41,6 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
 }
 """The commands of each module, which has them under their names, with `_` for `-`."""
 
-
 _MODULES: Final[Mapping[str, str]] = {
     name: module
     for modules in SECTIONS.values()

@@ -36,7 +36,6 @@ class Command:
 
     def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
         """Starts it. Raises OSError."""
-
         parent = os.getpid()
 
         def in_child() -> None:  # other threads may hold locks at the fork: this takes none

@@ -136,9 +136,8 @@ def table(snapshot: Snapshot) -> Text:
     widths = [max(map(len, column)) for column in zip(_TITLES, *cells, strict=True)]
     shown = []
     for row in (_TITLES, *cells):
-        line = Text(
-            "  ".join(map(str.ljust, row, widths)).rstrip(), style="dim" if row is _TITLES else ""
-        )
+        text = "  ".join(map(str.ljust, row, widths)).rstrip()
+        line = Text(text, style="dim" if row is _TITLES else "")
         role = widths[0] + widths[1] + 4
         line.stylize(_STYLES.get(row[2], ""), role, role + len(row[2]))
         shown.append(line)
@@ -156,7 +155,5 @@ def lines(findings: Sequence[Finding]) -> Iterator[Text]:
         if one.advice:
             yield Text(" " * len(margin) + one.advice, style="dim")
     counts = Counter(one.level for one in findings)
-    yield Text(
-        f"{counts[Level.FAIL]} failed, {counts[Level.WARN]} warned, {counts[Level.OK]} ok",
-        style=_LEVELS[worst(findings)],
-    )
+    summary = f"{counts[Level.FAIL]} failed, {counts[Level.WARN]} warned, {counts[Level.OK]} ok"
+    yield Text(summary, style=_LEVELS[worst(findings)])

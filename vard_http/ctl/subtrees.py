@@ -31,6 +31,11 @@ _BACKUP_SECONDS: Final = 600.0
 _SKEW_SECONDS: Final = 2
 """A server's Date is of whole seconds; what differs by less is not a clock that is wrong."""
 
+_NO_BACKUP: Final = {
+    401: "only a user with role root may have all of it",
+    404: "the server is no vard_http",
+}
+
 
 class Subtree(msgspec.Struct, frozen=True):
     """A subtree as it was at the etcd index `index`.
@@ -61,7 +66,8 @@ def read_subtree(
     answer = client.call(Call(request, lambda response: response, final=True))
     if answer.status == 200:
         return _read_backup(client, key, answer)
-    reason = _refusal(answer)
+    said = answer.body[:200].decode(errors="replace")
+    reason = _NO_BACKUP.get(answer.status, f"the server answers {answer.status}: {said}")
     if source == "backup":
         raise ApiError(answer.status, reason)
     return Subtree(*trees.read_listing(client, key, hidden), reason)
@@ -95,14 +101,6 @@ def _server_time(answer: Response) -> int:
     except ValueError:
         there = now
     return int((now if abs(there - now) < _SKEW_SECONDS else there) * 1e9)
-
-
-def _refusal(answer: Response) -> str:
-    if answer.status == 401:
-        return "only a user with role root may have all of it"
-    if answer.status == 404:
-        return "the server is no vard_http"
-    return f"the server answers {answer.status}: {answer.body[:200].decode(errors='replace')}"
 
 
 @own_command

@@ -52,9 +52,9 @@ def watch(session: Session, forever: bool, after_index: int, recursive: bool, ke
                 say(_line(event, begun))
             if event.node.get("dir"):
                 continue
-            if recursive and not for_people:
-                say(f"[{event.action}] {event.node['key']}")
             if not for_people:
+                if recursive:
+                    say(f"[{event.action}] {event.node['key']}")
                 show(session, event)
             if not forever:
                 return

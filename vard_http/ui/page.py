@@ -71,7 +71,6 @@ FILES: Final = {
 }
 """All but the page itself, by name."""
 
-
 PREFIX: Final = b"/ui"
 
 _READ: Final = (b"GET", b"HEAD")
