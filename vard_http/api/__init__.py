@@ -4,5 +4,3 @@ from vard_http.api.backend import MemberBackend as MemberBackend
 from vard_http.api.execution import ClientLimits as ClientLimits
 from vard_http.api.peers import PeerSite as PeerSite
 from vard_http.api.service import Service as Service
-from vard_http.api.site import Frontend as Frontend
-from vard_http.api.site import monitoring_route as monitoring_route

@@ -52,9 +52,8 @@ class Administration:
             )
         password = await self._passwords.hash(change.password)
         user = auth.with_root_role(auth.User(change.name, password, change.roles))
-        if not await self._write(
-            Create, _USER + user.name, auth.write_user(user), unless=KEY_EXISTS
-        ):
+        stored = auth.write_user(user)
+        if not await self._write(Create, _USER + user.name, stored, unless=KEY_EXISTS):
             raise AuthError(409, b"auth: User %b already exists." % user.name)
         log.info("created user", user=_shown(user.name))
         return user
@@ -79,9 +78,8 @@ class Administration:
 
     async def create_role(self, role: auth.Role) -> None:
         _check_not_root(role.name)
-        if not await self._write(
-            Create, _ROLE + role.name, auth.write_role(role), unless=KEY_EXISTS
-        ):
+        stored = auth.write_role(role)
+        if not await self._write(Create, _ROLE + role.name, stored, unless=KEY_EXISTS):
             raise AuthError(409, b"auth: Role %b already exists." % role.name)
         log.info("created role", role=_shown(role.name))
 

@@ -77,10 +77,7 @@ class _Line(BaseProtocol):
 
     ssl_context = None
     sockname = None
-
-    def __init__(self, peername: str, loop: asyncio.AbstractEventLoop) -> None:
-        super().__init__(loop)
-        self.peername = peername
+    peername: str
 
 
 class Application:
@@ -114,7 +111,8 @@ class Application:
             chunked=False,
             url=URL.build(path=_text(escape_path(path)), encoded=True),
         )
-        line = _Line(reply.address, self._loop)
+        line = _Line(self._loop)
+        line.peername = reply.address
         payload = StreamReader(line, 2 * MAX_FORM_BYTES, loop=self._loop)
         payload.feed_data(body)
         payload.feed_eof()

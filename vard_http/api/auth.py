@@ -1,6 +1,7 @@
 """/v2/auth (contract 14), and the check that other endpoints make."""
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
 from typing import Final, TypeVar
 
 from vard_http import auth
@@ -52,16 +53,6 @@ async def demand_root_of_v3(service: Service, request: Request) -> Answer | None
     return message(401, "Insufficient credentials")
 
 
-async def users(service: Service, request: Request) -> Answer:
-    """/v2/auth/users and all below it (contract 14.2)."""
-    return await _collection(service, request, _all_users, _USER)
-
-
-async def roles(service: Service, request: Request) -> Answer:
-    """/v2/auth/roles and all below it (contract 14.3)."""
-    return await _collection(service, request, _all_roles, _ROLE)
-
-
 async def enable(service: Service, request: Request) -> Answer:
     """/v2/auth/enable (contract 14.4)."""
     if request.method != b"GET" and (refused := await require_root(service, request)):
@@ -69,14 +60,14 @@ async def enable(service: Service, request: Request) -> Answer:
     enabled = service.guard.accounts.enabled
     if request.method == b"GET":
         body = b'{"enabled":%b}\n' % (b"true" if enabled else b"false")
-        return await _answer(service, _done(body))
+        return Answer(200, (CONTENT_JSON, service.cluster_id), body)
     administration = service.administration
     change = administration.enable if request.method == b"PUT" else administration.disable
-    return await _answer(service, _done(b"", change()))
+    return await _answer(service, _done(change()))
 
 
 async def _collection(
-    service: Service, request: Request, of_all: _OfAll, of_one: Mapping[bytes, _OfOne]
+    of_all: _OfAll, of_one: Mapping[bytes, _OfOne], service: Service, request: Request
 ) -> Answer:
     """Serve a collection, or one of its members by the name behind it."""
     names = request.path.rstrip(b"/").split(b"/")[4:]
@@ -104,10 +95,9 @@ async def _answer(service: Service, work: Awaitable[_Body]) -> Answer:
     return Answer(status, (CONTENT_JSON, service.cluster_id), body)
 
 
-async def _done(body: bytes, change: Awaitable[None] | None = None) -> _Body:
-    if change is not None:
-        await change
-    return 200, body
+async def _done(change: Awaitable[None]) -> _Body:
+    await change
+    return 200, b""
 
 
 def _check_query(request: Request) -> None:
@@ -167,8 +157,7 @@ async def _all_roles(service: Service, request: Request) -> _Body:
     accounts = service.guard.accounts
     names = accounts.role_names()
     _check_query(request)
-    found = [accounts.role(name) for name in names]
-    shown = b",".join(auth.write_role(role) for role in found if role is not None)
+    shown = b",".join(map(auth.write_role, filter(None, map(accounts.role, names))))
     return 200, b'{"roles":[%b]}\n' % shown
 
 
@@ -192,10 +181,15 @@ async def _put_role(service: Service, request: Request, name: bytes) -> _Body:
 _USER: Final[Mapping[bytes, _OfOne]] = {
     b"GET": _show_user,
     b"PUT": _put_user,
-    b"DELETE": lambda service, _, name: _done(b"", service.administration.delete_user(name)),
+    b"DELETE": lambda service, _, name: _done(service.administration.delete_user(name)),
 }
 _ROLE: Final[Mapping[bytes, _OfOne]] = {
     b"GET": _show_role,
     b"PUT": _put_role,
-    b"DELETE": lambda service, _, name: _done(b"", service.administration.delete_role(name)),
+    b"DELETE": lambda service, _, name: _done(service.administration.delete_role(name)),
 }
+
+users: Final = partial(_collection, _all_users, _USER)
+"""/v2/auth/users and all below it (contract 14.2)."""
+roles: Final = partial(_collection, _all_roles, _ROLE)
+"""/v2/auth/roles and all below it (contract 14.3)."""

@@ -31,7 +31,6 @@ _LEVELS: Final = (
 )
 
 _CONTENT_TYPE = (b"Content-Type", JSON + b"; charset=utf-8")
-
 _NANOSECONDS = 1_000_000_000
 
 

@@ -6,7 +6,6 @@ from typing import Final, final
 import msgspec
 
 from vard_http import store
-from vard_http.api import parameters
 from vard_http.api.urls import FORM, Form, check_media_type
 from vard_http.store import Command, StoreError, errors
 from vard_http.wire import BrokenBody
@@ -88,7 +87,7 @@ def understand(method: bytes, path: bytes, query: bytes, content_type: bytes) ->
         read = Get(key, False, False, False)
     elif method in _READS:
         with contextlib.suppress(StoreError):  # `parse` will say so
-            read = _operation(method, key, _form(method, query, b"", b"").values, 0)
+            read = _operation(method, key, _form(method, query, b"", b""), 0)
     bare = method == b"PUT" and not query and content_type == FORM and len(key) <= MAX_NAMES
     return Asked(method, path, key, query, content_type, read, bare)
 
@@ -111,33 +110,33 @@ def parse(
     method, key = asked.method, asked.key
     if method not in _READS and key.count(b"/") > MAX_NAMES + 1:
         raise StoreError(errors.INVALID_FIELD, b"the key has more than %d names" % MAX_NAMES, 0)
-    return _operation(method, key, _form(method, asked.query, asked.content_type, body).values, now)
+    return _operation(method, key, _form(method, asked.query, asked.content_type, body), now)
 
 
-def _operation(method: bytes, path: bytes, values: dict[bytes, bytes], now: int) -> Operation:
-    prev_index = parameters.number(values, b"prevIndex")
-    since = parameters.number(values, b"waitIndex")
-    recursive = parameters.flag(values, b"recursive")
-    in_order = parameters.flag(values, b"sorted")
-    wait = parameters.flag(values, b"wait")
-    directory = parameters.flag(values, b"dir")
-    quorum = parameters.flag(values, b"quorum")
-    stream = parameters.flag(values, b"stream")
+def _operation(method: bytes, path: bytes, form: Form, now: int) -> Operation:
+    prev_index = form.number(b"prevIndex")
+    since = form.number(b"waitIndex")
+    recursive = form.flag(b"recursive")
+    in_order = form.flag(b"sorted")
+    wait = form.flag(b"wait")
+    directory = form.flag(b"dir")
+    quorum = form.flag(b"quorum")
+    stream = form.flag(b"stream")
     if wait and method != b"GET":
         raise StoreError(errors.INVALID_FIELD, b'"wait" can only be used with GET requests', 0)
-    prev_value = values.get(b"prevValue")
+    prev_value = form.values.get(b"prevValue")
     if prev_value == b"":
         raise StoreError(errors.PREV_VALUE_REQUIRED, b'"prevValue" cannot be empty', 0)
-    brief = parameters.flag(values, b"noValueOnSuccess")
-    expires = parameters.expires(values, now)
-    prev_exist = parameters.prev_exist(values)
-    refresh = parameters.refresh(values, expires)
+    brief = form.flag(b"noValueOnSuccess")
+    expires = form.expires(now)
+    prev_exist = form.prev_exist()
+    refresh = form.refresh(expires)
 
     if method in _READS:
         if method == b"GET" and wait and not quorum:
             return Watch(path, recursive, stream, since)
         return Get(path, recursive, in_order, quorum and method == b"GET", wait)
-    value = values.get(b"value", b"")
+    value = form.values.get(b"value", b"")
     command: Command
     if method == b"POST":
         command = store.Create(now, path, value, directory, True, expires)
@@ -162,12 +161,11 @@ def _form(method: bytes, query: bytes, content_type: bytes, body: bytes | Broken
     text, error = b"", None
     if method in (b"PUT", b"POST"):
         media_type, error = check_media_type(content_type)
-        if media_type != FORM:
-            pass
-        elif isinstance(body, BrokenBody):
-            error = body.error
-        else:
-            text = body
+        if media_type == FORM:
+            if isinstance(body, BrokenBody):
+                error = body.error
+            else:
+                text = body
     form = Form(text, query)
     error = error or form.error
     if error:

@@ -27,17 +27,18 @@ async def members(service: Service, request: Request) -> Answer:
     """/v2/members and all below it."""
     below = request.path.removeprefix(PREFIX).removeprefix(b"/")
     if request.method == b"GET":
-        return _get(service, below)
-    if refused := await require_root(service, request):
+        answer = _get(service, below)
+    elif refused := await require_root(service, request):
         return refused
-    if request.method == b"POST":
-        return await _change(service, request, 0)
-    if not below:
+    elif request.method == b"POST":
+        answer = await _change(service, request, 0)
+    elif not below:
         answer = plain_error(405, b"Method Not Allowed")
-        return Answer(405, (*answer.pairs, service.cluster_id), answer.body)
-    if not _HEX.fullmatch(below) or len(below.lstrip(b"0")) > 16:
-        return _message(service, 404, b"No such member: " + below)
-    return await _change(service, request, int(below, 16))
+    elif not _HEX.fullmatch(below) or len(below.lstrip(b"0")) > 16:
+        answer = message(404, b"No such member: " + below)
+    else:
+        answer = await _change(service, request, int(below, 16))
+    return Answer(answer.status, (*answer.pairs, service.cluster_id), answer.body)
 
 
 async def _change(service: Service, request: Request, member: int) -> Answer:
@@ -47,40 +48,40 @@ async def _change(service: Service, request: Request, member: int) -> Answer:
         kind, semicolon, _ = request.headers.get(b"content-type", b"").partition(b";")
         kind = kind.lower().strip() if semicolon else kind
         if kind != b"application/json":
-            return _message(service, 415, b"Bad Content-Type %b, accept application/json" % kind)
+            return message(415, b"Bad Content-Type %b, accept application/json" % kind)
         try:
             peer_urls = parse_urls(read_peer_urls(request.body))
         except ValueError as error:
-            return _message(service, 400, str(error))
+            return message(400, str(error))
     try:
         if method == b"POST":
-            return _shown(service, 201, _fields(await backend.add_member(peer_urls)))
+            return _shown(201, _fields(await backend.add_member(peer_urls)))
         if method == b"PUT":
             await backend.update_member(member, peer_urls)
         else:
             await backend.remove_member(member)
     except MemberConflict as conflict:
-        return _message(service, 409, str(conflict))
+        return message(409, str(conflict))
     except MemberUnknown:
-        return _message(service, 404, f"No such member: {format_id(member)}")
+        return message(404, f"No such member: {format_id(member)}")
     except MembershipError as error:
         if isinstance(error, MemberRemoved) and method == b"DELETE":
-            return _message(service, 410, f"Member permanently removed: {format_id(member)}")
+            return message(410, f"Member permanently removed: {format_id(member)}")
         log.warning("a change of members failed", method=method.decode(), error=str(error))
-        return _message(service, 500, "Internal Server Error")
-    return Answer(204, (service.cluster_id,))
+        return message(500, "Internal Server Error")
+    return Answer(204, ())
 
 
 def _get(service: Service, below: bytes) -> Answer:
     known = service.backend.cluster.members
     if not below:
-        return _shown(service, 200, {"members": [_fields(member) for member in known.values()]})
+        return _shown(200, {"members": [_fields(member) for member in known.values()]})
     if below != b"leader":
-        return _message(service, 404, "Not found")
+        return message(404, "Not found")
     leader = known.get(service.backend.leader)
     if leader is None:
-        return _message(service, 503, "During election")
-    return _shown(service, 200, _fields(leader))
+        return message(503, "During election")
+    return _shown(200, _fields(leader))
 
 
 def _fields(member: Member) -> dict[str, object]:
@@ -92,15 +93,11 @@ def _fields(member: Member) -> dict[str, object]:
     }
 
 
-def _shown(service: Service, status: int, value: Mapping[str, object]) -> Answer:
+def _shown(status: int, value: Mapping[str, object]) -> Answer:
     body = orjson.dumps(value) + b"\n"
     for character in b"<>&":
         body = body.replace(b"%c" % character, b"\\u%04x" % character)
-    return Answer(status, (CONTENT_JSON, service.cluster_id), body)
-
-
-def _message(service: Service, status: int, text: str | bytes) -> Answer:
-    return message(status, text, service.cluster_id)
+    return Answer(status, (CONTENT_JSON,), body)
 
 
 async def machines(service: Service, _: Request) -> Answer:

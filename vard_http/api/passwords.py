@@ -175,10 +175,10 @@ class Passwords:
             return
         right, self._seconds = done.result()
         if right:
-            _put(self._proved, check.user, check.digest, MAX_PROVED)
+            remember(self._proved, check.user, check.digest, MAX_PROVED)
         else:
             log.warning("incorrect password", user=check.user.decode("utf-8", "replace"))
-            _put(self._refused, check.digest, None, MAX_REFUSED)
+            remember(self._refused, check.digest, None, MAX_REFUSED)
         self._go_on()
         for then in waiting:
             then(right)
@@ -192,7 +192,7 @@ def _network(address: str) -> str:
     return str(ip.ipv4_mapped or ip.packed[:8])
 
 
-def _put(known: dict[bytes, T], key: bytes, value: T, limit: int) -> None:
+def remember(known: dict[bytes, T], key: bytes, value: T, limit: int) -> None:
     """Remember `value`, and forget the oldest rather than hold more than `limit`."""
     known.pop(key, None)
     if len(known) >= limit:

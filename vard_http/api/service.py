@@ -6,10 +6,10 @@ from typing import Final
 
 from prometheus_client.core import Metric
 
-from vard_http.api import keys as keyspace
 from vard_http.api.administration import Administration
 from vard_http.api.backend import Backend
 from vard_http.api.execution import ClientLimits, KeysService
+from vard_http.api.keys import MAX_FORM_BYTES
 from vard_http.api.request import Handler
 from vard_http.api.urls import without_port
 from vard_http.node import ServerReplica
@@ -61,24 +61,19 @@ class Service(KeysService):
         return self._replica
 
     def mount(
-        self,
-        prefix: bytes,
-        handler: Handler,
-        max_body: int = keyspace.MAX_FORM_BYTES,
-        *,
-        often: bool = False,
+        self, top: bytes, handler: Handler, max_body: int = MAX_FORM_BYTES, *, often: bool = False
     ) -> None:
-        """Have `handler` answer whatever is asked of `prefix` and below it, OPTIONS too.
+        """Have `handler` answer whatever is asked of `top` and below it, OPTIONS too.
 
-        It takes bodies of `max_body` bytes; `often` is as in `Other`. The first prefix that fits
+        It takes bodies of `max_body` bytes; `often` is as in `Other`. The first `top` that fits
         counts. To be done before the first request: routes are remembered.
         """
-        self._mounts[prefix] = handler, max_body, often
+        self._mounts[top] = handler, max_body, often
 
     def mounted(self, path: bytes) -> tuple[Handler, int, bool] | None:
         """What was mounted for `path`, if it is no endpoint of etcd's."""
-        for prefix, mounted in self._mounts.items():
-            if path.startswith(prefix) and path[len(prefix) :][:1] in (b"", b"/"):
+        for top, mounted in self._mounts.items():
+            if path.startswith(top) and path[len(top) :][:1] in (b"", b"/"):
                 return mounted
         return None
 

@@ -2,14 +2,14 @@
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, Self
+from typing import Final
 
 import structlog
 
 from vard_http.api.app import Application, Router, make_app
-from vard_http.api.backend import Backend
 from vard_http.api.guard import Credentials
 from vard_http.api.history import when_free
 from vard_http.api.keys import MAX_FORM_BYTES, Asked, Watch, understand, wants_form
@@ -18,10 +18,10 @@ from vard_http.api.routes import Keys, Other, Route, route
 from vard_http.api.service import Service
 from vard_http.api.urls import UrlError
 from vard_http.node import ServerReplica
-from vard_http.store import Event, StoreError, Watcher
+from vard_http.store import Event, StoreError
 from vard_http.wire import BadRequest, BrokenBody, Crowd, Head, Http1Connection, Reply, Site
 from vard_http.wire.crowd import Successor
-from vard_http.wire.listening import Bound, Listener, serve
+from vard_http.wire.listening import Bound, serve
 from vard_http.wire.tls import Security
 
 STALLED_SECONDS: Final = 60.0
@@ -112,13 +112,20 @@ class MemberSite(Site):
 
     def _watch(self, watch: Watch, reply: Reply) -> None:
         service = self._service
-        stream = EventStream(reply)
+        stream = EventStream(reply, watch.stream)
         try:
-            stream.register(service.backend, watch)
+            watcher = service.backend.watch(
+                watch.path,
+                recursive=watch.recursive,
+                stream=watch.stream,
+                since=watch.since,
+                deliver=stream.deliver,
+                ended=reply.end,
+            )
         except StoreError as error:
             reply.respond(service.watch_refused(error))
             return
-        reply.gone = stream.close
+        reply.gone = watcher.cancel
         reply.begin(service.success_headers(service.backend.store.index))
         stream.begin()
 
@@ -150,35 +157,18 @@ class EventStream:
     """
 
     _reply: Reply
+    _stream: bool
     _backlog: int = 0
     _early: list[Event] | None = field(default_factory=list)
-    _stream: bool = False
-    _watcher: Watcher | None = None
-
-    def register(self, backend: Backend, watch: Watch) -> None:
-        """Note events from now on; they go out after `begin`. Raises StoreError (401)."""
-        self._stream = watch.stream
-        self._watcher = backend.watch(
-            watch.path,
-            recursive=watch.recursive,
-            stream=watch.stream,
-            since=watch.since,
-            deliver=self._deliver,
-            ended=self._reply.end,
-        )
+    """What came before `begin`, and goes out then."""
 
     def begin(self) -> None:
         """The head of the response is on its way: events may follow."""
         early, self._early = self._early, None
         for event in early or ():
-            self._deliver(event)
+            self.deliver(event)
 
-    def close(self) -> None:
-        """The client has gone."""
-        if self._watcher is not None:
-            self._watcher.cancel()
-
-    def _deliver(self, event: Event) -> bool:
+    def deliver(self, event: Event) -> bool:
         if self._early is not None:
             self._early.append(event)
             return True
@@ -196,40 +186,28 @@ class EventStream:
         return True
 
 
-class Frontend:
-    """What serves some ports; made by `start`."""
+async def serve_clients(
+    service: Service,
+    listening: Iterable[Bound],
+    security: Security,
+    crowd: Crowd,
+    route: Router = route,
+    http2: Callable[[Crowd], Successor] | None = None,
+) -> AsyncExitStack:
+    """Serve the clients that connect, or already have, to `listening`.
 
-    def __init__(self, servers: list[Listener], crowd: Crowd, application: Application) -> None:
-        self._servers = servers
-        self._crowd = crowd
-        self._application = application
-
-    @classmethod
-    async def start(
-        cls,
-        service: Service,
-        listening: Iterable[Bound],
-        security: Security,
-        crowd: Crowd,
-        route: Router = route,
-        http2: Callable[[Crowd], Successor] | None = None,
-    ) -> Self:
-        """Serve the clients that connect, or already have, to `listening`.
-
-        `http2` makes what takes over the connections that speak it, which count as part of `crowd`.
-        """
-        application = await Application.start(make_app(service, route))
-        site = MemberSite(service, application, route)
-        site.http2 = http2
-        servers = await serve(listening, partial(Http1Connection, site, crowd), security)
-        return cls(servers, crowd, application)
-
-    async def close(self) -> None:
-        """Close the listeners and all connections at once, open watches too (contract 1.5)."""
-        for server in self._servers:
-            server.close()
-        self._crowd.close()
-        await self._application.close()
+    `http2` makes what takes over the connections that speak it, which count as part of `crowd`.
+    The result closes the listeners and all connections at once, open watches too (contract 1.5).
+    """
+    application = await Application.start(make_app(service, route))
+    site = MemberSite(service, application, route)
+    site.http2 = http2
+    serving = AsyncExitStack()
+    serving.push_async_callback(application.close)
+    serving.callback(crowd.close)
+    for server in await serve(listening, partial(Http1Connection, site, crowd), security):
+        serving.callback(server.close)
+    return serving
 
 
 def monitoring_route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:

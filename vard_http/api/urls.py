@@ -1,4 +1,4 @@
-"""Go's rules for request targets, paths, queries, forms and their types (contract 1.1, 4.1).
+"""Go's rules for request targets, paths, queries, forms and their types (contract 1.1, 4).
 
 Everything is bytes: keys and values may hold any byte.
 """
@@ -6,9 +6,11 @@ Everything is bytes: keys and values may hold any byte.
 import re
 from collections.abc import Iterator
 from typing import Final
+from urllib.parse import quote_from_bytes
 
 from vard_http.config.urls import host_and_port
 from vard_http.govalues import quote
+from vard_http.store import StoreError, errors, expiration
 
 MAX_PARAMETERS: Final = 10_000
 """Of one query or form, as in newer versions of Go; etcd reads any number."""
@@ -16,14 +18,13 @@ MAX_PARAMETERS: Final = 10_000
 _BAD_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2}).{0,2}", re.DOTALL)
 _DIGITS = re.compile(rb"[0-9]{1,1000}")
 _MAX_UINT64: Final = (1 << 64) - 1
+_TRUE: Final = frozenset((b"1", b"t", b"T", b"true", b"TRUE", b"True"))
+_FALSE: Final = frozenset((b"0", b"f", b"F", b"false", b"FALSE", b"False"))
 _CONTROL = re.compile(rb"[\x00-\x1f\x7f]")
 _SCHEME = re.compile(rb"[A-Za-z][A-Za-z0-9+.-]*:")
-_IN_PATH = re.compile(rb"[A-Za-z0-9$&+,/:;=@_.~-]")
 _NOT_CLEAN = re.compile(rb"//|/\.{1,2}(/|$)")
 
-_BYTES = [bytes((code,)) for code in range(256)]
-_PATH_ESCAPES = [one if _IN_PATH.match(one) else b"%%%02X" % ord(one) for one in _BYTES]
-_NON_ASCII_ESCAPES = [one if one < b"\x80" else b"%%%02x" % ord(one) for one in _BYTES]
+_NON_ASCII_ESCAPES = [(b"%c" if code < 0x80 else b"%%%02x") % code for code in range(256)]
 
 FORM: Final = b"application/x-www-form-urlencoded"
 
@@ -59,7 +60,7 @@ def unescape(text: bytes) -> bytes:
 
 def escape_path(path: bytes) -> bytes:
     """Percent-encode what Go would in a path."""
-    return b"".join([_PATH_ESCAPES[code] for code in path])
+    return quote_from_bytes(path, safe="$&+,/:;=@").encode()
 
 
 def escape_non_ascii(text: bytes) -> bytes:
@@ -107,6 +108,7 @@ class Form:
     """Parameters of a request body and its query string; the first of a name wins.
 
     `error` is Go's text for the first thing wrong with their syntax; the body's goes first.
+    The methods read values (contract 4.3); one that breaks its rule raises StoreError with index 0.
     """
 
     __slots__ = ("error", "values")
@@ -120,6 +122,55 @@ class Form:
                     self.error = self.error or str(value)
                 else:
                     self.values.setdefault(name, value)
+
+    def number(self, name: bytes) -> int:
+        """0 if it is not there."""
+        text = self.values.get(name)
+        if text is None:
+            return 0
+        value = uint64(text)
+        if value is None:
+            raise StoreError(errors.INDEX_NOT_A_NUMBER, b'invalid value for "%b"' % name, 0)
+        return value
+
+    def flag(self, name: bytes) -> bool:
+        """False if it is not there."""
+        text = self.values.get(name)
+        return text is not None and _truth(text, b'invalid value for "%b"' % name)
+
+    def prev_exist(self) -> bool | None:
+        """None if it is not there."""
+        text = self.values.get(b"prevExist")
+        return None if text is None else _truth(text, b"invalid value for prevExist")
+
+    def expires(self, now: int) -> int | None:
+        """When what is written now with this `ttl` expires, in nanoseconds since 1970."""
+        text = self.values.get(b"ttl")
+        if not text:
+            return None
+        ttl = uint64(text)
+        if ttl is None:
+            raise StoreError(errors.TTL_NOT_A_NUMBER, b'invalid value for "ttl"', 0)
+        return expiration(now, ttl)
+
+    def refresh(self, expires: int | None) -> bool:
+        """Whether only the expiry changes."""
+        text = self.values.get(b"refresh")
+        if text is None or not _truth(text, b"invalid value for refresh"):
+            return False
+        if self.values.get(b"value"):
+            raise StoreError(errors.REFRESH_VALUE, b"A value was provided on a refresh", 0)
+        if expires is None:
+            raise StoreError(errors.REFRESH_TTL_REQUIRED, b"No TTL value set", 0)
+        return True
+
+
+def _truth(text: bytes, cause: bytes) -> bool:
+    if text in _TRUE:
+        return True
+    if text in _FALSE:
+        return False
+    raise StoreError(errors.INVALID_FIELD, cause, 0)
 
 
 def parameters(text: bytes) -> Iterator[tuple[bytes, bytes | UrlError]]:

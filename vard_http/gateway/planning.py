@@ -67,9 +67,7 @@ class Planning(Store):
             transaction.if_absent(key)
         if directory:
             transaction.put(key + b"/", layout.write_directory(0, expires or 0))
-            put = None
-        else:
-            put = transaction.put(key, value)
+        put = None if directory else transaction.put(key, value)
         return self._planned(Record(action, path, refresh), transaction, prev, now, expires, put)
 
     def _rewrite(

@@ -21,6 +21,7 @@ from vard_http.api.backend import Backend
 from vard_http.api.execution import Respond, StartWatch
 from vard_http.api.guard import Credentials, Guard
 from vard_http.api.keys import Asked, Operation, Watch
+from vard_http.api.passwords import remember
 from vard_http.api.request import Answer, Request, message, method_not_allowed, not_found
 from vard_http.client import ClientError
 from vard_http.client.v3.messages import INVALID, Refused
@@ -75,10 +76,7 @@ class Users(Guard):
         if told is None or until < now:
             before = told.result() if told and told.done() and not told.exception() else None
             told = asyncio.ensure_future(self._ask(credentials, before))
-            self._known.pop(digest, None)
-            if len(self._known) >= MAX_KNOWN:
-                del self._known[next(iter(self._known))]
-            self._known[digest] = now + FRESH_SECONDS, told
+            remember(self._known, digest, (now + FRESH_SECONDS, told), MAX_KNOWN)
         try:
             return await asyncio.shield(told)
         except ClientError:

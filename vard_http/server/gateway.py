@@ -13,9 +13,10 @@ import msgspec
 import orjson
 import structlog
 
-from vard_http.api import ClientLimits, Frontend, Service
+from vard_http.api import ClientLimits, Service
 from vard_http.api.request import CONTENT_JSON, Answer, Request, not_found
 from vard_http.api.routes import Other, Route, route
+from vard_http.api.site import serve_clients
 from vard_http.client.endpoints import Endpoints
 from vard_http.client.v3 import AsyncClient
 from vard_http.config import Config
@@ -117,8 +118,8 @@ async def serve(
         limits=ClientLimits(connections=connections, watchers=config.max_watchers),
     )
     stack.callback(service.guard.passwords.close)
-    frontend = await Frontend.start(service, listening, for_clients, Crowd(connections), _route)
-    stack.push_async_callback(frontend.close)
+    frontend = await serve_clients(service, listening, for_clients, Crowd(connections), _route)
+    stack.push_async_callback(frontend.aclose)
 
 
 def _gateways(config: Config) -> Cluster:
@@ -143,7 +144,7 @@ async def _statistics(service: Service, request: Request) -> Answer:
 
 def _route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:
     to = route(service, method, target, host)
-    if isinstance(to, Answer) or not isinstance(to, Other) or _SERVED.fullmatch(to.path):
+    if not isinstance(to, Other) or _SERVED.fullmatch(to.path):
         return to
     if to.path in (b"/v2/stats/self", b"/v2/stats/leader"):
         return Other(_statistics, to.path, to.query)

@@ -4,15 +4,17 @@ import asyncio
 import gc
 import resource
 import signal
-from collections.abc import Sequence
+from collections.abc import Callable
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import structlog
 
-from vard_http.api import ClientLimits, Frontend, MemberBackend, PeerSite, Service, monitoring_route
+from vard_http.api import ClientLimits, MemberBackend, PeerSite, Service
 from vard_http.api.keys import MAX_FORM_BYTES
+from vard_http.api.site import monitoring_route, serve_clients
 from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import address_of, scheme_of
@@ -29,7 +31,7 @@ from vard_http.v3.api import V3Api
 from vard_http.v3.relay import PATH as LEASES
 from vard_http.v3.tokens import make_tokens
 from vard_http.vard import VardClients
-from vard_http.wire import Bound, Crowd, Http1Connection, Listener, Memory, bind, serve
+from vard_http.wire import Crowd, Http1Connection, Memory, bind, serve
 from vard_http.wire.tls import Security, TlsSettings, client_settings, peer_settings
 from vard_http.wire.tls.server import MAX_HANDSHAKES
 
@@ -53,6 +55,7 @@ async def run_member(config: Config) -> signal.Signals | None:
     """
     possible = allow_many_connections()
     among_peers = Security(peer_settings(config))
+    as_peer = among_peers.client_context
     # If all listeners are plain the files of TLS are ignored, missing ones too.
     for_clients = Security(client_settings(config) if _has_tls(config) else TlsSettings())
     tokens = make_tokens(config)
@@ -71,34 +74,27 @@ async def run_member(config: Config) -> signal.Signals | None:
     # garbage, but looking through it takes 40 ms and more, and under load that is due every second.
     gc.disable()
     try:
-        node = start_replica(config, among_peers.client_context)
+        node = start_replica(config, as_peer)
     finally:
         gc.freeze()
         gc.enable()
     stop = stop_signal()
     peers = PeerSite(node)
-    servers = await _serve_peers(node, peers, peer_side, among_peers, memory)
+    servers = await serve(peer_side, _for_peers(node, peers, memory), among_peers)
     node.start()
     connections, for_vard = _shares(possible, config)
     v3_data = V3Data(node, config.v2_data) if config.v2_data.startswith("v3:") else None
     service = _make_service(config, node, v3_data, for_clients, connections)
-    v3 = V3Api(
-        node,
-        config,
-        among_peers.client_context,
-        service.guard.passwords,
-        service.client_cert_auth,
-        memory,
-        tokens,
-    )
+    passwords = service.guard.passwords
+    v3 = V3Api(node, config, as_peer, passwords, service.client_cert_auth, memory, tokens)
     _mount_v3(v3, service, peers)
     if v3_data is not None:
         v3_data.v3.api = v3
     aside = Crowd(ASIDE, renews=True, memory=memory)
-    monitoring = await Frontend.start(service, metrics_side, for_clients, aside, monitoring_route)
+    monitoring = await serve_clients(service, metrics_side, for_clients, aside, monitoring_route)
     for url in config.listen_metrics_urls:
         log.info(f"listening for metrics on {url}")
-    frontend: Frontend | None = None
+    frontend = AsyncExitStack()
     vard_clients = VardClients(node, Crowd(for_vard, memory=memory))
     stalls = Stalls()
     service.more_metrics.append(stalls.metrics)
@@ -106,17 +102,17 @@ async def run_member(config: Config) -> signal.Signals | None:
     ready = asyncio.ensure_future(_have_v2_keys(node, config, v3_data))
     try:
         notify("STATUS=waiting for a quorum of the members")
-        await _any(ready, node.finished, stop)
+        await asyncio.wait((ready, node.finished, stop), return_when=asyncio.FIRST_COMPLETED)
         if not ready.cancel():
             ready.result()
             clients = Crowd(service.limits.connections, memory=memory)
-            frontend = await Frontend.start(
+            frontend = await serve_clients(
                 service, client_side, for_clients, clients, http2=v3.make_connection
             )
             servers += await serve(vard_side, vard_clients.make_session, for_clients)
             _tell_what_is_served(config)
             notify("READY=1\nSTATUS=serving clients")
-            await _any(node.finished, stop)
+            await asyncio.wait((node.finished, stop), return_when=asyncio.FIRST_COMPLETED)
         if node.finished.done():
             node.finished.result()
             return None
@@ -127,14 +123,13 @@ async def run_member(config: Config) -> signal.Signals | None:
         notify("STOPPING=1\nSTATUS=stopping")
         for work in watching:
             work.cancel()
-        await monitoring.close()
+        await monitoring.aclose()
         vard_clients.crowd.close()
         if v3_data is not None:
             v3_data.close()
         await v3.close()
-        if frontend is not None:
-            await frontend.close()
-        service.guard.passwords.close()
+        await frontend.aclose()
+        passwords.close()
         await node.stop()
         for server in servers:
             server.close()
@@ -157,11 +152,7 @@ def _shares(possible: int, config: Config) -> tuple[int, int]:
 
 
 def _make_service(
-    config: Config,
-    node: ServerReplica,
-    v3_data: V3Data | None,
-    for_clients: Security,
-    connections: int,
+    config: Config, node: ServerReplica, v3_data: V3Data | None, tls: Security, connections: int
 ) -> Service:
     """The v2 API, and the page if it is wanted."""
     asked = config.max_request_bytes
@@ -171,7 +162,7 @@ def _make_service(
         cors=config.cors,
         host_whitelist=config.host_whitelist,
         v2=config.enable_v2,
-        client_cert_auth=for_clients.settings.client_cert_auth,
+        client_cert_auth=tls.settings.client_cert_auth,
         limits=ClientLimits(
             form_bytes=MAX_FORM_BYTES if asked == MAX_REQUEST_BYTES else min(asked, MAX_FORM_BYTES),
             connections=connections,
@@ -179,7 +170,7 @@ def _make_service(
         ),
     )
     if config.enable_ui:
-        WebPage(service.hosts, for_clients).mount(service)
+        WebPage(service.hosts, tls).mount(service)
     return service
 
 
@@ -235,24 +226,7 @@ def _tell_what_is_served(config: Config) -> None:
         log.info(f"serving vard's clients on {address_of(url)}")
 
 
-async def _serve_peers(
-    node: ServerReplica,
-    peers: PeerSite,
-    listening: Sequence[Bound],
-    security: Security,
-    memory: Memory,
-) -> list[Listener]:
-    answer = partial(Http1Connection, peers, Crowd(ASIDE, renews=True, memory=memory))
-    refusals = Refusals()
-    return await serve(
-        listening,
-        lambda: PeerListener(
-            node.receive, node.welcome, answer, refusals, node.transport.count_received
-        ),
-        security,
-    )
-
-
-async def _any(*futures: asyncio.Future[Any]) -> None:
-    """Wait until one of them has ended; cancels none."""
-    await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
+def _for_peers(node: ServerReplica, site: PeerSite, memory: Memory) -> Callable[[], PeerListener]:
+    answer = partial(Http1Connection, site, Crowd(ASIDE, renews=True, memory=memory))
+    count = node.transport.count_received
+    return partial(PeerListener, node.receive, node.welcome, answer, Refusals(), count)

@@ -83,16 +83,9 @@ class ProxySite(Site):
     With --proxy=readonly it refuses all but GET.
     """
 
-    def __init__(
-        self,
-        config: Config,
-        endpoints: Upstreams,
-        session: aiohttp.ClientSession,
-        security: Security,
-    ) -> None:
+    def __init__(self, config: Config, endpoints: Upstreams, security: Security) -> None:
         super().__init__(Cors(config.cors))
         self._endpoints = endpoints
-        self._session = session
         self._security = security
         self._metrics = ProxyMetrics()
         self._readonly = config.proxy == "readonly"
@@ -173,7 +166,7 @@ class ProxySite(Site):
         if body or head.method not in (b"GET", b"HEAD"):
             headers["Content-Length"] = str(len(body))
         async with asyncio.timeout(None) as limit:
-            return await self._session.request(
+            return await self._endpoints.session.request(
                 head.method.decode(),
                 URL(url + _target(head.target), encoded=True),
                 headers=headers,
@@ -213,10 +206,8 @@ def _target(target: bytes) -> str:
 Pairs = Iterable[tuple[bytes, bytes]]
 
 SINGLE_HOP: Final = frozenset(
-    {
-        *(b"connection", b"keep-alive", b"proxy-authenticate", b"proxy-authorization"),
-        *(b"te", b"trailers", b"transfer-encoding", b"upgrade"),
-    }
+    b"connection keep-alive proxy-authenticate proxy-authorization te trailers transfer-encoding"
+    b" upgrade".split()
 )
 """For one connection only."""
 
@@ -312,7 +303,7 @@ async def run_proxy(config: Config) -> signal.Signals:
         await unless_stopped(endpoints.refresh())
         following = asyncio.ensure_future(endpoints.follow())
         stack.callback(following.cancel)
-        site, crowd = ProxySite(config, endpoints, session, to_members), Crowd()
+        site, crowd = ProxySite(config, endpoints, to_members), Crowd()
         stack.callback(crowd.close)
         for server in await serve(listening, partial(Http1Connection, site, crowd), for_clients):
             stack.callback(server.close)
