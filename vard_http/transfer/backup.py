@@ -26,7 +26,7 @@ from vard_http.machine import ServerMachine, UnknownCommand, replay
 from vard_http.machine.history import History
 from vard_http.machine.parts import share_of
 from vard_http.mvcc.part import V3
-from vard_http.storage import Storage, open_storage
+from vard_http.storage import open_storage
 from vard_http.store import Directory, DumpError, Node, Store, write_image
 from vard_http.transfer import TransferError
 
@@ -210,33 +210,31 @@ def read_member(data_dir: Path, root_password: bytes = b"") -> Content:
     acknowledged. Raises StorageError, TransferError, and DumpError or CommandError for content that
     this program did not write.
     """
-    try:
-        with closing(open_storage(data_dir, None)) as storage:
-            return _replay(storage, data_dir, root_password)
-    except UnknownCommand as error:
-        raise TransferError(str(error)) from error
-
-
-def _replay(storage: Storage, data_dir: Path, root_password: bytes) -> Content:
-    recovered = storage.recover()
-    v3 = V3(storage.revisions)
-    machine, index, term = ServerMachine((v3, History(storage.history))), 0, 0
-    if recovered.snapshot is not None:
-        index, term = recovered.snapshot.index, recovered.snapshot.term
-        machine.restore(storage.read_snapshot(recovered.snapshot))
-    for entry in recovered.entries:
-        if entry.index > index:
-            replay(machine, entry)
-            index, term = entry.index, entry.term
-    if index == 0:
-        raise TransferError(f"{data_dir} holds nothing yet: its member has never heard anything")
-    if root_password:
-        hashed = bcrypt.hashpw(root_password[:72], bcrypt.gensalt(10, prefix=b"2a"))
-        root = write_user(User(ROOT, hashed, (ROOT,)))
-        machine.store.set(b"%b/%b" % (USERS, ROOT), root, now=0)
-        v3.store.access.reset_root(hashed)
-    later = list(machine.freeze_later())
-    return Content(machine, storage.identity.cluster_id, index, term, f"{index:x}", later)
+    with closing(open_storage(data_dir, None)) as storage:
+        recovered = storage.recover()
+        v3 = V3(storage.revisions)
+        machine, index, term = ServerMachine((v3, History(storage.history))), 0, 0
+        try:
+            if recovered.snapshot is not None:
+                index, term = recovered.snapshot.index, recovered.snapshot.term
+                machine.restore(storage.read_snapshot(recovered.snapshot))
+            for entry in recovered.entries:
+                if entry.index > index:
+                    replay(machine, entry)
+                    index, term = entry.index, entry.term
+        except UnknownCommand as error:
+            raise TransferError(str(error)) from error
+        if index == 0:
+            raise TransferError(
+                f"{data_dir} holds nothing yet: its member has never heard anything"
+            )
+        if root_password:
+            hashed = bcrypt.hashpw(root_password[:72], bcrypt.gensalt(10, prefix=b"2a"))
+            root = write_user(User(ROOT, hashed, (ROOT,)))
+            machine.store.set(b"%b/%b" % (USERS, ROOT), root, now=0)
+            v3.store.access.reset_root(hashed)
+        later = list(machine.freeze_later())
+        return Content(machine, storage.identity.cluster_id, index, term, f"{index:x}", later)
 
 
 Progress = Callable[[int], None]

@@ -1,9 +1,8 @@
 """The commands `vard-http backup`, `restore` and `import`."""
 
-import argparse
 import getpass
-import sys
 import tomllib
+from argparse import ArgumentParser, Namespace
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
@@ -14,15 +13,15 @@ from vard_http.client.v3.messages import DENIED, Refused, V3Missing
 from vard_http.config.identity import format_id
 from vard_http.storage import StorageError
 from vard_http.store import CommandError, DumpError
-from vard_http.transfer import TransferError, backup
-from vard_http.transfer.copying import Ahead, ChangedPaths, Copying, V2Missing, follow
+from vard_http.transfer import TransferError, backup, say
+from vard_http.transfer.copying import Ahead, Copying, V2Missing, follow
 from vard_http.transfer.etcd import read_data_directory, read_snapshot_file
 from vard_http.transfer.new_cluster import make_data_directory, plan_cluster, refuse_existing
 from vard_http.transfer.tree import path_of
 from vard_http.transfer.v3 import Side, copy_accounts, copy_v3
 
 T = TypeVar("T")
-Run = Callable[[argparse.Namespace], None]
+Run = Callable[[Namespace], None]
 Login = tuple[str, str]
 """A user's name and password."""
 
@@ -40,17 +39,17 @@ def main(argv: Sequence[str], **more: Run) -> int:
     except SystemExit as end:
         return end.code if isinstance(end.code, int) else 2
     except (TransferError, ClientError, StorageError, DumpError, CommandError, OSError) as error:
-        _say(f"vard-http {argv[0]}: {error}")
+        say(f"vard-http {argv[0]}: {error}")
         return 1
     except KeyboardInterrupt:
-        _say(f"vard-http {argv[0]}: interrupted")
+        say(f"vard-http {argv[0]}: interrupted")
         return 130
     return 0
 
 
-def _parser(known: Mapping[str, Run]) -> argparse.ArgumentParser:
+def _parser(known: Mapping[str, Run]) -> ArgumentParser:
     """The commands with their options, which are in options.toml."""
-    parser = argparse.ArgumentParser("vard-http", allow_abbrev=False)
+    parser = ArgumentParser("vard-http", allow_abbrev=False)
     commands = parser.add_subparsers(required=True)
     table = tomllib.loads(Path(__file__).with_name("options.toml").read_text("utf-8"))
     for name, run in known.items():
@@ -68,7 +67,7 @@ def _parser(known: Mapping[str, Run]) -> argparse.ArgumentParser:
     return parser
 
 
-def _backup(arguments: argparse.Namespace) -> None:
+def _backup(arguments: Namespace) -> None:
     path: Path = arguments.FILE
     if arguments.endpoint and arguments.data_dir:
         arguments.refuse("--endpoint is not allowed with --data-dir")
@@ -81,7 +80,7 @@ def _backup(arguments: argparse.Namespace) -> None:
             raise TransferError("the new password of root is empty")
 
     def progress(size: int) -> None:
-        _say(f"{size >> 20} MiB", passing=True)
+        say(f"{size >> 20} MiB", passing=True)
 
     if arguments.data_dir is not None:
         content = backup.read_member(arguments.data_dir, password.encode())
@@ -91,13 +90,13 @@ def _backup(arguments: argparse.Namespace) -> None:
         url = arguments.endpoint or "http://127.0.0.1:2379"
         client = client_of(Client, arguments, url, "", login_of(arguments, ""))
         head = backup.back_up_node(client, path, progress)
-    _say(
+    say(
         f"{path}: cluster {format_id(head.cluster_id)} at index {head.etcd_index}"
         f" (Raft index {head.raft_index}, term {head.raft_term}), {path.stat().st_size} bytes"
     )
 
 
-def _restore(arguments: argparse.Namespace) -> None:
+def _restore(arguments: Namespace) -> None:
     refuse_existing(arguments.data_dir)
     with arguments.FILE.open("rb") as file:
         ours = file.read(len(backup.MAGIC)) == backup.MAGIC
@@ -105,7 +104,7 @@ def _restore(arguments: argparse.Namespace) -> None:
     _make(arguments, arguments.data_dir, content)
 
 
-def _import(arguments: argparse.Namespace) -> None:
+def _import(arguments: Namespace) -> None:
     online = (arguments.source, arguments.target)
     offline = (arguments.data_dir, arguments.into)
     if all(online) and not any(offline):
@@ -117,7 +116,7 @@ def _import(arguments: argparse.Namespace) -> None:
         arguments.refuse("give --from and --to, or --data-dir and --into")
 
 
-def _import_keys(arguments: argparse.Namespace) -> None:
+def _import_keys(arguments: Namespace) -> None:
     """Copy what both APIs of the source have, either of which each side may lack."""
     logins = login_of(arguments, "from_"), login_of(arguments, "to_")
     source = client_of(Client, arguments, arguments.source, "from_", logins[0])
@@ -134,7 +133,7 @@ def _import_keys(arguments: argparse.Namespace) -> None:
     try:
         import_v2(arguments, source, target)
     except V2Missing as missing:
-        _say(str(missing))
+        say(str(missing))
         left_out = missing if missing.url == arguments.target else None
     try:
         login = logins[1] or logins[0]
@@ -152,7 +151,7 @@ def _import_keys(arguments: argparse.Namespace) -> None:
 
 
 def import_v2(
-    arguments: argparse.Namespace,
+    arguments: Namespace,
     source: Client,
     target: Client,
     *,
@@ -162,40 +161,37 @@ def import_v2(
     """Copy v2's keys; who `follows` goes on until Ctrl-C."""
     hidden = [path_of(path) for path in arguments.hidden]
     copying = Copying(
-        *(source, target, hidden, lambda done, of: _say(f"{done} of {of} nodes", passing=True)),
+        *(source, target, hidden, lambda done, of: say(f"{done} of {of} nodes", passing=True)),
         overwrite=arguments.overwrite,
         ahead=ahead,
     )
-    for line in follow(copying, ChangedPaths(source, hidden), _say) if follows else copying.copy():
-        _say(line)
+    for line in follow(copying) if follows else copying.copy():
+        say(line)
 
 
-def _import_v3(arguments: argparse.Namespace, source: Side, target: Side) -> None:
-    def progress(written: int) -> None:
-        _say(f"{written} keys of v3", passing=True)
-
-    for line in copy_v3(source, target, progress, overwrite=arguments.overwrite):
-        _say(line)
+def _import_v3(arguments: Namespace, source: Side, target: Side) -> None:
+    for line in copy_v3(source, target, overwrite=arguments.overwrite):
+        say(line)
     try:
         for line in copy_accounts(source, target, overwrite=arguments.overwrite):
-            _say(line)
+            say(line)
     except Refused as refusal:
         if refusal.code != DENIED:
             raise
-        _say(f"users and roles were left out, as only role root may copy them: {refusal}")
+        say(f"users and roles were left out, as only role root may copy them: {refusal}")
 
 
-def _make(arguments: argparse.Namespace, data_dir: Path, content: backup.Content) -> None:
+def _make(arguments: Namespace, data_dir: Path, content: backup.Content) -> None:
     for note in content.notes:
-        _say(note)
+        say(note)
     plan = plan_cluster(
         arguments.name, arguments.initial_cluster, arguments.initial_cluster_token, content
     )
     make_data_directory(data_dir, plan, content)
-    _say(f"{data_dir}: {plan.identity}, one of {len(plan.members)}, at index {content.store.index}")
+    say(f"{data_dir}: {plan.identity}, one of {len(plan.members)}, at index {content.store.index}")
 
 
-def login_of(arguments: argparse.Namespace, prefix: str) -> Login | None:
+def login_of(arguments: Namespace, prefix: str) -> Login | None:
     """Name and password by the options that begin with `prefix`; asks for a missing password."""
     name, colon, password = vars(arguments)[f"{prefix}user"].partition(":")
     if name and not colon:
@@ -204,11 +200,7 @@ def login_of(arguments: argparse.Namespace, prefix: str) -> Login | None:
 
 
 def client_of(
-    kind: Callable[..., T],
-    arguments: argparse.Namespace,
-    url: str,
-    prefix: str,
-    login: Login | None,
+    kind: Callable[..., T], arguments: Namespace, url: str, prefix: str, login: Login | None
 ) -> T:
     """A client of the one server at `url`, with the options that begin with `prefix`."""
     options = vars(arguments)
@@ -219,13 +211,6 @@ def client_of(
         return kind([url], username=name, password=password, tls=tls, timeout=REQUEST_SECONDS)
     except ValueError as error:
         raise TransferError(str(error)) from error
-
-
-def _say(text: str, *, passing: bool = False) -> None:
-    """A line on standard error; one in passing is for terminals, and the next replaces it."""
-    live = sys.stderr.isatty()
-    if live or not passing:
-        print("\r\x1b[K" * live + text, end="" if passing else "\n", file=sys.stderr, flush=True)
 
 
 COMMANDS: Final = {"backup": _backup, "restore": _restore, "import": _import}

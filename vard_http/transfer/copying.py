@@ -10,10 +10,10 @@ from contextlib import closing, suppress
 from dataclasses import KW_ONLY, dataclass
 from http import HTTPStatus
 from queue import Empty, SimpleQueue
-from typing import Final, Protocol, TypeVar
+from typing import Final, TypeVar
 
 from vard_http.client import ApiError, Client, ClientError, Item, Result, Watch, errors
-from vard_http.transfer import TransferError, tree
+from vard_http.transfer import TransferError, say, tree
 from vard_http.transfer.plan import WORKERS, Copied, Plan, Tried, carry_out, make_plan
 from vard_http.transfer.tree import Tree, is_within, parents, readable, some, text_of, tree_of
 
@@ -222,12 +222,6 @@ def _merged(trees: Iterator[Tree]) -> Tree:
     return {path: entry for each in trees for path, entry in each.items()}
 
 
-class Say(Protocol):
-    """Tells a line; one in `passing` is for terminals, and the next replaces it."""
-
-    def __call__(self, text: str, *, passing: bool = False) -> None: ...
-
-
 class ChangedPaths:
     """The paths that change at a server. Where events are lost, all has changed."""
 
@@ -282,10 +276,10 @@ class ChangedPaths:
             self._queue.put(error)
 
 
-def follow(copying: Copying, changes: ChangedPaths, say: Say) -> list[str]:
+def follow(copying: Copying) -> list[str]:
     """Copy everything, then what changes, until Ctrl-C; returns what a last comparison finds.
 
-    `say` gets a line when all is there for the first time, and when a server goes away; after that
+    It says a line when all is there for the first time, and when a server goes away; after that
     a line in passing. Raises TransferError, ClientError.
     """
     ended = threading.Event()
@@ -295,20 +289,20 @@ def follow(copying: Copying, changes: ChangedPaths, say: Say) -> list[str]:
         ended.set()
 
     signal.signal(signal.SIGINT, end)
-    with closing(changes):
+    with closing(ChangedPaths(copying.source, copying.hidden)) as changes:
         waiting, was_there = changes.take(0), False
         while not ended.is_set():
-            if waiting and not (waiting := _insist(say, copying.bring, waiting)):
+            if waiting and not (waiting := _insist(copying.bring, waiting)):
                 told = f"all is there up to index {changes.index}"
                 say(f"{told}; {copying.written} nodes were written", passing=was_there)
                 # Clients may move now: what differs may be theirs, and they watch for each key.
                 was_there, copying.overwrite, copying.ahead = True, False, None
-            waiting |= _insist(say, changes.take, 0 if waiting else _PAUSE) | copying.due()
+            waiting |= _insist(changes.take, 0 if waiting else _PAUSE) | copying.due()
     say("comparing both sides once more")
-    return _insist(say, lambda: list(copying.copy(follows=True)))
+    return _insist(lambda: list(copying.copy(follows=True)))
 
 
-def _insist(say: Say, work: Callable[..., T], *arguments: object) -> T:
+def _insist(work: Callable[..., T], *arguments: object) -> T:
     """What `work` returns; it is tried again while a server is away."""
     is_away = False
     while True:

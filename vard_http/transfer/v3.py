@@ -12,7 +12,7 @@ import json
 import secrets
 import tempfile
 from base64 import b64decode
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any, BinaryIO, Final, TypeVar
@@ -22,7 +22,7 @@ from vard_http.client.v3 import Client, Conflict, KeyValue, Refused, V3Missing, 
 from vard_http.client.v3.messages import COMPACTED, Lines, ask
 from vard_http.etcdpb.administration import User
 from vard_http.etcdpb.protobuf import DecodeError, decode
-from vard_http.transfer import TransferError
+from vard_http.transfer import TransferError, say
 from vard_http.transfer.etcd.bbolt import DatabaseReader
 from vard_http.transfer.etcd.directory import is_taken, left_out
 from vard_http.transfer.tree import some
@@ -99,20 +99,18 @@ class Side:
         return self.call(keys.read_page(b"\0", b"", 0)).revision
 
 
-def copy_v3(
-    source: Side, target: Side, progress: Callable[[int], None], *, overwrite: bool = False
-) -> Sequence[str]:
+def copy_v3(source: Side, target: Side, *, overwrite: bool = False) -> Sequence[str]:
     """Make `target` contain all keys of `source`, with their leases, and compare both at the end.
 
     Returns what came of it.
 
     What is there already is passed over, so a copy that broke off goes on where it was. No key that
     is different in the target is changed unless `overwrite`, or unless this copy wrote it, and then
-    only if nobody else changes it meanwhile. `progress` gets the number of keys written.
+    only if nobody else changes it meanwhile. It says in passing how many are written.
 
     Raises TransferError: for keys in the way, or if the source changes faster than it is copied.
     """
-    copying = _Copying(source, target, progress, overwrite=overwrite)
+    copying = _Copying(source, target, overwrite=overwrite)
     for _ in range(PASSES):
         try:
             if report := copying.run():
@@ -131,7 +129,6 @@ class _Copying:
 
     source: Side
     target: Side
-    progress: Callable[[int], None]
     overwrite: bool
     _written: int = 0
     _ours: set[int] = field(default_factory=set)
@@ -197,7 +194,7 @@ class _Copying:
         with contextlib.suppress(Conflict):
             self._ours.add(self.target.call(keys.commit(compare, wanted).repeatable()))
             self._written += len(self._batch)
-            self.progress(self._written)
+            say(f"{self._written} keys of v3", passing=True)
         self._batch = []
 
     def _has_lease(self, lease: int) -> bool:

@@ -1,24 +1,34 @@
-"""A stopped member's data directory: its newest snapshot, and the log behind that."""
+"""A stopped member's data directory: its newest snapshot, its database, and the log behind."""
 
 import fcntl
 import hashlib
 import os
 import struct
-from collections.abc import Iterable, Sequence
-from contextlib import ExitStack
+import tempfile
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from itertools import count, islice
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from vard_http.auth import TAKEN_HASH
 from vard_http.config.identity import format_id
+from vard_http.etcdpb import administration as pb
+from vard_http.etcdpb.messages import KeyValue
+from vard_http.etcdpb.protobuf import DecodeError, decode, encode
 from vard_http.machine import ServerMachine
 from vard_http.machine.bookkeeping import read_cluster
+from vard_http.mvcc.etcd_rows import read_revision_key
+from vard_http.mvcc.keyvalue import encode_deletion
 from vard_http.mvcc.part import V3
 from vard_http.mvcc.revisions import FIRST_REVISION
+from vard_http.mvcc.rows import Row
+from vard_http.mvcc.store import MvccStore
+from vard_http.storage import Identity, open_storage
 from vard_http.store import Directory, Store
 from vard_http.transfer import TransferError
 from vard_http.transfer.backup import Content
-from vard_http.transfer.etcd.database import read_database, scratch_part
+from vard_http.transfer.etcd.bbolt import DatabaseReader
 from vard_http.transfer.etcd.messages import Position
 from vard_http.transfer.etcd.requests import replay_log
 from vard_http.transfer.etcd.snapshot import restore_snapshot
@@ -26,6 +36,7 @@ from vard_http.transfer.etcd.wal import entries_after, read_wal, wal_files
 
 _READ_LOCK: Final = struct.pack("hhqqi0q", fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
 _PAGE: Final = 4096
+_BATCH: Final = 500
 
 
 def read_data_directory(data_dir: Path, wal_dir: Path | None = None) -> Content:
@@ -38,7 +49,7 @@ def read_data_directory(data_dir: Path, wal_dir: Path | None = None) -> Content:
     if not logs.is_dir():
         raise TransferError(f"{data_dir} is not a data directory of etcd: there is no {logs}")
     files = wal_files(logs)
-    with ExitStack() as held, scratch_part() as part:
+    with ExitStack() as held, _scratch_part() as part:
         for path in files:
             _lock(held.enter_context(path.open("rb")))
         return _read(data_dir, files, part)
@@ -55,8 +66,8 @@ def read_snapshot_file(path: Path) -> Content:
             digest.update(file.read(_PAGE))
         if (end := file.read()) not in (b"", digest.digest()):
             raise TransferError(f"{path} is damaged: it ends with {end[:32].hex()}, no checksum")
-    with scratch_part() as part:
-        read_database(path, part)
+    with _scratch_part() as part:
+        _read_database(path, part)
         notes = without_costly_hashes(part)
         later = list(ServerMachine((part,)).freeze_later())
     index = max(1, part.store.applied)
@@ -76,7 +87,7 @@ def _read(data_dir: Path, files: Sequence[Path], part: V3) -> Content:
             start = position
             break
     if (database := snapshots / "db").exists():
-        read_database(database, part)
+        _read_database(database, part)
     log = entries_after(wal.entries, start.index)
     replay_log(store, part, log)
     last = Position(log[-1].index, log[-1].term) if log else start
@@ -93,6 +104,65 @@ def _read(data_dir: Path, files: Sequence[Path], part: V3) -> Content:
     later = list(ServerMachine((part,)).freeze_later())
     term = max(wal.state.term, last.term)
     return Content(machine, wal.member.cluster, last.index, term, f"{last.index:x}", later, notes)
+
+
+@contextmanager
+def _scratch_part() -> Iterator[V3]:
+    """An empty store of the v3 API, whose rows are in a directory that goes with it."""
+    with tempfile.TemporaryDirectory(prefix="vard-http-") as directory:
+        storage = open_storage(Path(directory), Identity(1, 1, "import"))
+        with closing(storage):
+            yield V3(storage.revisions)
+
+
+def _read_database(path: Path, part: V3) -> None:
+    """Fill `part` with what the file has. Raises TransferError, OSError."""
+    with path.open("rb") as file:
+        try:
+            _fill(part, DatabaseReader(file, str(path)))
+        except (DecodeError, ValueError) as error:
+            raise TransferError(f"{path} is damaged: {error}") from error
+
+
+def _fill(part: V3, database: DatabaseReader) -> None:
+    store, rows = part.store, part.store.revisions.rows
+    meta = dict(database.bucket(b"meta"))
+    changes = map(_row, count(1), database.bucket(b"key"))
+    last = None
+    while batch := list(islice(changes, _BATCH)):
+        rows.add(batch)
+        rows.settle()
+        last = batch[-1]
+    revisions = store.revisions
+    for name in (b"finishedCompactRev", b"scheduledCompactRev"):
+        if name in meta:
+            revisions.compacted = max(revisions.compacted, read_revision_key(meta[name])[0])
+    revisions.revision = max(revisions.revision, revisions.compacted, last.revision if last else 0)
+    revisions.next_number = last.number + 1 if last else 1
+    store.applied = int.from_bytes(meta.get(b"consistent_index", b""), "big")
+    for _, value in database.bucket(b"lease"):
+        lease = decode(pb.StoredLease, value)
+        store.leases.grant(lease.ID, lease.TTL)
+    auth = dict(database.bucket(b"auth"))
+    store.access.enabled = auth.get(b"authEnabled") == b"\1"
+    store.access.revision = int.from_bytes(auth.get(b"authRevision", b"\1"), "big")
+    for _, value in database.bucket(b"authUsers"):
+        user = decode(pb.User, value)
+        store.access.users[user.name] = user
+    for _, value in database.bucket(b"authRoles"):
+        role = decode(pb.Role, value)
+        store.access.roles[role.name] = role
+    for fact, value in store.facts().items():
+        rows.set(fact, value)
+    part.store = MvccStore(rows)
+
+
+def _row(number: int, pair: tuple[bytes, bytes]) -> Row:
+    """A change, encoded by our own rules, on which the store relies."""
+    revision, position, deleted = read_revision_key(pair[0])
+    kv = decode(KeyValue, pair[1])
+    encoded = encode_deletion(kv.key) if deleted else encode(kv)
+    return Row(number, revision, position, deleted, encoded)
 
 
 def _notes(store: Store, member: int, last: Position, commit: int) -> list[str]:

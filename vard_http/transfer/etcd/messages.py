@@ -7,8 +7,6 @@ etcdserver/etcdserverpb/etcdserver.proto and raft_internal.proto, membershippb/m
 from collections.abc import Sequence
 from typing import Annotated, Final
 
-import msgspec
-
 from vard_http.etcdpb import administration as pb
 from vard_http.etcdpb import messages as v3
 from vard_http.etcdpb.protobuf import UINT32, UINT64, Message
@@ -29,15 +27,8 @@ class WalMetadata(Message):
     cluster: Annotated[int, 2, UINT64] = 0
 
 
-class Position(msgspec.Struct, frozen=True, order=True):
-    """Where a snapshot stands in the log."""
-
-    index: int
-    term: int
-
-
-class Noted(Message):
-    """walpb.Snapshot: the position of a snapshot."""
+class Position(Message, frozen=True, order=True):  # type: ignore[misc]  # msgspec allows it
+    """walpb.Snapshot: where a snapshot stands in the log."""
 
     index: Annotated[int, 1, UINT64] = 0
     term: Annotated[int, 2, UINT64] = 0

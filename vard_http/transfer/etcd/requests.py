@@ -10,18 +10,20 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+import bcrypt
 import orjson
 
 from vard_http import store as v2
+from vard_http.etcdpb.administration import AuthUserAddRequest, AuthUserChangePasswordRequest
 from vard_http.etcdpb.protobuf import DecodeError, decode
 from vard_http.machine import bookkeeping
 from vard_http.machine.protocol import Reason, encode_reason
+from vard_http.mvcc.commands import ACCESS, encode_command, encode_for
 from vard_http.mvcc.part import V3
 from vard_http.raft import Change
 from vard_http.store import Store, StoreError
 from vard_http.transfer import TransferError
 from vard_http.transfer.etcd import messages as pb
-from vard_http.transfer.etcd.database import replay
 from vard_http.transfer.tree import clean
 
 NORMAL, CONFIGURATION = range(2)
@@ -56,7 +58,7 @@ def replay_log(store: Store, part: V3, entries: Sequence[pb.EtcdEntry]) -> None:
                     value = bookkeeping.attributes(told.name.decode(), urls)
                     _apply(store, v2.Set(now, bookkeeping.attributes_path(published.member), value))
                 case pb.InternalRequest():
-                    replay(part, entry.index, request)
+                    _apply_v3(part, entry.index, request)
         except ValueError as error:
             raise _unknown(entry, str(error)) from error
 
@@ -101,6 +103,26 @@ def _apply(store: Store, command: v2.Command) -> None:
         return  # of a member that has been removed
     with contextlib.suppress(StoreError):  # its client was told
         v2.apply(store, command)
+
+
+def _apply_v3(part: V3, index: int, request: pb.InternalRequest) -> None:
+    """Carry out an entry of the log that concerns the v3 API, unless the file has it already.
+
+    Raises ValueError for a request that no etcd proposes.
+    """
+    write = request.write()
+    if write is None or index <= part.store.applied:
+        return
+    if isinstance(write, AuthUserAddRequest | AuthUserChangePasswordRequest):
+        # etcd 3.4 has the password itself in its log.
+        hashed = write.hashedPassword or bcrypt.hashpw(write.password.encode(), bcrypt.gensalt(10))
+        write.hashedPassword = hashed if isinstance(hashed, str) else hashed.decode()
+        write.password = ""
+    user = request.header.username if request.header is not None else ""
+    body = encode_for(user, encode_command(write, 0, user))
+    part.check(ACCESS, body)
+    while part.apply(index, ACCESS, body) is None:
+        pass
 
 
 def command_of(request: pb.EtcdRequest, now: int) -> v2.Command:

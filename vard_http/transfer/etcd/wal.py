@@ -8,7 +8,6 @@ is the space that was reserved behind the last record. (Source: etcd, wal/decode
 """
 
 import re
-import struct
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from pathlib import Path
@@ -82,8 +81,7 @@ def read_wal(files: Sequence[Path]) -> Wal:
                 case _Kind.STATE:
                     state = decode(pb.EtcdHardState, record.data)
                 case _Kind.SNAPSHOT:
-                    noted = decode(pb.Noted, record.data)
-                    snapshots.add(pb.Position(noted.index, noted.term))
+                    snapshots.add(decode(pb.Position, record.data))
                 case kind:
                     raise damaged(path, f"it has a record of the unknown type {kind}")
             if len(identities) > 1:
@@ -144,7 +142,7 @@ def _frames(path: Path, content: bytes) -> Iterator[tuple[pb.Record, bool]]:
     while position < end:
         if end - position < _FRAME_HEADER:
             raise _Torn
-        (length,) = struct.unpack_from("<Q", content, position)
+        length = int.from_bytes(content[position : position + _FRAME_HEADER], "little")
         if not length:
             return
         size = length & ((1 << 56) - 1)
