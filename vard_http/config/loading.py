@@ -81,12 +81,9 @@ def _from_file(file: Given, others: Sequence[str]) -> Config:
         # ValueError is for what is no UTF-8, and for numbers of thousands of digits.
         reason = " ".join(str(error).split())
         raise failed_verification(f"{path}: error converting YAML: {reason}") from None
-    if ignored := [one for one in others if one not in ("--config-file", file.where)]:
-        warnings.insert(
-            0,
-            f"the configuration file {path} is used: all other command line flags and"
-            f" environment variables are ignored, here {', '.join(ignored)}",
-        )
+    if names := ", ".join(one for one in others if one not in ("--config-file", file.where)):
+        told = f"all other command line flags and environment variables are ignored, here {names}"
+        warnings.insert(0, f"the configuration file {path} is used: {told}")
     return _finish(_parsed(given), given, warnings)
 
 
@@ -166,7 +163,7 @@ def parse_command_line(argv: Sequence[str]) -> Flags:
                 parse_given(setting, given, by_flag_parser=True)
             flags.setdefault(setting.name, []).append(given)
     except ConfigError as error:
-        raise ConfigError(error.message, error.exit_code, usage=table.USAGE_LINE) from None
+        raise ConfigError(str(error), error.exit_code, usage=table.USAGE_LINE) from None
     if rest:
         raise failed_verification(f"'{rest[0]}' is not a valid flag")
     return flags
@@ -182,7 +179,7 @@ def _read_flag(text: str, rest: list[str]) -> tuple[Setting, str]:
             raise InformationRequested(table.usage())
         hint = table.hint(name, table.FLAG_SETTINGS, "--{}".format)
         raise ConfigError(f"flag provided but not defined: -{name}{hint}", exit_code=2)
-    if equals or setting.kind.is_boolean:
+    if equals or bool in setting.kind.yaml_types:  # a switch may stand without a value
         return setting, value if equals else "true"
     if not rest:
         raise ConfigError(f"flag needs an argument: -{name} ({setting.takes})", exit_code=2)
@@ -248,11 +245,9 @@ def _read_document(document: object, path: str) -> tuple[dict[str, Given], list[
 
 def _entries(mapping: object, at: str) -> Iterator[tuple[str, object]]:
     """Keys are compared without case, as Go's decoder does."""
-    if mapping is None:
-        return
-    if not isinstance(mapping, dict):
+    if mapping is not None and not isinstance(mapping, dict):
         raise failed_verification(f"{at}: what is needed is a mapping of keys to values")
-    for key, value in mapping.items():
+    for key, value in (mapping or {}).items():
         yield str(key).lower(), value
 
 

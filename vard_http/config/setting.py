@@ -24,7 +24,6 @@ class ConfigError(Exception):
 
     def __init__(self, message: str, exit_code: int = 1, *, usage: str = "") -> None:
         super().__init__(message)
-        self.message = message
         self.exit_code = exit_code
         self.usage = usage
 
@@ -55,11 +54,6 @@ class Kind(Generic[T]):
     allowed: str
     yaml_types: tuple[type, ...] = (str,)
     empty_is_default: bool = False
-
-    @property
-    def is_boolean(self) -> bool:
-        """Whether the flag may stand without a value."""
-        return bool in self.yaml_types
 
 
 class Nanoseconds(int):
@@ -137,9 +131,8 @@ CIPHERS = {name: openssl for name, *openssl in map(str.split, _CIPHERS)}
 """What `--cipher-suites` takes: Go's name of each suite, and below TLS 1.3 OpenSSL's."""
 
 
-def _parse_cipher_suites(text: str) -> tuple[str, ...]:
+def _known_suites(suites: list[str]) -> list[str]:
     """The named suites in the order given; ValueError with etcd's reason for an unknown one."""
-    suites = tuple(text.split(",")) if text else ()
     for suite in suites:
         if suite not in CIPHERS:
             raise ValueError(f'unexpected TLS cipher suite "{suite}"')
@@ -174,7 +167,7 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
     "port": Kind(_parse_port, "a port number from 0 to 65535"),
     "node": Kind(_parse_node, "ID,HOST:PORT, for instance 0,10.0.0.1:9000; once for each node"),
     "ciphers": Kind(
-        _parse_cipher_suites, "a comma-separated list of Go's cipher suite names", (str, list)
+        _listed(_known_suites), "a comma-separated list of Go's cipher suite names", (str, list)
     ),
 }
 """By their names in settings.toml."""

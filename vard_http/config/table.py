@@ -36,11 +36,10 @@ def _read(text: str) -> Iterator[Setting]:
 ETCD_SETTINGS = {
     one.name: one for one in _read(Path(__file__).with_name("settings.toml").read_text("utf-8"))
 }
-
 """What a configuration file may hold, by name."""
+
 VARD_SETTINGS = {name: ETCD_SETTINGS.pop(name) for name in ("me", "node", "port", "dbpath")}
 """Those of vard's own form, which are flags only."""
-
 
 _NO_LONGER_SUPPORTED = (
     "cluster-active-size cluster-remove-delay cluster-sync-interval config force max-result-buffer"

@@ -71,7 +71,17 @@ def _broken_rules(config: Config) -> Iterator[Broken]:
             ' Choose one of "initial-cluster", "discovery" or "discovery-srv"',
             *chosen,
         )
-    yield from _broken_times(config.heartbeat_interval, config.election_timeout)
+    heartbeat, election = config.heartbeat_interval, config.election_timeout
+    if heartbeat == 0:
+        yield "--heartbeat-interval must be >0 (set to 0ms)", "heartbeat-interval"
+    if election == 0:
+        yield "--election-timeout must be >0 (set to 0ms)", "election-timeout"
+    if 5 * heartbeat > election:
+        reason = f"should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"
+        yield f"--election-timeout[{election}ms] {reason}", "election-timeout", "heartbeat-interval"
+    if election > MAX_ELECTION_TIMEOUT:
+        reason = f"is too long, and should be set less than {MAX_ELECTION_TIMEOUT}ms"
+        yield f"--election-timeout[{election}ms] {reason}", "election-timeout"
     if not config.advertise_client_urls and not may_be_proxy(config):
         reason = "--advertise-client-urls is required when --listen-client-urls is set explicitly"
         yield reason, "listen-client-urls"
@@ -99,19 +109,6 @@ def _broken_urls(config: Config) -> Iterator[Broken]:
     for name in ("listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"):
         if any(scheme_of(url) in ("unix", "unixs") for url in _urls(config, name)):
             yield "unix sockets are for clients, members reach each other by TCP", name
-
-
-def _broken_times(heartbeat: int, election: int) -> Iterator[Broken]:
-    if heartbeat == 0:
-        yield "--heartbeat-interval must be >0 (set to 0ms)", "heartbeat-interval"
-    if election == 0:
-        yield "--election-timeout must be >0 (set to 0ms)", "election-timeout"
-    if 5 * heartbeat > election:
-        reason = f"should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"
-        yield f"--election-timeout[{election}ms] {reason}", "election-timeout", "heartbeat-interval"
-    if election > MAX_ELECTION_TIMEOUT:
-        reason = f"is too long, and should be set less than {MAX_ELECTION_TIMEOUT}ms"
-        yield f"--election-timeout[{election}ms] {reason}", "election-timeout"
 
 
 def _missing_certificates(config: Config) -> Iterator[Broken]:
