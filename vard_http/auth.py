@@ -21,13 +21,11 @@ Names = tuple[bytes, ...] | None
 ROOT: Final = b"root"
 GUEST: Final = b"guest"
 
-
 AUTH: Final = b"/2"
 USERS: Final = b"/2/users"
 ROLES: Final = b"/2/roles"
 ENABLED: Final = b"/2/enabled"
 """Where etcd keeps them in the store."""
-
 
 _SCHEME: Final = b"basic "
 
@@ -264,6 +262,7 @@ def write_names(names: Names) -> bytes:
 
 
 T = TypeVar("T", User, Role)
+_Parsed = dict[bytes, tuple[Node, T | None]]
 
 
 class Accounts:
@@ -276,8 +275,8 @@ class Accounts:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._users: dict[bytes, tuple[Node, User | None]] = {}
-        self._roles: dict[bytes, tuple[Node, Role | None]] = {}
+        self._users: _Parsed[User] = {}
+        self._roles: _Parsed[Role] = {}
 
     @property
     def enabled(self) -> bool:
@@ -324,11 +323,7 @@ class Accounts:
         return sorted([ROOT, *self._names(ROLES)])
 
     def _find(
-        self,
-        directory: bytes,
-        name: bytes,
-        known: dict[bytes, tuple[Node, T | None]],
-        read: Callable[[bytes], T],
+        self, directory: bytes, name: bytes, known: _Parsed[T], read: Callable[[bytes], T]
     ) -> T | None:
         node = None
         if name and b"/" not in name:

@@ -11,7 +11,7 @@ from typing import Annotated, Final, Literal, NamedTuple, TypeAlias, final
 
 import msgspec
 
-from vard_http.store import NODE_BYTES, CommandError, Directory, DumpError, Store, StoreError
+from vard_http.store import NODE_BYTES, Directory, DumpError, Store, StoreError
 from vard_http.store.encoding import KEYS_PREFIX
 from vard_http.store.errors import NOT_A_DIRECTORY, NOT_A_FILE
 
@@ -102,15 +102,7 @@ class ClientRequest(
 
 
 encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(ClientRequest).decode
-
-
-def decode(data: bytes) -> ClientRequest:
-    """The request that was encoded as `data`. Raises CommandError."""
-    try:
-        return _decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise CommandError(f"not a command: {error}") from error
+decode = msgspec.msgpack.Decoder(ClientRequest).decode
 
 
 class ClientCache:

@@ -12,7 +12,7 @@ import msgspec
 
 from vard_http.machine import parts
 from vard_http.mvcc.history import V2, Change, Changes
-from vard_http.store import Command, CommandError, Directory, Event
+from vard_http.store import Command, Directory, Event
 
 KIND: Final = "by 0.3.0"
 USERS: Final = b"/1/"
@@ -39,11 +39,8 @@ def encode(command: Authored) -> bytes:
 
 
 def decode(data: bytes) -> Authored:
-    """The command that was encoded as `data`. Raises CommandError."""
-    try:
-        return _decode(data[len(PREFIX) :])
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise CommandError(f"not a command: {error}") from error
+    """The command that was encoded as `data`. Raises what msgspec does."""
+    return _decode(data[len(PREFIX) :])
 
 
 class History:

@@ -17,7 +17,6 @@ REQUEST_NUMBER_BYTES = 8
 MORE_DUE: Final = object()
 """The outcome of a command that was due, if there is more: see `Machine.due`."""
 
-
 UNFINISHED: Final = object()
 """What `Machine.apply` gives until a long command is carried out."""
 

@@ -26,7 +26,7 @@ from vard_http.machine.protocol import MORE_DUE, UNFINISHED, Cluster, NotYetKnow
 from vard_http.raft import Change
 from vard_http.store import Command as StoreCommand
 from vard_http.store import Set, Store, StoreError, Sync, apply, decode, digest_in_slices, encode
-from vard_http.store.command import rooted
+from vard_http.store.command import CommandError, rooted
 from vard_http.store.image import Image, read_image, write_image
 
 Command: TypeAlias = StoreCommand | Authored | ClientRequest | PartCommand
@@ -79,10 +79,13 @@ class ServerMachine:
         return clients.encode(command) if type(command) is ClientRequest else encode(command)
 
     def decode(self, data: bytes) -> Command:
-        if data.startswith(history.PREFIX):
-            return history.decode(data)
-        if data[:1] != parts.MARK:
-            return clients.decode(data) if data[1:6] == clients.TAG else decode(data)
+        try:
+            if data.startswith(history.PREFIX):
+                return history.decode(data)
+            if data[:1] != parts.MARK:
+                return clients.decode(data) if data[1:6] == clients.TAG else decode(data)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise CommandError(f"not a command: {error}") from error
         command = parts.decode(data)
         if command.kind not in self._by_kind:
             raise parts.unknown(command.kind)

@@ -49,10 +49,6 @@ class Request(msgspec.Struct, frozen=True):
     value: bytes = b""
     expected: bytes | None = None
 
-    @property
-    def writes(self) -> bool:
-        return self.operation != "get"
-
 
 def take_frame(buffer: bytearray) -> bytes | None:
     """Take the next frame out of what has come; None if it is not complete.

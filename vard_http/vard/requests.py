@@ -42,7 +42,8 @@ class Requests:
         command = ClientRequest(node.clock.time_ns(), client, *asked)
         if node.store.auth_enabled():
             guest, key = self._accounts.role(GUEST), command.path[2:] or b"/"
-            if guest is None or not allows(guest, key, write=request.writes, recursive=False):
+            write = request.operation != "get"
+            if guest is None or not allows(guest, key, write=write, recursive=False):
                 reply(error(request.number, request.key, b"it requires user authentication"))
                 return
         if node.quota.refuses(command.added_bytes):

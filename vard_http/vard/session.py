@@ -23,7 +23,6 @@ BURST: Final = 64
 MAX_AHEAD: Final = 4 + MAX_FRAME
 """Bytes that may wait; a whole frame is among more of them."""
 
-
 PATIENCE: Final = 10.0
 """Seconds in which a client has to say its id, to finish a frame, and to read what it is sent."""
 
