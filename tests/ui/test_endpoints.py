@@ -26,7 +26,7 @@ from vard_http.node import ServerReplica
 from vard_http.observe.poll import Observer
 from vard_http.observe.snapshot import Observed
 from vard_http.ui import WebPage
-from vard_http.ui import tree as tree_module
+from vard_http.ui import events as events_module
 from vard_http.ui.page import FILES
 
 GUARD = {"X-Vard-UI": "1"}
@@ -234,7 +234,7 @@ async def test_events_that_the_history_has_lost_are_told_as_missed(member: Membe
 async def test_nothing_happens_and_the_index_stays(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tree_module, "WAIT_SECONDS", 0.01)
+    monkeypatch.setattr(events_module, "WAIT_SECONDS", 0.01)
     ahead = member.node.store.index + 10
     _, batch = await member.ask(f"/ui/events?after={ahead}")
     assert batch == {"index": ahead, "missed": False, "events": []}

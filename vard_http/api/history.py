@@ -1,26 +1,23 @@
 """POST /vard/history, and the same below /ui: what was done to a key, by whom, and what it was.
 
 Both APIs' keys: v2's changes are kept as they are made (machine/history.py), v3's are rows until a
-compaction takes them, and then kept, too. GET /vard/backup has them, with all else this node holds.
+compaction takes them, and then kept, too.
 """
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from functools import partial
-from itertools import chain
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from vard_http.api.auth import demand_root, demand_root_of_v3
-from vard_http.api.request import CONTENT_JSON, Answer, Request, bare, message, not_found
+from vard_http.api.request import CONTENT_JSON, Answer, Request, message, not_found
 from vard_http.api.service import Service
 from vard_http.mvcc.history import V2, V3, Change
 from vard_http.mvcc.keyvalue import fields_of
 from vard_http.mvcc.revisions import FIRST_REVISION, Revisions
-from vard_http.node import ReplicaError, ServerReplica, outcome_of
+from vard_http.node import ServerReplica, outcome_of
 from vard_http.store import Node, StoreError, errors
-from vard_http.transfer.backup import VERSIONS, Head, write_archive
 
 SHOWN_BYTES: Final = 160
 """Of a value in a list."""
@@ -107,36 +104,6 @@ async def history(service: Service, request: Request) -> Answer:
     return Answer(
         200, ((b"Cache-Control", b"no-store"), CONTENT_JSON), msgspec.json.encode(told), cors=False
     )
-
-
-async def backup(service: Service, request: Request) -> Answer:
-    """GET /vard/backup: the content at one moment, with all acknowledged before the request.
-
-    It holds the hashes of passwords: once there is a user it is for role root only, whether auth is
-    on or off; if both APIs have users, for who is root in both by the same password. No web page
-    may read it, whatever --cors says.
-    """
-    return bare(await _backup(service, request))
-
-
-async def _backup(service: Service, request: Request) -> Answer:
-    accounts = service.guard.accounts
-    if (accounts.enabled or accounts.exist) and (refused := await demand_root(service, request)):
-        return refused
-    if refused := await demand_root_of_v3(service, request):
-        return refused
-    node = service.replica
-    try:
-        await node.caught_up()
-    except ReplicaError as error:
-        return message(503, error.cause, service.cluster_id)
-    await settled(node)
-    machine = node.machine
-    version = VERSIONS[machine.has_later_parts]
-    head = Head(version, node.cluster_id, node.applied, node.term, machine.store.index)
-    parts = write_archive(head, chain(machine.freeze(), machine.freeze_kept()))
-    kind = (b"Content-Type", b"application/octet-stream")
-    return Answer(200, (kind, service.cluster_id), parts=parts)
 
 
 async def _refusal(service: Service, request: Request, asked: Inquiry) -> Answer | None:

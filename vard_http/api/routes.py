@@ -9,7 +9,8 @@ import msgspec
 
 from vard_http.api import diagnostics
 from vard_http.api.auth import enable, roles, users
-from vard_http.api.history import backup, history
+from vard_http.api.backup import backup
+from vard_http.api.history import history
 from vard_http.api.keys import MAX_FORM_BYTES
 from vard_http.api.keys import METHODS as KEYS_METHODS
 from vard_http.api.members import machines, members

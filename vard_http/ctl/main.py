@@ -29,7 +29,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "Keys": {
         "keys": "get set put mk update rm ls mkdir setdir updatedir rmdir",
         "watching": "watch exec-watch",
-        "drawing": "find",
+        "finding": "find",
         "values": "history diff restore",
     },
     "Cluster": {"members": "cluster-health member backup"},

@@ -17,8 +17,9 @@ from vard_http.api.request import TOO_LARGE, Answer, Handler, Headers, Request, 
 from vard_http.api.routes import find_endpoint
 from vard_http.config.identity import format_id
 from vard_http.ui.access import account, fresh
+from vard_http.ui.events import events
 from vard_http.ui.others import Others, SampledFigures
-from vard_http.ui.tree import events, search, tree
+from vard_http.ui.tree import search, tree
 from vard_http.ui.trust import GUARD_HEADER, Trust
 from vard_http.wire.tls import Security
 

@@ -1,7 +1,6 @@
-"""GET /ui/tree and /ui/search: directories of any size, a page at a time; and /ui/events."""
+"""GET /ui/tree and /ui/search: directories of any size, a page at a time."""
 
 import asyncio
-import contextlib
 import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
@@ -10,8 +9,8 @@ import msgspec
 
 from vard_http.api import Service
 from vard_http.api.request import Answer, Request, message
-from vard_http.api.urls import Form, uint64
-from vard_http.store import Directory, Event, Node, Store, StoreError, errors, json_string
+from vard_http.api.urls import Form
+from vard_http.store import Directory, Node, StoreError, errors, json_string
 from vard_http.store.event import render_expiry
 from vard_http.ui.access import View, fresh, inner, key_of, view_of
 
@@ -27,10 +26,6 @@ NAMES_SLICE: Final = 10_000
 """The same for names that are only compared."""
 
 SEARCH_SECONDS: Final = 5.0
-
-WAIT_SECONDS: Final = 20.0
-GATHER_SECONDS: Final = 0.05
-MAX_EVENTS_BYTES: Final = 4 << 20
 
 _HIDDEN: Final = ord("_")
 
@@ -168,67 +163,3 @@ def _entry(key: bytes, found: Node | Directory, now: int, view: View) -> msgspec
     expiry = render_expiry(node.expires, now) if node.expires else b""
     form = b'{"key":%b,%b%b,"modifiedIndex":%d,"createdIndex":%d}'
     return msgspec.Raw(form % (json_string(key), what, expiry, node.modified, node.created))
-
-
-async def events(service: Service, request: Request) -> Answer:
-    """What happened below a key behind index `after`, or next; nothing after WAIT_SECONDS.
-
-    A busy store makes thousands of events a second: one answer for each would drown a browser.
-    `index` is what the next request gives as `after`; without one the answer comes at once and
-    only tells it. `missed`: some are not known any more.
-    """
-    store = service.store
-    given = Form(b"", request.query).values.get(b"after", b"")
-    after = uint64(given)
-    if given and after is None:
-        return message(400, "after is no index")
-    key = key_of(request)
-    view = await view_of(service, request, key, recursive=True)
-    if isinstance(view, Answer):
-        return view
-    if 0 < service.limits.watchers <= store.watchers:
-        return message(503, "Too many watches")
-    if after is None:
-        return fresh({"index": store.index, "missed": False, "events": []})
-    found, index = _events_since(store, inner(key), after, view)
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(WAIT_SECONDS):
-            while not found and after + 1 >= store.history.start_index:
-                await _next_event(store, inner(key))
-                found, index = _events_since(store, inner(key), after, view)
-    told = [msgspec.Raw(event.to_json()) for event in found]
-    return fresh({"index": index, "missed": after + 1 < store.history.start_index, "events": told})
-
-
-def _events_since(store: Store, path: bytes, after: int, view: View) -> tuple[list[Event], int]:
-    """The events behind `after` that the sender may know of, as a watcher would have been told
-    them, and the index up to which they are all. `after` may be ahead of this member."""
-    below, size = path + b"/", 0
-    found: list[Event] = []
-    for event in store.history.since(after + 1):
-        inside = event.path.startswith(below) and b"/_" not in event.path[len(path) :]
-        gone = event.removes_directory and below.startswith(event.path + b"/")
-        key = event.path.removeprefix(inner(b""))
-        concerns = not event.refresh and (inside or gone or event.path == path)
-        if concerns and view.shows(key, directory=event.removes_directory):
-            found.append(event)
-            size += len(event.to_json())
-            if size >= MAX_EVENTS_BYTES:
-                return found, event.index
-    return found, max(after, store.index)
-
-
-async def _next_event(store: Store, path: bytes) -> None:
-    """Wait until something happens at or below `path`, and for what comes with it."""
-    happened = asyncio.Event()
-
-    def deliver(_: Event) -> bool:
-        happened.set()
-        return False
-
-    watcher = store.watch(path, recursive=True, deliver=deliver, ended=happened.set)
-    try:
-        await happened.wait()
-    finally:
-        watcher.cancel()
-    await asyncio.sleep(GATHER_SECONDS)
