@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -153,6 +154,7 @@ func (m *member) Launch() error {
 		return err
 	}
 	m.s = p
+	launched.Store(m, true)
 	go func() { p.cmd.Wait(); close(p.ended) }()
 	return nil
 }
@@ -173,8 +175,22 @@ func (m *member) Close() {
 	}
 }
 
-func (m *member) Pause()  { m.s.cmd.Process.Signal(syscall.SIGSTOP) }
-func (m *member) Resume() { m.s.cmd.Process.Signal(syscall.SIGCONT) }
+// launched has every member of this test as a key.
+var launched sync.Map
+
+// Pause cuts a member off from all others; as in etcd, it still answers its clients.
+func (m *member) Pause()  { m.cut(true, m.others()) }
+func (m *member) Resume() { m.cut(false, m.others()) }
+
+func (m *member) others() (found []*member) {
+	launched.Range(func(key, _ interface{}) bool {
+		if other := key.(*member); other != m {
+			found = append(found, other)
+		}
+		return true
+	})
+	return found
+}
 
 func (m *member) InjectPartition(t testing.TB, others ...*member)  { m.cut(true, others) }
 func (m *member) RecoverPartition(t testing.TB, others ...*member) { m.cut(false, others) }
