@@ -44,6 +44,7 @@ def test_leader_and_followers_count_the_appends_between_them() -> None:
         leader, followers = cluster.leader(), cluster.followers()
         for number in range(WRITES):
             write(leader, "k", str(number))
+            agree(cluster.servers)  # else a follower could get several writes in one append
 
         own = statistics(leader, "self")
         assert own["state"] == "StateLeader"
