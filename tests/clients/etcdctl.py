@@ -97,9 +97,9 @@ class Etcdctl:
             deadline = threading.Timer(PATIENCE, process.kill)
             deadline.start()
             try:
-                if watching.causes:
-                    self._wait_watchers(1)
                 for cause in watching.causes:
+                    # Each time: the index that is shown with an event is that of the asking.
+                    self._wait_watchers(1, process)
                     self.run(cause)
                 stdout = _read_until(process, watching.until)
                 rest, stderr = process.communicate(timeout=PATIENCE)
@@ -147,9 +147,11 @@ class Etcdctl:
             argument = argument.replace(f"{{peer:{own.name}}}", own.peer_url)
         return argument
 
-    def _wait_watchers(self, count: int) -> None:
+    def _wait_watchers(self, count: int, unless_ended: subprocess.Popen[str] | None = None) -> None:
         deadline = time.monotonic() + PATIENCE
         while _watchers(self.servers[0]) != count:
+            if unless_ended is not None and unless_ended.poll() is not None:
+                return
             if time.monotonic() > deadline:
                 raise TimeoutError(f"there were never {count} watchers")
             time.sleep(0.005)
