@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -14,6 +15,9 @@ from loadtest import procfs, wrk
 from loadtest.probes import FsyncProbe
 from loadtest.results import Cell
 from loadtest.servers import Cluster, Member, Side
+
+MOST_STOLEN = 0.03
+"""A virtual machine is not quiet while its host keeps a larger share of its time from it."""
 
 Axis = Literal["connections", "value bytes", "keys", "members"]
 
@@ -62,6 +66,7 @@ class Bench:
     scale: float = 1.0
     data: Path | None = None
     tell: Callable[[str], None] = field(default=lambda text: None)
+    attempts: int = 1
 
     def scaled(self, number: int) -> int:
         return max(int(number * self.scale), 10)
@@ -110,9 +115,18 @@ class Bench:
         return self.measure(row, cluster, load)
 
     def measure(self, row: str, cluster: Cluster, load: Callable[[], wrk.Figures]) -> Cell:
-        """What `load` measures and what it costs members, as a cell of good answers a second."""
-        with self.watched(cluster) as spent:
-            figures = load()
+        """What `load` measures and what it costs members, as a cell of good answers a second.
+
+        It is repeated, up to `attempts` times in all, until the machine was quiet meanwhile. The
+        least disturbed attempt counts, whatever it shows.
+        """
+        taken = []
+        for _ in range(self.attempts):
+            with self.watched(cluster) as spent:
+                taken.append((spent, load()))
+            if spent.stolen <= MOST_STOLEN:
+                break
+        spent, figures = min(taken, key=lambda attempt: attempt[0].stolen)
         cell = self.cell(row, figures.rate)
         cell.requests, cell.errors = figures.requests, figures.errors
         cell.p50_ms, cell.p99_ms = figures.p50_ms, figures.p99_ms
@@ -124,8 +138,10 @@ class Bench:
         """Measures processor time and the disk's latency during the `with`."""
         spent = Spent(os.getloadavg()[0])
         before = [procfs.cpu_seconds(member.pid) for member in cluster.members]
+        began, stolen = time.monotonic(), procfs.stolen_seconds()
         with FsyncProbe(cluster.directory) as probe:
             yield spent
+        spent.stolen = (procfs.stolen_seconds() - stolen) / (time.monotonic() - began)
         for member, start in zip(cluster.members, before, strict=True):
             spent.cpu_seconds[member.name] = procfs.cpu_seconds(member.pid) - start
         spent.fsync_ms = probe.percentile(50), probe.percentile(99)
@@ -138,10 +154,13 @@ class Spent:
     load: float
     cpu_seconds: dict[str, float] = field(default_factory=dict)
     fsync_ms: tuple[float | None, float | None] = (None, None)
+    stolen: float = 0.0
+    """The share of a virtual machine's time that its host has kept from it."""
 
     def into(self, cell: Cell, requests: int) -> None:
         """Notes it in a cell of so many requests."""
         cell.load = self.load
+        cell.extra["% stolen"] = round(100 * self.stolen, 1)
         cell.fsync_p50_ms, cell.fsync_p99_ms = self.fsync_ms
         if requests:
             each = {name: used / requests * 1e6 for name, used in self.cpu_seconds.items()}

@@ -91,6 +91,7 @@ def _measure(steps: Sequence[Step], results: Results, options: argparse.Namespac
             bench = Bench(
                 step.side, step.round, options.duration, options.scale, options.data, progress.tell
             )
+            bench.attempts = options.attempts
             _take(step, bench, results, progress)
             results.save(options.out / "results.json")
     except KeyboardInterrupt:
@@ -140,6 +141,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--rows", default="main", help="rows, cases, groups or all; see --list")
     parser.add_argument("--rounds", default=3, type=int)
     parser.add_argument("--duration", default=5, type=int, help="seconds of each measurement")
+    parser.add_argument("--attempts", default=4, type=int, help="of each, until the host is quiet")
     parser.add_argument("--sides", default=SIDES, type=_sides, help="vard,etcd or one of them")
     parser.add_argument("--out", default=DEFAULT_OUT, type=Path, help="where the report goes")
     parser.add_argument("--page", type=Path, help="a Markdown page to put the tables into, too")

@@ -19,6 +19,11 @@ def parse_cpu(stat: str) -> float:
     return (int(fields[11]) + int(fields[12])) / _TICKS
 
 
+def stolen_seconds() -> float:
+    """For how long the host of this virtual machine has kept one of its cores from it, so far."""
+    return int(Path("/proc/stat").read_text().split()[8]) / _TICKS / (os.cpu_count() or 1)
+
+
 def resident_mib(pid: int) -> float:
     """Resident memory now, in MiB."""
     return parse_memory(Path(f"/proc/{pid}/status").read_text(), "VmRSS")
