@@ -13,11 +13,8 @@ from typing import Literal
 
 from loadtest import procfs, wrk
 from loadtest.probes import FsyncProbe
-from loadtest.results import Cell
+from loadtest.results import MOST_STOLEN, STOLEN, Cell
 from loadtest.servers import Cluster, Member, Side
-
-MOST_STOLEN = 0.03
-"""A virtual machine is not quiet while its host keeps a larger share of its time from it."""
 
 Axis = Literal["connections", "value bytes", "keys", "members"]
 
@@ -160,7 +157,7 @@ class Spent:
     def into(self, cell: Cell, requests: int) -> None:
         """Notes it in a cell of so many requests."""
         cell.load = self.load
-        cell.extra["% stolen"] = round(100 * self.stolen, 1)
+        cell.extra[STOLEN] = round(100 * self.stolen, 1)
         cell.fsync_p50_ms, cell.fsync_p99_ms = self.fsync_ms
         if requests:
             each = {name: used / requests * 1e6 for name, used in self.cpu_seconds.items()}

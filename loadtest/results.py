@@ -18,6 +18,10 @@ from loadtest import procfs, wrk
 from loadtest.figures import median
 from loadtest.servers import OTHER_ETCD, Side
 
+STOLEN = "% stolen"
+MOST_STOLEN = 0.03
+"""A virtual machine is not quiet while its host keeps a larger share of its time from it."""
+
 
 class Cell(msgspec.Struct, kw_only=True, omit_defaults=True):
     """One row measured once on one side.
@@ -77,9 +81,12 @@ class Results(msgspec.Struct, kw_only=True):
         return any((c.row, c.side, c.round) == (row, side, round) for c in self.cells)
 
     def summary(self, row: str, side: Side) -> Summary | None:
-        """The medians of a row's rounds; None if there is no round."""
+        """The medians of a row's quiet rounds, or else its quietest; None if there is no round."""
         cells = [cell for cell in self.cells if (cell.row, cell.side) == (row, side)]
-        return summarise(cells) if cells else None
+        if not cells:
+            return None
+        most = max(100 * MOST_STOLEN, min(cell.extra.get(STOLEN, 0) for cell in cells))
+        return summarise([cell for cell in cells if cell.extra.get(STOLEN, 0) <= most])
 
 
 class Summary(msgspec.Struct):

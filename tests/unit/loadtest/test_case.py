@@ -9,6 +9,7 @@ from typing import cast
 import pytest
 
 from loadtest.case import Bench, Spent
+from loadtest.results import STOLEN, Cell, Results
 from loadtest.servers import Cluster
 from loadtest.wrk import Figures
 
@@ -32,4 +33,19 @@ def test_the_least_disturbed_attempt_counts(
     bench = Bench("vard", round=1, seconds=1, attempts=3)
     cell = bench.measure("row", cast(Cluster, None), lambda: Figures(len(attempts), 1, 0, 0, 0))
     assert (cell.requests, len(attempts)) == (counts, made)
-    assert cell.extra == {"% stolen": 100 * stolen[counts - 1]}
+    assert cell.extra == {STOLEN: 100 * stolen[counts - 1]}
+
+
+@pytest.mark.parametrize(
+    ("stolen", "median"), [((1, 2, 3), 2), ((1, 2, 30), 1.5), ((30, 20, 10), 3)]
+)
+def test_quiet_rounds_count_or_else_the_least_disturbed(
+    stolen: tuple[float, ...], median: float
+) -> None:
+    cells = [
+        Cell(row="row", side="vard", round=number, value=number, extra={STOLEN: share})
+        for number, share in enumerate(stolen, 1)
+    ]
+    summary = Results(taken="", machine={}, rounds=3, seconds=1, cells=cells).summary("row", "vard")
+    assert summary is not None
+    assert summary.value == median
