@@ -13,7 +13,7 @@ def main() -> int:
     """The command `vard-http`."""
     # sqlite-utils would load these wherever they are installed: 10 MB and more that nothing uses.
     for unused in ("numpy", "pandas"):
-        sys.modules.setdefault(unused, None)  # type: ignore[arg-type]
+        sys.modules.setdefault(unused, None)  # type: ignore[arg-type]  # None bars an import
     return _run("vard_http.cli")
 
 

@@ -11,7 +11,10 @@ from vard_http.raft import ReadState
 ReadDone = Callable[[ReplicaError | None], None]
 
 GATHER_SECONDS: Final = 0.01
-"""So long new reads wait for the confirmation that is under way: they share the next one."""
+"""While a confirmation is under way, new reads wait and then share the next one.
+
+If it takes longer than this, the next turn asks for them without waiting for it.
+"""
 
 
 class WaitingRead(msgspec.Struct):

@@ -19,7 +19,10 @@ CATCH_UP_ENTRIES: Final = 5000
 """Entries before a snapshot that stay for followers that are a little behind (as in etcd)."""
 
 LOG_BYTES: Final = 32 << 20
-"""So much log stays before a snapshot. Half as much beyond what one takes makes the next due."""
+"""Bytes of log that are kept from before a snapshot, for followers that lag.
+
+The next snapshot is due when the log since the last one is larger than a snapshot by half of this.
+"""
 
 SENDING_LOG_BYTES: Final = 256 << 20
 """So much log stays while a snapshot is sent: else its receiver would need another one."""

@@ -7,10 +7,10 @@ A leader needs a quorum for each entry and each round of reads, not everybody. S
 | entries, a round of reads | if it was of the last quorum, or its clients wait | with the notice |
 | the commit index | if its clients wait | with the next entries, or the notice |
 
-The notice brings everybody all that they lack. It is due a millisecond after something was held
-back, but `notice_delay` after the last one at the earliest: a quiet cluster hardly waits, a busy
-one has a follower write in larger batches. So long a follower that stops answering holds the
-cluster up: once, for the next quorum is without it. Safety is not touched: any message may be late.
+The notice sends all that was held back. It is due a millisecond after something was held back, but
+no sooner than `notice_delay` after the last notice: a quiet cluster hardly waits, and in a busy one
+the other followers write larger batches. If a follower of the last quorum stops answering, the
+cluster waits for one notice; the next quorum is without it. Raft is safe with any delay.
 """
 
 from vard_http.raft import messages as msg

@@ -35,7 +35,7 @@ class Chance(Protocol):
 class Settings(msgspec.Struct, frozen=True):
     """Times are milliseconds; bytes count entry data.
 
-    `notice_delay` is how long a message may be held back that nobody waits for (replication.py).
+    `notice_delay` is the longest that a leader holds a message back (see replication.py).
     """
 
     heartbeat_interval: int = 100

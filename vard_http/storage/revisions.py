@@ -1,4 +1,4 @@
-"""What the v3 API's store keeps, in the tables `change` and `fact` (see packs.py).
+"""What the v3 API's store keeps, in the tables `change` and `fact` (see mvcc/revisions.py).
 
 Rows and facts wait in memory until they are written with an append of the log, some hundred at a
 time: that costs no sync of its own. What is not written when a process dies is still in the log,
@@ -42,7 +42,7 @@ SLICE_BYTES: Final = 4 << 20
 """At most so many are written at once, or one row: some 20 ms."""
 
 SLICE_PACKS: Final = 512
-"""Rows are deleted from so many packs at once, in about as long."""
+"""Rows are deleted from at most so many packs (packs.py) at once: each is written anew."""
 
 _PAGE: Final = 64
 _PAGE_BYTES: Final = 1 << 20
@@ -173,6 +173,7 @@ class KeptRevisions:
         first = next(iter(self._rows), _NO_END)
         if number < first and (rows := self._select(number, min(first, last + 1), most)):
             return rows
+        # `most` counts packs; of the rows that wait, four count as one.
         waiting = map(self._rows.get, range(max(number, first), last + 1))
         return list(islice((row for row in waiting if row is not None), 4 * most))
 

@@ -58,7 +58,7 @@ _read_json: Final = msgspec.json.Decoder(_Asked).decode
 
 
 class _JsonCall(msgspec.Struct):
-    """`carry_out` has the request carried out by services.py, as a GrpcCall's does."""
+    """`carry_out` has the request carried out by services.py instead."""
 
     reply: Reply
     carry_out: Callable[[], None]
