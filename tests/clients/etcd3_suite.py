@@ -1,10 +1,11 @@
 """The tests that Python's `etcd3` brings along, on etcd and on vard_http: verdicts must be equal.
 
-    pip install etcd3 'protobuf<3.21' 'tenacity<9' hypothesis mock pytest  # apart from ours
+    pip install etcd3 'protobuf<3.21' 'tenacity<7' 'hypothesis<5' mock 'pytest<8'  # not in .venv
     pip download --no-deps --no-binary etcd3 etcd3==0.12.0 && tar xf etcd3-0.12.0.tar.gz
-    python -m tests.clients.etcd3_suite THAT_PYTHON etcd3-0.12.0
+    TEST_ETCD_VERSION=v3.3 python -m tests.clients.etcd3_suite THAT_PYTHON etcd3-0.12.0
 
-Not in CI. Each side is one member, so the tests that stop two of three fail on both.
+Not in CI. Each side is one member on a free port: tests that need three members, or port 2379, fail
+on both.
 """
 
 from __future__ import annotations
