@@ -12,14 +12,13 @@ from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server
 from tests.harness.wire import open_watch
 from vard_http.node.snapshotting import CATCH_UP_ENTRIES
-from vard_http.raft.progress import MAX_INFLIGHT
+from vard_http.raft import Settings
 
 SNAPSHOT_COUNT = 500
 ENOUGH = CATCH_UP_ENTRIES + 2 * SNAPSHOT_COUNT
 
-AT_ONCE = 4
-BUFFERED = AT_ONCE * MAX_INFLIGHT
-"""Entries that a sleeping member may find in its sockets: messages hold AT_ONCE of them at most."""
+BUFFERED = Settings().max_inflight_bytes + Settings().max_append_bytes
+"""Bytes of entries that a sleeping member may find in its sockets: no more is sent unanswered."""
 
 
 @pytest.fixture
@@ -58,7 +57,9 @@ def test_a_member_that_slept_gets_a_snapshot_of_many_chunks_and_ends_watches_wit
     target = "/v2/keys/watched?wait=true&stream=true"
     watch, later = open_watch(away.port, target), open_watch(away.port, f"{target}&waitIndex=99999")
     away.pause()
-    fill(leader, "a", ENOUGH + BUFFERED, at_once=AT_ONCE)
+    for _ in range(BUFFERED // len(big) + 1):
+        write(leader, "big/0", big)
+    fill(leader, "a", ENOUGH)
     away.resume()
     wait_until(lambda: installed(away), "a snapshot is installed")
     agree(cluster.servers)
