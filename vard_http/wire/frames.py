@@ -1,11 +1,11 @@
 """HTTP/2's frames, and the head of a request in them (RFC 9113 6 to 8)."""
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from vard_http.wire.hpack import Field
+from vard_http.wire.hpack import Decoder, Field
 
 # Types of frames, and their flags.
 DATA: Final = 0
@@ -50,7 +50,6 @@ FRAME_BYTES: Final = 16_384
 WINDOW: Final = 65_535
 """What may be sent of a stream, and of all together, before the receiver gives leave for more."""
 
-
 FRAME_HEAD: Final = struct.Struct(">IBI")
 """Length (3 bytes) and type, flags, stream."""
 
@@ -58,6 +57,9 @@ FRAME_HEAD: Final = struct.Struct(">IBI")
 def frame(kind: int, flags: int, stream: int, payload: bytes | memoryview) -> bytes:
     return FRAME_HEAD.pack(len(payload) << 8 | kind, flags, stream) + payload
 
+
+_MAX_CACHED_BLOCK: Final = 512
+_MAX_CACHED_BLOCKS: Final = 32
 
 _PSEUDO: Final = frozenset({b":method", b":path", b":scheme", b":authority"})
 _FORBIDDEN: Final = frozenset(
@@ -94,3 +96,39 @@ def read_head(fields: Sequence[Field]) -> Http2Head | None:
             rest.append((name, value))
     method, path = pseudo.get(b":method", b""), pseudo.get(b":path", b"")
     return Http2Head(method, path, pseudo.get(b":authority", b""), rest)
+
+
+ReadHead = Callable[[tuple[Field, ...]], Http2Head | None]
+
+
+class Heads(dict[bytes, tuple[Http2Head | None, bytes | None]]):
+    """By a client's header block: its head, None if malformed, and the value that is told apart.
+
+    Clients repeat their blocks; or, where a value differs each time, all other fields. A new block
+    is decoded when it is looked up (raises HpackError), and kept until the decoder's table changes.
+    """
+
+    def __init__(self, max_bytes: int, apart: bytes, read: ReadHead) -> None:
+        """`apart` names the field that may differ; `read` is `read_head`, perhaps with a cache."""
+        self._decoder, self._apart, self._read = Decoder(max_bytes), (apart, b""), read
+        self._last: tuple[list[Field], Http2Head | None] = [], None
+
+    def __missing__(self, block: bytes) -> tuple[Http2Head | None, bytes | None]:
+        before = self._decoder.changes
+        fields = self._decoder.decode(block)
+        apart, at = None, len(fields)
+        while at and apart is None:
+            at -= 1
+            if fields[at][0] == self._apart[0]:
+                apart, fields[at] = fields[at][1], self._apart
+        small = len(block) <= _MAX_CACHED_BLOCK
+        if small and fields != self._last[0]:
+            self._last = fields, self._read(tuple(fields))
+        head = self._last[1] if small else read_head(fields)
+        if self._decoder.changes != before:
+            self.clear()
+        elif small:
+            if len(self) == _MAX_CACHED_BLOCKS:
+                self.clear()
+            self[block] = head, apart
+        return head, apart

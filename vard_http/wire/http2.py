@@ -28,7 +28,7 @@ import msgspec
 
 from vard_http.wire import frames
 from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, FRAME_BYTES, HEADERS
-from vard_http.wire.hpack import Decoder, Field, HpackError
+from vard_http.wire.hpack import Field, HpackError
 from vard_http.wire.output import Output, Stream
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -50,8 +50,6 @@ _WHOLE_BODY: Final = DATA << 8 | END_STREAM
 """Most requests are these two frames."""
 
 _HEAD_BYTES: Final = _HEAD.size
-_MAX_CACHED_BLOCK: Final = 512
-_MAX_CACHED_BLOCKS: Final = 32
 _MAX_WINDOW: Final = (1 << 31) - 1
 _CREDIT_AT: Final = frames.WINDOW // 2
 _SIZES: Final = range(FRAME_BYTES, 1 << 24)
@@ -118,16 +116,10 @@ class Connection:
         self,
         usual: tuple[tuple[Field, ...], tuple[Field, ...]] = ((), ()),
         apart: bytes = b"",
-        read: Callable[[tuple[Field, ...]], frames.Http2Head | None] | None = None,
+        read: frames.ReadHead = frames.read_head,
     ) -> None:
-        """`usual` are the headers and the trailers that most answers have.
-
-        `apart` is the name of a field whose value may differ in each request, so that nothing else
-        does. `read` is `read_head`, or the same with a memory.
-        """
+        """`usual` are the headers and trailers of most answers; the rest is for `frames.Heads`."""
         self.output = Output(*usual)
-        self._apart = apart, b""
-        self._read = read or frames.read_head
         self.pings = 0
         """PINGs received."""
         self._buffer = b""
@@ -138,10 +130,7 @@ class Connection:
         self._window_changes = 0
         self._received = 0
         """Bytes of all streams since the client last got leave to send more."""
-        self._decoder = Decoder(MAX_BLOCK)
-        self._heads: dict[bytes, tuple[frames.Http2Head | None, bytes | None]] = {}
-        """Blocks that were decoded since the decoder's table last changed."""
-        self._last: tuple[list[Field], frames.Http2Head | None] = [], None
+        self._heads = frames.Heads(MAX_BLOCK, apart, read)
         self._block: _Block | None = None
         self._events: list[Event] = []
         self._opened: dict[int, Opened] = {}
@@ -259,7 +248,10 @@ class Connection:
 
     def _on_block(self, flags: int, number: int, block: bytes) -> None:
         """A whole block of headers: a new request, or trailers, which say nothing here."""
-        head, apart = self._heads.get(block) or self._head(block)
+        try:
+            head, apart = self._heads[block]
+        except HpackError as error:
+            raise self._fail(frames.COMPRESSION_ERROR, str(error)) from error
         if not number & 1:
             raise self._fail(frames.PROTOCOL_ERROR, "a stream with a server's number")
         streams = self.output.streams
@@ -284,34 +276,6 @@ class Connection:
             return
         stream.ended = True
         self._events.append(Ended(stream))
-
-    def _head(self, block: bytes) -> tuple[frames.Http2Head | None, bytes | None]:
-        """What a new block says, and the value that is told apart; no head if it is malformed.
-
-        Clients repeat their blocks; or, where a value differs each time, all other fields.
-        """
-        decoder, heads = self._decoder, self._heads
-        before = decoder.changes
-        try:
-            fields = decoder.decode(block)
-        except HpackError as error:
-            raise self._fail(frames.COMPRESSION_ERROR, str(error)) from error
-        apart, at = None, len(fields)
-        while at and apart is None:
-            at -= 1
-            if fields[at][0] == self._apart[0]:
-                apart, fields[at] = fields[at][1], self._apart
-        small = len(block) <= _MAX_CACHED_BLOCK
-        if small and fields != self._last[0]:
-            self._last = fields, self._read(tuple(fields))
-        head = self._last[1] if small else frames.read_head(fields)
-        if decoder.changes != before:
-            heads.clear()
-        elif small:
-            if len(heads) == _MAX_CACHED_BLOCKS:
-                heads.clear()
-            heads[block] = head, apart
-        return head, apart
 
     def _count_reset(self, stream: Stream) -> None:
         if not stream.answered:
