@@ -5,6 +5,8 @@ VENV := .venv
 BIN := $(VENV)/bin
 INSTALL := $(BIN)/pip install -q --constraint constraints.txt
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
+# Tests start thousands of processes, each of which would compile the source again.
+unexport PYTHONDONTWRITEBYTECODE
 
 # $(call debian,PACKAGES): install Debian packages as root or through sudo, or say what to run.
 define debian
@@ -15,7 +17,7 @@ define debian
 	|| { echo "Could not install it. Have root run: apt-get install $(1)" >&2; false; }
 endef
 
-.PHONY: help run cluster debug tools test unit test-simulation test-reckoning test-clusters test-rest lint dist docs screenshots upgrade clean patroni simulate campaign fuzz bench-vard bench-etcd bench-compare
+.PHONY: help run cluster debug tools test unit test-simulation test-reckoning test-clusters test-conformance test-rest lint dist docs screenshots upgrade clean patroni simulate campaign fuzz bench-vard bench-etcd bench-compare
 
 help:
 	@echo "make run      install, and serve on http://127.0.0.1:2379 (data: default.vard/);"
@@ -82,19 +84,21 @@ test: lint tools
 	    && echo "Passed, but etcd is not installed: the tests that compare with it did not run."; fi
 
 # Most tests wait for real servers. Those that only reckon run beside them and give way to them.
-PARTS := test-simulation test-reckoning test-clusters
+# Four parts run at once; the fifth begins when one of them has ended.
+PARTS := test-simulation test-reckoning test-clusters test-conformance
 test-simulation: PART := tests/simulation
 test-reckoning: PART := tests/unit tests/verification
 test-clusters: PART := tests/campaign tests/cluster tests/known_bugs
+test-conformance: PART := tests/conformance
 test-simulation test-reckoning: GIVING_WAY := nice -n 19
-ALL := $(MAKE) --no-print-directory -j4 $(PARTS) test-rest
+ALL := $(MAKE) --no-print-directory -j4 test-rest $(PARTS)
 
 $(PARTS):
 	@$(GIVING_WAY) $(BIN)/pytest -p no:cacheprovider $(WHICH) $(PART) >$(VENV)/$@.log 2>&1; \
 	status=$$?; cat $(VENV)/$@.log; exit $$status
 
 test-rest:
-	@$(BIN)/pytest $(WHICH) $(addprefix --ignore=tests/,simulation unit verification campaign cluster known_bugs)
+	@$(BIN)/pytest $(WHICH) $(addprefix --ignore=tests/,simulation unit verification campaign cluster known_bugs conformance)
 
 screenshots: $(VENV)/.dev
 	@command -v chromium >/dev/null || $(call debian,chromium)
