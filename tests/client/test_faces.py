@@ -9,9 +9,8 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Coroutine
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -84,18 +83,29 @@ def test_an_interruption_while_a_call_begins_leaves_nothing_behind(
         finally:
             told.append("ended")
 
-    begin = asyncio.run_coroutine_threadsafe
-
-    def interrupted(coroutine: Coroutine[Any, Any, None], loop: asyncio.AbstractEventLoop) -> None:
+    def interrupted(loop: asyncio.AbstractEventLoop, begin: Callable[[], object]) -> None:
         monkeypatch.undo()
         if begun:
-            begin(coroutine, loop)
+            loop.call_soon_threadsafe(begin)
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(asyncio, "run_coroutine_threadsafe", interrupted)
+    monkeypatch.setattr(asyncio.BaseEventLoop, "call_soon_threadsafe", interrupted)
     with pytest.raises(KeyboardInterrupt):
         faces.wait_for(call())
     assert told == (["begun", "ended"] if begun else [])
+
+
+def test_a_signal_that_the_thread_of_the_loop_gets_interrupts_a_call() -> None:
+    slept: list[bool] = []
+
+    async def call() -> None:
+        await asyncio.sleep(0.05)  # so that the caller waits by then
+        signal.pthread_kill(threading.get_ident(), signal.SIGINT)
+        slept.append(await asyncio.sleep(PATIENCE, True))
+
+    with pytest.raises(KeyboardInterrupt):
+        faces.wait_for(call())
+    assert slept == []
 
 
 def test_changes_of_connections_are_told(server: Server, manner: Manner) -> None:

@@ -48,6 +48,11 @@ class Process:
         line, _, self._unread = self._unread.partition(b"\n")
         return line.decode()
 
+    def signal_another_thread(self, number: signal.Signals) -> None:
+        """Linux gives a signal for a process to the thread that is named, if that takes it."""
+        threads = set(map(int, os.listdir(f"/proc/{self._process.pid}/task")))
+        os.kill(min(threads - {self._process.pid}), number)
+
     def signal(self, number: signal.Signals) -> None:
         self._process.send_signal(number)
 

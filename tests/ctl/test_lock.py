@@ -108,6 +108,18 @@ def test_signals_go_to_the_command(server: Server, client: Client, number: signa
     assert _queue(client, "d") == []
 
 
+@pytest.mark.parametrize(
+    ("command", "status"), [((), 0), (("--", "sh", "-c", _ANNOUNCE), 143)], ids=["held", "command"]
+)
+def test_a_signal_that_another_thread_gets_is_not_lost(
+    server: Server, command: tuple[str, ...], status: int
+) -> None:
+    with vardctl(server, "lock", "d", *command) as process:
+        process.line()
+        process.signal_another_thread(signal.SIGTERM)
+        assert process.end()[0] == status
+
+
 def test_what_is_ignored_is_not_passed_on(server: Server) -> None:
     command = (sys.executable, "-c", _LISTENER, str(signal.SIGTERM.value))
     with vardctl(server, "lock", "d", "--", *command, ignored=[signal.SIGHUP]) as process:

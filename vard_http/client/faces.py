@@ -11,9 +11,11 @@ import contextlib
 import functools
 import inspect
 import os
+import queue
 import re
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from concurrent.futures import CancelledError
 from types import MethodType
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
@@ -28,6 +30,9 @@ T = TypeVar("T")
 A = TypeVar("A")
 Item = TypeVar("Item")
 Item_co = TypeVar("Item_co", covariant=True)
+
+SIGNAL_SECONDS = 0.2
+"""The longest wait: a signal that comes just before one, or to another thread, does not end it."""
 
 _starting = threading.Lock()
 _loops: dict[int, asyncio.AbstractEventLoop] = {}
@@ -46,30 +51,33 @@ def _loop() -> asyncio.AbstractEventLoop:
 
 def wait_for(coroutine: Coroutine[Any, Any, T]) -> T:
     """The result of a coroutine. If this thread is interrupted, its end is waited for, too."""
-    tasks: list[asyncio.Task[Any]] = []
+    tasks: list[asyncio.Task[T]] = []
+    # Not a future of concurrent.futures: an interruption can leave the lock of one taken.
+    ended: queue.SimpleQueue[object] = queue.SimpleQueue()
 
-    async def carry_out() -> T:
-        tasks.append(asyncio.current_task())  # type: ignore[arg-type]
-        return await coroutine
+    def begin() -> None:
+        tasks.append(asyncio.create_task(coroutine))
+        tasks[0].add_done_callback(ended.put)
 
     async def end() -> None:
         if tasks:
             tasks[0].cancel()
-            await asyncio.wait(tasks)
+            await asyncio.gather(tasks[0], return_exceptions=True)
         else:
-            carrying_out.close()
             coroutine.close()
 
-    carrying_out, future = carry_out(), None
     try:
-        future = asyncio.run_coroutine_threadsafe(carrying_out, _loop())
-        return future.result()
+        _loop().call_soon_threadsafe(begin)
+        while not (tasks and tasks[0].done()):
+            with contextlib.suppress(queue.Empty):
+                ended.get(timeout=SIGNAL_SECONDS)
     except BaseException:
-        # The interruption may have come before `future` was there: only the loop, which does
-        # things in the order in which it was asked, knows whether the coroutine has begun.
-        if future is None or not future.done():
-            asyncio.run_coroutine_threadsafe(end(), _loop()).result()
+        # Only the loop, which does things in the order it was asked, knows whether it has begun.
+        asyncio.run_coroutine_threadsafe(end(), _loop()).result()
         raise
+    if tasks[0].cancelled():
+        raise CancelledError
+    return tasks[0].result()
 
 
 class Shared:

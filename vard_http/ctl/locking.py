@@ -11,6 +11,7 @@ from enum import IntEnum
 import click
 
 from vard_http.client import ClientError, Lock
+from vard_http.client.faces import SIGNAL_SECONDS
 from vard_http.ctl.console import Exit, complain, failed, say
 from vard_http.ctl.options import own_command
 from vard_http.ctl.processes import Signalled, Signals
@@ -114,7 +115,8 @@ def _hold(held: Lock, told: str, what: str) -> int:
     """Until a signal comes. Raises Failed if it is lost before."""
     try:
         say(f"{held.fencing_index} {told}")
-        held.lost.wait()
+        while not held.lost.wait(SIGNAL_SECONDS):
+            pass
     except Signalled:
         return Exit.SUCCESS
     raise failed(Ended.LOST, f"{what} is lost: {held.reason}")

@@ -14,6 +14,8 @@ from typing import Final, Self
 
 import click
 
+from vard_http.client.faces import SIGNAL_SECONDS
+
 FORWARDED: Final = (
     *(signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT),
     *(signal.SIGUSR1, signal.SIGUSR2),
@@ -45,6 +47,7 @@ class Command:
 
         _LIBC.prctl(_PR_SET_CHILD_SUBREAPER, 1)
         self._process = subprocess.Popen(command, env=environment, preexec_fn=in_child)
+        self._descriptor = os.pidfd_open(self._process.pid)
         self._told: list[int] = []
 
     def wait(self, grace: float) -> int:
@@ -52,8 +55,9 @@ class Command:
 
         Returns the status as shells tell it: 128 and the number of a signal that ended it.
         """
-        status = self._process.wait()
-        self._all_end(grace)
+        while (status := self._process.poll()) is None:
+            _all_end([self._descriptor], SIGNAL_SECONDS)
+        _all_end(self._told, grace)
         return status if status >= 0 else 128 - status
 
     def pass_on(self, number: int) -> None:
@@ -68,7 +72,7 @@ class Command:
     def end(self, grace: float) -> None:
         """SIGTERM to it and to all that it started, and after `grace` seconds SIGKILL."""
         self._tell_all(signal.SIGTERM)
-        if not self._all_end(grace):
+        if not _all_end(self._told, grace):
             self._tell_all(signal.SIGKILL)
 
     def _tell_all(self, number: int) -> None:
@@ -78,15 +82,16 @@ class Command:
                 self._told.append(descriptor)
                 signal.pidfd_send_signal(descriptor, number)
 
-    def _all_end(self, seconds: float) -> bool:
-        """Whether all processes that were sent a signal end within `seconds`."""
-        deadline = time.monotonic() + seconds
-        for descriptor in list(self._told):
-            poll = select.poll()
-            poll.register(descriptor, select.POLLIN)
-            if not poll.poll(max(0.0, deadline - time.monotonic()) * 1000):
-                return False
-        return True
+
+def _all_end(descriptors: Sequence[int], seconds: float) -> bool:
+    """Whether the processes of all these pidfds end within `seconds`."""
+    deadline = time.monotonic() + seconds
+    for descriptor in list(descriptors):
+        poll = select.poll()
+        poll.register(descriptor, select.POLLIN)
+        if not poll.poll(max(0.0, deadline - time.monotonic()) * 1000):
+            return False
+    return True
 
 
 def descendants(pid: int, proc: Path = Path("/proc")) -> list[int]:
