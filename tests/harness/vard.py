@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import ssl
 import time
@@ -39,10 +40,11 @@ class VardClient:
         self.socket.close()
 
     def send(self, text: str) -> None:
-        """Send a frame, in two pieces as vard's client does."""
+        """Send a frame, in two pieces as vard's client does. `read` tells if it has ended."""
         data = text.encode()
-        self.socket.sendall(len(data).to_bytes(4, "little"))
-        self.socket.sendall(data)
+        with contextlib.suppress(BrokenPipeError, ConnectionResetError):
+            self.socket.sendall(len(data).to_bytes(4, "little"))
+            self.socket.sendall(data)
 
     def read(self) -> str:
         """The next answer. Raises ConnectionEnded, TimeoutError."""

@@ -4,15 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Iterable, Iterator
+import time
+from collections.abc import AsyncIterator, Iterable, Iterator
 from pathlib import Path
 
-from tests.unit.node.support import QUICK, Network, Settled, Wire, new_storage, until
+import pytest
+
+from tests.unit.node.support import Network, Settled, Wire, new_storage, until
 from vard_http.machine import UNFINISHED, Cluster, Member
 from vard_http.node.replica import Replica
 from vard_http.node.start import NOTHING
-from vard_http.raft import Change, Raft, Recovered
+from vard_http.raft import Change, Raft, Recovered, Settings
+from vard_http.raft.messages import TimeoutNow
 from vard_http.storage import Storage
+
+STEADY = Settings(heartbeat_interval=10, election_timeout=600_000, initial_election_advance=False)
+"""No election but the one that is asked for: another one might drop a proposal."""
 
 
 class Words:
@@ -70,12 +77,15 @@ class Words:
         return " ".join(self.words)
 
 
+Trio = list[Replica[Words]]
+
+
 def replica_of(storage: Storage, network: Network) -> Replica[Words]:
     me, recovered = storage.identity.node_id, storage.recover()
     start = Recovered(recovered.hard_state, NOTHING, recovered.entries)
     network.nodes[me] = replica = Replica(
-        Settled(name=f"n{me}", client_urls=(), snapshot_count=1000, election_timeout=0.05),
-        Raft(me, start, QUICK, random.Random(me), 0),
+        Settled(name=f"n{me}", client_urls=(), snapshot_count=1000),
+        Raft(me, start, STEADY, random.Random(me), int(time.monotonic() * 1000)),
         storage,
         Words(),
         Wire(network, me),
@@ -84,12 +94,21 @@ def replica_of(storage: Storage, network: Network) -> Replica[Words]:
     return replica
 
 
-async def test_members_replicate_a_machine_that_is_no_store(tmp_path: Path) -> None:
+@pytest.fixture
+async def trio(tmp_path: Path) -> AsyncIterator[Trio]:
+    """Three that have introduced themselves; the second leads."""
     network = Network()
     trio = [replica_of(new_storage(tmp_path / f"{me}", me, 3), network) for me in (1, 2, 3)]
     for replica in trio:
         replica.start()
+    trio[1].receive(trio[0].me, TimeoutNow(trio[1].term))
     await asyncio.gather(*(replica.presence.published for replica in trio))
+    yield trio
+    for replica in trio:
+        await replica.stop()
+
+
+async def test_members_replicate_a_machine_that_is_no_store(trio: Trio) -> None:
     answered: asyncio.Future[int] = asyncio.get_running_loop().create_future()
     trio[0].propose("word", answered.set_result)
     place = await answered
@@ -97,16 +116,9 @@ async def test_members_replicate_a_machine_that_is_no_store(tmp_path: Path) -> N
     await until(lambda: all("tick" in replica.machine.words for replica in trio))
     await until(lambda: len({replica.machine.digest() for replica in trio}) == 1)
     assert {f"hello from n{me}" for me in (1, 2, 3)} < set(trio[0].machine.words)
-    for replica in trio:
-        await replica.stop()
 
 
-async def test_members_agree_on_more_while_a_long_command_is_carried_out(tmp_path: Path) -> None:
-    network = Network()
-    trio = [replica_of(new_storage(tmp_path / f"{me}", me, 3), network) for me in (1, 2, 3)]
-    for replica in trio:
-        replica.start()
-    await asyncio.gather(*(replica.presence.published for replica in trio))
+async def test_members_agree_on_more_while_a_long_command_is_carried_out(trio: Trio) -> None:
     answers: list[object] = []
     for word in ("long", "short"):
         trio[0].propose(word, answers.append)
@@ -123,5 +135,3 @@ async def test_members_agree_on_more_while_a_long_command_is_carried_out(tmp_pat
         "short",
         "shorter",
     ]
-    for replica in trio:
-        await replica.stop()
