@@ -17,7 +17,7 @@ define debian
 	|| { echo "Could not install it. Have root run: apt-get install $(1)" >&2; false; }
 endef
 
-.PHONY: help run cluster debug tools test unit test-simulation test-reckoning test-clusters test-conformance test-rest lint dist docs screenshots upgrade clean patroni simulate campaign fuzz bench-vard bench-etcd bench-compare
+.PHONY: help run cluster debug tools test unit test-simulation test-reckoning test-clusters test-conformance test-unit test-rest lint dist docs screenshots upgrade clean patroni simulate campaign fuzz bench-vard bench-etcd bench-compare
 
 help:
 	@echo "make run      install, and serve on http://127.0.0.1:2379 (data: default.vard/);"
@@ -84,12 +84,13 @@ test: lint tools
 	    && echo "Passed, but etcd is not installed: the tests that compare with it did not run."; fi
 
 # Most tests wait for real servers. Those that only reckon run beside them and give way to them.
-# Four parts run at once; the fifth begins when one of them has ended.
-PARTS := test-simulation test-reckoning test-clusters test-conformance
+# Not so the unit tests, some of which have real timers. Four parts run at once, the others follow.
+PARTS := test-simulation test-reckoning test-clusters test-conformance test-unit
 test-simulation: PART := tests/simulation
-test-reckoning: PART := tests/unit tests/verification
+test-reckoning: PART := tests/verification
 test-clusters: PART := tests/campaign tests/cluster tests/known_bugs
 test-conformance: PART := tests/conformance
+test-unit: PART := tests/unit
 test-simulation test-reckoning: GIVING_WAY := nice -n 19
 ALL := $(MAKE) --no-print-directory -j4 test-rest $(PARTS)
 
