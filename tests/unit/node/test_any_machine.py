@@ -84,7 +84,7 @@ def replica_of(storage: Storage, network: Network) -> Replica[Words]:
     me, recovered = storage.identity.node_id, storage.recover()
     start = Recovered(recovered.hard_state, NOTHING, recovered.entries)
     network.nodes[me] = replica = Replica(
-        Settled(name=f"n{me}", client_urls=(), snapshot_count=1000),
+        Settled(name=f"n{me}", client_urls=(), snapshot_count=1000, election_timeout=0.05),
         Raft(me, start, STEADY, random.Random(me), int(time.monotonic() * 1000)),
         storage,
         Words(),
