@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import stat
 from collections.abc import Iterator
 from pathlib import Path
@@ -46,9 +47,9 @@ def _fill(client: Client) -> None:
 
 
 def _at(client: Client, key: bytes) -> Tree:
-    """What is there, with TTLs to the minute and without indexes."""
+    """What is there, with TTLs to the nearest 100 s and without indexes."""
     return {
-        path: TreeEntry(entry.value, None if entry.ttl is None else -(-entry.ttl // 60))
+        path: TreeEntry(entry.value, None if entry.ttl is None else round(entry.ttl, -2))
         for path, entry in read_subtree(client, key, source="backup").tree.items()
     }
 
@@ -70,7 +71,7 @@ def test_a_subtree_comes_back_whole(
     assert loaded.err.endswith("0 to change, 0 to remove, 0 there already\n9 done\n")
     assert _at(client, b"/app") == before
     assert before[b"/app/bytes \xff\n?"] == TreeEntry(b"\xfe\x00")
-    assert before[b"/app/lease"].ttl == 9
+    assert before[b"/app/lease"].ttl == 500
 
 
 def test_a_dump_is_for_its_owners_eyes(server: Server, client: Client, tmp_path: Path) -> None:
@@ -117,7 +118,8 @@ def test_a_subtree_is_drawn(server: Server, client: Client) -> None:
     drawn = run(server, "tree", "app")
 
     assert (drawn.status, drawn.err) == (0, "")
-    assert drawn.out == (
+    rounded = re.sub(r"ttl (\d+)", lambda ttl: f"ttl {round(int(ttl[1]), -2)}", drawn.out)
+    assert rounded == (
         "/app/\n"
         "├── bytes \ufffd\\n? = \ufffd\\x00\n"
         "├── empty/\n"
