@@ -60,6 +60,7 @@ def frame(kind: int, flags: int, stream: int, payload: bytes | memoryview) -> by
 
 _MAX_CACHED_BLOCK: Final = 512
 _MAX_CACHED_BLOCKS: Final = 32
+_MAX_CACHED_FIELDS: Final = 20  # one byte of a block can stand for a whole field
 
 _PSEUDO: Final = frozenset({b":method", b":path", b":scheme", b":authority"})
 _FORBIDDEN: Final = frozenset(
@@ -102,14 +103,14 @@ ReadHead = Callable[[tuple[Field, ...]], Http2Head | None]
 
 
 class Heads(dict[bytes, tuple[Http2Head | None, bytes | None]]):
-    """By a client's header block: its head, None if malformed, and the value that is told apart.
+    """A cache from one client's header blocks to (head or None if malformed, value of `apart`).
 
-    Clients repeat their blocks; or, where a value differs each time, all other fields. A new block
-    is decoded when it is looked up (raises HpackError), and kept until the decoder's table changes.
+    Looking up a new block decodes it, and may raise HpackError. Small ones stay until HPACK's table
+    changes. Blocks that differ only in the field `apart`, such as grpc-timeout, share one head.
     """
 
     def __init__(self, max_bytes: int, apart: bytes, read: ReadHead) -> None:
-        """`apart` names the field that may differ; `read` is `read_head`, perhaps with a cache."""
+        """`max_bytes` bounds a decoded block; `read` is `read_head`, perhaps with a cache."""
         self._decoder, self._apart, self._read = Decoder(max_bytes), (apart, b""), read
         self._last: tuple[list[Field], Http2Head | None] = [], None
 
@@ -121,7 +122,7 @@ class Heads(dict[bytes, tuple[Http2Head | None, bytes | None]]):
             at -= 1
             if fields[at][0] == self._apart[0]:
                 apart, fields[at] = fields[at][1], self._apart
-        small = len(block) <= _MAX_CACHED_BLOCK
+        small = len(block) <= _MAX_CACHED_BLOCK and len(fields) <= _MAX_CACHED_FIELDS
         if small and fields != self._last[0]:
             self._last = fields, self._read(tuple(fields))
         head = self._last[1] if small else read_head(fields)

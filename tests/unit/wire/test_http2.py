@@ -238,6 +238,16 @@ def test_a_value_that_differs_in_each_request_is_told_apart_from_a_head_they_sha
     assert head.fields == [(b"x", b"y"), (b"until", b""), (b"token", b"secret")]
 
 
+@pytest.mark.parametrize(("fields", "kept"), [(10, True), (500, False)])
+def test_a_short_block_that_expands_to_many_fields_is_not_cached(fields: int, kept: bool) -> None:
+    read = functools.cache(frames.read_head)
+    heads = frames.Heads(http2.MAX_BLOCK, b"", read)
+    head, _ = heads[b"\x83\x84" + b"\x90" * fields]  # POST /, then one byte for each field
+    assert head is not None
+    assert len(head.fields) == fields
+    assert len(heads) == read.cache_info().currsize == kept
+
+
 def test_settings_and_pings_are_acknowledged() -> None:
     connection = Connection()
     connection.output.take()
