@@ -5,7 +5,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 INSTALL := $(BIN)/pip install -q --constraint constraints.txt
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
-# Tests start thousands of processes, each of which would compile the source again.
+# Tests start many processes, each of which would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
 
 # $(call debian,PACKAGES): install Debian packages as root or through sudo, or say what to run.
@@ -84,7 +84,7 @@ test: lint tools
 	    && echo "Passed, but etcd is not installed: the tests that compare with it did not run."; fi
 
 # Most tests wait for real servers. Those that only reckon run beside them and give way to them.
-# Not so the unit tests, some of which have real timers. Four parts run at once, the others follow.
+# Unit tests keep their priority: some have real timers. Four parts run at once, the others follow.
 PARTS := test-simulation test-reckoning test-clusters test-conformance test-unit
 test-simulation: PART := tests/simulation
 test-reckoning: PART := tests/verification

@@ -45,7 +45,7 @@ def traced(server: Server, report: Path) -> Iterator[None]:
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
         assert tracer.stderr is not None
         if "attached" not in (said := tracer.stderr.readline()):
-            pytest.skip(said)
+            pytest.skip(f"strace cannot attach here: {said}")
         yield
         tracer.send_signal(signal.SIGINT)
 

@@ -119,7 +119,7 @@ def _wait_health(cluster: Cluster, status: int) -> None:
         cluster.leader()
     for server in cluster.alive():
         wait_until(
-            lambda server=server: get(server, "/health").status == status,  # type: ignore[misc]
+            lambda server=server: get(server, "/health").status == status,  # type: ignore[misc]  # mypy cannot type the default
             f"{server.endpoint.name} answers {status}",
             PATIENCE,
         )

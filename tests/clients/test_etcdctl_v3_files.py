@@ -117,7 +117,7 @@ def _mirror(source: Server, target: Server, line: str, key: str) -> None:
         try:
             for value in ("old", "new"):
                 put(source, "a/1", value)
-                wait_until(lambda value=value: get(target, key) == value, line)  # type: ignore[misc]
+                wait_until(lambda value=value: get(target, key) == value, line)  # type: ignore[misc]  # mypy cannot type the default
         finally:
             process.kill()
 

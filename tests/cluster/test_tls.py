@@ -31,7 +31,7 @@ from vard_http.wire.tls.server import PERIOD_SECONDS
 def agree_on(servers: Sequence[Server], key: str, value: str) -> None:
     """Wait until all of them have the value."""
     for server in servers:
-        wait_until(lambda server=server: value_of(server, key) == value, f"{key} is {value}")  # type: ignore[misc]
+        wait_until(lambda server=server: value_of(server, key) == value, f"{key} is {value}")  # type: ignore[misc]  # mypy cannot type the default
 
 
 @pytest.fixture

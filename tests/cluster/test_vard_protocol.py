@@ -161,7 +161,7 @@ def test_increments_are_exact_though_leaders_are_killed(trio: VardCluster) -> No
         thread.start()
     try:
         for enough in (60, 120):
-            wait_until(lambda enough=enough: sum(counts.values()) > enough, "progress")  # type: ignore[misc]
+            wait_until(lambda enough=enough: sum(counts.values()) > enough, "progress")  # type: ignore[misc]  # mypy cannot type the default
             leader = trio.leader()
             leader.kill()
             leader.start()

@@ -111,7 +111,7 @@ def both(flags: Sequence[str]) -> Iterator[Runner]:
         for server in (left, right):
             server.spawn()
         for server in (left, right):
-            wait_until(lambda server=server: is_settled(server), "it serves")  # type: ignore[misc]
+            wait_until(lambda server=server: is_settled(server), "it serves")  # type: ignore[misc]  # mypy cannot type the default
         yield Runner(Side("etcd", left), Side("vard", right))
 
 

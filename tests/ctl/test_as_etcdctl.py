@@ -168,7 +168,7 @@ def test_members_of_three_and_one_that_dies() -> None:
         ours.servers[1].kill()
         same = Etcdctl(ours.servers), Vardctl(ours.servers)
         for command in (ctl("get none"), ctl("cluster-health", any_order=True)):
-            wait_until(lambda command=command: _agree(same, command), str(command), PATIENCE)  # type: ignore[misc]
+            wait_until(lambda command=command: _agree(same, command), str(command), PATIENCE)  # type: ignore[misc]  # mypy cannot type the default
 
 
 def test_a_process_of_its_own_reads_its_arguments_input_and_variables(

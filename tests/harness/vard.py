@@ -40,7 +40,7 @@ class VardClient:
         self.socket.close()
 
     def send(self, text: str) -> None:
-        """Send a frame, in two pieces as vard's client does. `read` tells if it has ended."""
+        """Send a frame, in two pieces as vard's client does. Only `read` reports a close."""
         data = text.encode()
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
             self.socket.sendall(len(data).to_bytes(4, "little"))

@@ -32,7 +32,7 @@ Item = TypeVar("Item")
 Item_co = TypeVar("Item_co", covariant=True)
 
 SIGNAL_SECONDS = 0.2
-"""The longest wait: a signal that comes just before one, or to another thread, does not end it."""
+"""Waits wake up this often, or a signal that came just before or to another thread is missed."""
 
 _starting = threading.Lock()
 _loops: dict[int, asyncio.AbstractEventLoop] = {}
@@ -52,7 +52,7 @@ def _loop() -> asyncio.AbstractEventLoop:
 def wait_for(coroutine: Coroutine[Any, Any, T]) -> T:
     """The result of a coroutine. If this thread is interrupted, its end is waited for, too."""
     tasks: list[asyncio.Task[T]] = []
-    # Not a future of concurrent.futures: an interruption can leave the lock of one taken.
+    # A queue, because Ctrl-C can leave the lock of a concurrent.futures.Future held.
     ended: queue.SimpleQueue[object] = queue.SimpleQueue()
 
     def begin() -> None:
@@ -76,7 +76,7 @@ def wait_for(coroutine: Coroutine[Any, Any, T]) -> T:
         asyncio.run_coroutine_threadsafe(end(), _loop()).result()
         raise
     if tasks[0].cancelled():
-        raise CancelledError
+        raise CancelledError  # asyncio's own is no Exception, and callers would not catch it
     return tasks[0].result()
 
 
@@ -140,7 +140,7 @@ class Method(Generic[P, T, A]):
         others = [each for name, each in shown.parameters.items() if name not in ("self", "client")]
         returned = str(shown.return_annotation)
         result = result or re.sub(r"^(Call|Operation)\[(.*)\]$", r"\2", returned)
-        method.__signature__ = inspect.Signature(  # type: ignore[attr-defined]
+        method.__signature__ = inspect.Signature(  # type: ignore[attr-defined]  # for help()
             [this, *others], return_annotation=result
         )
         self._method = method

@@ -12,8 +12,8 @@ try:
     from yaml import CBaseLoader as _BaseLoader
     from yaml import CSafeDumper as _SafeDumper
 except ImportError:  # PyYAML was built without libyaml: the same, but ten times slower
-    from yaml import BaseLoader as _BaseLoader  # type: ignore[assignment]
-    from yaml import SafeDumper as _SafeDumper  # type: ignore[assignment]
+    from yaml import BaseLoader as _BaseLoader  # type: ignore[assignment]  # same interface
+    from yaml import SafeDumper as _SafeDumper  # type: ignore[assignment]  # same interface
 
 Form = Literal["json", "yaml"]
 

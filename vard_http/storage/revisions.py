@@ -237,7 +237,7 @@ class KeptRevisions:
         with self._database.transaction() as connection:
             connection.execute("DELETE FROM change")
             connection.execute("DELETE FROM fact")
-        self.__init__(  # type: ignore[misc]
+        self.__init__(  # type: ignore[misc]  # nothing subclasses this
             self._database, self._cache_bytes, self._worker, self._history
         )
 

@@ -43,7 +43,7 @@ def test_a_range_is_read_whole_and_as_at_one_revision(client: Client) -> None:
 @pytest.mark.parametrize("data", [5, None, {"a": 1}])
 def test_what_is_neither_text_nor_bytes_is_refused(client: Client, data: object) -> None:
     with pytest.raises(TypeError, match="text or bytes"):
-        client.put("/a", data)  # type: ignore[arg-type]
+        client.put("/a", data)  # type: ignore[arg-type]  # the wrong type is the test
 
 
 def test_a_put_may_depend_on_the_revision(client: Client) -> None:

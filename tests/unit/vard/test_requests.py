@@ -169,7 +169,7 @@ async def test_outputs_are_remembered_over_a_restart(tmp_path: Path) -> None:
         assert await ask(Requests(node), Request(7, "cas", b"a", b"x")) == b"Response 7 a x -"
         if life == 1:
             await asyncio.gather(*(propose(node) for _ in range(20)))
-            await until(lambda node=node: node.raft.state.snapshot.index > 10)  # type: ignore[misc]
+            await until(lambda node=node: node.raft.state.snapshot.index > 10)  # type: ignore[misc]  # mypy cannot type the default
         await node.stop()
 
 
