@@ -209,6 +209,9 @@ class Pair:
         return None if equal(left, right, how) else ("answers differ", left, right)
 
     def _comparable(self, step: Step, answer: Json) -> Json:
+        if step.category.endswith("KeepAlive") and "body" in answer:
+            # Now and then etcd's gateway leaves a second message of one body without an answer.
+            answer = {**answer, "body": "".join(answer["body"].partition("\n")[:2])}
         if _MALFORMED.search(answer.get("body", "")):
             return {**answer, "body": '"malformed"'}  # where and why is told otherwise
         text = _IDENTITY.sub(r"\1", json.dumps(answer))
