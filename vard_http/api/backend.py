@@ -21,7 +21,7 @@ log = structlog.get_logger("api")
 
 HEALTH_SECONDS: Final = 1.0
 
-_NO_SPACE: Final = StoreError(errors.RAFT_INTERNAL, b"etcdserver: mvcc: database space exceeded", 0)
+_NO_SPACE: Final = b"etcdserver: mvcc: database space exceeded"
 
 Outcome = Event | StoreError | ReplicaError
 Done = Callable[[Outcome], None]
@@ -107,7 +107,7 @@ class MemberBackend:
 
     def _do(self, command: Command, done: Done, by: str = "") -> None:
         if self._replica.quota.refuses(added_bytes(command)):
-            done(_NO_SPACE)
+            done(StoreError(errors.RAFT_INTERNAL, _NO_SPACE, 0))
         else:
             self._replica.propose(Authored(by, command), done)
 

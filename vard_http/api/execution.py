@@ -26,8 +26,8 @@ StartWatch = Callable[[Watch], None]
 SLICE_SECONDS: Final = 0.01
 """So long a directory is rendered before others have their turn."""
 
-_TOO_MANY_WATCHERS: Final = StoreError(errors.RAFT_INTERNAL, b"etcdserver: too many watchers", 0)
-_UNAUTHORIZED: Final = StoreError(errors.UNAUTHORIZED, b"Insufficient credentials", 0)
+_TOO_MANY_WATCHERS: Final = b"etcdserver: too many watchers"
+_UNAUTHORIZED: Final = b"Insufficient credentials"
 
 
 class ClientLimits(msgspec.Struct, frozen=True):
@@ -91,7 +91,7 @@ class KeysService:
                 by = self.guard.author(credentials) if type(operation) is Write else ""
                 self._execute(asked.method, operation, by, respond, watch)
             else:
-                respond(self.refused(_UNAUTHORIZED))
+                respond(self.refused(StoreError(errors.UNAUTHORIZED, _UNAUTHORIZED, 0)))
 
         key, recursive = asked.path.removeprefix(keyspace.PREFIX), operation.recursive
         self.guard.keys(
@@ -125,7 +125,7 @@ class KeysService:
             done = partial(self._answer, method, begun, respond, operation.brief)
             backend.do(operation.command, done, by)
         elif 0 < self.limits.watchers <= backend.store.watchers:
-            respond(self.watch_refused(_TOO_MANY_WATCHERS))
+            respond(self.watch_refused(StoreError(errors.RAFT_INTERNAL, _TOO_MANY_WATCHERS, 0)))
         else:
             watch(operation)
 

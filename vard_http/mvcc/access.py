@@ -86,13 +86,13 @@ class Access:
         if not user:
             if isinstance(request, LeaseTimeToLiveRequest) and leases.get(request.ID) is None:
                 return  # that there is no such lease may be told to anybody
-            raise errors.USER_EMPTY
+            raise errors.USER_EMPTY.error()
         wanted = needs(request, leases)
         if revision not in (None, self.revision) and any(wanted or ()):
-            raise errors.OLD_REVISION
+            raise errors.OLD_REVISION.error()
         known = self.users.get(user)
         if known is None:
-            raise errors.USER_NOT_FOUND if wanted is None else errors.DENIED
+            raise errors.USER_NOT_FOUND.error() if wanted is None else errors.DENIED.error()
         if ROOT in known.roles:
             return
         if wanted is None:
@@ -101,14 +101,14 @@ class Access:
                 return
             if isinstance(request, pb.AuthUserGetRequest) and request.name == user:
                 return
-            raise errors.DENIED
+            raise errors.DENIED.error()
         rights = self._rights.get(user)
         if rights is None:
             roles = (self.roles[name] for name in known.roles if name in self.roles)
             rights = Rights(one for role in roles for one in role.keyPermission)
             self._rights[user] = rights
         if not all(map(rights.allow, wanted)):
-            raise errors.DENIED
+            raise errors.DENIED.error()
 
     def carry_out(self, request: Message) -> pb.Headed:
         """The answer, without a header. Raises StatusError if nothing was done."""
@@ -134,24 +134,24 @@ class Access:
 
     def _user(self, name: str) -> pb.User:
         if name not in self.users:
-            raise errors.USER_NOT_FOUND
+            raise errors.USER_NOT_FOUND.error()
         return self.users[name]
 
     def _role(self, name: str) -> pb.Role:
         if name not in self.roles:
-            raise errors.ROLE_NOT_FOUND
+            raise errors.ROLE_NOT_FOUND.error()
         return self.roles[name]
 
     def _guard_root(self, *names: str) -> None:
         """While access is checked, somebody must be able to change that."""
         if self.enabled and set(names) == {ROOT}:
-            raise errors.INVALID_MANAGEMENT
+            raise errors.INVALID_MANAGEMENT.error()
 
     def enable(self, _: pb.AuthEnableRequest) -> None:
         if ROOT not in self.users:
-            raise errors.ROOT_NOT_FOUND
+            raise errors.ROOT_NOT_FOUND.error()
         if ROOT not in self.users[ROOT].roles:
-            raise errors.ROOT_WITHOUT_ROLE
+            raise errors.ROOT_WITHOUT_ROLE.error()
         if not self.enabled:
             self.enabled, self.since = True, self.revision  # which etcd leaves as it is
             self._keep(_STATE, self._state())
@@ -164,18 +164,18 @@ class Access:
     def log_in(self, request: pb.Session) -> pb.AuthenticateResponse:
         """Tell all members of a token, unless the password has changed since it was checked."""
         if not self.enabled:
-            raise errors.AUTH_DISABLED
+            raise errors.AUTH_DISABLED.error()
         user = self.users.get(request.name)
         if user is None or user.password != request.hashedPassword:
-            raise errors.AUTH_FAILED
+            raise errors.AUTH_FAILED.error()
         self.on_session(user.name, request.token)
         return pb.AuthenticateResponse(token=request.token)
 
     def add_user(self, request: pb.AuthUserAddRequest) -> None:
         if not request.name:
-            raise errors.USER_EMPTY
+            raise errors.USER_EMPTY.error()
         if request.name in self.users:
-            raise errors.USER_EXISTS
+            raise errors.USER_EXISTS.error()
         password = request.hashedPassword.encode()
         self._set_user(pb.User(name=request.name, password=password, options=request.options))
 
@@ -207,15 +207,15 @@ class Access:
         self._guard_root(request.name, request.role)
         user = self._user(request.name)
         if request.role not in user.roles:
-            raise errors.ROLE_NOT_GRANTED
+            raise errors.ROLE_NOT_GRANTED.error()
         user.roles = [role for role in user.roles if role != request.role]
         self._set_user(user)
 
     def add_role(self, request: pb.AuthRoleAddRequest) -> None:
         if not request.name:
-            raise errors.ROLE_EMPTY
+            raise errors.ROLE_EMPTY.error()
         if request.name in self.roles:
-            raise errors.ROLE_EXISTS
+            raise errors.ROLE_EXISTS.error()
         self._set_role(pb.Role(name=request.name))
 
     def delete_role(self, request: pb.AuthRoleDeleteRequest) -> None:
@@ -231,7 +231,7 @@ class Access:
     def grant_permission(self, request: pb.AuthRoleGrantPermissionRequest) -> None:
         role = self._role(request.name)
         if (new := request.perm) is None:
-            raise errors.NO_PERMISSION_GIVEN
+            raise errors.NO_PERMISSION_GIVEN.error()
         # As etcd: a range that has a permission gets another one beside it, unless that is the
         # first of its key. Only revoking it takes both.
         held = list(role.keyPermission)
@@ -248,7 +248,7 @@ class Access:
         revoked = (request.key, request.range_end)
         others = [one for one in role.keyPermission if (one.key, one.range_end) != revoked]
         if len(others) == len(role.keyPermission):
-            raise errors.PERMISSION_NOT_GRANTED
+            raise errors.PERMISSION_NOT_GRANTED.error()
         role.keyPermission = others
         self._set_role(role)
 

@@ -50,7 +50,7 @@ class Alarms:
         found = [one]
         if request.action == AlarmAction.ACTIVATE:
             if len(self.raised) >= MAX_ALARMS:
-                raise TOO_MANY_REQUESTS
+                raise TOO_MANY_REQUESTS.error()
             self.raised.add(one)
             self._keep(f"{_ALARM}{one[0]}/{one[1]}", b"")
         elif request.action == AlarmAction.DEACTIVATE:

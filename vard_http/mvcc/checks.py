@@ -16,29 +16,29 @@ MAX_NESTED_OPERATIONS: Final = 16_384
 
 def check_range(request: pb.RangeRequest) -> None:
     if not request.key:
-        raise errors.EMPTY_KEY
+        raise errors.EMPTY_KEY.error()
     if not 0 <= request.sort_target <= pb.SortTarget.VALUE:
-        raise errors.INVALID_SORT
+        raise errors.INVALID_SORT.error()
 
 
 def check_put(request: pb.PutRequest) -> None:
     if not request.key:
-        raise errors.EMPTY_KEY
+        raise errors.EMPTY_KEY.error()
     if request.ignore_value and request.value:
-        raise errors.VALUE_PROVIDED
+        raise errors.VALUE_PROVIDED.error()
     if request.ignore_lease and request.lease:
-        raise errors.LEASE_PROVIDED
+        raise errors.LEASE_PROVIDED.error()
 
 
 def check_delete(request: pb.DeleteRangeRequest) -> None:
     if not request.key:
-        raise errors.EMPTY_KEY
+        raise errors.EMPTY_KEY.error()
 
 
 def check_grant(request: pb.LeaseGrantRequest) -> None:
     """Of a request whose missing ID and TTL have been filled in."""
     if not request.ID or request.TTL <= 0:
-        raise errors.LEASE_NOT_FOUND
+        raise errors.LEASE_NOT_FOUND.error()
 
 
 def added_bytes(request: object) -> int:
@@ -57,7 +57,7 @@ def _added(operation: pb.RequestOp) -> int:
 def check_txn(request: pb.TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> None:
     """`limit` is that of compares, and of operations in each branch."""
     if _check_fields(request, limit) > MAX_NESTED_OPERATIONS:
-        raise errors.TOO_MANY_OPERATIONS
+        raise errors.TOO_MANY_OPERATIONS.error()
     for branch in (request.success, request.failure):
         if len(branch) > 1 or (branch and branch[0].request_txn is not None):
             _written(branch)
@@ -68,10 +68,10 @@ def _check_fields(request: pb.TxnRequest, limit: int) -> int:
     count = len(request.success) + len(request.failure)
     most = max(len(request.compare), len(request.success), len(request.failure))
     if most > limit:
-        raise errors.TOO_MANY_OPERATIONS
+        raise errors.TOO_MANY_OPERATIONS.error()
     for compare in request.compare:
         if not compare.key:
-            raise errors.EMPTY_KEY
+            raise errors.EMPTY_KEY.error()
     for operation in (*request.success, *request.failure):
         if operation.request_range is not None:
             check_range(operation.request_range)
@@ -82,7 +82,7 @@ def _check_fields(request: pb.TxnRequest, limit: int) -> int:
         elif operation.request_txn is not None:
             count += _check_fields(operation.request_txn, limit - most)
         else:
-            raise errors.KEY_NOT_FOUND
+            raise errors.KEY_NOT_FOUND.error()
     return count
 
 
@@ -148,7 +148,7 @@ def _written(branch: Sequence[pb.RequestOp]) -> tuple[set[bytes], _Deletions]:
 
 def _joined(puts: set[bytes], more: set[bytes], deletions: _Deletions) -> set[bytes]:
     if not puts.isdisjoint(more) or (deletions and any(key in deletions for key in more)):
-        raise errors.DUPLICATE_KEY
+        raise errors.DUPLICATE_KEY.error()
     return _united(puts, more)
 
 

@@ -178,7 +178,6 @@ def apply_command(store: MvccStore, body: bytes, kind: str = KIND) -> Outcome | 
             revisions.by = f"{user}@{revisions.by}"
         return operation.apply(store, request)
     except StatusError as error:
-        error.forget()
         return error
 
 
@@ -190,9 +189,9 @@ def _heed(store: MvccStore, user: str, request: Message) -> None:
     """
     if (alarms := store.alarms).raised:
         if alarms.has(pb.AlarmType.CORRUPT) and type(request) not in ABOUT_USERS:
-            raise CORRUPT
+            raise CORRUPT.error()
         if alarms.has(pb.AlarmType.NOSPACE) and checks.added_bytes(request):
-            raise NO_SPACE
+            raise NO_SPACE.error()
     store.access.check(user, request, store.leases)
 
 
@@ -280,7 +279,6 @@ def _apply_puts(store: MvccStore, body: bytes) -> Outcome:
     try:
         _heed(store, "", _REQUEST)
     except StatusError as error:
-        error.forget()
         return error
     revisions.at = command.at
     outcomes: list[int | pb.TxnResponse] = []

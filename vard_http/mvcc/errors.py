@@ -1,6 +1,6 @@
 """Errors as gRPC statuses: clients recognise them by their exact text (contract 1.4)."""
 
-from typing import Final
+from typing import Final, NamedTuple
 
 CANCELED: Final = 1
 UNKNOWN: Final = 2
@@ -18,25 +18,37 @@ DATA_LOSS: Final = 15
 UNAUTHENTICATED: Final = 16
 
 
+class Status(NamedTuple):
+    """The code and the text of a gRPC status that refuses a request.
+
+    Constants are of this type, not exceptions: every `raise` of a shared exception lengthens its
+    traceback, which keeps the refused requests in memory for good.
+    """
+
+    code: int
+    text: str
+
+    def error(self) -> "StatusError":
+        """Return a new exception with this status."""
+        return StatusError(self.code, self.text)
+
+
 class StatusError(Exception):
-    """A request that was refused, with the code and the text of its gRPC status."""
+    """A request was refused, with the code and the text of its gRPC status."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(code, text)
         self.code = code
         self.text = text
 
-    def forget(self) -> None:
-        """Let go of the request that was refused, to be called when the error has been caught.
-
-        Most errors are constants. Each `raise` makes their traceback longer, which holds all that
-        was at hand.
-        """
-        self.__traceback__ = self.__context__ = None
+    @property
+    def status(self) -> Status:
+        """The code and the text, to be compared with the constants of this module."""
+        return Status(self.code, self.text)
 
 
-def _etcd(code: int, text: str) -> StatusError:
-    return StatusError(code, f"etcdserver: {text}")
+def _etcd(code: int, text: str) -> Status:
+    return Status(code, f"etcdserver: {text}")
 
 
 EMPTY_KEY: Final = _etcd(INVALID_ARGUMENT, "key is not provided")
@@ -61,7 +73,7 @@ NOT_LEADER: Final = _etcd(FAILED_PRECONDITION, "not leader")
 LEADER_CHANGED: Final = _etcd(UNAVAILABLE, "leader changed")
 TIMED_OUT: Final = _etcd(UNAVAILABLE, "request timed out")
 NOT_CAPABLE: Final = _etcd(UNAVAILABLE, "not capable")
-DEADLINE: Final = StatusError(UNKNOWN, "context deadline exceeded")
+DEADLINE: Final = Status(UNKNOWN, "context deadline exceeded")
 """What is told of a proposal that nobody led."""
 NOT_FOR_LEARNERS: Final = _etcd(UNAVAILABLE, "rpc not supported for learner")
 
@@ -80,7 +92,7 @@ ROOT_WITHOUT_ROLE: Final = _etcd(FAILED_PRECONDITION, "root user does not have r
 INVALID_MANAGEMENT: Final = _etcd(INVALID_ARGUMENT, "invalid auth management")
 AUTH_DISABLED: Final = _etcd(FAILED_PRECONDITION, "authentication is not enabled")
 AUTH_FAILED: Final = _etcd(INVALID_ARGUMENT, "authentication failed, invalid user ID or password")
-NO_PASSWORD: Final = StatusError(
+NO_PASSWORD: Final = Status(
     UNKNOWN, "auth: authentication failed, password was given for no password user"
 )
 OLD_REVISION: Final = _etcd(INVALID_ARGUMENT, "revision of auth store is old")

@@ -50,15 +50,15 @@ class Leases:
         """Raises StatusError if there is no such lease."""
         lease = self._leases.get(number)
         if lease is None:
-            raise LEASE_NOT_FOUND
+            raise LEASE_NOT_FOUND.error()
         return lease
 
     def grant(self, number: int, ttl: int) -> Lease:
         """Raises StatusError."""
         if ttl > MAX_TTL:
-            raise LEASE_TTL_TOO_LARGE
+            raise LEASE_TTL_TOO_LARGE.error()
         if number in self._leases:
-            raise LEASE_EXISTS
+            raise LEASE_EXISTS.error()
         lease = self._leases[number] = Lease(number, ttl)
         self.on_grant(lease)
         return lease

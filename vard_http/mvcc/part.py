@@ -63,7 +63,7 @@ class V3:
         store = self.store
         if index <= store.applied:
             # The leader did, and sent us its rows: its answer is not known here.
-            return TIMED_OUT
+            return TIMED_OUT.error()
         outcome = apply_command(store, body, kind)
         if outcome is None:
             return None

@@ -146,9 +146,9 @@ class Revisions:
     def check(self, revision: int) -> None:
         """Raises StatusError if `revision` cannot be read; 0 and less mean the newest."""
         if revision > self.current:
-            raise FUTURE_REVISION
+            raise FUTURE_REVISION.error()
         if 0 < revision < self.compacted:
-            raise COMPACTED
+            raise COMPACTED.error()
 
     def some(
         self, first: bytes, end: bytes | None, revision: int, most: int
@@ -281,9 +281,9 @@ class Revisions:
     def compact(self, revision: int) -> None:
         """Let nobody read before `revision` any more. Raises StatusError."""
         if revision <= self.compacted:
-            raise COMPACTED
+            raise COMPACTED.error()
         if revision > self.revision:
-            raise FUTURE_REVISION
+            raise FUTURE_REVISION.error()
         self.compacted = revision
 
     def sweep(self, limit: int) -> bool:

@@ -161,7 +161,7 @@ class MvccStore:
             self.leases.find(request.lease)
         keeps = request.ignore_value or request.ignore_lease
         if keeps and self.revisions.living(request.key) is None:
-            raise KEY_NOT_FOUND
+            raise KEY_NOT_FOUND.error()
         response = self._put(request)
         self.changes = self.revisions.commit()
         return response

@@ -62,7 +62,7 @@ def check_ranges(revisions: Revisions, request: pb.TxnRequest, left: int) -> int
         if ranged is not None and ranged.range_end:
             left -= revisions.count(ranged.key, ranged.range_end)
             if left < 0:
-                raise TOO_MANY_KEYS
+                raise TOO_MANY_KEYS.error()
     return left
 
 
@@ -84,15 +84,15 @@ def check_chosen(revisions: Revisions, leases: Leases, chosen: Chosen) -> None:
     for operation in operations:
         if (put := operation.request_put) is not None:
             if (put.ignore_value or put.ignore_lease) and revisions.living(put.key) is None:
-                raise KEY_NOT_FOUND
+                raise KEY_NOT_FOUND.error()
             if put.lease:
                 leases.find(put.lease)
     for operation in operations:
         if (read := operation.request_range) is not None and read.revision:
             if read.revision > revisions.revision:
-                raise FUTURE_REVISION
+                raise FUTURE_REVISION.error()
             if read.revision < revisions.compacted:
-                raise COMPACTED
+                raise COMPACTED.error()
 
 
 def _flat(chosen: Chosen) -> Iterator[pb.RequestOp]:

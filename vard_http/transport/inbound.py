@@ -25,8 +25,8 @@ Receive = Callable[[int, AnyMessage], None]
 Welcome = Callable[[hs.Handshake, asyncio.Transport], None]
 Count = Callable[[int, int], None]
 
-_LATE = hs.HandshakeRefused(400, f"no handshake within {HANDSHAKE_SECONDS:g} seconds")
-_NO_HTTP = hs.HandshakeRefused(400, "this is not HTTP")
+_LATE = f"no handshake within {HANDSHAKE_SECONDS:g} seconds"
+_NO_HTTP = "this is not HTTP"
 
 
 class Refusals:
@@ -80,7 +80,9 @@ class PeerListener(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(HANDSHAKE_SECONDS, self._refuse, _LATE)
+        self._timer = loop.call_later(
+            HANDSHAKE_SECONDS, self._refuse, hs.HandshakeRefused(400, _LATE)
+        )
         self.refusals.enter(self)
 
     def abort(self) -> None:
@@ -104,7 +106,7 @@ class PeerListener(asyncio.Protocol):
             if self._head[:1].isupper():
                 self._hand_over()
             else:
-                self._refuse(_NO_HTTP)
+                self._refuse(hs.HandshakeRefused(400, _NO_HTTP))
             return
         end = self._head.find(b"\r\n\r\n")
         if end < 0:

@@ -53,18 +53,18 @@ class Auth:
     async def authenticate(self, call: Call, request: pb.AuthenticateRequest) -> Any:
         store = await self._services.current()
         if not store.access.enabled:
-            raise AUTH_DISABLED
+            raise AUTH_DISABLED.error()
         user = store.access.users.get(request.name)
         if user is not None and user.options is not None and user.options.no_password:
-            raise NO_PASSWORD
+            raise NO_PASSWORD.error()
         stored = NO_HASH if user is None else user.password
         known, password = of_v3(_bytes(request.name), stored), _bytes(request.password)
         try:
             right = await self._passwords.is_right(known, password, _address(call.peer))
         except StoreError:
-            raise TOO_MANY_REQUESTS from None
+            raise TOO_MANY_REQUESTS.error() from None
         if not right:
-            raise AUTH_FAILED
+            raise AUTH_FAILED.error()
         token = self._door.tokens.make((request.name, store.access.revision), store.applied)
         session = pb.Session(name=request.name, token=token, hashedPassword=stored)
         return await ask(call, self._services.propose, session)

@@ -60,7 +60,7 @@ class ClusterService:
             try:
                 self.node.machine.require_everywhere(ACCESS)
             except NotYetKnown:
-                raise errors.NOT_CAPABLE from None
+                raise errors.NOT_CAPABLE.error() from None
         added = await _made(self.node.reconfiguration.add(urls, learner=request.isLearner))
         member = messages.Member(ID=added.id, peerURLs=urls, isLearner=added.learner)
         return pb.MemberAddResponse(header=self._short(), member=member, members=self.members())

@@ -111,7 +111,6 @@ def _timeout(headers: Mapping[bytes, bytes]) -> float | None:
 
 
 def refused(error: StatusError, *more: tuple[bytes, bytes]) -> Answer:
-    error.forget()
     text = json_string(error.text.encode("utf-8", "surrogateescape"))
     body = b'{"error":%b,"message":%b,"code":%d}' % (text, text, error.code)
     return Answer(_HTTP_STATUS.get(error.code, 500), (_JSON, *more), body)
@@ -217,7 +216,6 @@ def _requests(kind: type[Message], text: str) -> Iterator[Message]:
 
 def _last_line(error: StatusError) -> bytes:
     """What ends a stream that fails."""
-    error.forget()
     status = _HTTP_STATUS.get(error.code, 500)
     text = json_string(error.text.encode("utf-8", "surrogateescape"))
     fields = error.code, status, text, json_string(HTTPStatus(status).phrase.encode())

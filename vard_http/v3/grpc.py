@@ -148,7 +148,7 @@ class Server:
         self._sweeping = False
         now = self._loop.time()
         for call in [call for call, deadline in self.deadlines.items() if deadline <= now]:
-            call.end(DEADLINE)
+            call.end(DEADLINE.error())
         pinged, self._pinged = self._pinged, set()
         for connection in pinged:
             connection.flush(pongs=True)

@@ -249,6 +249,5 @@ class GrpcCall(msgspec.Struct, eq=False):
 
 def _status(error: StatusError) -> tuple[Field, Field]:
     """The trailers for an error; its text is percent-encoded but for printable ASCII."""
-    error.forget()
     text = quote(error.text, safe=_PRINTABLE).encode()
     return (b"grpc-status", b"%d" % error.code), (b"grpc-message", text)

@@ -345,7 +345,7 @@ class Grpc(Successor):
             self._events.extendleft(reversed(waiting))
         else:
             for read in waiting:
-                if error is DEADLINE and read.deadline > self._loop.time():
+                if error.status == DEADLINE and read.deadline > self._loop.time():
                     self._begin(read.event, read.deadline)
                 else:
                     self._call(read.event).end(error)

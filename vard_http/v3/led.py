@@ -31,10 +31,10 @@ def guarded(
     def check(call: Call, learners: bool) -> bool:
         """Whether the call wants a leader. Raises StatusError."""
         if not learners and is_learner():
-            raise NOT_FOR_LEARNERS
+            raise NOT_FOR_LEARNERS.error()
         wanted = call.metadata.get(b"hasleader") == b"true"
         if wanted and not has_leader():
-            raise NO_LEADER
+            raise NO_LEADER.error()
         return wanted
 
     def guard(path: bytes, method: Method) -> Method:
@@ -80,7 +80,7 @@ class _Led:
     def _look(self) -> None:
         self._missed = 0 if self._has_leader() else self._missed + 1
         if self._missed == PATIENCE:
-            self._call.end(NO_LEADER)
+            self._call.end(NO_LEADER.error())
         else:
             self._timer = self._loop.call_later(self._every, self._look)
 

@@ -14,7 +14,7 @@ from vard_http.etcdpb import administration as pb
 from vard_http.etcdpb import messages
 from vard_http.etcdpb.messages import RangeRequest, RequestOp, TxnRequest, TxnResponse
 from vard_http.etcdpb.protobuf import Message, decode
-from vard_http.mvcc.errors import UNKNOWN, StatusError
+from vard_http.mvcc.errors import UNKNOWN, Status, StatusError
 from vard_http.mvcc.keyvalue import Fields, fields_of, key_of
 from vard_http.v3 import calls
 from vard_http.v3.calls import ALONE, Call, OneAsked, Single, Streaming, Unary, ask, in_task
@@ -26,10 +26,10 @@ LEASE_SECONDS: Final = 60
 _UNREAD: Final = 16
 """Responses that may wait here; what comes later is read from the store again."""
 
-_EXPIRED: Final = StatusError(UNKNOWN, "mutex: session is expired")
-_NOT_LEADER: Final = StatusError(UNKNOWN, "election: not leader")
-_NO_LEADER: Final = StatusError(UNKNOWN, "election: no leader")
-_NO_KEY: Final = StatusError(UNKNOWN, '"leader" field must be provided')
+_EXPIRED: Final = Status(UNKNOWN, "mutex: session is expired")
+_NOT_LEADER: Final = Status(UNKNOWN, "election: not leader")
+_NO_LEADER: Final = Status(UNKNOWN, "election: no leader")
+_NO_KEY: Final = Status(UNKNOWN, '"leader" field must be provided')
 
 
 class Locks:
@@ -73,16 +73,16 @@ class Locks:
 
     async def proclaim(self, call: Call, request: pb.ProclaimRequest) -> pb.Headed:
         if (leader := request.leader) is None:
-            raise _NO_KEY
+            raise _NO_KEY.error()
         put = messages.PutRequest(key=leader.key, value=request.value, lease=leader.lease)
         changed = await self._ask(call, _if_created(leader, RequestOp(request_put=put)))
         if not changed.succeeded:
-            raise _NOT_LEADER
+            raise _NOT_LEADER.error()
         return pb.Headed(header=changed.header)
 
     async def resign(self, call: Call, request: pb.ResignRequest) -> pb.Headed:
         if (leader := request.leader) is None:
-            raise _NO_KEY
+            raise _NO_KEY.error()
         delete = RequestOp(request_delete_range=messages.DeleteRangeRequest(key=leader.key))
         changed = await self._ask(call, _if_created(leader, delete))
         return pb.Headed(header=changed.header)
@@ -90,7 +90,7 @@ class Locks:
     async def leader(self, call: Call, request: pb.LeaderRequest) -> pb.LeaderResponse:
         found = await self._ask(call, _oldest(request.name + b"/"))
         if not found.kvs:
-            raise _NO_LEADER
+            raise _NO_LEADER.error()
         return pb.LeaderResponse(header=found.header, kv=found.kvs[0])
 
     async def observe(self, client: OneAsked, request: pb.LeaderRequest) -> None:
@@ -147,7 +147,7 @@ class Locks:
         return key, lease, await self._ask(call, enter)
 
     async def _first(
-        self, call: Call, key: bytes, entered: TxnResponse, gone: StatusError
+        self, call: Call, key: bytes, entered: TxnResponse, gone: Status
     ) -> messages.ResponseHeader | None:
         """Wait until the caller's key is the oldest; the header of what told so.
 
@@ -165,7 +165,7 @@ class Locks:
             raise
 
     async def _wait(
-        self, call: Call, key: bytes, created: int, gone: StatusError
+        self, call: Call, key: bytes, created: int, gone: Status
     ) -> messages.ResponseHeader | None:
         prefix = key[: key.rindex(b"/") + 1]
         before = _oldest(prefix)
@@ -176,7 +176,7 @@ class Locks:
             found = await self._ask(call, look)
             own, older = (one.response_range for one in found.responses)
             if not own.kvs:
-                raise gone
+                raise gone.error()
             if not older.kvs:
                 header: messages.ResponseHeader = found.header
                 return header

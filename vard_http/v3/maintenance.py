@@ -17,7 +17,7 @@ from vard_http.etcdpb.messages import AlarmMember, ResponseHeader
 from vard_http.etcdpb.protobuf import Message, encode
 from vard_http.machine import Cluster, Member
 from vard_http.mvcc import errors
-from vard_http.mvcc.errors import UNAVAILABLE, StatusError
+from vard_http.mvcc.errors import UNAVAILABLE, Status, StatusError
 from vard_http.mvcc.etcd_rows import Pair, revision_key, stored
 from vard_http.mvcc.part import V3
 from vard_http.mvcc.store import MvccStore
@@ -36,9 +36,7 @@ _UNREAD_SECONDS: Final = 60.0
 Bucket = tuple[bytes, Iterable[Pair | None]]
 """Its name and its pairs; as in `stored`, None is a pause."""
 
-_BAD_TRANSFEREE: Final = StatusError(
-    errors.FAILED_PRECONDITION, "etcdserver: bad leader transferee"
-)
+_BAD_TRANSFEREE: Final = Status(errors.FAILED_PRECONDITION, "etcdserver: bad leader transferee")
 
 
 @dataclass(eq=False)
@@ -65,11 +63,11 @@ class Maintenance:
         await self.door.allow(call, request)
         node, target = self.node, request.targetID
         if not node.is_leader:
-            raise errors.NOT_LEADER
+            raise errors.NOT_LEADER.error()
         if target not in node.raft.configuration.voters:
-            raise _BAD_TRANSFEREE
+            raise _BAD_TRANSFEREE.error()
         if target != node.me and not await node.leadership.hand_over(target):
-            raise errors.TIMED_OUT
+            raise errors.TIMED_OUT.error()
         return pb.Headed()
 
     async def defragment(self, call: Call, request: pb.DefragmentRequest) -> pb.Headed:
@@ -96,9 +94,9 @@ class Maintenance:
         with self.part.held() as store:
             revisions, compacted = store.revisions, store.revisions.compacted
             if request.revision > revisions.revision:
-                raise errors.FUTURE_REVISION
+                raise errors.FUTURE_REVISION.error()
             if 0 < request.revision <= compacted:
-                raise errors.COMPACTED
+                raise errors.COMPACTED.error()
             header = self.header()
             pairs = stored(revisions, request.revision or revisions.revision)
             found = await _checksum(pairs, extend(0, b"key"))

@@ -162,10 +162,10 @@ class MemberHost:
         if not size:
             return
         if self._node.quota.refuses(size):
-            raise errors.NO_SPACE
+            raise errors.NO_SPACE.error()
         if self.store.size + size > self._quota:
             self._raise_alarm()
-            raise errors.NO_SPACE
+            raise errors.NO_SPACE.error()
 
     def _raise_alarm(self) -> None:
         if self._raising:
@@ -197,10 +197,10 @@ class MemberHost:
         body = commands.encode_command(request, self._node.clock.time_ns(), by)
         most = self._max_request - _ETCD_OVERHEAD
         if len(body) > most and commands.request_size(body) > most:
-            raise errors.TOO_LARGE
+            raise errors.TOO_LARGE.error()
         left = Left() if len(body) > LARGE else None
         if left is not None and self._memory.crowded:
-            raise errors.TOO_MANY_REQUESTS
+            raise errors.TOO_MANY_REQUESTS.error()
         command = PartCommand(commands.KIND, body)
         if (by and self.store.access.enabled) or type(request) in commands.ABOUT_USERS:
             command = PartCommand(commands.ACCESS, commands.encode_for(user, body))
@@ -216,7 +216,7 @@ class MemberHost:
         try:
             self._node.propose(command, applied)
         except NotYetKnown:
-            raise errors.NOT_CAPABLE from None
+            raise errors.NOT_CAPABLE.error() from None
         if left is not None:
             self._memory.hold(left, len(body), None)
 
@@ -296,8 +296,7 @@ class MemberHost:
         if answers and min(answers) <= 0:
             try:
                 await outcome_of(self.read)
-            except StatusError as error:
-                error.forget()
+            except StatusError:
                 return None
             return self.answer(questions)
         return answers

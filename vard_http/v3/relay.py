@@ -61,7 +61,7 @@ class Relay:
     def ask(self, question: Question, done: Told) -> None:
         """`done` gets the seconds, 0 or less if there is no such lease, or an error."""
         if len(self._waiting) >= MAX_WAITING:
-            done(TOO_MANY_REQUESTS)
+            done(TOO_MANY_REQUESTS.error())
             return
         until = self._node.clock.monotonic() + self._node.settings.request_timeout
         self._waiting.append(_Asked(question, done, until))
@@ -112,4 +112,4 @@ class Relay:
         late = [one for one in self._waiting if one.until <= now]
         self._waiting = [one for one in self._waiting if one.until > now]
         for one in late:
-            one.done(NO_LEADER)
+            one.done(NO_LEADER.error())

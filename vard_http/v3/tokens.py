@@ -15,7 +15,7 @@ import structlog
 from vard_http.config import Config, ConfigError
 from vard_http.govalues import parse_duration, quote
 from vard_http.mvcc.access import Access
-from vard_http.mvcc.errors import INVALID_TOKEN, UNKNOWN, StatusError
+from vard_http.mvcc.errors import INVALID_TOKEN, UNKNOWN, Status
 
 TOKEN_SECONDS: Final = 300.0
 MAX_TOKENS: Final = 1 << 14
@@ -26,7 +26,7 @@ _READ: Final = 1 << 12
 """JWTs whose signature is not checked again."""
 
 _OPTIONS: Final = frozenset(("sign-method", "priv-key", "pub-key", "ttl"))
-_VERIFY_ONLY: Final = StatusError(UNKNOWN, "auth: token signing attempted with verify-only key")
+_VERIFY_ONLY: Final = Status(UNKNOWN, "auth: token signing attempted with verify-only key")
 
 Caller = tuple[str, int]
 """A user's name, and the revision of users and roles at which he was known by it."""
@@ -82,7 +82,7 @@ class Tokens:
                 used[token] = now
                 return session.user, access.revision
             self._end(token)
-        raise INVALID_TOKEN
+        raise INVALID_TOKEN.error()
 
     def _end(self, token: str) -> None:
         del self._used[self._sessions.pop(token).user][token]
@@ -122,7 +122,7 @@ class Signed:
     def make(self, caller: Caller, _: int) -> str:
         """One for a user; the same for all who log in as him within a second."""
         if self._private is None:
-            raise _VERIFY_ONLY
+            raise _VERIFY_ONLY.error()
         return self._sign(*caller, int(time.time() + self._seconds))
 
     def _signed(self, user: str, revision: int, end: int) -> str:
@@ -137,9 +137,9 @@ class Signed:
         try:
             user, revision, end = self._read(token)
         except self._invalid:
-            raise INVALID_TOKEN from None
+            raise INVALID_TOKEN.error() from None
         if time.time() > end:
-            raise INVALID_TOKEN
+            raise INVALID_TOKEN.error()
         return user, revision
 
     def _claims(self, token: str) -> tuple[str, int, float]:

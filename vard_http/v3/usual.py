@@ -73,7 +73,7 @@ _Call = GrpcCall | _JsonCall
 def write_failure(node: ServerReplica, error: ReplicaError) -> StatusError:
     """What is told of a write that the cluster has not answered."""
     if node.leader == NOBODY:
-        return errors.DEADLINE
+        return errors.DEADLINE.error()
     return StatusError(errors.UNAVAILABLE, error.cause.decode())
 
 
@@ -144,7 +144,7 @@ class Usual:
             if error is not None:
                 done(StatusError(errors.UNAVAILABLE, error.cause.decode()))
             else:
-                done(None if metrics.leader_changes == seen else errors.LEADER_CHANGED)
+                done(None if metrics.leader_changes == seen else errors.LEADER_CHANGED.error())
 
         self._node.read(confirmed)
 
@@ -241,7 +241,7 @@ class Usual:
         while self._entries:
             puts, conditions, waiting = self._entries.pop(0)
             if not (self._is_open() or self._fits):  # an older member has come meanwhile
-                self._tell(waiting, errors.NOT_CAPABLE)
+                self._tell(waiting, errors.NOT_CAPABLE.error())
                 continue
             kind = commands.SWAPS if conditions else commands.PUTS
             body = commands.encode_puts(puts, self._node.clock.time_ns(), conditions)

@@ -168,7 +168,7 @@ def test_a_snapshot_leaves_out_what_is_on_disk_by_itself() -> None:
     assert again.digest() == ours.digest()
     other.restore([*own, *kept])
     assert other.digest() == ours.digest()
-    assert other.apply(2, put) is TIMED_OUT, "it has that, but not the answer"
+    assert other.apply(2, put).status == TIMED_OUT, "it has that, but not the answer"
     assert other.digest() == ours.digest()
 
 

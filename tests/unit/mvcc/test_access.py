@@ -136,7 +136,7 @@ def test_what_a_user_may_do(member: Member, request_: Message, allowed: bool) ->
         try:
             store.access.check(user, request_, store.leases)
         except StatusError as error:
-            found = error
+            found = error.status
         assert found in possible, user
 
 
@@ -147,9 +147,9 @@ def test_that_there_is_no_such_lease_may_be_told_to_anybody(member: Member) -> N
 
 def test_what_a_member_let_pass_that_was_behind_is_refused_when_applied(member: Member) -> None:
     """The log has an order; a member's knowledge when it was asked does not count."""
-    assert member.do(PutRequest(key=b"a")) is USER_EMPTY
-    assert member.do(PutRequest(key=b"z"), "u") is DENIED
-    assert member.do(pb.AuthRoleAddRequest(name="x"), "u") is DENIED
+    assert member.do(PutRequest(key=b"a")).status == USER_EMPTY
+    assert member.do(PutRequest(key=b"z"), "u").status == DENIED
+    assert member.do(pb.AuthRoleAddRequest(name="x"), "u").status == DENIED
     assert not isinstance(member.do(LeaseRevokeRequest(ID=2), by=""), StatusError)  # it has ended
 
 

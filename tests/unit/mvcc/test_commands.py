@@ -15,7 +15,7 @@ from vard_http.etcdpb.messages import (
 )
 from vard_http.etcdpb.protobuf import Message, encode
 from vard_http.mvcc.commands import apply_command, encode_command, request_size
-from vard_http.mvcc.errors import CORRUPT, NO_SPACE, StatusError
+from vard_http.mvcc.errors import CORRUPT, NO_SPACE, Status, StatusError
 from vard_http.mvcc.store import MvccStore
 
 
@@ -37,7 +37,7 @@ def test_a_change_is_kept_with_its_time_and_its_author() -> None:
     ],
 )
 def test_an_alarm_counts_from_its_place_in_the_log_to_that_of_its_end(
-    alarm: AlarmType, refused: Message, error: StatusError
+    alarm: AlarmType, refused: Message, error: Status
 ) -> None:
     """On all members, whatever they knew when they were asked."""
     store = MvccStore(MemoryRows())
@@ -45,5 +45,5 @@ def test_an_alarm_counts_from_its_place_in_the_log_to_that_of_its_end(
     for action in (AlarmAction.ACTIVATE, AlarmAction.DEACTIVATE):
         apply_command(store, encode_command(AlarmRequest(action=action, alarm=alarm), 1, "me"))
         outcomes.append(apply_command(store, encode_command(refused, 1, "me")))
-    assert outcomes[0] is error
+    assert outcomes[0].status == error
     assert not isinstance(outcomes[1], StatusError)

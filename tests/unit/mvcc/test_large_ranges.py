@@ -72,7 +72,7 @@ def test_a_transaction_whose_ranges_have_too_many_keys_changes_nothing(
     store = store_of(100, MemoryRows())
     with pytest.raises(StatusError) as refused:
         store.txn(request_)
-    assert refused.value is TOO_MANY_KEYS
+    assert refused.value.status == TOO_MANY_KEYS
     assert store.revisions.count(ALL, ALL) == 100
 
 
@@ -136,7 +136,7 @@ def test_a_range_of_the_newest_begins_anew_if_its_revision_is_compacted(
     assert answer.count == 31
     with pytest.raises(StatusError) as refused:
         next(old)
-    assert refused.value is COMPACTED
+    assert refused.value.status == COMPACTED
 
 
 def one_answer(steps: Iterator[RangeResponse | Pause]) -> RangeResponse:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.mvcc.errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, StatusError
+from vard_http.mvcc.errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, Status, StatusError
 from vard_http.mvcc.leases import MAX_REVOKED, MAX_TTL, Deadlines, Leases
 
 SECOND = 1_000_000_000
@@ -62,11 +62,11 @@ def test_many_that_end_together_go_a_part_at_a_time_the_first_first() -> None:
 @pytest.mark.parametrize(
     ("number", "ttl", "error"), [(1, 5, LEASE_EXISTS), (2, MAX_TTL + 1, LEASE_TTL_TOO_LARGE)]
 )
-def test_what_cannot_be_granted_is_refused(number: int, ttl: int, error: StatusError) -> None:
+def test_what_cannot_be_granted_is_refused(number: int, ttl: int, error: Status) -> None:
     leases = granted(5)
     with pytest.raises(StatusError) as refused:
         leases.grant(number, ttl)
-    assert refused.value is error
+    assert refused.value.status == error
 
 
 def test_a_key_moves_between_leases() -> None:

@@ -142,5 +142,5 @@ def test_an_alarm_refuses_all_of_them() -> None:
     part = V3(MemoryRows())
     alarm = AlarmRequest(action=AlarmAction.ACTIVATE, alarm=AlarmType.NOSPACE)
     part.apply(1, ACCESS, encode_for("", encode_command(alarm, 1, "")))
-    assert part.apply(2, PUTS, encode_puts([("me", b"k", b"")], 1)) is NO_SPACE
+    assert part.apply(2, PUTS, encode_puts([("me", b"k", b"")], 1)).status == NO_SPACE
     assert part.store.revisions.revision == 1

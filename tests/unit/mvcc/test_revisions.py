@@ -92,7 +92,7 @@ def test_revisions_that_are_gone_or_to_come_are_refused() -> None:
     for revision, error in ((2, COMPACTED), (5, FUTURE_REVISION)):
         with pytest.raises(StatusError) as refused:
             revisions.check(revision)
-        assert refused.value is error
+        assert refused.value.status == error
     for revision in (-1, 0, 3, 4):
         revisions.check(revision)
 

@@ -37,5 +37,5 @@ async def test_a_user_who_does_not_exist_costs_as_much_as_a_wrong_password(
         request = pb.AuthenticateRequest(name=name, password="bad")
         with pytest.raises(StatusError) as refused:
             await auth.authenticate(cast(Any, SimpleNamespace(peer="127.0.0.1:1")), request)
-        assert refused.value is AUTH_FAILED
+        assert refused.value.status == AUTH_FAILED
     assert costs == [b"hash of", b"$2a$10$", b"$2a$10$"]

@@ -7,8 +7,7 @@ import asyncio
 import pytest
 
 from tests.unit.v3.support import LocalMember
-from vard_http.mvcc import errors
-from vard_http.v3.calls import Streaming, Unary
+from vard_http.v3.calls import Streaming
 from vard_http.v3.gateway import carry_out
 from vard_http.v3.services import ServiceLimits, Services
 from vard_http.wire.answers import Answer
@@ -41,22 +40,3 @@ def test_a_stream_whose_first_request_is_none_is_refused() -> None:
     reply, _ = asyncio.run(_keep_alive(b' x{"ID":"7"}'))
     assert reply.status == 500
     assert b"invalid character 'x' looking for beginning of value" in reply.body
-
-
-@pytest.mark.parametrize(
-    ("body", "error"),
-    [
-        (b'{"value":"eA=="}', errors.EMPTY_KEY),
-        (b'{"key":"eA==","lease":"7"}', errors.LEASE_NOT_FOUND),
-    ],
-)
-def test_what_was_refused_is_not_kept(body: bytes, error: errors.StatusError) -> None:
-    """Neither when it arrives nor when the log is applied."""
-
-    async def put() -> Answer:
-        method = Services(LocalMember(), ServiceLimits()).methods()[b"/etcdserverpb.KV/Put"]
-        assert isinstance(method, Unary)
-        return await carry_out(method, {}, body, "")
-
-    assert error.text.encode() in asyncio.run(put()).body
-    assert error.__traceback__ is None

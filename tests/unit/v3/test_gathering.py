@@ -50,4 +50,4 @@ async def test_an_older_member_that_comes_before_the_turn_stops_nobody() -> None
         forget_puts(node)
         await until(lambda: bool(told) or node.finished.done())
         host._timer.cancel()
-        assert told == [NOT_CAPABLE]
+        assert [error.status for error in told] == [NOT_CAPABLE]

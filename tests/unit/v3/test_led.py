@@ -70,7 +70,7 @@ async def test_who_wants_a_leader_is_refused_without_one(
     if refused:
         with pytest.raises(StatusError) as told:
             method.handle(call, RangeRequest())
-        assert told.value is NO_LEADER
+        assert told.value.status == NO_LEADER
     else:
         method.handle(call, RangeRequest())
         assert call.ended.done()
@@ -84,7 +84,7 @@ async def test_a_stream_ends_once_there_has_been_no_leader_for_long() -> None:
     assert isinstance(method, Streaming)
     call = Call(WANTED)
     opened = method.open(call)
-    assert await call.ended is NO_LEADER
+    assert (await call.ended).status == NO_LEADER
     assert not leads
     opened.close()
     assert receiver.closed

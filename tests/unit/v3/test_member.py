@@ -47,7 +47,7 @@ async def test_large_requests_count_until_they_are_applied_whoever_has_gone() ->
     assert 300_000 < memory.held < 301_000
     with pytest.raises(StatusError) as refused:
         member.propose(LARGE, "", told.append)
-    assert refused.value is TOO_MANY_REQUESTS
+    assert refused.value.status == TOO_MANY_REQUESTS
     member.propose(PutRequest(key=b"k", value=b"small"), "", told.append)
     for done in under_way:
         done(PutResponse())

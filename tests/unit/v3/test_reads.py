@@ -126,7 +126,7 @@ async def test_answers_are_kept_up_to_a_number_and_a_size(reader: Reader) -> Non
 
 async def test_a_failed_confirmation_is_told_to_each(reader: Reader) -> None:
     reader.send(reader.calls("KV/Range", READ, 3))
-    reader.confirmations.pop()(LEADER_CHANGED)
+    reader.confirmations.pop()(LEADER_CHANGED.error())
     assert reader.wire.written.count(b"etcdserver: leader changed") == 3
 
 

@@ -32,5 +32,5 @@ async def test_a_flood_of_keepalives_without_a_leader_is_refused_not_kept(
     told: list[int | StatusError] = []
     for _ in range(7):
         asking.ask(Question(1, renew=True), told.append)
-    assert told == [TOO_MANY_REQUESTS] * 2
+    assert [error.status for error in told] == [TOO_MANY_REQUESTS] * 2
     await asking.close()

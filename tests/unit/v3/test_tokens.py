@@ -40,7 +40,7 @@ def is_valid(tokens: Tokens, access: Access, token: str = "t") -> bool:
     try:
         return tokens.caller(access, token)[0] == "u"
     except StatusError as error:
-        return error is not INVALID_TOKEN
+        return error.status != INVALID_TOKEN
 
 
 def test_a_token_ends_when_it_is_not_used_for_long() -> None:
