@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 from tests.fuzz.commands_v3 import REQUESTS
 from tests.fuzz.mutations import CUTS, Edit, edited, edits, in_pieces, mutated
 from tests.fuzz.target import Target
-from tests.unit.v3.support import Client, LocalMember, head, message
+from tests.unit.v3.support import Client, LocalMember, head, message, methods_of
 from vard_http.etcdpb.jsonpb import to_json
 from vard_http.etcdpb.messages import (
     DeleteRangeRequest,
@@ -27,7 +27,6 @@ from vard_http.etcdpb.messages import (
 )
 from vard_http.etcdpb.protobuf import Message
 from vard_http.v3 import gateway
-from vard_http.v3.services import ServiceLimits, Services
 from vard_http.wire.frames import DATA, END_STREAM, FRAME_HEAD, frame
 
 _key = st.sampled_from((b"", b"a", b"b", b"\xff"))
@@ -117,7 +116,7 @@ def check_gateway(asked: tuple[str, Message, list[Edit]]) -> None:
     body = edited(to_json(request), changes)
 
     async def ask() -> None:
-        methods = Services(LocalMember(), ServiceLimits()).methods()
+        methods = methods_of(LocalMember())
         method = methods[f"/{gateway.PATHS[path]}".encode()]
         try:
             async with asyncio.timeout(0.02):

@@ -24,7 +24,9 @@ from vard_http.v3.cluster import ClusterService
 from vard_http.v3.door import Door
 from vard_http.v3.grpc import GrpcLimits, Server
 from vard_http.v3.grpc_connection import Grpc
+from vard_http.v3.lease_service import LeaseService
 from vard_http.v3.led import guarded
+from vard_http.v3.lessor import Lessor
 from vard_http.v3.locks import Locks
 from vard_http.v3.maintenance import Maintenance
 from vard_http.v3.member import MemberHost
@@ -69,26 +71,27 @@ class V3Api:
         limits = ServiceLimits(
             txn_ops=config.max_txn_ops,
             request_bytes=size,
-            shortest_lease=-(-3 * config.election_timeout // 2000),
             progress_seconds=config.experimental_watch_progress_notify_interval / SECOND,
         )
         self._quota = config.quota_backend_bytes or QUOTA_BYTES
         """As etcd means it: less than 0 is no limit."""
         self._member = member = MemberHost(
             node,
-            Relay(node, make_context),
             size,
             self._quota if self._quota > 0 else sys.maxsize,
-            _retention(config),
             memory,
         )
         door = Door(member, tokens)
         member.hear_of_sessions(tokens)
         services = Services(member, limits, door)
+        self._lessor = Lessor(node, member, Relay(node, make_context), _retention(config))
+        shortest_ttl = -(-3 * config.election_timeout // 2000)  # 1.5 election timeouts, as in etcd
+        leases = LeaseService(member, self._lessor, door, services.propose, shortest_ttl)
         self._methods = guarded(
             {
                 **services.methods(),
-                **Locks(services).methods(),
+                **leases.methods(),
+                **Locks(services, leases.grant).methods(),
                 **Auth(services, door, passwords).methods(),
                 **ClusterService(node, door, member.members, member.header).methods(),
                 **Maintenance(node, door, member.part, member.header).methods(),
@@ -132,7 +135,7 @@ class V3Api:
     async def answer_member(self, body: bytes) -> Answer:
         """Answer another member that asks about leases."""
         try:
-            answers = await self._member.answer_another(decode_questions(body))
+            answers = await self._lessor.answer_another(decode_questions(body))
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
             return plain_error(400, b"Bad Request")
         if answers is None:
@@ -141,7 +144,8 @@ class V3Api:
 
     async def close(self) -> None:
         self._server.close()
-        await self._member.close()
+        self._member.close()
+        await self._lessor.close()
 
     async def ask(self, path: str, body: bytes, token: str) -> Answer:
         """What a method such as `kv/range` answers to a part of this process.

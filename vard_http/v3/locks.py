@@ -35,7 +35,10 @@ _NO_KEY: Final = Status(UNKNOWN, '"leader" field must be provided')
 class Locks:
     """Each call has the rights of who makes it."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(
+        self, services: Services, grant: Callable[[Call, messages.LeaseGrantRequest], None]
+    ) -> None:
+        self._grant = grant
         self._services = services
 
     def methods(self) -> calls.Methods:
@@ -124,7 +127,7 @@ class Locks:
             TxnRequest: self._services.txn,
             RangeRequest: self._services.range,
             messages.DeleteRangeRequest: self._services.delete_range,
-            messages.LeaseGrantRequest: self._services.grant,
+            messages.LeaseGrantRequest: self._grant,
         }
         try:
             return await ask(call, handles[type(request)], request)

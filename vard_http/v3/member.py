@@ -1,16 +1,10 @@
-"""The v3 API on a member of the cluster: what its services need of the replica.
-
-Only the leader knows when a lease ends. It looks twice a second, and has those revoked that have
-ended. Whoever becomes leader gives all leases their full time again, once it has applied all that
-was decided before.
-"""
+"""The v3 API on a member of the cluster: what its services need of the replica."""
 
 import asyncio
 import contextlib
 import functools
 import gc
-import random
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from vard_http.etcdpb import messages as pb
@@ -19,20 +13,17 @@ from vard_http.machine import NotYetKnown, PartCommand
 from vard_http.mvcc import commands, errors
 from vard_http.mvcc.checks import added_bytes
 from vard_http.mvcc.errors import StatusError
-from vard_http.mvcc.leases import Deadlines, Lease
-from vard_http.mvcc.retention import Retention
 from vard_http.mvcc.rows import Busy
 from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.watches import Hub
-from vard_http.node import ReplicaError, ServerReplica, outcome_of
+from vard_http.node import ReplicaError, ServerReplica
 from vard_http.raft import NOBODY
-from vard_http.v3.relay import Question, Relay
 from vard_http.v3.tokens import Signed, Tokens
 from vard_http.v3.usual import Usual, write_failure
 from vard_http.wire.crowd import Left, Memory
 
 LOOK_SECONDS: Final = 0.5
-"""How often the leader looks for leases that have ended."""
+"""How often a member checks the size of its store."""
 
 NEW_CHUNKS: Final = 32
 """So many more lists of keys make the garbage collector pass over all that there are."""
@@ -63,17 +54,13 @@ class MemberHost:
     def __init__(
         self,
         node: ServerReplica,
-        relay: Relay,
         max_request: int,
         quota: int,
-        retention: Retention | None,
         memory: Memory,
     ) -> None:
         """`max_request`: bytes of a proposal; `quota`: bytes of the store."""
-        self._relay = relay
         self._memory = memory
         self._quota = quota
-        self._retention = retention
         self._raising = False
         """Whether an alarm of this member is on its way."""
         self.part = node.v3
@@ -84,18 +71,13 @@ class MemberHost:
         self._node = node
         self._max_request = max_request
         self.usual = Usual(node, quota, min(LARGE, max_request - _ETCD_OVERHEAD))
-        self._deadlines: Deadlines | None = None
-        """On the leader only."""
-        self._led_term = 0
-        """The term in which `_deadlines` were made."""
         self._loop = asyncio.get_running_loop()
         self._working = False
         self.part.on_work = self.catch_up
         self._look()
 
-    async def close(self) -> None:
+    def close(self) -> None:
         self._timer.cancel()
-        await self._relay.close()
 
     @property
     def store(self) -> MvccStore:
@@ -204,8 +186,6 @@ class MemberHost:
         command = PartCommand(commands.KIND, body)
         if (by and self.store.access.enabled) or type(request) in commands.ABOUT_USERS:
             command = PartCommand(commands.ACCESS, commands.encode_for(user, body))
-        if isinstance(request, pb.LeaseGrantRequest):
-            self._lead()  # so that a leader counts its time from when it is granted
 
         def applied(outcome: Any) -> None:
             if left is not None:
@@ -254,67 +234,8 @@ class MemberHost:
 
         self.store.access.on_session = begun
 
-    # Leases.
-
-    def renew(self, lease: int, done: Callable[[int | StatusError], None]) -> None:
-        """Give a lease its full time; `done` gets that, in seconds, or 0 if there is none."""
-        self._ask(Question(lease, renew=True), done)
-
-    def remaining(self, lease: int, done: Callable[[int | StatusError], None]) -> None:
-        """`done` gets the seconds that a lease has left, or -1."""
-        self._ask(Question(lease, renew=False), done)
-
-    def _ask(self, question: Question, done: Callable[[int | StatusError], None]) -> None:
-        if (answers := self.answer([question])) is None:
-            self._relay.ask(question, done)
-        else:
-            done(answers[0])
-
-    def answer(self, questions: Iterable[Question]) -> list[int] | None:
-        """The seconds that each lease has; None on a member that does not lead.
-
-        0 if there was no such lease to renew, -1 if there is none that has time left.
-        """
-        deadlines = self._lead()
-        if deadlines is None:
-            return None
-        now, answers = self._now(), []
-        for lease, renew in questions:
-            found = self.store.leases.get(lease)
-            if found is None:
-                answers.append(0 if renew else -1)
-            elif renew:
-                self.store.done.renewed += 1
-                answers.append(found.ttl if deadlines.renew(found, now) else 0)
-            else:
-                answers.append(deadlines.remaining(found, now))
-        return answers
-
-    async def answer_another(self, questions: Sequence[Question]) -> list[int] | None:
-        """As `answer`, to a member that may have applied a grant before this one."""
-        answers = self.answer(questions)
-        if answers and min(answers) <= 0:
-            try:
-                await outcome_of(self.read)
-            except StatusError:
-                return None
-            return self.answer(questions)
-        return answers
-
-    def leases(self) -> Iterable[Lease]:
-        """All that this member knows of; the leader has them by when they end."""
-        deadlines, leases = self._lead(), self.store.leases
-        return leases if deadlines is None else deadlines.in_order(leases)
-
-    def new_lease(self) -> int:
-        """As in etcd, a part of the member's id, a 1 until 2039, and then chance."""
-        return (self._node.me >> 48 & 0x7FFF) << 48 | 1 << 47 | random.getrandbits(47)
-
     def _look(self) -> None:
-        """As leader, have leases revoked that have ended, and history compacted.
-
-        Any member raises the alarm when it has grown past its quota by what others were asked.
-        """
+        """Freeze new index chunks, and raise NOSPACE if the store has grown past the quota."""
         self._timer = self._loop.call_later(LOOK_SECONDS, self._look)
         if self.store.revisions.chunks >= self._chunks + NEW_CHUNKS:
             # Looking through a million keys takes 100 ms, and finds nothing.
@@ -324,36 +245,3 @@ class MemberHost:
         grown, self._size = self.store.size > self._size, self.store.size
         if grown and self._size > self._quota:
             self._raise_alarm()
-        if (deadlines := self._lead()) is None:
-            return
-        ended = deadlines.due(self._now())
-        self.store.done.expired += len(ended)
-        for lease in ended:
-            self._propose_as_leader(pb.LeaseRevokeRequest(ID=lease))
-        revisions = self.store.revisions
-        if self._retention is not None:
-            due = self._retention.due(self._node.clock.monotonic(), revisions.revision)
-            if due > max(0, revisions.compacted):
-                self._propose_as_leader(pb.CompactionRequest(revision=due))
-
-    def _propose_as_leader(self, request: Message) -> None:
-        """What has not come about is due again."""
-        with contextlib.suppress(StatusError):
-            self.propose(request, "", lambda _: None)
-
-    def _now(self) -> int:
-        """Nanoseconds for leases: no jump of the time of day may end them."""
-        return int(self._node.clock.monotonic() * 1e9)
-
-    def _lead(self) -> Deadlines | None:
-        """When leases end; None for who does not lead, or has not applied all from before it."""
-        if not self._node.has_settled:
-            return None
-        raft, leases = self._node.raft, self.store.leases
-        if self._led_term != raft.term:
-            self._led_term = raft.term
-            timeout = int(self._node.settings.election_timeout * 1e9)
-            deadlines = self._deadlines = Deadlines(leases, self._now(), timeout)
-            leases.on_grant = lambda lease: deadlines.begin(lease, self._now())
-            leases.on_end = deadlines.forget
-        return self._deadlines

@@ -1,7 +1,6 @@
-"""The services KV, Lease, Watch and Health (contract 2.3), and their streams of requests."""
+"""The services KV, Watch and Health (contract 2.3), and their streams of requests."""
 
 import asyncio
-import functools
 import random
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -36,49 +35,7 @@ class ServiceLimits(NamedTuple):
 
     txn_ops: int = checks.MAX_TXN_OPERATIONS
     request_bytes: int = 1_572_864
-    shortest_lease: int = 2
     progress_seconds: float = 600.0
-
-
-class KeepAlive:
-    """A stream of keepalives: each request is answered, in their order."""
-
-    request = pb.LeaseKeepAliveRequest
-
-    def __init__(self, member: MemberHost, door: Door, call: Call) -> None:
-        self._member = member
-        self._door = door
-        self._call = call
-        self._waiting = 0
-        self._half_closed = False
-
-    def receive(self, request: pb.LeaseKeepAliveRequest) -> None:
-        self._waiting += 1
-        renewed = functools.partial(self._renewed, request.ID)
-        self._door.admit(self._call, request, lambda: self._member.renew(request.ID, renewed))
-
-    def _renewed(self, lease: int, seconds: int | StatusError) -> None:
-        if isinstance(seconds, StatusError):
-            self._call.end(seconds)
-            return
-        header = self._member.header()
-        self._call.send(pb.LeaseKeepAliveResponse(header=header, ID=lease, TTL=seconds))
-        self._waiting -= 1
-        self._end_if_done()
-
-    def half_close(self) -> None:
-        self._half_closed = True
-        self._end_if_done()
-
-    def _end_if_done(self) -> None:
-        if self._half_closed and not self._waiting:
-            self._call.end()
-
-    def resume(self) -> None:
-        """Keepalives are sent however slowly they are read: each answers a request."""
-
-    def close(self) -> None:
-        """Nothing is kept for a stream."""
 
 
 class WatchCall:
@@ -147,18 +104,13 @@ class Services:
         self._door = door or Door(member)
 
     def methods(self) -> Methods:
-        kv, lease = "etcdserverpb.KV", "etcdserverpb.Lease"
+        kv = "etcdserverpb.KV"
         named: dict[str, Method] = {
             f"{kv}/Range": Unary(pb.RangeRequest, self.range),
             f"{kv}/Put": Unary(pb.PutRequest, self.put),
             f"{kv}/DeleteRange": Unary(pb.DeleteRangeRequest, self.delete_range),
             f"{kv}/Txn": Unary(pb.TxnRequest, self.txn),
             f"{kv}/Compact": Unary(pb.CompactionRequest, self.propose),
-            f"{lease}/LeaseGrant": Unary(pb.LeaseGrantRequest, self.grant),
-            f"{lease}/LeaseRevoke": Unary(pb.LeaseRevokeRequest, self.propose),
-            f"{lease}/LeaseTimeToLive": Unary(pb.LeaseTimeToLiveRequest, self.time_to_live),
-            f"{lease}/LeaseLeases": Unary(pb.LeaseLeasesRequest, self.leases),
-            f"{lease}/LeaseKeepAlive": Streaming(partial(KeepAlive, self._member, self._door)),
             "etcdserverpb.Watch/Watch": Streaming(self.watch),
             "etcdserverpb.Cluster/MemberList": Unary(pb.MemberListRequest, self.members),
             "etcdserverpb.Maintenance/Alarm": Unary(pb.AlarmRequest, self.alarm),
@@ -209,37 +161,6 @@ class Services:
 
     def watch(self, call: Call) -> WatchCall:
         return WatchCall(self._member, self._limits, self._door, call)
-
-    # Leases.
-
-    def grant(self, call: Call, request: pb.LeaseGrantRequest) -> None:
-        self._member.check_space(request)
-        request.ID = request.ID or self._member.new_lease()
-        request.TTL = max(request.TTL, self._limits.shortest_lease)
-        self.propose(call, request)
-
-    def time_to_live(self, call: Call, request: pb.LeaseTimeToLiveRequest) -> None:
-        def done(seconds: int | StatusError) -> None:
-            if isinstance(seconds, StatusError):
-                call.end(seconds)
-                return
-            response = pb.LeaseTimeToLiveResponse(
-                header=self._member.header(), ID=request.ID, TTL=-1
-            )
-            lease = self._member.store.leases.get(request.ID)
-            if lease is not None and seconds >= 0:
-                response.TTL, response.grantedTTL = seconds, lease.ttl
-                response.keys = sorted(lease.keys) if request.keys else ()
-            call.answer(response)
-
-        self._door.admit(call, request, lambda: self._member.remaining(request.ID, done))
-
-    def leases(self, call: Call, request: pb.LeaseLeasesRequest) -> None:
-        def answer() -> None:
-            leases = [pb.LeaseStatus(ID=lease.id) for lease in self._member.leases()]
-            call.answer(pb.LeaseLeasesResponse(header=self._member.header(), leases=leases))
-
-        self._door.admit(call, request, answer)
 
     # The member.
 

@@ -21,6 +21,7 @@ from vard_http.raft import AnyMessage, Configuration, Entry, HardState
 from vard_http.storage import Identity, StorageFailed
 from vard_http.transport import HandshakeRefused
 from vard_http.transport.outbound import GONE
+from vard_http.v3.lessor import Lessor
 from vard_http.v3.member import MemberHost
 from vard_http.v3.relay import Relay
 from vard_http.vard.requests import Requests
@@ -170,7 +171,8 @@ class Process:
         self.node = node
         self.requests = Requests(node)
         if world.profile.v3:
-            self.v3 = MemberHost(node, cast(Relay, None), 1 << 20, 1 << 30, None, Memory())
+            self.v3 = MemberHost(node, 1 << 20, 1 << 30, Memory())
+            self.lessor = Lessor(node, self.v3, cast(Relay, None), None)
         world.started(self, node)
         node.finished.add_done_callback(self._finished)
         node.start()

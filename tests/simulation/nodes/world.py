@@ -19,7 +19,8 @@ from tests.simulation.nodes.loop import SECOND, LocalClock
 from tests.simulation.nodes.nemesis import FAST, MILLISECOND, Nemesis
 from tests.simulation.nodes.oracle import Reference, digest_of_v2
 from tests.simulation.nodes.profiles import Profile
-from tests.simulation.nodes.v3 import Lease, RevisionWatcher, Tenant, V3Clients
+from tests.simulation.nodes.tenants import Lease, Tenant
+from tests.simulation.nodes.v3 import RevisionWatcher, V3Clients
 from tests.simulation.nodes.watchers import WatchingClient
 from tests.simulation.nodes.wire import Frame
 from tests.simulation.promises import Stored, require

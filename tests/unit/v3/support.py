@@ -17,8 +17,12 @@ from vard_http.mvcc.leases import Lease
 from vard_http.mvcc.part import V3
 from vard_http.mvcc.rows import Busy
 from vard_http.node import ServerReplica
+from vard_http.v3.calls import Methods
+from vard_http.v3.door import Door
 from vard_http.v3.grpc import GrpcLimits, Server
 from vard_http.v3.grpc_connection import Grpc
+from vard_http.v3.lease_service import LeaseService
+from vard_http.v3.lessor import Lessor
 from vard_http.v3.member import MemberHost
 from vard_http.v3.relay import Relay
 from vard_http.v3.services import ServiceLimits, Services
@@ -78,12 +82,6 @@ class LocalMember(MemberHost):
     def when_free(self, again: Callable[[None], None]) -> None:
         self._loop.call_soon(again, None)
 
-    def renew(self, lease: int, done: Callable[[int | StatusError], None]) -> None:
-        done(0)
-
-    def remaining(self, lease: int, done: Callable[[int | StatusError], None]) -> None:
-        done(-1)
-
     def catch_up(self) -> None:
         self._loop.call_soon(self._work)
 
@@ -95,11 +93,38 @@ class LocalMember(MemberHost):
         if more:
             self.catch_up()
 
+
+class LocalLessor(Lessor):
+    """A lessor without deadlines: it finds no lease to renew."""
+
+    def __init__(self, member: MemberHost) -> None:
+        self._member = member
+
+    def lead(self) -> None:
+        return None
+
+    def renew(self, lease: int, done: Callable[[int | StatusError], None]) -> None:
+        done(0)
+
+    def remaining(self, lease: int, done: Callable[[int | StatusError], None]) -> None:
+        done(-1)
+
     def leases(self) -> Iterable[Lease]:
-        return self.store.leases
+        return self._member.store.leases
 
     def new_lease(self) -> int:
         return 1
+
+
+def lease_service(member: MemberHost, lessor: Lessor | None = None) -> LeaseService:
+    propose = Services(member, ServiceLimits()).propose
+    return LeaseService(member, lessor or LocalLessor(member), Door(member), propose, 2)
+
+
+def methods_of(member: MemberHost, lessor: Lessor | None = None) -> Methods:
+    """The methods of the services KV, Watch and Lease."""
+    leases = lease_service(member, lessor)
+    return {**Services(member, ServiceLimits()).methods(), **leases.methods()}
 
 
 class NoShortWay:
@@ -116,12 +141,14 @@ class NoShortWay:
 async def server_of(node: ServerReplica) -> AsyncIterator[Server]:
     """The same services on a member with a log."""
     relay = Relay(node, ssl.create_default_context)
-    member = MemberHost(node, relay, 1 << 20, 1 << 30, None, Memory())
-    server = Server(Services(member, ServiceLimits()).methods(), GrpcLimits(), member.usual)
+    member = MemberHost(node, 1 << 20, 1 << 30, Memory())
+    lessor = Lessor(node, member, relay, None)
+    server = Server(methods_of(member, lessor), GrpcLimits(), member.usual)
     server.quick = member.usual.methods()
     yield server
     server.close()
-    await member.close()
+    member.close()
+    await lessor.close()
 
 
 class Wire(asyncio.Transport):
@@ -162,7 +189,7 @@ class Client:
     ) -> None:
         self.member = member or LocalMember()
         self.server = server or Server(
-            Services(self.member, ServiceLimits()).methods(), GrpcLimits(), NoShortWay(self.member)
+            methods_of(self.member), GrpcLimits(), NoShortWay(self.member)
         )
         self.crowd = Crowd(memory=Memory(held))
         self.wire = Wire()

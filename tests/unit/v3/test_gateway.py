@@ -6,16 +6,15 @@ import asyncio
 
 import pytest
 
-from tests.unit.v3.support import LocalMember
+from tests.unit.v3.support import LocalMember, methods_of
 from vard_http.v3.calls import Streaming
 from vard_http.v3.gateway import carry_out
-from vard_http.v3.services import ServiceLimits, Services
 from vard_http.wire.answers import Answer
 
 
 async def _keep_alive(body: bytes) -> tuple[Answer, int]:
     """The reply, and how many lines it has."""
-    methods = Services(LocalMember(), ServiceLimits()).methods()
+    methods = methods_of(LocalMember())
     method = methods[b"/etcdserverpb.Lease/LeaseKeepAlive"]
     assert isinstance(method, Streaming)
     reply = await carry_out(method, {}, body, "")

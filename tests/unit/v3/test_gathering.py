@@ -14,7 +14,6 @@ from vard_http.mvcc.commands import ACCESS, KIND
 from vard_http.mvcc.errors import NOT_CAPABLE
 from vard_http.node import ServerReplica
 from vard_http.v3.member import MemberHost
-from vard_http.v3.relay import Relay
 from vard_http.wire.crowd import Memory
 
 
@@ -31,7 +30,7 @@ async def test_puts_that_come_before_a_turn(all_know: bool, entries: int) -> Non
     async with running_node() as node:
         if not all_know:
             forget_puts(node)
-        host = MemberHost(node, cast(Relay, None), 1 << 20, 1 << 30, None, Memory(1 << 30))
+        host = MemberHost(node, 1 << 20, 1 << 30, Memory(1 << 30))
         before, told = node.applied, list[object]()
         for number in range(5):
             host.propose(PutRequest(key=b"%d" % number, value=b"v"), "me", told.append)
@@ -44,7 +43,7 @@ async def test_puts_that_come_before_a_turn(all_know: bool, entries: int) -> Non
 
 async def test_an_older_member_that_comes_before_the_turn_stops_nobody() -> None:
     async with running_node() as node:
-        host = MemberHost(node, cast(Relay, None), 1 << 20, 1 << 30, None, Memory(1 << 30))
+        host = MemberHost(node, 1 << 20, 1 << 30, Memory(1 << 30))
         told = list[object]()
         host.propose(PutRequest(key=b"k", value=b"v"), "me", told.append)
         forget_puts(node)

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.unit.v3.support import LocalMember
+from tests.unit.v3.support import LocalMember, lease_service
 from vard_http.etcdpb import administration as pb
 from vard_http.etcdpb.messages import LeaseGrantRequest, LeaseRevokeRequest, RangeRequest
 from vard_http.mvcc.errors import StatusError
@@ -20,15 +20,17 @@ class Clients:
     """Leases 1 to 3 on a member of their own."""
 
     def __init__(self) -> None:
-        self.services = Services(LocalMember(), ServiceLimits())
-        self.locks = Locks(self.services)
+        member = LocalMember()
+        self.services = Services(member, ServiceLimits())
+        self.grant = lease_service(member).grant
+        self.locks = Locks(self.services, self.grant)
         self.call = Single({}, "me")
 
     @classmethod
     async def begin(cls) -> Clients:
         clients = cls()
         for lease in (1, 2, 3):
-            await ask(clients.call, clients.services.grant, LeaseGrantRequest(ID=lease, TTL=60))
+            await ask(clients.call, clients.grant, LeaseGrantRequest(ID=lease, TTL=60))
         return clients
 
     def lock(self, lease: int) -> asyncio.Task[pb.LockResponse]:

@@ -17,6 +17,7 @@ from vard_http.mvcc.keys import CHUNK
 from vard_http.mvcc.part import V3
 from vard_http.node import ServerReplica
 from vard_http.raft import NOBODY
+from vard_http.v3.lessor import Lessor
 from vard_http.v3.member import NEW_CHUNKS, MemberHost
 from vard_http.v3.relay import Question, Relay
 from vard_http.wire.crowd import Memory
@@ -38,9 +39,7 @@ async def test_large_requests_count_until_they_are_applied_whoever_has_gone() ->
         propose=lambda _, done: under_way.append(done),
     )
     memory = Memory(limit=500_000)
-    member = MemberHost(
-        cast(ServerReplica, node), cast(Relay, None), 1 << 20, 1 << 30, None, memory
-    )
+    member = MemberHost(cast(ServerReplica, node), 1 << 20, 1 << 30, memory)
     told: list[object] = []
     for _ in range(3):
         member.propose(LARGE, "", told.append)
@@ -76,10 +75,10 @@ async def test_a_lease_that_the_leader_has_yet_to_apply_is_no_unknown_one() -> N
         metrics=SimpleNamespace(leader_changes=1),
         read=catch_up,
     )
-    member = MemberHost(
-        cast(ServerReplica, node), cast(Relay, None), 1 << 20, 1 << 30, None, Memory(limit=1)
-    )
-    assert await member.answer_another([Question(7, renew=True)]) == [60]
+    member = MemberHost(cast(ServerReplica, node), 1 << 20, 1 << 30, Memory(limit=1))
+    lessor = Lessor(cast(ServerReplica, node), member, cast(Relay, None), None)
+    assert await lessor.answer_another([Question(7, renew=True)]) == [60]
+    lessor._timer.cancel()
     member._timer.cancel()
 
 
@@ -94,9 +93,7 @@ async def test_the_garbage_collector_passes_over_the_index_as_it_grows() -> None
         has_settled=False,
         raft=SimpleNamespace(state=None),
     )
-    member = MemberHost(
-        cast(ServerReplica, node), cast(Relay, None), 1 << 20, 1 << 30, None, Memory(limit=1)
-    )
+    member = MemberHost(cast(ServerReplica, node), 1 << 20, 1 << 30, Memory(limit=1))
     for number in range(NEW_CHUNKS * CHUNK):
         part.store.revisions.put(b"%d" % number, b"", 0)
     chunks = part.store.revisions._index._chunks
