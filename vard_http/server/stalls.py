@@ -77,7 +77,11 @@ class Stalls:
 
 def _place_of(frame: FrameType | None) -> str:
     """The innermost line of this program that the loop runs, as `module:line function`, or ""."""
-    while frame is not None and (module := frame.f_globals["__name__"]) != "asyncio.runners":
+    while frame is not None:
+        # Generated code, such as a protobuf encoder, has no module; its caller is reported.
+        module = frame.f_globals.get("__name__", "")
+        if module == "asyncio.runners":
+            break
         if module.startswith("vard_http."):
             return f"{module}:{frame.f_lineno} {frame.f_code.co_qualname}"
         frame = frame.f_back

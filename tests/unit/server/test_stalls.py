@@ -58,3 +58,20 @@ def test_a_process_that_did_not_run_is_not_blamed_on_our_code() -> None:
 
     asyncio.run(run())
     assert stalls.longest_at == NO_CODE
+
+
+def test_a_stall_in_generated_code_is_blamed_on_its_caller() -> None:
+    stalls = Stalls()
+    generated = FunctionType(stand_still.__code__, {"time": time, "HOUR": HOUR})
+    caller = {"__name__": "vard_http.example", "generated": generated}
+    exec("def encode(*arguments): generated(*arguments)", caller)
+
+    async def run() -> None:
+        watching = asyncio.ensure_future(stalls.watch())
+        await asyncio.sleep(0)
+        caller["encode"](stalls, time.monotonic() + 10)
+        await noted(stalls)
+        watching.cancel()
+
+    asyncio.run(run())
+    assert stalls.longest_at == "vard_http.example:1 encode"
