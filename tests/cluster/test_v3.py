@@ -125,3 +125,14 @@ def test_a_backup_holds_keys_with_their_history_and_leases(tmp_path: Path) -> No
             held = ask(server, "lease/timetolive", ID="9", keys=True)
             assert held["keys"] == [encoded("a")]
             assert put(server, "b", "1") == first + 2
+
+
+def test_nested_transactions_as_json_are_answered_or_refused_with_400() -> None:
+    with running_cluster("vard", 1, ["--max-txn-ops=1000"]) as cluster:
+        for levels, status in ((127, 200), (148, 200), (149, 400), (200, 400), (5000, 400)):
+            put = b'{"success":[{"request_put":{"key":"YQ==","prev_kv":true}}]}'
+            body = b'{"success":[{"request_txn":' * levels + put + b"}]}" * levels
+            with cluster.servers[0].connect() as connection:
+                response = connection.request("POST", "/v3/kv/txn", None, body)
+            assert response.status == status, levels
+            assert response.body.count(b"response_txn") == (levels if status == 200 else 0)

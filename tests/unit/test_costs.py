@@ -6,6 +6,7 @@ import contextlib
 import gc
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import pytest
@@ -15,7 +16,10 @@ from vard_http.api.keys import parse, understand
 from vard_http.api.routes import find_endpoint, redirect
 from vard_http.api.urls import Form, UrlError, check_media_type, clean, split_target, without_port
 from vard_http.auth import read_basic, read_role, read_user_change
+from vard_http.etcdpb.administration import AuthRoleGrantPermissionRequest
 from vard_http.etcdpb.jsonpb import read_value
+from vard_http.etcdpb.messages import PutResponse
+from vard_http.etcdpb.protobuf import decode
 from vard_http.gojson import GoJsonError, read_peer_urls
 from vard_http.store import Event, Store, StoreError
 from vard_http.transport.handshake import HandshakeRefused
@@ -118,6 +122,20 @@ PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]]
     "brackets for peer URLs": (read_peer_urls, b"", b"[", b""),
     "escapes in JSON": (read_peer_urls, b'"', b"\\n", b'"'),
     "a broken text for v3": (lambda text: read_value(text.decode()), b"[", b"1,", b"x"),
+    # Field 2, `perm`, holding field 2, `key`.
+    "a protobuf message in many parts": (
+        partial(decode, AuthRoleGrantPermissionRequest),
+        b"",
+        b"\x12\x03\x12\x01k",
+        b"",
+    ),
+    # Field 2, `prev_kv`, which stays encoded, holding field 1, `key`.
+    "an encoded message in many parts": (
+        partial(decode, PutResponse),
+        b"",
+        b"\x12\x03\x0a\x01k",
+        b"",
+    ),
     "brackets for a log level": (read_level, b"", b"[", b""),
     "digits for a log level": (read_level, b"", b"1", b""),
     "a peer's handshake": (parse_handshake, b"GET / HTTP/1.1\r\n", b"a: b\r\n", b"\r\n"),

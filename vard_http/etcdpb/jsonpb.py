@@ -14,7 +14,16 @@ from binascii import a2b_base64
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NoReturn, TypeVar
 
-from vard_http.etcdpb.protobuf import UINT32, Encoded, Field, Message, decode, fields, is_message
+from vard_http.etcdpb.protobuf import (
+    MAX_DEPTH,
+    UINT32,
+    Encoded,
+    Field,
+    Message,
+    decode,
+    fields,
+    is_message,
+)
 from vard_http.gojson import GoJsonError, in_gos_words, mismatch, whole_value
 from vard_http.govalues import quote
 from vard_http.store import json_string
@@ -69,8 +78,14 @@ def read_value(text: str, start: int = 0) -> tuple[object, int]:
 M = TypeVar("M", bound=Message)
 
 
-def from_json(message: type[M], value: object) -> M:
-    """The message that a JSON value says; null is the default one. Raises GoJsonError."""
+def from_json(message: type[M], value: object, depth: int = MAX_DEPTH) -> M:
+    """The message that a JSON value says; null is the default one. Raises GoJsonError.
+
+    Other members decode a request from its protobuf form in the log, and must get the same one.
+    So the limit of `depth` is the decoder's, and a oneof keeps only its last member.
+    """
+    if not depth:
+        raise GoJsonError("exceeded max depth")
     if value is None:
         return message()
     if not isinstance(value, dict):
@@ -83,10 +98,12 @@ def from_json(message: type[M], value: object) -> M:
         field, one = known[place >> 1], given[place]
         if field.name in values:
             continue
+        if field.name in message.ONEOF:
+            values = {name: kept for name, kept in values.items() if name not in message.ONEOF}
         if not field.repeated:
-            values[field.name] = _read(field.kind, message, one)
+            values[field.name] = _read(field.kind, message, one, depth)
         elif isinstance(one, list):
-            values[field.name] = [_read(field.kind, message, each) for each in one]
+            values[field.name] = [_read(field.kind, message, each, depth) for each in one]
         else:
             raise _mismatch(one, "[]json.RawMessage")
     return message(**values)
@@ -103,10 +120,10 @@ def _places(message: type[Message]) -> tuple[Sequence[Field], dict[str, int]]:
     return known, places
 
 
-def _read(kind: Any, message: type[Message], value: object) -> Any:
+def _read(kind: Any, message: type[Message], value: object, depth: int) -> Any:
     """One value of a field that `message` has."""
     if is_message(kind):
-        return from_json(kind, value)
+        return from_json(kind, value, depth - 1)
     if value is None:
         return b"" if kind is bytes else "" if kind is str else 0
     if type(value) is str and not value.isascii():

@@ -9,7 +9,9 @@ The number is the field's. An int is an int64 unless the annotation also has UIN
 enum, whose unknown numbers pass. A field of type `Member | None` tells absent from empty. Bytes
 with `Encoded(Member)` hold a message as it travels: what is stored encoded is sent as it is.
 
-A class with a oneof names its members in `ONEOF`; the last one that arrives counts.
+An embedded message that arrives in several parts is merged. A class with a oneof names its members
+in `ONEOF`; the last one that arrives replaces all before it. That includes earlier parts of the
+same member, as in etcd, although the protobuf specification merges those.
 
 Decoding is linear in the size of the input. Its errors have the texts of the code that etcd
 generates, since clients see them.
@@ -176,16 +178,24 @@ class _Room:
 
 
 def _decode(
-    message: type[M], data: bytes, position: int, end: int, depth: int, room: _Room | None
+    message: type[M],
+    data: bytes,
+    position: int,
+    end: int,
+    depth: int,
+    room: _Room | None,
+    earlier: M | None = None,
 ) -> M:
     """The message in data[position:end], with at most `depth` of them within each other.
 
-    An IndexError means that `data` ended too early.
+    It is merged with `earlier`, whose lists it takes over. An IndexError means that `data` ended
+    too early.
     """
     if not depth:
         raise DecodeError("proto: too many messages within each other")
     readers = _readers(message)
-    values: dict[str, Any] = {}
+    values: dict[str, Any] = {} if earlier is None else _values_of(earlier)
+    encoded_parts: dict[str, list[bytes]] | None = None
     while position < end:
         if room is not None:
             room.take()
@@ -197,7 +207,7 @@ def _decode(
         if reader is None:
             position = _other_field(message, tag, data, position, values)
             continue
-        name, read, repeated, others = reader
+        name, read, repeated, others, merges = reader
         if others and values:
             for other in others:
                 values.pop(other, None)
@@ -214,7 +224,15 @@ def _decode(
         if stop > end:
             raise DecodeError("unexpected EOF")
         value: Any
-        if read is bytes:
+        if merges and name in values:
+            value = values[name]
+            if read is bytes:
+                # They are joined once, at the end: appending to bytes would be quadratic.
+                encoded_parts = encoded_parts or {}
+                encoded_parts.setdefault(name, [value]).append(data[position:stop])
+            else:
+                value = read(data, position, stop, depth - 1, room, value)
+        elif read is bytes:
             value = data[position:stop]
         else:
             value = read(data, position, stop, depth - 1, room)
@@ -227,13 +245,21 @@ def _decode(
             values.setdefault(name, []).append(value)
     if position > end:
         raise DecodeError("unexpected EOF")
+    if encoded_parts:
+        values |= {name: b"".join(parts) for name, parts in encoded_parts.items()}
     return message(**values)
 
 
+def _values_of(message: Message) -> dict[str, Any]:
+    """The fields of a decoded message, without absent messages and empty repeated fields."""
+    values = msgspec.structs.asdict(message)
+    return {name: value for name, value in values.items() if value is not None and value != ()}
+
+
 @functools.cache
-def _readers(message: type[Message]) -> dict[int, tuple[str, Any, bool, Collection[str]]]:
-    """By a field's usual tag: its name, how its value is read, whether there may be many, and
-    which fields it takes the place of.
+def _readers(message: type[Message]) -> dict[int, tuple[str, Any, bool, Collection[str], bool]]:
+    """By a field's usual tag: its name, how its value is read, whether there may be many, which
+    fields it takes the place of, and whether a second value is merged with the first.
 
     A number is read by its kind, bytes as they are, all else by a function of the data, where the
     value begins and ends, how deep it may go, and the room that is left for more.
@@ -241,10 +267,14 @@ def _readers(message: type[Message]) -> dict[int, tuple[str, Any, bool, Collecti
     oneof = message.ONEOF
     return {
         field.number << 3 | field.wire_type: (
-            field.name, _reader(field), field.repeated, oneof if field.name in oneof else ()
+            field.name,
+            _reader(field),
+            field.repeated,
+            oneof if field.name in oneof else (),
+            not field.repeated and (is_message(field.kind) or isinstance(field.kind, Encoded)),
         )
         for field in fields(message)
-    }  # fmt: skip
+    }
 
 
 def _reader(field: Field) -> Any:

@@ -8,8 +8,8 @@ from __future__ import annotations
 import pytest
 
 from vard_http.etcdpb.jsonpb import from_json, read_value
-from vard_http.etcdpb.messages import Compare, RangeRequest
-from vard_http.etcdpb.protobuf import Message
+from vard_http.etcdpb.messages import Compare, RangeRequest, RequestOp, TxnRequest
+from vard_http.etcdpb.protobuf import MAX_DEPTH, Message, decode, encode
 from vard_http.gojson import GoJsonError
 
 
@@ -40,3 +40,29 @@ def test_what_is_refused(kind: type[Message], text: str, reason: str) -> None:
 def test_half_a_character_is_refused_as_a_number() -> None:
     with pytest.raises(GoJsonError, match="invalid character"):
         read(RangeRequest, r'{"limit": "\ud800"}')
+
+
+def nested_txn(levels: int) -> str:
+    return '{"success":[{"request_txn":' * levels + "{}" + "}]}" * levels
+
+
+@pytest.mark.parametrize("levels", [MAX_DEPTH // 2, 200, 300, 5000])
+def test_a_request_that_is_nested_too_deeply_is_refused(levels: int) -> None:
+    with pytest.raises(GoJsonError, match="exceeded max depth"):
+        read(TxnRequest, nested_txn(levels))
+
+
+@pytest.mark.parametrize(
+    ("kind", "text"),
+    [
+        (TxnRequest, nested_txn(MAX_DEPTH // 2 - 1)),
+        (RequestOp, '{"request_put": {"key": "YQ=="}, "request_range": {"key": "YQ=="}}'),
+        (Compare, '{"version": 1, "lease": 2}'),
+    ],
+    ids=["deepest", "two operations", "two targets"],
+)
+def test_a_request_means_the_same_to_members_that_read_it_from_the_log(
+    kind: type[Message], text: str
+) -> None:
+    request = read(kind, text)
+    assert encode(decode(kind, encode(request))) == encode(request)

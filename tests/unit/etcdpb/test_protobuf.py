@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from vard_http.etcdpb import messages
-from vard_http.etcdpb.messages import Compare, PutRequest, TxnRequest, WatchCreateRequest
+from vard_http.etcdpb import administration, messages
+from vard_http.etcdpb.messages import Compare, PutRequest, RequestOp, TxnRequest, WatchCreateRequest
 from vard_http.etcdpb.protobuf import (
     UINT32,
     UINT64,
@@ -27,7 +27,7 @@ from vard_http.etcdpb.protobuf import (
 
 ALL = [
     kind
-    for kind in vars(messages).values()
+    for kind in (vars(messages) | vars(administration)).values()
     if isinstance(kind, type) and issubclass(kind, Message) and kind is not Message
 ]
 _TYPES = descriptor_pb2.FieldDescriptorProto
@@ -170,3 +170,21 @@ def test_messages_within_each_other_end_somewhere() -> None:
         txn = b"\x12" + varint(len(operation)) + operation
     with pytest.raises(DecodeError, match="too many messages"):
         decode(TxnRequest, txn)
+
+
+@pytest.mark.parametrize(
+    "kind", [kind for kind in ALL if not kind.ONEOF], ids=lambda kind: kind.__name__
+)
+def test_a_message_in_several_parts_is_merged_as_protobuf_does(kind: type[Message]) -> None:
+    chance = random.Random(kind.__name__)
+    for _ in range(30):
+        data = b"".join(encode(some(kind, chance)) for _ in range(3))
+        ours = encode(decode(kind, data))
+        judge = JUDGES[kind.__name__]
+        assert judge.FromString(ours) == judge.FromString(data)
+
+
+def test_a_repeated_member_of_a_oneof_is_replaced_as_in_etcd() -> None:
+    """The protobuf package merges it; etcd 3.4.23 answers this with "key is not provided"."""
+    parts = [RequestOp(request_put=put) for put in (PutRequest(key=b"k"), PutRequest(value=b"v"))]
+    assert decode(RequestOp, b"".join(map(encode, parts))) == parts[1]
