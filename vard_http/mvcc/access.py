@@ -9,8 +9,9 @@ They are kept as facts beside the store's rows, in etcd's own form:
 """
 
 import struct
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import Any, Final
 
@@ -20,6 +21,7 @@ from vard_http.etcdpb.protobuf import Message, decode, encode
 from vard_http.mvcc import errors
 from vard_http.mvcc.leases import Leases
 from vard_http.mvcc.permissions import Rights, needs
+from vard_http.mvcc.rows import Fact
 
 ROOT: Final = "root"
 """The user who must exist, and the role that may do everything."""
@@ -38,7 +40,7 @@ class Access:
     `on_session` gets the user and the token of everybody who logs in.
     """
 
-    def __init__(self, keep: Callable[[str, bytes | None], None]) -> None:
+    def __init__(self, keep: Callable[[str, Fact], None]) -> None:
         """`keep` keeps a fact."""
         self.enabled = False
         self.revision = 1
@@ -49,6 +51,7 @@ class Access:
         self.on_session: Callable[[str, str], None] = lambda _user, _token: None
         self._keep = keep
         self._rights: dict[str, Rights] = {}
+        """A cache by user; each change updates or drops the entries that it affects."""
 
     def load(self, facts: Mapping[str, bytes]) -> None:
         if _STATE in facts:
@@ -119,18 +122,30 @@ class Access:
 
     def _changed(self) -> None:
         self.revision += 1
-        self._rights.clear()
         self._keep(_STATE, self._state())
 
     def _set_user(self, user: pb.User) -> None:
         self.users[user.name] = user
-        self._keep(_fact(_USER, user.name), encode(user))
+        self._keep_user(user)
         self._changed()
+
+    def _keep_user(self, user: pb.User) -> None:
+        self._rights.pop(user.name, None)
+        self._keep(_fact(_USER, user.name), partial(encode, user))
 
     def _set_role(self, role: pb.Role) -> None:
         self.roles[role.name] = role
-        self._keep(_fact(_ROLE, role.name), encode(role))
+        # It is encoded when facts are written; doing so for each grant would be quadratic.
+        self._keep(_fact(_ROLE, role.name), partial(encode, role))
         self._changed()
+
+    def _cached_holders(self, role: pb.Role) -> list[str]:
+        """The users who have `role` and whose rights are cached."""
+        return [name for name in self._rights if role.name in self.users[name].roles]
+
+    def _drop_cached_rights(self, role: pb.Role) -> None:
+        for name in self._cached_holders(role):
+            del self._rights[name]
 
     def _user(self, name: str) -> pb.User:
         if name not in self.users:
@@ -182,6 +197,7 @@ class Access:
     def delete_user(self, request: pb.AuthUserDeleteRequest) -> None:
         self._guard_root(request.name)
         del self.users[self._user(request.name).name]
+        self._rights.pop(request.name, None)
         self._keep(_fact(_USER, request.name), None)
         self._changed()
 
@@ -225,7 +241,7 @@ class Access:
         for user in self.users.values():
             if request.role in user.roles:
                 user.roles = [role for role in user.roles if role != request.role]
-                self._keep(_fact(_USER, user.name), encode(user))
+                self._keep_user(user)
         self._changed()
 
     def grant_permission(self, request: pb.AuthRoleGrantPermissionRequest) -> None:
@@ -234,22 +250,28 @@ class Access:
             raise errors.NO_PERMISSION_GIVEN.error()
         # As etcd: a range that has a permission gets another one beside it, unless that is the
         # first of its key. Only revoking it takes both.
-        held = list(role.keyPermission)
+        held = _permissions_of(role)
         at = bisect_left(held, new.key, key=_key)
         if at < len(held) and (held[at].key, held[at].range_end) == (new.key, new.range_end):
+            if held[at].permType != new.permType:
+                self._drop_cached_rights(role)
             held[at] = new
         else:
-            held = sorted((*held, new), key=_key)
-        role.keyPermission = held
+            insort(held, new, key=_key)
+            for name in self._cached_holders(role):
+                self._rights[name].add(new)
         self._set_role(role)
 
     def revoke_permission(self, request: pb.AuthRoleRevokePermissionRequest) -> None:
         role = self._role(request.role)
-        revoked = (request.key, request.range_end)
-        others = [one for one in role.keyPermission if (one.key, one.range_end) != revoked]
-        if len(others) == len(role.keyPermission):
+        held = _permissions_of(role)
+        first = bisect_left(held, request.key, key=_key)
+        stop = bisect_right(held, request.key, key=_key)
+        others = [one for one in held[first:stop] if one.range_end != request.range_end]
+        if len(others) == stop - first:
             raise errors.PERMISSION_NOT_GRANTED.error()
-        role.keyPermission = others
+        held[first:stop] = others
+        self._drop_cached_rights(role)
         self._set_role(role)
 
     # Questions.
@@ -258,13 +280,20 @@ class Access:
         return pb.AuthUserGetResponse(roles=self._user(request.name).roles)
 
     def show_role(self, request: pb.AuthRoleGetRequest) -> pb.AuthRoleGetResponse:
-        return pb.AuthRoleGetResponse(perm=self._role(request.role).keyPermission)
+        return pb.AuthRoleGetResponse(perm=list(self._role(request.role).keyPermission))
 
     def list_users(self, _: pb.AuthUserListRequest) -> pb.AuthUserListResponse:
         return pb.AuthUserListResponse(users=sorted(self.users))
 
     def list_roles(self, _: pb.AuthRoleListRequest) -> pb.AuthRoleListResponse:
         return pb.AuthRoleListResponse(roles=sorted(self.roles))
+
+
+def _permissions_of(role: pb.Role) -> list[pb.Permission]:
+    """The role's own list, sorted by key, to be changed in place."""
+    if not isinstance(role.keyPermission, list):
+        role.keyPermission = list(role.keyPermission)
+    return role.keyPermission
 
 
 def _fact(kind: str, name: str) -> str:

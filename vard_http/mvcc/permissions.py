@@ -4,8 +4,8 @@ Decided here for every request alike, on the member that is asked and again when
 a member that has not heard of a change yet lets nobody do what is forbidden by then.
 """
 
-from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from bisect import bisect_left, bisect_right
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from vard_http.etcdpb import administration as pb
@@ -36,13 +36,20 @@ class Need(NamedTuple):
     range_end: bytes = b""
 
 
-def needs(request: Message, leases: Leases) -> Iterator[Need] | None:
+class LeaseNeed(NamedTuple):
+    """The keys of a lease, at least one, which must all be allowed to be written, or read."""
+
+    write: bool
+    keys: Collection[bytes]
+
+
+def needs(request: Message, leases: Leases) -> Iterator[Need | LeaseNeed] | None:
     """What a request takes; None for what is for role root only.
 
     In a transaction that of every comparison and operation, whichever are carried out.
     """
     if isinstance(request, _KV):
-        return _of_keys(request, leases)
+        return _of_keys(request, leases, set())
     match request:
         case messages.WatchCreateRequest():
             return iter((Need(False, request.key or b"\0", request.range_end),))
@@ -55,13 +62,16 @@ def needs(request: Message, leases: Leases) -> Iterator[Need] | None:
     return iter(()) if isinstance(request, ANYBODY) else None
 
 
-def _of_lease(lease: int, leases: Leases, *, write: bool) -> Iterator[Need]:
+def _of_lease(lease: int, leases: Leases, *, write: bool) -> Iterator[LeaseNeed]:
     found = leases.get(lease)
-    return iter(()) if found is None else (Need(write, key) for key in found.keys)
+    if found is not None and found.keys:
+        yield LeaseNeed(write, found.keys)
 
 
-def _of_keys(request: Message | None, leases: Leases) -> Iterator[Need]:
-    """Of an operation of a transaction, too."""
+def _of_keys(
+    request: Message | None, leases: Leases, seen_leases: set[int]
+) -> Iterator[Need | LeaseNeed]:
+    """Of an operation of a transaction, too; a lease counts once, however many Puts name it."""
     match request:
         case messages.RangeRequest():
             yield Need(False, request.key, request.range_end)
@@ -69,7 +79,8 @@ def _of_keys(request: Message | None, leases: Leases) -> Iterator[Need]:
             yield Need(True, request.key)
             if request.prev_kv:
                 yield Need(False, request.key)
-            if request.lease:
+            if request.lease and request.lease not in seen_leases:
+                seen_leases.add(request.lease)
                 yield from _of_lease(request.lease, leases, write=True)
         case messages.DeleteRangeRequest():
             yield Need(True, request.key, request.range_end)
@@ -80,27 +91,32 @@ def _of_keys(request: Message | None, leases: Leases) -> Iterator[Need]:
                 yield Need(False, compare.key, compare.range_end)
             for one in (*request.success, *request.failure):
                 for name in one.ONEOF:
-                    yield from _of_keys(getattr(one, name), leases)
+                    yield from _of_keys(getattr(one, name), leases, seen_leases)
 
 
 class Spans:
     """Ranges that may overlap, and what they cover together."""
 
     def __init__(self, ranges: Iterable[tuple[bytes, bytes]]) -> None:
-        """Each as `key` and `range_end` of a permission.
+        """Each as `key` and `range_end` of a permission."""
+        self._begins: list[Bound] = []
+        self._ends: list[Bound] = []
+        for key, range_end in sorted(ranges):
+            self.add(key, range_end)
+
+    def add(self, key: bytes, range_end: bytes) -> None:
+        """Cover one more range, merged with those that it touches.
 
         One that ends where it begins is empty, and so is one without a key, as in etcd.
         """
-        self._begins: list[Bound] = []
-        self._ends: list[Bound] = []
-        for begin, end in sorted(_bounds(*one) for one in ranges if one[0]):
-            if begin >= end:
-                continue
-            if self._ends and begin <= self._ends[-1]:
-                self._ends[-1] = max(end, self._ends[-1])
-            else:
-                self._begins.append(begin)
-                self._ends.append(end)
+        begin, end = _bounds(key, range_end)
+        if not key or begin >= end:
+            return
+        first, stop = bisect_left(self._ends, begin), bisect_right(self._begins, end)
+        if first < stop:
+            begin, end = min(begin, self._begins[first]), max(end, self._ends[stop - 1])
+        self._begins[first:stop] = [begin]
+        self._ends[first:stop] = [end]
 
     def cover(self, key: bytes, range_end: bytes) -> bool:
         """Whether all of a range is covered; of one that is empty, both its ends."""
@@ -125,6 +141,19 @@ class Rights:
             for other in (pb.PermissionType.WRITE, pb.PermissionType.READ)
         )
 
-    def allow(self, need: Need) -> bool:
-        """Whether a range may be read or written."""
-        return (self._write if need.write else self._read).cover(need.key, need.range_end)
+    def add(self, permission: pb.Permission) -> None:
+        """Allow what one more permission allows."""
+        if permission.permType != pb.PermissionType.WRITE:
+            self._read.add(permission.key, permission.range_end)
+        if permission.permType != pb.PermissionType.READ:
+            self._write.add(permission.key, permission.range_end)
+
+    def allow(self, need: Need | LeaseNeed) -> bool:
+        """Whether a range, or all keys of a lease, may be read or written."""
+        spans = self._write if need.write else self._read
+        if isinstance(need, Need):
+            return spans.cover(need.key, need.range_end)
+        # Usually one permission covers all keys of a lease, and one lookup shows that.
+        if spans.cover(min(need.keys), max(need.keys) + b"\0"):
+            return True
+        return all(spans.cover(key, b"") for key in need.keys)
