@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import http.client
+from functools import partial
 from pathlib import Path
 
+import bcrypt
 import grpc
 import pytest
 
@@ -64,3 +66,34 @@ def test_a_certificate_names_its_user(tmp_path: Path) -> None:
         answer = connection.getresponse()
         assert (answer.status, answer.read()[:10]) == (400, b"CommonName")
         connection.close()
+
+
+def test_a_hashed_password_is_taken_or_refused_but_never_becomes_the_empty_one() -> None:
+    hashed = bcrypt.hashpw(b"secret", bcrypt.gensalt(4)).decode()
+    too_costly = hashed.replace("$04$", "$15$")
+    with running_cluster("vard", 1) as cluster:
+        (server,) = cluster.servers
+        protect(server)
+        root = log_in(server, "root")
+
+        def passwords_of(name: str) -> list[str]:
+            return [
+                password
+                for password in ("", "secret", "plain")
+                if "token" in ask(server, "auth/authenticate", name=name, password=password)
+            ]
+
+        for path, name in (("auth/user/add", "new"), ("auth/user/changepw", "u")):
+            change = partial(ask, server, path, token=root, name=name)
+            assert change(hashedPassword="not base64")["code"] == 2
+            for unusable in (encoded("no hash"), encoded(too_costly), too_costly):
+                refused = change(hashedPassword=unusable)
+                assert refused["code"] == 3
+                assert "bcrypt" in refused["error"]
+            assert passwords_of(name) == []
+            assert "error" not in change(hashedPassword=encoded(hashed))
+            assert passwords_of(name) == ["secret"]
+        assert "error" not in change(hashedPassword=encoded(hashed), password="plain")
+        assert passwords_of("u") == ["plain"]
+        assert "error" not in change(hashedPassword=hashed)
+        assert passwords_of("u") == ["secret"]

@@ -1,18 +1,30 @@
 """The service Auth: who is known, and what they may do (contract 6)."""
 
+from base64 import b64decode
 from typing import Any, Final
 
 from vard_http.api.passwords import NO_HASH, Passwords, of_v3
 from vard_http.auth import TAKEN_HASH
 from vard_http.etcdpb import administration as pb
 from vard_http.mvcc.access import CHANGES, QUESTIONS
-from vard_http.mvcc.errors import AUTH_DISABLED, AUTH_FAILED, NO_PASSWORD, TOO_MANY_REQUESTS
+from vard_http.mvcc.errors import (
+    AUTH_DISABLED,
+    AUTH_FAILED,
+    INVALID_ARGUMENT,
+    NO_PASSWORD,
+    TOO_MANY_REQUESTS,
+    Status,
+)
 from vard_http.store import StoreError
 from vard_http.v3.calls import Call, Method, Methods, Unary, ask, in_task
 from vard_http.v3.door import Door
 from vard_http.v3.services import Services
 
 _PREFIX: Final = "/etcdserverpb.Auth/"
+
+_UNUSABLE_HASH: Final = Status(
+    INVALID_ARGUMENT, "auth: hashedPassword is not a bcrypt hash with a cost from 4 to 14"
+)
 
 
 class Auth:
@@ -39,16 +51,38 @@ class Auth:
         return {f"{_PREFIX}{name}".encode(): method for name, method in found.items()}
 
     async def set_password(self, call: Call, request: Any) -> Any:
-        """UserAdd and UserChangePassword: the log gets the hash only."""
+        """UserAdd and UserChangePassword: the log gets the bare bcrypt hash only.
+
+        Members of every version store what the entry holds, so all forms are resolved here.
+        """
         await self._door.allow(call, request)
         options = getattr(request, "options", None)
         if options is not None and options.no_password:
             request.hashedPassword = ""
-        elif request.name and not TAKEN_HASH.fullmatch(request.hashedPassword):
-            hashed = await self._passwords.hash(_bytes(request.password))
-            request.hashedPassword = hashed.decode()
+        elif request.name:
+            request.hashedPassword = await self._hash_of(request.password, request.hashedPassword)
         request.password = ""
         return await ask(call, self._services.propose, request)
+
+    async def _hash_of(self, password: str, hashed: str) -> str:
+        """The hash to store for a request's two fields. Raises StatusError.
+
+        A bare hash wins over `password`, because `vard-http import` sends both. etcd's form, the
+        base64 of a hash, counts only without a password.
+        """
+        if TAKEN_HASH.fullmatch(hashed):
+            return hashed
+        if password or not hashed:
+            return (await self._passwords.hash(_bytes(password))).decode()
+        if hashed.startswith("$2"):
+            raise _UNUSABLE_HASH.error()
+        try:
+            decoded = b64decode(hashed.replace("\r", "").replace("\n", ""), validate=True)
+        except ValueError:
+            raise NO_PASSWORD.error() from None  # etcd's status for bad base64
+        if not TAKEN_HASH.fullmatch(bare := decoded.decode("latin-1")):
+            raise _UNUSABLE_HASH.error()
+        return bare
 
     async def authenticate(self, call: Call, request: pb.AuthenticateRequest) -> Any:
         store = await self._services.current()
