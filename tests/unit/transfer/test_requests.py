@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
+
 import pytest
 
 from tests.unit.mvcc.rows import MemoryRows
 from tests.unit.store.support import NOW
 from tests.unit.transfer.test_wal import message
-from vard_http.etcdpb.protobuf import decode
+from vard_http.etcdpb.administration import AuthUserAddRequest
+from vard_http.etcdpb.protobuf import decode, encode
 from vard_http.machine.bookkeeping import read_cluster
 from vard_http.mvcc.part import V3
 from vard_http.store import (
@@ -24,7 +27,7 @@ from vard_http.store import (
     Update,
 )
 from vard_http.transfer import TransferError
-from vard_http.transfer.etcd.messages import EtcdEntry, EtcdRequest
+from vard_http.transfer.etcd.messages import EtcdEntry, EtcdRequest, InternalRequest
 from vard_http.transfer.etcd.requests import CONFIGURATION, NORMAL, command_of, replay_log
 
 K = b"/1/k"
@@ -190,3 +193,11 @@ def test_a_ttl_that_no_sync_dates_is_not_shown() -> None:
 def test_entries_that_no_etcd_writes_are_refused(kind: int, data: bytes) -> None:
     with pytest.raises(TransferError, match="entry 1 of etcd's log cannot be understood"):
         replayed((kind, data))
+
+
+def test_a_password_in_the_log_of_etcd_3_5_is_stored_as_its_bare_hash() -> None:
+    hashed = b"$2a$10$" + b"x" * 53
+    added = AuthUserAddRequest(name="u", hashedPassword=b64encode(hashed).decode())
+    part = V3(MemoryRows())
+    replay_log(Store(), part, [EtcdEntry(index=1, data=encode(InternalRequest(user_add=added)))])
+    assert part.store.access.users["u"].password == hashed

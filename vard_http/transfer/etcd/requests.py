@@ -7,6 +7,7 @@ apply_v2.go; membership/cluster.go.)
 
 import contextlib
 import re
+from base64 import b64decode
 from collections.abc import Sequence
 from typing import Final
 
@@ -114,9 +115,10 @@ def _apply_v3(part: V3, index: int, request: pb.InternalRequest) -> None:
     if write is None or index <= part.store.applied:
         return
     if isinstance(write, AuthUserAddRequest | AuthUserChangePasswordRequest):
-        # etcd 3.4 has the password itself in its log.
-        hashed = write.hashedPassword or bcrypt.hashpw(write.password.encode(), bcrypt.gensalt(10))
-        write.hashedPassword = hashed if isinstance(hashed, str) else hashed.decode()
+        # etcd 3.4 has the password itself in its log; later versions have the base64 of its hash.
+        hashed = b64decode(write.hashedPassword, validate=True)
+        hashed = hashed or bcrypt.hashpw(write.password.encode(), bcrypt.gensalt(10))
+        write.hashedPassword = hashed.decode()
         write.password = ""
     user = request.header.username if request.header is not None else ""
     body = encode_for(user, encode_command(write, 0, user))
