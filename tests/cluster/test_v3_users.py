@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -66,6 +67,11 @@ def test_a_certificate_names_its_user(tmp_path: Path) -> None:
         answer = connection.getresponse()
         assert (answer.status, answer.read()[:10]) == (400, b"CommonName")
         connection.close()
+        for name, status in (("root", 404), ("u", 401)):
+            context = authority.client(authority.issue(name))
+            with closing(http.client.HTTPSConnection(address, context=context)) as connection:
+                connection.request("POST", "/ui/leader", '{"to": "abc"}', {"X-Vard-UI": "1"})
+                assert connection.getresponse().status == status
 
 
 def test_a_hashed_password_is_taken_or_refused_but_never_becomes_the_empty_one() -> None:

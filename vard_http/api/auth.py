@@ -1,11 +1,11 @@
-"""/v2/auth (contract 14), and the check that other endpoints make."""
+"""/v2/auth (contract 14)."""
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Final, TypeVar
 
 from vard_http import auth
-from vard_http.api.passwords import NO_HASH, of_v3
+from vard_http.api.authorization import require_v2_root
 from vard_http.api.request import CONTENT_JSON, Answer, Request, message, method_not_allowed
 from vard_http.api.service import Service
 from vard_http.api.urls import Form
@@ -20,42 +20,9 @@ _OfOne = Callable[[Service, Request, bytes], Awaitable[_Body]]
 _INTERNAL: Final = "Internal Server Error"
 
 
-async def require_root(service: Service, request: Request) -> Answer | None:
-    """The answer to a sender who needs role root, once auth is on, and does not have it."""
-    return await demand_root(service, request) if service.guard.accounts.enabled else None
-
-
-async def demand_root(service: Service, request: Request) -> Answer | None:
-    """The answer to a sender without role root, even while auth is off."""
-    try:
-        if await service.guard.is_root(request.credentials):
-            return None
-    except StoreError:
-        return message(500, _INTERNAL)
-    return message(401, "Insufficient credentials")
-
-
-async def demand_root_of_v3(service: Service, request: Request) -> Answer | None:
-    """The same by the users of v3, once there are any; they show passwords as v2's do."""
-    known = service.replica.v3.store.access.users
-    if not known:
-        return None
-    name, password = auth.read_basic(request.credentials.authorization) or (b"", b"")
-    user = known.get(name.decode("utf-8", "surrogateescape"))
-    stored = NO_HASH if user is None else user.password
-    passwords, address = service.guard.passwords, request.credentials.address
-    try:
-        right = await passwords.is_right(of_v3(name, stored), password, address)
-    except StoreError:
-        return message(500, _INTERNAL)
-    if right and user is not None and auth.ROOT.decode() in user.roles:
-        return None
-    return message(401, "Insufficient credentials")
-
-
 async def enable(service: Service, request: Request) -> Answer:
     """/v2/auth/enable (contract 14.4)."""
-    if request.method != b"GET" and (refused := await require_root(service, request)):
+    if request.method != b"GET" and (refused := await require_v2_root(service, request)):
         return refused
     enabled = service.guard.accounts.enabled
     if request.method == b"GET":
@@ -76,7 +43,7 @@ async def _collection(
     methods = tuple(of_one) if names else (b"GET",)
     if request.method not in methods:
         return method_not_allowed(b",".join(methods))
-    if refused := await require_root(service, request):
+    if refused := await require_v2_root(service, request):
         return refused
     if names:
         return await _answer(service, of_one[request.method](service, request, names[0]))

@@ -2,7 +2,7 @@
 
 from itertools import chain
 
-from vard_http.api.auth import demand_root, demand_root_of_v3
+from vard_http.api.authorization import require_administrator
 from vard_http.api.history import settled
 from vard_http.api.request import Answer, Request, bare, message
 from vard_http.api.service import Service
@@ -14,23 +14,21 @@ async def backup(service: Service, request: Request) -> Answer:
     """The content at one moment, with all that was acknowledged before the request.
 
     It holds the hashes of passwords: once there is a user it is for role root only, whether auth is
-    on or off; if both APIs have users, for who is root in both by the same password. No web page
+    on or off; if both APIs have users, for who is root in both. No web page
     may read it, whatever --cors says.
     """
     return bare(await _backup(service, request))
 
 
 async def _backup(service: Service, request: Request) -> Answer:
-    accounts = service.guard.accounts
-    if (accounts.enabled or accounts.exist) and (refused := await demand_root(service, request)):
-        return refused
-    if refused := await demand_root_of_v3(service, request):
-        return refused
     node = service.replica
     try:
         await node.caught_up()
     except ReplicaError as error:
         return message(503, error.cause, service.cluster_id)
+    # Only now does this member know all users whose hashes the backup will hold.
+    if refused := await require_administrator(service, request, even_with_auth_off=True):
+        return refused
     await settled(node)
     machine = node.machine
     version = VERSIONS[machine.has_later_parts]

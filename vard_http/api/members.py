@@ -7,7 +7,7 @@ from typing import Final
 import orjson
 import structlog
 
-from vard_http.api.auth import require_root
+from vard_http.api.authorization import require_administrator
 from vard_http.api.request import CONTENT_JSON, TEXT, Answer, Request, message, plain_error
 from vard_http.api.service import Service
 from vard_http.config.identity import format_id
@@ -28,7 +28,7 @@ async def members(service: Service, request: Request) -> Answer:
     below = request.path.removeprefix(PREFIX).removeprefix(b"/")
     if request.method == b"GET":
         answer = _get(service, below)
-    elif refused := await require_root(service, request):
+    elif refused := await require_administrator(service, request):
         return refused
     elif request.method == b"POST":
         answer = await _change(service, request, 0)

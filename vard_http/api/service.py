@@ -12,6 +12,7 @@ from vard_http.api.execution import ClientLimits, KeysService
 from vard_http.api.keys import MAX_FORM_BYTES
 from vard_http.api.request import Handler
 from vard_http.api.urls import without_port
+from vard_http.mvcc.access import Access
 from vard_http.node import ServerReplica
 from vard_http.wire import Cors, DateClock, Head, Reply
 
@@ -32,13 +33,16 @@ class Service(KeysService):
         v2: bool,
         client_cert_auth: bool,
         limits: ClientLimits = NO_LIMITS,
+        user_of_token: Callable[[Access, str], str] = lambda _access, _token: "",
     ) -> None:
         """`replica` is this member itself, for its metrics, statistics, backups and page.
 
-        A gateway has no replica, and none of those endpoints.
+        A gateway has no replica, and none of those endpoints. `user_of_token` returns the user
+        of a v3 token, or raises StatusError.
         """
         super().__init__(backend, limits)
         self._replica = replica
+        self.user_of_token = user_of_token
         self.store = backend.store
         self.health: Counter[bool] = Counter()
         """How often /health was answered with yes and with no."""
@@ -59,6 +63,11 @@ class Service(KeysService):
         """This member itself."""
         assert self._replica is not None
         return self._replica
+
+    @property
+    def v3_access(self) -> Access | None:
+        """The users and roles of this member's v3 store; a gateway has none of its own."""
+        return None if self._replica is None else self._replica.v3.store.access
 
     def mount(
         self, top: bytes, handler: Handler, max_body: int = MAX_FORM_BYTES, *, often: bool = False

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 from vard_http import auth
 from vard_http.api import Service
 from vard_http.api import auth as endpoints
+from vard_http.api.authorization import require_v2_root
 from vard_http.api.backend import Backend
 from vard_http.api.execution import Respond, StartWatch
 from vard_http.api.guard import Credentials, Guard
@@ -224,7 +225,7 @@ async def _answer(service: Service, request: Request) -> Answer:
     kind = request.path[len(PREFIX) :].split(b"/")[1:2]
     if kind not in ([b"users"], [b"roles"]):
         return not_found()
-    if refused := await endpoints.require_root(service, request):
+    if refused := await require_v2_root(service, request):
         return refused
     shown = copy(service)
     shown.guard = copy(service.guard)

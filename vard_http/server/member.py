@@ -29,7 +29,7 @@ from vard_http.ui import WebPage
 from vard_http.v3.api import PREFIXES as V3_PREFIXES
 from vard_http.v3.api import V3Api
 from vard_http.v3.relay import PATH as LEASES
-from vard_http.v3.tokens import make_tokens
+from vard_http.v3.tokens import Signed, Tokens, make_tokens
 from vard_http.vard import VardClients
 from vard_http.wire import Crowd, Http1Connection, Memory, bind, serve
 from vard_http.wire.tls import Security, TlsSettings, client_settings, peer_settings
@@ -84,7 +84,7 @@ async def run_member(config: Config) -> signal.Signals | None:
     node.start()
     connections, for_vard = _shares(possible, config)
     v3_data = V3Data(node, config.v2_data) if config.v2_data.startswith("v3:") else None
-    service = _make_service(config, node, v3_data, for_clients, connections)
+    service = _make_service(config, node, v3_data, for_clients, connections, tokens)
     passwords = service.guard.passwords
     v3 = V3Api(node, config, as_peer, passwords, service.client_cert_auth, memory, tokens)
     _mount_v3(v3, service, peers)
@@ -152,7 +152,12 @@ def _shares(possible: int, config: Config) -> tuple[int, int]:
 
 
 def _make_service(
-    config: Config, node: ServerReplica, v3_data: V3Data | None, tls: Security, connections: int
+    config: Config,
+    node: ServerReplica,
+    v3_data: V3Data | None,
+    tls: Security,
+    connections: int,
+    tokens: Tokens | Signed,
 ) -> Service:
     """The v2 API, and the page if it is wanted."""
     asked = config.max_request_bytes
@@ -163,6 +168,7 @@ def _make_service(
         host_whitelist=config.host_whitelist,
         v2=config.enable_v2,
         client_cert_auth=tls.settings.client_cert_auth,
+        user_of_token=lambda access, token: tokens.caller(access, token)[0],
         limits=ClientLimits(
             form_bytes=MAX_FORM_BYTES if asked == MAX_REQUEST_BYTES else min(asked, MAX_FORM_BYTES),
             connections=connections,

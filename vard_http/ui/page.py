@@ -9,7 +9,7 @@ import msgspec
 import structlog
 
 from vard_http.api import Service
-from vard_http.api.auth import require_root
+from vard_http.api.authorization import require_administrator
 from vard_http.api.history import history
 from vard_http.api.keys import PREFIX as KEYS
 from vard_http.api.members import PREFIX as MEMBERS
@@ -188,7 +188,7 @@ class Move(msgspec.Struct, forbid_unknown_fields=True):
 async def move_leader(service: Service, request: Request) -> Answer:
     """POST /ui/leader, guarded as changes of members are: 200 and the new leader; 409 if this
     member does not lead, 503 if nobody took over in time."""
-    if refused := await require_root(service, request):
+    if refused := await require_administrator(service, request):
         return refused
     node = service.replica
     try:

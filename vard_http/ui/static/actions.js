@@ -10,6 +10,11 @@ const count = (n, one) => `${n} ${n === 1 ? one : `${one}s`}`;
 // What the cluster can bear with `voters`, of whom `alive` answer.
 const bears = (voters, alive) => `Of ${count(voters, "member")} ${majority(voters)} must be up. ${alive >= majority(voters) ? `With ${alive} up, ${alive - majority(voters) || "no"} more may fail.` : `With only ${alive} up, the cluster would stop taking writes.`}`;
 
+const basic = (user, password) => `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)))}`;
+
+// A change of the cluster needs root of each API whose auth is on, so the password is sent even if only v3 knows the user.
+const administer = (cluster, path, options) => cluster.request(path, { ...options, authorization: cluster.user ? basic(cluster.user, cluster.password) : null });
+
 async function attempt(cluster, what, send) {
 	try {
 		const answer = await send();
@@ -30,7 +35,7 @@ export async function moveLeader(cluster, member) {
 	if (!leader) return;
 	const sure = await confirm(`Make ${member.label} the leader?`,
 		[`${leader.label} hands over once ${member.label} has its whole log; writes wait for some milliseconds. The quorum stays as it is.`], "Move leader", { danger: false });
-	if (sure) await attempt(cluster, `Moving the leader to ${member.label}`, () => cluster.request("/ui/leader", { method: "POST", body: { to: member.id }, member: cluster.leader ?? leader }));
+	if (sure) await attempt(cluster, `Moving the leader to ${member.label}`, () => administer(cluster, "/ui/leader", { method: "POST", body: { to: member.id }, member: cluster.leader ?? leader }));
 }
 
 export async function removeMember(cluster, member) {
@@ -44,7 +49,7 @@ export async function removeMember(cluster, member) {
 	if (member.status?.role === "Leader" && member.answers) texts.push("It is the leader: another is elected first.");
 	const sure = await confirm(`Remove ${member.label}?`, texts, `Remove ${member.label}`);
 	const other = cluster.answering.find((one) => one !== member && one.status.leader);
-	if (sure) await attempt(cluster, `Removing ${member.label}`, () => cluster.request(`/ui/v2/members/${member.id}`, { method: "DELETE", member: other }));
+	if (sure) await attempt(cluster, `Removing ${member.label}`, () => administer(cluster, `/ui/v2/members/${member.id}`, { method: "DELETE", member: other }));
 }
 
 export async function addMember(cluster) {
@@ -57,7 +62,7 @@ export async function addMember(cluster) {
 			h("p", { class: "dim" }, "Then start it with --initial-cluster-state=existing and all members in --initial-cluster."),
 			buttons(close, h("button", { class: "primary" }, "Add member")));
 	});
-	if (urls?.length) await attempt(cluster, "Adding a member", () => cluster.request("/ui/v2/members", { method: "POST", body: { peerURLs: urls } }));
+	if (urls?.length) await attempt(cluster, "Adding a member", () => administer(cluster, "/ui/v2/members", { method: "POST", body: { peerURLs: urls } }));
 }
 
 // Asks for a name and a password, which stay in this page's memory, and takes them to the APIs that want them: each has
@@ -69,7 +74,7 @@ export async function signIn(cluster, api) {
 		const message = h("p", { class: "message bad", role: "alert" });
 		const submit = async (event) => {
 			event.preventDefault();
-			const authorization = `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user.value}:${password.value}`)))}`;
+			const authorization = basic(user.value, password.value);
 			const given = { user: user.value, password: password.value };
 			const { v2, v3 } = cluster.auth;
 			try {
