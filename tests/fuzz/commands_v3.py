@@ -101,7 +101,7 @@ def check_commands(bodies: list[tuple[str, bytes]]) -> None:
         assert outcome is not None
         if isinstance(outcome, Message):
             encode(outcome)
-        while part.work():
+        while part.sweep() or part.catch_up():
             pass
     assert list(MvccStore(rows).digest())[-1] == list(part.digest())[-1]
 

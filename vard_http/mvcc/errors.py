@@ -57,6 +57,9 @@ VALUE_PROVIDED: Final = _etcd(INVALID_ARGUMENT, "value is provided")
 LEASE_PROVIDED: Final = _etcd(INVALID_ARGUMENT, "lease is provided")
 TOO_MANY_OPERATIONS: Final = _etcd(INVALID_ARGUMENT, "too many operations in txn request")
 TOO_MANY_KEYS: Final = _etcd(INVALID_ARGUMENT, "too many keys in the ranges of a txn request")
+TOO_MANY_VALUES: Final = _etcd(
+    INVALID_ARGUMENT, "too many bytes of values are compared or copied in a txn request"
+)
 DUPLICATE_KEY: Final = _etcd(INVALID_ARGUMENT, "duplicate key given in txn request")
 INVALID_SORT: Final = _etcd(INVALID_ARGUMENT, "invalid sort option")
 TOO_LARGE: Final = _etcd(INVALID_ARGUMENT, "request is too large")
@@ -75,6 +78,7 @@ TIMED_OUT: Final = _etcd(UNAVAILABLE, "request timed out")
 NOT_CAPABLE: Final = _etcd(UNAVAILABLE, "not capable")
 DEADLINE: Final = Status(UNKNOWN, "context deadline exceeded")
 """What is told of a proposal that nobody led."""
+REVISION_GONE: Final = _etcd(UNAVAILABLE, "the revision of this response is no longer stored")
 NOT_FOR_LEARNERS: Final = _etcd(UNAVAILABLE, "rpc not supported for learner")
 
 USER_EMPTY: Final = _etcd(INVALID_ARGUMENT, "user name is empty")

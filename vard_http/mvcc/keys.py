@@ -11,6 +11,8 @@ from typing import Final
 
 import msgspec
 
+from vard_http.mvcc.stamps import ABSENT
+
 CHUNK: Final = 1024
 """A chunk that grows past this is cut in two."""
 
@@ -18,9 +20,11 @@ CHUNK: Final = 1024
 class Item(msgspec.Struct, gc=False):
     """A key, and what its current life is like; `created` is 0 while the key is deleted.
 
-    It has the stamps of its changes on record (see revisions.py): the `last`, 0 if there is none,
+    It has the stamps of its changes on record (see stamps.py): the `last`, 0 if there is none,
     and those that are `older`, in order. Most keys have one: there are millions of them, so that
     each object for a key costs much, and those that the garbage collector looks at even more.
+
+    `older` may begin with ABSENT, in the place of stamps that were forgotten.
     """
 
     key: bytes
@@ -39,23 +43,34 @@ class Item(msgspec.Struct, gc=False):
         self.last = stamp
 
     def before(self, end: int) -> int:
-        """The last stamp below `end`; if there is none 1, which is that of a deletion."""
+        """Return the last stamp below `end`, or ABSENT."""
         if self.last < end:
-            return self.last or 1
+            return self.last or ABSENT
         at = bisect_left(self.older, end)
-        return self.older[at - 1] if at else 1
+        return self.older[at - 1] if at else ABSENT
+
+    @property
+    def oldest(self) -> int:
+        """The first stamp on record."""
+        first = bisect_right(self.older, ABSENT)
+        return self.older[first] if first < len(self.older) else self.last
 
     def forget(self, end: int) -> Sequence[int]:
         """Drop the stamps below `end`, and return them."""
+        older = self.older or []
+        first = bisect_right(older, ABSENT)
         if self.last < end:
-            dropped = [*self.older, self.last]
+            dropped = [*older[first:], self.last]
             self.last, self.older = 0, ()
             return dropped
-        at = bisect_left(self.older, end)
-        dropped = [*self.older[:at]]
-        if self.older:
-            del self.older[:at]
-        self.older = self.older or ()
+        at = max(first, bisect_left(older, end))
+        dropped = older[first:at]
+        # Deleting from the front moves the whole list, which would make the compaction of a key
+        # with many revisions quadratic. So the list is cut only when half of it is forgotten.
+        if 2 * at >= len(older):
+            self.older = older[at:] or ()
+        else:
+            older[first:at] = [ABSENT] * len(dropped)
         return dropped
 
 

@@ -46,7 +46,7 @@ class V3:
         self.store = MvccStore(rows)
         self.hub = Hub(self.store.revisions)
         self.on_work: Callable[[], None] = lambda: None
-        """Called when there is something for `work` to do."""
+        """Called when there is something for `sweep` or `catch_up` to do."""
         self._frozen = 0
         """How many snapshots are being made, for which no row may be dropped."""
 
@@ -80,12 +80,17 @@ class V3:
             self.on_work()
         return outcome
 
-    def work(self) -> bool:
-        """Do a slice of what compactions and watchers left to do; whether there is more."""
-        if self.store.revisions.is_writing:
-            return True
-        swept = self._frozen or not self.store.revisions.sweep(SWEPT_ROWS)
-        return self.hub.catch_up() or not swept
+    def sweep(self) -> bool:
+        """Drop a slice of what compactions freed; whether more can be dropped now. Raises Busy."""
+        revisions = self.store.revisions
+        return not (self._frozen or revisions.is_writing) and revisions.sweep(SWEPT_ROWS)
+
+    def catch_up(self) -> bool:
+        """Send a slice of events to watchers that are behind; whether there is more.
+
+        Raises Busy.
+        """
+        return self.store.revisions.is_writing or self.hub.catch_up()
 
     def freeze(self) -> Iterator[bytes]:
         if not self.store.applied:
@@ -128,6 +133,7 @@ class V3:
         if facts.applied <= self.store.applied:
             return
         rows = self.store.revisions.rows
+        self.store.revisions.readers.close_before(self.store.revisions.current + 1)
         rows.clear()
         for chunk in chunks:
             rows.add(_decode_rows(chunk))

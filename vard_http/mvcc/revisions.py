@@ -3,22 +3,19 @@
 A write that changes something makes one revision, however many keys it changes. Each change is a
 `Row`: the KeyValue as it is sent to clients, encoded once. Rows are numbered in the order they were
 made, and kept by a `Rows`, on disk or in memory. The index here holds of each key only the stamps
-of its rows, one whole number each:
+of its rows (stamps.py).
 
-    revision << 64 | the row's number << 1 | whether the row is a deletion
+A compaction counts at once for new reads. `sweep` then goes through the compacted rows, in slices,
+and drops what they have replaced. It stops at the revision of the oldest open reader.
 
-so that stamps sort by revision. A compaction counts at once for whoever reads; the rows it frees
-are found by going through those it passes over, and dropped in slices.
-
-| a row                                          | is read | is dropped |
-| ---------------------------------------------- | ------- | ---------- |
-| the newest of its key, not a deletion          | yes     | never      |
-| followed by another one at or before `compacted` | never | by `sweep` |
-| a deletion at or before `compacted`            | never   | by `sweep` |
-| any other                                      | by revision, by watches | once compacted |
+| a row | is read | is dropped |
+| --- | --- | --- |
+| the newest of its key, not a deletion | yes | never |
+| of revision `compacted` or later | by revision, by watches | after a later compaction |
+| an earlier one that was replaced at or before `compacted` | never | by `sweep` |
+| an earlier deletion | never | by `sweep` |
 """
 
-import contextlib
 import hashlib
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
@@ -28,8 +25,17 @@ from typing import Final
 
 from vard_http.mvcc.errors import COMPACTED, FUTURE_REVISION
 from vard_http.mvcc.keys import Item, KeyIndex, bounds
-from vard_http.mvcc.keyvalue import encode_deletion, encode_end, encode_kv, fields_of, life_of
-from vard_http.mvcc.rows import REVISION_SHIFT, Busy, Row, Rows
+from vard_http.mvcc.keyvalue import encode_deletion, encode_end, encode_kv, life_of
+from vard_http.mvcc.readers import Readers
+from vard_http.mvcc.rows import Busy, Row, Rows
+from vard_http.mvcc.stamps import (
+    ABSENT,
+    is_deletion,
+    number_of,
+    revision_of,
+    stamp_of,
+    start_of,
+)
 
 FIRST_REVISION: Final = 1
 """The revision of an empty store."""
@@ -37,9 +43,15 @@ FIRST_REVISION: Final = 1
 NEVER: Final = -1
 """`compacted` of a store that never was."""
 
-_NEXT_NUMBER: Final = 1 << 1
-_SLICE: Final = 500
-_NUMBER_MASK: Final = (1 << 63) - 1
+SWEPT_BYTES: Final = 1 << 20
+"""One call of `sweep` reads rows of about so many bytes at most."""
+
+_HASHED_KEYS: Final = 500
+_HASHED_BYTES: Final = 1 << 20
+"""One slice of a fingerprint takes so many keys, or bytes."""
+
+_ROW_COST_BYTES: Final = 2 << 10
+"""Reading a row costs about as much time as so many bytes more in it."""
 
 
 Put = tuple[str, bytes, bytes]
@@ -48,7 +60,15 @@ Put = tuple[str, bytes, bytes]
 
 def modified(item: Item) -> int:
     """The revision of a key's last change."""
-    return item.last >> REVISION_SHIFT
+    return revision_of(item.last)
+
+
+def _readable(item: Item, compacted: int, end: int) -> list[int]:
+    """Return the stamps below `end`; of those below `compacted` only the last, if it is a put."""
+    stamps = [*item.older, item.last]
+    later = stamps[bisect_left(stamps, compacted) : bisect_left(stamps, end)]
+    kept = item.before(compacted)
+    return later if is_deletion(kept) else [kept, *later]
 
 
 class Revisions:
@@ -59,6 +79,7 @@ class Revisions:
         self.revision = FIRST_REVISION
         self.compacted = NEVER
         """Revisions before this one cannot be read any more."""
+        self.readers = Readers()
         self._index = KeyIndex()
         self.next_number = 1
         """What the next row gets."""
@@ -68,9 +89,11 @@ class Revisions:
         self.by = ""
         """When, and by whom, what is written now was asked for."""
         self._swept = 1
-        """Rows before this number have been looked at by `sweep`."""
-        self._swept_to = NEVER
-        """For which `compacted` all has been dropped."""
+        """`sweep` goes on at this row."""
+        self._revisit: Row | None = None
+        """The first row that `sweep` has kept for watchers: the next compaction begins there."""
+        self.swept_to = NEVER
+        """All is dropped that a compaction at this revision frees."""
 
     @property
     def is_writing(self) -> bool:
@@ -82,6 +105,11 @@ class Revisions:
         """The revision that reads show: within a write, its own once it has changed something."""
         return self.revision + bool(self._open)
 
+    @property
+    def end(self) -> int:
+        """A bound above the stamps of all rows so far, and below those of all later ones."""
+        return stamp_of(self.current, self.next_number)
+
     def state(self) -> tuple[int, int, int]:
         """What `load` needs beside the rows."""
         return self.revision, self.compacted, self.next_number - len(self._open)
@@ -89,7 +117,7 @@ class Revisions:
     def load(self, revision: int, compacted: int, next_number: int) -> list[Item]:
         """Take over the rows that are kept; the keys that have a lease."""
         self.revision, self.compacted, self.next_number = revision, compacted, next_number
-        self._swept, self._swept_to = 1, NEVER
+        self._swept, self.swept_to = next_number, NEVER
         self.rows.cut(next_number)
         items: dict[bytes, Item] = {}
         leased: dict[bytes, Item] = {}
@@ -102,6 +130,9 @@ class Revisions:
             if (item := items.setdefault(key, new)) is not new:
                 item.change(new.last)
                 item.created, item.version, item.lease = made, version, lease
+            if (item is not new or row.deleted) and row.number < self._swept:
+                # Earlier rows free nothing, so they need not be read again after every start.
+                self._swept = row.number
             if lease:
                 leased[key] = item
         self._index = KeyIndex(sorted(items.values(), key=attrgetter("key")))
@@ -131,17 +162,18 @@ class Revisions:
 
     def kv(self, stamp: int) -> bytes:
         """The encoded KeyValue of a change."""
-        return self.rows.kv(stamp >> 1 & _NUMBER_MASK)
+        return self.rows.kv(number_of(stamp))
 
     def kvs(self, stamps: Sequence[int]) -> list[bytes] | None:
         """Those of several, unless that is Busy."""
-        with contextlib.suppress(Busy):
+        try:
             return [*map(self.kv, stamps)]
-        return None
+        except Busy:
+            return None
 
     def newest(self, item: Item) -> bytes:
         """The encoded KeyValue of a living key."""
-        return self.rows.kv(item.last >> 1 & _NUMBER_MASK)
+        return self.rows.kv(number_of(item.last))
 
     def check(self, revision: int) -> None:
         """Raises StatusError if `revision` cannot be read; 0 and less mean the newest."""
@@ -157,16 +189,21 @@ class Revisions:
 
         And where to go on from; None if that was all.
         """
+        return self.visible(first, end, start_of(revision + 1), most)
+
+    def visible(
+        self, first: bytes, end: bytes | None, bound: int, most: int
+    ) -> tuple[list[int], bytes | None]:
+        """Do as `some`, but with only the rows whose stamps are below `bound`."""
         index = self._index
-        between = index.living if revision == self.current else index.between
+        between = index.living if bound >= self.end else index.between
         items = list(islice(between(first, end), most))
-        behind = revision + 1 << REVISION_SHIFT
         stamps = []
         for item in items:
             stamp = item.last
-            if stamp >= behind:
-                stamp = item.before(behind)
-            if not stamp & 1:
+            if stamp >= bound:
+                stamp = item.before(bound)
+            if not is_deletion(stamp):
                 stamps.append(stamp)
         return stamps, items[-1].key + b"\0" if len(items) == most else None
 
@@ -178,7 +215,7 @@ class Revisions:
         """Whether a change is what its key has at `revision`, which is not before it."""
         item = self._index.get(row.key)
         assert item is not None
-        return not row.deleted and item.before(revision + 1 << REVISION_SHIFT) == row.stamp
+        return not row.deleted and item.before(start_of(revision + 1)) == row.stamp
 
     def fingerprint(self, into: "hashlib._Hash") -> Iterator[None]:
         """Add all that can be read now, however far compactions have been carried out.
@@ -186,18 +223,18 @@ class Revisions:
         In slices, between which there may be writes, but no `sweep`.
         """
         into.update(b"%d %d " % (self.revision, self.compacted))
-        compacted = max(0, self.compacted + 1) << REVISION_SHIFT
-        end = self.revision + 1 << REVISION_SHIFT
-        key = b""
-        while items := list(islice(self._index.between(key, None), _SLICE)):
+        compacted, end = start_of(max(0, self.compacted + 1)), start_of(self.revision + 1)
+        key, cost = b"", 0
+        while items := list(islice(self._index.between(key, None), _HASHED_KEYS)):
             for item in items:
-                stamps = [*item.older, item.last]
-                first = max(0, bisect_left(stamps, compacted) - 1)
-                for stamp in stamps[first : bisect_left(stamps, end)]:
-                    if not stamp & 1 or stamp >= compacted:
-                        while (kvs := self.kvs((stamp,))) is None:
-                            yield
-                        into.update(b"%d " % (stamp >> REVISION_SHIFT) + kvs[0])
+                for stamp in _readable(item, compacted, end):
+                    while (kvs := self.kvs((stamp,))) is None:
+                        yield
+                    into.update(b"%d " % revision_of(stamp) + kvs[0])
+                    cost += len(kvs[0]) + _ROW_COST_BYTES
+                    if cost >= _HASHED_BYTES:
+                        cost = 0
+                        yield
             key = items[-1].key + b"\0"
             yield
 
@@ -217,8 +254,8 @@ class Revisions:
             item.created = revision
             self._index.count_alive(item.key, 1)
         item.version = version = item.version + 1
-        item.change(revision << REVISION_SHIFT | number << 1)
         kv = encode_kv(item.key, item.created, revision, version, end)
+        item.change(stamp_of(revision, number, len(kv)))
         return Row(number, revision, position, False, kv, self.at, self.by)
 
     def put_each(self, puts: Sequence[Put], move: Callable[[bytes, int, int], None]) -> list[Row]:
@@ -241,13 +278,11 @@ class Revisions:
         self._index.count_dead(items)
         revision, at, by = self.revision + 1, self.at, self.by
         before = self.next_number - len(self._open)
-        stamp = revision << REVISION_SHIFT | self.next_number << 1 | 1
         rows = []
         for number, item in enumerate(items, self.next_number):
             item.created = item.version = item.lease = 0
-            item.change(stamp)
-            stamp += _NEXT_NUMBER
             kv = encode_deletion(item.key)
+            item.change(stamp_of(revision, number, len(kv), deleted=True))
             rows.append(Row(number, revision, number - before, True, kv, at, by))
         self._record(rows)
 
@@ -287,50 +322,74 @@ class Revisions:
         self.compacted = revision
 
     def sweep(self, limit: int) -> bool:
-        """Drop what compactions freed, looking at `limit` rows; whether there may be more.
+        """Drop what compactions freed, reading `limit` rows at most; whether there may be more.
 
         Raises Busy, before anything is forgotten.
         """
-        if self._swept_to == self.compacted:
+        boundary = self.readers.oldest(self.compacted)
+        if boundary <= self.swept_to:
             return False
-        self.rows.drop({})
+        if self._revisit is not None and boundary > self._revisit.revision:
+            self._swept, self._revisit = self._revisit.number, None
+        rows, more = self._next_to_sweep(boundary, limit)
         freed: dict[int, Row] = {}
-        looked = 0
-        for row in islice(self.rows.read(self._swept), limit):
-            if row.revision > self.compacted:
-                break
-            looked += 1
+        for row in rows:
+            if row.revision < boundary:
+                # A deletion frees itself, too.
+                needless = row.stamp + 1 if row.deleted else row.stamp
+            else:
+                # A watch may begin at the boundary, and then gets all rows of that revision.
+                needless = start_of(boundary)
+                self._revisit = self._revisit or row
+            freed.update(dict.fromkeys(self._forget(row.key, needless), row))
             self._swept = row.number + 1
-            freed.update(dict.fromkeys(self._freed_by(row), row))
         self.rows.drop(freed)
-        if looked < limit:
-            self._swept_to = self.compacted
-        return looked == limit
+        if not more:
+            self.swept_to = boundary
+        return more
 
-    def _freed_by(self, row: Row) -> Iterator[int]:
-        """Numbers of rows of the same key that nobody can read, as `row` is compacted."""
-        item = self._index.get(row.key)
+    def _next_to_sweep(self, boundary: int, limit: int) -> tuple[list[Row], bool]:
+        """Read a slice of the rows up to revision `boundary`; tell whether more may follow."""
+        rows: list[Row] = []
+        size = 0
+        for row in self.rows.read(self._swept):
+            if row.revision > boundary:
+                break
+            rows.append(row)
+            size += len(row.kv)
+            if len(rows) >= limit or size >= SWEPT_BYTES:
+                return rows, True
+        return rows, False
+
+    def _forget(self, key: bytes, end: int) -> list[int]:
+        """Take the stamps below `end` out of the index; return the numbers of their rows."""
+        item = self._index.get(key)
         assert item is not None
-        yield from (stamp >> 1 & _NUMBER_MASK for stamp in item.forget(row.stamp + row.deleted))
+        numbers = [*map(number_of, item.forget(end))]
         if not item.last:
-            self._index.remove(item.key)
+            self._index.remove(key)
+        return numbers
 
     # History.
 
-    def before(self, row: Row) -> bytes | None:
-        """What the key of a change was at the revision before, as watches tell it.
+    def previous(self, row: Row) -> int:
+        """Return the stamp of what the key of a change was at the revision before, for watches.
 
-        None if it did not exist, if that is compacted away, or if the change is a put that made the
-        key, be it anew after a deletion of the same write.
+        It is that of a deletion if the key did not exist, or if the change is a put that made the
+        key, be it after a deletion of the same write. The revision before must be readable.
         """
-        if row.revision <= self.compacted:
-            return None
-        if not row.deleted and fields_of(row.kv).created == row.revision:
-            return None
+        if not row.deleted and life_of(row.kv, row.revision)[1] == row.revision:
+            return ABSENT
         item = self._index.get(row.key)
         assert item is not None
-        stamp = item.before(row.revision << REVISION_SHIFT)
-        return None if stamp & 1 else self.kv(stamp)
+        return item.before(start_of(row.revision))
+
+    def before(self, row: Row) -> bytes | None:
+        """Read the KeyValue of `previous`; None if there is none, or if it is compacted away."""
+        if row.revision <= self.compacted:
+            return None
+        stamp = self.previous(row)
+        return None if is_deletion(stamp) else self.kv(stamp)
 
     def since(self, revision: int) -> Iterator[Row]:
         """The changes of `revision` and later, in their order."""
@@ -339,19 +398,19 @@ class Revisions:
     def changes(self, key: bytes, before: int) -> Iterator[Row]:
         """The changes of one key before revision `before` that are on record, the last first."""
         if (item := self._index.get(key)) is not None:
-            stamp = item.before(min(before, self.revision + 1) << REVISION_SHIFT)
-            while stamp > 1:
-                yield self.rows.row(stamp >> 1 & _NUMBER_MASK)
+            stamp = item.before(start_of(min(before, self.revision + 1)))
+            while stamp != ABSENT:
+                yield self.rows.row(number_of(stamp))
                 stamp = item.before(stamp)
 
     def oldest(self, key: bytes) -> int:
         """The revision of the first change of a key that is on record; 0 if there is none."""
         item = self._index.get(key)
-        return 0 if item is None else next(iter((*item.older, item.last))) >> REVISION_SHIFT
+        return 0 if item is None else revision_of(item.oldest)
 
     def changed_since(self, first: bytes, end: bytes, revision: int) -> Iterator[tuple[bytes, int]]:
         """The keys of a range that were changed after `revision`, with their stamps there."""
-        behind = revision + 1 << REVISION_SHIFT
+        behind = start_of(revision + 1)
         for item in self._index.between(first, end):
             if item.last >= behind:
                 yield item.key, item.before(behind)

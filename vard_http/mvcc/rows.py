@@ -1,14 +1,12 @@
 """A change of a key as it is kept, and what keeps it: on disk or in memory."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final, Protocol
+from typing import Protocol
 
 import msgspec
 
 from vard_http.mvcc.keyvalue import key_of
-
-REVISION_SHIFT: Final = 64
-"""Where the revision stands in a row's stamp: see revisions.py."""
+from vard_http.mvcc.stamps import stamp_of
 
 
 class Row(msgspec.Struct, frozen=True, gc=False):
@@ -34,7 +32,7 @@ class Row(msgspec.Struct, frozen=True, gc=False):
     @property
     def stamp(self) -> int:
         """The row in the index."""
-        return self.revision << REVISION_SHIFT | self.number << 1 | self.deleted
+        return stamp_of(self.revision, self.number, len(self.kv), self.deleted)
 
 
 class Busy(Exception):
@@ -56,6 +54,10 @@ class Rows(Protocol):
     def size(self) -> int:
         """Bytes of all rows."""
 
+    @property
+    def pending_drops(self) -> int:
+        """How many rows were dropped and are still stored."""
+
     def add(self, rows: Sequence[Row]) -> None:
         """Keep rows, whose numbers are higher than all before."""
 
@@ -72,7 +74,11 @@ class Rows(Protocol):
         """The rows from `number` on, in order, without those that are added meanwhile."""
 
     def drop(self, freed: Mapping[int, Row]) -> None:
-        """Forget rows, by their numbers, each with the row of its key that has made it needless."""
+        """Forget rows, by their numbers, each with the row of its key that has made it needless.
+
+        They are deleted in this order: a deletion must outlast the older rows of its key, or the
+        key would be back after a restart.
+        """
 
     def set(self, name: str, value: Fact) -> None:
         """Keep a fact; None: forget it."""

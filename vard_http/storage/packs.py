@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import astuple
 
 from vard_http.mvcc.rows import Row
+from vard_http.mvcc.stamps import fitting
 from vard_http.storage import codec
 from vard_http.storage.database import PAGE_SIZE, Database, insert_rows
 from vard_http.storage.errors import damaged
@@ -48,6 +49,13 @@ def read(database: Database, number: int, most: int) -> list[Row]:
             found += starmap(Row, _decode(earlier))
         found.append(last)
     return found
+
+
+def count_within(database: Database, number: int, most: int, max_bytes: int) -> int:
+    """Count the packs from that of `number` on that fit into `max_bytes`: from one to `most`."""
+    # SQLite knows the length of a blob without reading it.
+    sql = "SELECT length(kv) FROM change WHERE number >= ? ORDER BY number LIMIT ?"
+    return fitting([size for (size,) in database.query(sql, (number, most))], max_bytes)
 
 
 def insert(connection: sqlite3.Connection, *runs: Sequence[Row]) -> None:

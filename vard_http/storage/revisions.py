@@ -8,6 +8,10 @@ One write can make very many rows. They are written in slices, in the order of t
 and deletions go with the last slice. So the rows that are beyond the facts after a crash, be it in
 the middle of a write, are to be cut off: they will be made again.
 
+Rows that a compaction has dropped are deleted in slices, too, in the order in which they were
+dropped, and only together with the facts. So every committed transaction leaves a state that the
+log can be replayed onto: no deletion of a key goes before the older rows of that key.
+
 Values are often read soon after they were written, and the same ones again and again. So those that
 were written or read last stay in memory, `cache_bytes` of them at most, in two generations: when
 the young one has filled half of that, it takes the place of the old one.
@@ -20,6 +24,7 @@ import sqlite3
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from operator import itemgetter
+from time import monotonic
 from typing import Final
 from zlib import crc32
 
@@ -28,7 +33,7 @@ from msgspec import structs
 from vard_http.mvcc.history import Change, undone
 from vard_http.mvcc.rows import Busy, Fact, Row
 from vard_http.storage import packs
-from vard_http.storage.database import Database
+from vard_http.storage.database import PAGE_SIZE, Database
 from vard_http.storage.errors import damaged
 from vard_http.storage.history import KeptHistory
 from vard_http.storage.worker import Worker
@@ -41,12 +46,12 @@ SLICE_ROWS: Final = 4096
 SLICE_BYTES: Final = 4 << 20
 """At most so many are written at once, or one row: some 20 ms."""
 
-SLICE_PACKS: Final = 512
-"""Rows are deleted from at most so many packs (packs.py) at once: each is written anew."""
+DELETING_SECONDS: Final = 0.02
+"""A slice deletes no more rows after so long: no heartbeat leaves while it is written."""
 
 _PAGE: Final = 64
-_PAGE_BYTES: Final = 1 << 20
-"""Packs that are read at once: fewer, where they are large."""
+_PAGE_BYTES: Final = 256 << 10
+"""So many packs (packs.py) are read at once; fewer if they have more bytes."""
 
 _NO_END: Final = (1 << 63) - 1
 
@@ -82,8 +87,8 @@ class KeptRevisions:
         self._dropped: dict[int, Row] = {}
         """Those that are to be deleted with the next writes, each with the row that followed on it,
         without what that holds; nobody reads them any more."""
-        self._undone: list[Change] = []
-        """The same of those that never were on disk."""
+        self._deleting: dict[int, int] = {}
+        """Those that are being deleted, each with the bytes of its KeyValue."""
         self._hurried = False
         """Whether somebody waits for the history to be on disk."""
         self._facts: dict[str, Fact] = {}
@@ -102,6 +107,10 @@ class KeptRevisions:
         """The last one that was read for a single row: neighbours are often asked for next."""
 
     # Rows.
+
+    @property
+    def pending_drops(self) -> int:
+        return len(self._dropped)
 
     def add(self, rows: Sequence[Row]) -> None:
         waiting, size = self._rows, 0
@@ -141,9 +150,9 @@ class KeptRevisions:
             raise Busy
 
     def first_of(self, revision: int) -> int:
+        self._claim()
         last, first = 0, next(iter(self._rows.values()), None)
         if first is None or (first.revision, first.position) > (revision, 0):
-            self._claim()
             last = self._database.query("SELECT max(number) FROM change")[0][0] or 0
             low, high = 1, last + 1
             while low < high:
@@ -161,15 +170,14 @@ class KeptRevisions:
     def read(self, number: int) -> Iterator[Row]:
         last, most = self._last, 1
         while rows := self._page(number, last, most):
-            for row in rows:
-                if row.number not in self._dropped:
-                    yield row
+            # Filtered before the caller can pause: once deleted, a row is not among the dropped.
+            yield from [row for row in rows if row.number not in self._dropped]
             number = rows[-1].number + 1
-            large = sum([len(row.kv) for row in rows]) > _PAGE_BYTES
-            most = max(1, most // 2) if large else min(_PAGE, most * 2)
+            most = min(_PAGE, most * 2)
 
     def _page(self, number: int, last: int, most: int) -> list[Row]:
         """The next rows from `number` to `last`: those that wait may be written between pages."""
+        self._claim()  # also for those that wait: the thread takes them away as it writes them
         first = next(iter(self._rows), _NO_END)
         if number < first and (rows := self._select(number, min(first, last + 1), most)):
             return rows
@@ -180,19 +188,14 @@ class KeptRevisions:
     def drop(self, freed: Mapping[int, Row]) -> None:
         self._claim()
         for number, later in freed.items():
-            if (row := self._rows.pop(number, None)) is not None:
-                self._waiting_bytes -= len(row.kv)
-                self.size -= len(row.kv)
-                if number != later.number and self._history.wanted:
-                    self._undone += undone(later, row)
-            else:
-                self._dropped[number] = structs.replace(later, kv=b"")
-                self._young.pop(number, None)
-                self._old.pop(number, None)
+            self._dropped[number] = structs.replace(later, kv=b"")
+            self._young.pop(number, None)
+            self._old.pop(number, None)
 
     def _select(self, first: int, end: int, most: int) -> list[Row]:
         """Those from number `first` to before `end`, out of `most` packs."""
-        self._claim()
+        if most > 1:
+            most = packs.count_within(self._database, first, most, _PAGE_BYTES)
         return [row for row in packs.read(self._database, first, most) if first <= row.number < end]
 
     def _remember(self, kvs: Sequence[tuple[int, bytes]]) -> int:
@@ -260,22 +263,21 @@ class KeptRevisions:
     @property
     def due(self) -> bool:
         """Whether enough waits to be written."""
-        waiting = len(self._rows) + len(self._dropped) + len(self._facts)
+        waiting = len(self._rows) + len(self._facts)
         many = waiting >= WAITING_ROWS or self._waiting_bytes >= WAITING_BYTES
         return many or self._history.due
 
     @property
     def crowded(self) -> bool:
         """Whether more waits than is written at once."""
-        rows = max(len(self._rows), len(self._dropped))
-        crowded = rows > SLICE_ROWS or self._waiting_bytes > SLICE_BYTES or self._history.crowded
-        hurried = self._hurried and not self.settle_history()
-        return crowded or hurried or self._history.has_time
+        many = len(self._rows) > SLICE_ROWS or self._waiting_bytes > SLICE_BYTES
+        self._hurried = self._hurried and self._history.waits
+        return many or self._hurried or self._history.crowded or self._history.has_time
 
     def settle_history(self) -> bool:
         """Have all changes of the past written soon; whether they are."""
-        self._hurried = bool(self._dropped or self._undone or self._history.waits)
-        return not self._hurried
+        self._hurried = self._history.waits
+        return not (self._hurried or self._dropped)
 
     @property
     def slice_bytes(self) -> int:
@@ -284,14 +286,19 @@ class KeptRevisions:
         return min(self._waiting_bytes, SLICE_BYTES) + rows * _ROW_BYTES
 
     def write(self, connection: sqlite3.Connection) -> None:
-        """Write what waits, or a slice of it, in the caller's transaction."""
+        """Write what waits, or a slice of it, in the caller's transaction.
+
+        Nothing here changes before `written`, so a write that was rolled back can be repeated.
+        """
+        self._deleting = {}
         few = len(self._rows) <= SLICE_ROWS and self._waiting_bytes <= SLICE_BYTES
         self._slice = list(self._rows.values() if few else self._next_slice())
         packs.insert(connection, self._slice)
         self._history.write(connection)
         if len(self._slice) < len(self._rows):
             return
-        self._history.insert(connection, [*self._undone, *self._delete(connection)])
+        if self._dropped:
+            self._history.insert(connection, self._delete(connection))
         for name, fact in self._facts.items():
             if (value := _now(fact)) is None:
                 connection.execute("DELETE FROM fact WHERE name = ?", (name,))
@@ -301,25 +308,27 @@ class KeptRevisions:
                     "INSERT OR REPLACE INTO fact VALUES (?, ?, ?)", (name, value, crc)
                 )
 
-    def _delete(self, connection: sqlite3.Connection) -> Iterator[Change]:
-        """Delete what was dropped, or some of it; what is to be kept of that."""
-        wanted, size = self._history.wanted, 0
+    def _delete(self, connection: sqlite3.Connection) -> list[Change]:
+        """Delete the first of the dropped rows; return what the history of keys keeps of them."""
+        changes: list[Change] = []
         opened: list[list[Row]] = []
         left: dict[int, Row] = {}
-        for number, later in list(islice(self._dropped.items(), SLICE_ROWS)):
-            if size > SLICE_BYTES or len(opened) == SLICE_PACKS:
-                break
+        size, deadline = 0, monotonic() + DELETING_SECONDS
+        for number, later in islice(self._dropped.items(), SLICE_ROWS):
             if number not in left:
                 opened.append(rows := packs.read(self._database, number, 1))
                 connection.execute("DELETE FROM change WHERE number = ?", (rows[-1].number,))
                 left.update({row.number: row for row in rows})
-            del self._dropped[number]
             old = left.pop(number)
-            self.size -= len(old.kv)
+            self._deleting[number] = len(old.kv)
+            if self._history.wanted and not old.deleted:
+                changes += undone(later, old)
             size += len(old.kv)
-            if wanted and number != later.number:
-                yield from undone(later, old)
+            if size >= SLICE_BYTES or monotonic() >= deadline:
+                break
         packs.insert(connection, *([row for row in rows if row.number in left] for rows in opened))
+        self._database.count(len(opened) * PAGE_SIZE)
+        return changes
 
     def _next_slice(self) -> Iterator[Row]:
         # More where much waits: else rows could come faster than they are written.
@@ -337,8 +346,11 @@ class KeptRevisions:
         for row in self._slice:
             del self._rows[row.number]
         self._slice = []
+        for number, size in self._deleting.items():
+            del self._dropped[number]
+            self.size -= size
+        self._deleting = {}
         if not self._rows:
-            self._undone = []
             self._facts = {}
 
 

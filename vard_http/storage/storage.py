@@ -209,8 +209,8 @@ class Storage:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether more waits of the v3 API's store than an append writes."""
-        return self._kept.crowded
+        """Whether more waits of the v3 API's store than an append writes, or rows are to go."""
+        return self._kept.crowded or self._kept.pending_drops > 0
 
     @property
     def checkpoint_due(self) -> bool:

@@ -18,6 +18,7 @@ from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.watches import Hub
 from vard_http.node import ReplicaError, ServerReplica
 from vard_http.raft import NOBODY
+from vard_http.v3.compaction import Compactor
 from vard_http.v3.tokens import Signed, Tokens
 from vard_http.v3.usual import Usual, write_failure
 from vard_http.wire.crowd import Left, Memory
@@ -73,11 +74,13 @@ class MemberHost:
         self.usual = Usual(node, quota, min(LARGE, max_request - _ETCD_OVERHEAD))
         self._loop = asyncio.get_running_loop()
         self._working = False
-        self.part.on_work = self.catch_up
+        self._compactor = Compactor(node, self.part)
+        self.part.on_work = self._on_work
         self._look()
 
     def close(self) -> None:
         self._timer.cancel()
+        self._compactor.close()
 
     @property
     def store(self) -> MvccStore:
@@ -208,8 +211,16 @@ class MemberHost:
         """Call `again` when what was Busy may be read."""
         self._node.when_free(again)
 
+    def when_compacted(self, done: Callable[[], None]) -> None:
+        """Call `done` once all that the compactions so far have freed is deleted."""
+        self._compactor.when_done(done)
+
+    def _on_work(self) -> None:
+        self._compactor.wake()
+        self.catch_up()
+
     def catch_up(self) -> None:
-        """Have the part work in slices, other things between them, until nothing is left."""
+        """Send watchers that are behind their events, in slices, until nothing is left."""
         if not self._working:
             self._working = True
             self._loop.call_soon(self._work)
@@ -217,7 +228,7 @@ class MemberHost:
     def _work(self) -> None:
         self._working = False
         try:
-            more = self.part.work()
+            more = self.part.catch_up()
         except Busy:
             self._working = True
             self._node.when_free(lambda _: self._work())
@@ -235,8 +246,9 @@ class MemberHost:
         self.store.access.on_session = begun
 
     def _look(self) -> None:
-        """Freeze new index chunks, and raise NOSPACE if the store has grown past the quota."""
+        """Resume compaction, freeze new index chunks, and raise NOSPACE beyond the quota."""
         self._timer = self._loop.call_later(LOOK_SECONDS, self._look)
+        self._compactor.wake()
         if self.store.revisions.chunks >= self._chunks + NEW_CHUNKS:
             # Looking through a million keys takes 100 ms, and finds nothing.
             self._chunks = self.store.revisions.chunks

@@ -110,7 +110,7 @@ class Services:
             f"{kv}/Put": Unary(pb.PutRequest, self.put),
             f"{kv}/DeleteRange": Unary(pb.DeleteRangeRequest, self.delete_range),
             f"{kv}/Txn": Unary(pb.TxnRequest, self.txn),
-            f"{kv}/Compact": Unary(pb.CompactionRequest, self.propose),
+            f"{kv}/Compact": Unary(pb.CompactionRequest, self.compact),
             "etcdserverpb.Watch/Watch": Streaming(self.watch),
             "etcdserverpb.Cluster/MemberList": Unary(pb.MemberListRequest, self.members),
             "etcdserverpb.Maintenance/Alarm": Unary(pb.AlarmRequest, self.alarm),
@@ -158,6 +158,17 @@ class Services:
         # A transaction that only reads, and one that only compares, may be a local read.
         local = all(one.serializable for one in ranges)
         self._read(call, request, lambda store: store.txn_when_free(request), local)
+
+    def compact(self, call: Call, request: pb.CompactionRequest) -> None:
+        """With `physical` the response waits until this member has deleted what is compacted."""
+
+        def applied(outcome: Message | StatusError) -> None:
+            if request.physical and not isinstance(outcome, StatusError):
+                self._member.when_compacted(partial(self._tell, call, outcome))
+            else:
+                self._tell(call, outcome)
+
+        self._door.admit(call, request, partial(self._propose, call, request, applied))
 
     def watch(self, call: Call) -> WatchCall:
         return WatchCall(self._member, self._limits, self._door, call)
@@ -260,14 +271,15 @@ class Services:
 
     def propose(self, call: Call, request: Message) -> None:
         """Answer with what comes of a request in the log."""
+        applied = partial(self._tell, call)
         if self._door.refusal(call, request) is None:
-            self._propose(call, request)
+            self._propose(call, request, applied)
         else:
-            self._door.admit(call, request, partial(self._propose, call, request))
+            self._door.admit(call, request, partial(self._propose, call, request, applied))
 
-    def _propose(self, call: Call, request: Message) -> None:
+    def _propose(self, call: Call, request: Message, applied: Callable[[Any], None]) -> None:
         user = self._door.caller(call)[0] if self._member.store.access.enabled else ""
-        self._member.propose(request, call.peer, partial(self._tell, call), user)
+        self._member.propose(request, call.peer, applied, user)
 
     def _tell(self, call: Call, outcome: Message | StatusError) -> None:
         if isinstance(outcome, StatusError):

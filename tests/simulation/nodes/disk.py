@@ -7,7 +7,6 @@ from random import Random
 
 import msgspec
 
-from vard_http.mvcc.rows import Row
 from vard_http.raft import Entry, HardState, SnapshotMeta
 from vard_http.storage import Durable
 
@@ -30,8 +29,8 @@ class Image:
         self.snapshots: dict[int, StoredSnapshot] = {}
         self.current: StoredSnapshot | None = None
         self.received_chunks = 0
-        self.rows: dict[int, Row] = {}
-        self.facts: dict[str, bytes] = {}
+        self.v3_database: bytes | None = None
+        """The tables of the v3 store, as SQLite serializes them."""
 
     @property
     def snapshot_index(self) -> int:

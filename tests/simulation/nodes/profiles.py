@@ -24,6 +24,8 @@ class Profile:
     rows: tuple[int, ...] = (500,)
     v3: bool = False
     """Whether there are clients of the v3 API, too."""
+    v3_pause: int = 60
+    """Milliseconds between their requests, on average."""
     faults: dict[str, int] = field(default_factory=dict)
 
 
@@ -96,3 +98,10 @@ PROFILES = {
     ),
 }
 PROFILES |= {f"{name}-v3": replace(each, v3=True) for name, each in PROFILES.items()}
+PROFILES["nodes-compaction-v3"] = Profile(
+    sizes=(1, 1, 3),
+    pause=200,
+    v3=True,
+    v3_pause=5,
+    faults={"kill": 2, "stop": 1, "crash_within": 2, "power_cut_within": 2},
+)

@@ -7,6 +7,7 @@ import random
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import pytest
 import structlog
 
 from tests.simulation.failure import failed
@@ -16,6 +17,7 @@ from tests.simulation.nodes.world import World
 from tests.simulation.played import Played
 from tests.simulation.promises import require
 from tests.simulation.schedule import Schedule
+from tests.unit.storage.in_memory import use_tiny_slices
 
 SETTLE_TIMEOUTS = 40
 TRACE_LENGTH = 80
@@ -34,7 +36,8 @@ def play_nodes(
     the end of it."""
     world = make(seed, PROFILES[profile], schedule, None if whole else TRACE_LENGTH)
     random.seed(seed)
-    with _silence():
+    with _silence(), pytest.MonkeyPatch.context() as patch:
+        use_tiny_slices(patch, world.stream("slices"))
         try:
             world.start()
             world.trouble(milliseconds)

@@ -1,27 +1,28 @@
 """vard_http.storage.Storage on a simulated disk.
 
 test_storage.py holds it against the real one: same answers, same refusals, same content.
+The rows of the v3 store are kept by the real code, in SQLite.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Sequence
-from itertools import islice
+from contextlib import AbstractContextManager, contextmanager
+from sqlite3 import Connection
 from typing import Protocol
 
 from tests.simulation.nodes.disk import Change, Disk, Image
-from tests.unit.mvcc.rows import MemoryRows
+from tests.unit.storage.in_memory import MemoryDatabase
 from vard_http.mvcc.history import Span
-from vard_http.mvcc.rows import Fact
 from vard_http.raft import Entry, HardState, SnapshotMeta
 from vard_http.storage import Durable, Identity, SnapshotWriter, Space, Storage, StorageFailed
 from vard_http.storage.history import KeptHistory
+from vard_http.storage.revisions import KeptRevisions
 from vard_http.storage.worker import Ended, Job, Worker
 
 CHECKPOINT_WRITES = 40
-WAITING_COMMANDS = 6
-SLICE_ROWS = 4
+CACHE_BYTES = 2000
 
 
 class Hardware(Protocol):
@@ -59,61 +60,34 @@ class SimulatedWorker(Worker):
         done.add_done_callback(lambda done: ended(done.exception()))
 
 
-class KeptRows(MemoryRows):
-    """The rows of the v3 API, written with later appends, some at a time (storage/revisions.py)."""
+class RowsDatabase(MemoryDatabase):
+    """Holds the real tables of the v3 store; each transaction leaves a copy on the disk."""
 
     def __init__(self, image: Image, transact: Callable[[Change], None]) -> None:
-        super().__init__()
-        self._rows, self._facts = dict(image.rows), {**image.facts}
+        super().__init__(image.v3_database)
         self._transact = transact
-        self._written = max(self._rows, default=0)
-        self._commands = 0
 
-    def set(self, name: str, value: Fact) -> None:
-        super().set(name, value)
-        self._commands += 1
+    def transaction(self, size: int = 0) -> AbstractContextManager[Connection]:
+        return self.transaction_with(lambda image: None)
 
-    def cut(self, number: int) -> None:
-        if self._written >= max(1, number):
-            super().cut(number)
-            self._written = number - 1
-            self._transact(self._whole())
+    @contextmanager
+    def transaction_with(self, other: Change) -> Iterator[Connection]:
+        """Commit rows and the `other` change at once."""
+        with super().transaction() as connection:
+            yield connection
+        copy = self.image()
 
-    def clear(self) -> None:
-        super().clear()
-        self._written = 0
-        self._transact(self._whole())
+        def change(image: Image) -> None:
+            other(image)
+            image.v3_database = copy
 
-    def next_slice(self) -> Change:
-        """What is written with an append: at times some rows, and with the last ones all else."""
-        if self._commands < WAITING_COMMANDS:
-            return lambda image: None
-        waiting = {n: row for n, row in self._rows.items() if n > self._written}
-        if len(waiting) <= SLICE_ROWS:
-            return self.all()
-        rows = dict(islice(waiting.items(), SLICE_ROWS))
-        self._written = max(rows)
-        return lambda image: image.rows.update(rows)
-
-    def all(self) -> Change:
-        """What is written with a snapshot, for the log before it goes."""
-        self._written = max(self._rows, default=0)
-        self._commands = 0
-        return self._whole()
-
-    def _whole(self) -> Change:
-        rows, facts = dict(self._rows), self.facts()
-
-        def write(image: Image) -> None:
-            image.rows, image.facts = dict(rows), dict(facts)
-
-        return write
+        self._transact(change)
 
 
 class NoHistory(KeptHistory):
     """Of what keys were before nothing is kept."""
 
-    wanted = False
+    wanted = due = crowded = waits = has_time = False
     size = latest = 0
 
     def __init__(self) -> None:
@@ -121,6 +95,12 @@ class NoHistory(KeptHistory):
 
     def spans(self) -> Sequence[Span]:
         return ()
+
+    def write(self, connection: Connection) -> None:
+        """Nothing waits."""
+
+    def insert(self, connection: Connection, changes: object) -> None:
+        """Nothing is kept."""
 
 
 class SimulatedWriter(SnapshotWriter):
@@ -168,7 +148,9 @@ class SimulatedStorage(Storage):
         self._next = 1 + max(disk.image.snapshots, default=0)
         image = disk.image
         self._whole = {} if image.current is None else {image.snapshot_index: image.current}
-        self.revisions = self._rows = KeptRows(image, self._transact)
+        self._rows_database = RowsDatabase(image, self._transact)
+        self._kept = KeptRevisions(self._rows_database, CACHE_BYTES, self.worker, self.history)
+        self.revisions = self._kept
 
     @property
     def _image(self) -> Image:
@@ -187,6 +169,11 @@ class SimulatedStorage(Storage):
         self._writes += 1
         self._hardware.synced()
 
+    def _transact_with_rows(self, change: Change) -> None:
+        with self._rows_database.transaction_with(change) as connection:
+            self._kept.write(connection)
+        self._kept.written()
+
     def recover(self) -> Durable:
         self._image.received_chunks = 0
         return self._image.recovered()
@@ -203,13 +190,8 @@ class SimulatedStorage(Storage):
         if hard_state is not None and hard_state.commit > last:
             raise ValueError("a commit index beyond the log")
         self._watching.appending(entries, hard_state)
-        slice_of_rows = self._rows.next_slice()
-
-        def change(image: Image) -> None:
-            image.append(entries, hard_state)
-            slice_of_rows(image)
-
-        self._transact(change)
+        transact = self._transact_with_rows if self._kept.due else self._transact
+        transact(lambda image: image.append(entries, hard_state))
         self.commit_seconds = self._hardware.write_seconds
         self.appended_bytes += sum(len(entry.data) for entry in entries)
         self._watching.appended(entries, hard_state)
@@ -249,13 +231,9 @@ class SimulatedStorage(Storage):
     def make_current(self, number: int) -> None:
         """Let a snapshot of the node's own state count."""
         self._check_newer(number)
-        rows = self._rows.all()
-
-        def change(image: Image) -> None:
-            image.make_current(number)
-            rows(image)
-
-        self._transact(change)
+        while self._kept.crowded or self._kept.due:
+            self._kept.write_slice()
+        self._transact_with_rows(lambda image: image.make_current(number))
         self._made_current(number)
         self._hardware.noting("snapshot taken")
 
@@ -341,11 +319,10 @@ class SimulatedStorage(Storage):
         self._receiving = None
         self._image.received_chunks = 0
 
-    is_crowded = False
-    """Appends write all that the v3 API's store keeps, soon enough."""
+    is_crowded = Storage.is_crowded
 
     def write_slice(self) -> None:
-        """Nothing waits."""
+        self._kept.write_slice()
 
     def defragment(self) -> None:
         """There is no file that could be smaller."""

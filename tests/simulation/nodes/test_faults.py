@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.simulation.run import SimulationFailed, play
+from tests.unit.storage.in_memory import discard_unwritten_rows_at_once
 from vard_http.machine.clients import ClientCache
 from vard_http.mvcc.watches import Hub
 from vard_http.node import ServerReplica
@@ -146,6 +147,7 @@ FAULTS: tuple[tuple[Break, str, set[str]], ...] = (
         "nodes-network-v3",
         {"watch_complete", "liveness"},
     ),
+    (discard_unwritten_rows_at_once, "nodes-compaction-v3", {"v3_state_safety", "linearizable"}),
     (expire_a_second_early, "nodes", {"nothing_expires_early"}),
     (expire_by_who_one_is, "nodes", {"state_machine_safety"}),
     (answer_again, "nodes", {"answered_once"}),

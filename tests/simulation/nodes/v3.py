@@ -36,8 +36,6 @@ if TYPE_CHECKING:
 
 KEYS: Final = (b"a", b"b", b"c", b"d")
 ALL: Final = b"\0"
-DELETED: Final = b"\x08\x01"
-"""How such an event begins."""
 
 Heard = Callable[[Any], None]
 
@@ -107,7 +105,10 @@ class V3Clients:
 
         def start(process: Process, done: Heard) -> None:
             def confirmed(error: StatusError | None) -> None:
-                done(error or process.v3.store.range(request))
+                if process.v3.store.revisions.is_writing:
+                    process.v3.read(confirmed)
+                else:
+                    done(error or process.v3.store.range(request))
 
             process.v3.read(confirmed)
 
@@ -178,7 +179,7 @@ class RevisionWatcher(WatchingClient):
             return
         try:
             process.observe()
-            self._take(response, process.v3.store.revisions.compacted)
+            self._take(response)
         except Exception as error:
             self._world.violated(error)
         if response.canceled:
@@ -192,7 +193,7 @@ class RevisionWatcher(WatchingClient):
         if not process.loop.dead:
             process.loop.at_once(process.v3.catch_up)
 
-    def _take(self, response: WatchResponse, compacted: int) -> None:
+    def _take(self, response: WatchResponse) -> None:
         if response.compact_revision:
             require(self.seen < response.compact_revision, "watch_complete", response)
             self.seen = response.compact_revision
@@ -201,11 +202,6 @@ class RevisionWatcher(WatchingClient):
         while events:
             self.seen += 1
             expected = self._world.reference.v3.events.get(self.seen, [])
-            if self.seen == compacted and events[: len(expected)] != expected:
-                # Deletions at that revision are gone, as in etcd before 3.4.34 (contract 3.7).
-                expected = [event for event in expected if not event.startswith(DELETED)]
-                if not expected:
-                    continue
             told, events = events[: len(expected)], events[len(expected) :]
             wanted = f"{self.name} is told {told}, revision {self.seen} is {expected}"
             require(bool(expected) and told == expected, "watch_complete", wanted)

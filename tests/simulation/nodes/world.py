@@ -258,7 +258,7 @@ class World:
         for number, caller in enumerate(self.callers):
             self._every(f"vard {number}", caller.act, 50)
         if self.profile.v3:
-            self._every("v3", self.v3.act, 60)
+            self._every("v3", self.v3.act, self.profile.v3_pause)
             for tenant in self.tenants:
                 self._every(f"lease {tenant.name}", tenant.act, 100)
         self._every("nemesis", self.nemesis.act, self.profile.pause)

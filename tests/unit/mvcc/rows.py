@@ -9,6 +9,8 @@ from vard_http.mvcc.rows import Fact, Row
 
 
 class MemoryRows:
+    pending_drops = 0
+
     def __init__(self) -> None:
         self._rows: dict[int, Row] = {}
         self._facts: dict[str, Fact] = {}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 import random
 
 import pytest
@@ -11,9 +12,11 @@ from tests.unit.mvcc.rows import MemoryRows
 from vard_http.etcdpb.messages import KeyValue, RangeRequest
 from vard_http.etcdpb.protobuf import encode
 from vard_http.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError
+from vard_http.mvcc.keys import Item
 from vard_http.mvcc.keyvalue import encode_end, encode_kv, fields_of, key_of
 from vard_http.mvcc.ranges import read_range
-from vard_http.mvcc.revisions import Revisions
+from vard_http.mvcc.revisions import SWEPT_BYTES, Revisions
+from vard_http.mvcc.stamps import ABSENT, stamp_of
 
 State = dict[bytes, tuple[int, int, int, bytes]]
 """What each key is at a revision: created, modified, version, value."""
@@ -80,7 +83,54 @@ def test_every_revision_stays_as_it_was_until_it_is_compacted(seed: int) -> None
     revisions.compact(revisions.revision)
     while revisions.sweep(1000):
         pass
-    assert len(rows) == len(states[revisions.revision])
+    deletions = [row for row in rows.read(0) if row.deleted]
+    assert all(row.revision == revisions.compacted for row in deletions), "watchers need these"
+    assert len(rows) - len(deletions) == len(states[revisions.revision])
+
+
+def test_forgetting_the_revisions_of_one_key_moves_each_a_bounded_number_of_times():
+    class Counting(list):
+        moved = 0
+
+        def __delitem__(self, where):
+            Counting.moved += len(self)
+            super().__delitem__(where)
+
+    stamps = [stamp_of(revision, revision) for revision in range(2, 2002)]
+    item = Item(b"k", stamps[-1], Counting(stamps[:-1]))
+    for old, new in itertools.pairwise(stamps):
+        older = item.older
+        assert item.forget(new) == [old]
+        assert (item.oldest, item.before(new)) == (new, ABSENT)
+        if item.older and item.older is not older:
+            Counting.moved += len(item.older)
+            item.older = Counting(item.older)
+    assert Counting.moved <= 2 * len(stamps)
+
+
+def test_a_sweep_reads_a_bounded_number_of_bytes():
+    rows = MemoryRows()
+    revisions = Revisions(rows)
+    for _ in range(20):
+        revisions.put(b"k", bytes(SWEPT_BYTES // 2), 0)
+        revisions.commit()
+    revisions.compact(revisions.revision)
+    assert revisions.sweep(500)
+    assert len(rows) == 19
+
+
+def test_a_sweep_keeps_what_an_open_reader_needs():
+    revisions = Revisions(rows := MemoryRows())
+    for value in (b"1", b"2", b"3"):
+        revisions.put(b"k", value, 0)
+        revisions.commit()
+    reader = revisions.readers.open(3)
+    revisions.compact(4)
+    assert not revisions.sweep(500)
+    assert [row.revision for row in rows.read(0)] == [3, 4]
+    reader.close()
+    assert not revisions.sweep(500)
+    assert [row.revision for row in rows.read(0)] == [4]
 
 
 def test_revisions_that_are_gone_or_to_come_are_refused() -> None:

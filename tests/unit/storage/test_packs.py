@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import random
 import sqlite3
 from contextlib import closing
@@ -14,9 +15,9 @@ from msgspec import structs
 from tests.unit.storage.test_migrations import versions
 from tests.unit.storage.test_revisions import CACHE, row, write
 from vard_http.mvcc.rows import Row
-from vard_http.storage import StorageError, database
+from vard_http.storage import StorageError, database, packs, revisions
 from vard_http.storage.database import PAGE_SIZE, Database
-from vard_http.storage.revisions import SLICE_PACKS, KeptRevisions
+from vard_http.storage.revisions import KeptRevisions
 from vard_http.storage.schema import MIGRATIONS
 from vard_http.storage.worker import Worker
 
@@ -56,18 +57,59 @@ def test_any_are_dropped_in_any_order_and_the_others_stay(opened: Database, seed
     while rows:
         dropped = chance.sample(rows, chance.randint(1, len(rows)))
         kept.drop({one.number: one for one in dropped})
-        write(kept, opened)
+        while kept.pending_drops:
+            write(kept, opened)
         rows = [one for one in rows if one not in dropped]
         assert kept.size == sum(len(one.kv) for one in rows)
         assert_holds(opened, rows)
 
 
-def test_changes_of_many_packs_are_dropped_in_slices(opened: Database) -> None:
-    rows = [row(n, n + 1, size=PAGE_SIZE // 4) for n in range(1000, 1010 + SLICE_PACKS)]
+@pytest.mark.parametrize(("limit", "value"), [("SLICE_BYTES", 1), ("DELETING_SECONDS", 0)])
+def test_a_slice_of_deletions_ends_by_bytes_and_by_time(opened, monkeypatch, limit, value):
+    rows = [row(n, n + 1) for n in range(1, 10)]
     kept = kept_with(opened, rows)
     kept.drop({one.number: one for one in rows})
+    monkeypatch.setattr(revisions, limit, value)
     write(kept, opened)
-    assert_holds(opened, rows[SLICE_PACKS:])
+    assert_holds(opened, rows[1:])
+    assert kept.pending_drops == len(rows) - 1
+
+
+def test_a_write_that_was_rolled_back_can_be_repeated(opened):
+    rows = [row(n, n + 1) for n in range(1, 10)]
+    kept = kept_with(opened, rows[:5])
+    kept.add(rows[5:])
+    kept.drop({one.number: one for one in rows[:7]})
+    with contextlib.suppress(InterruptedError), opened.transaction() as connection:
+        kept.write(connection)
+        raise InterruptedError
+    while kept.pending_drops:
+        write(kept, opened)
+    assert_holds(opened, rows[7:])
+
+
+def test_a_paused_read_does_not_return_rows_that_were_dropped_before_it(opened):
+    rows = [row(n, n + 1) for n in range(1, 4)]
+    kept = kept_with(opened, rows)
+    kept.drop({2: rows[2]})
+    reading = kept.read(0)
+    assert next(reading) == rows[0]
+    write(kept, opened)
+    assert list(reading) == [rows[2]]
+
+
+def test_a_page_of_large_packs_after_small_ones_is_bounded_in_bytes(opened, monkeypatch):
+    small = [row(n, n + 1, size=PAGE_SIZE // 3) for n in range(100, 200)]
+    large = [row(n, n + 1, size=100_000) for n in range(200, 230)]
+    kept, pages, read = kept_with(opened, small + large), [], packs.read
+
+    def noting(*arguments):
+        pages.append(read(*arguments))
+        return pages[-1]
+
+    monkeypatch.setattr(packs, "read", noting)
+    assert list(kept.read(0)) == small + large
+    assert max(sum(len(one.kv) for one in page) for page in pages) < 400_000
 
 
 @pytest.mark.parametrize("end", [0, 1, 2, 70, 199, 200])

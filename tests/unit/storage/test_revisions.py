@@ -73,7 +73,8 @@ def test_dropped_rows_are_gone_and_the_others_found(opened: Database) -> None:
     kept.drop(dict.fromkeys([*range(1, 50), 60, 101], row(102, 103)))
     left = [*range(50, 60), *range(61, 101), 102]
     assert [one.number for one in kept.read(0)] == left
-    write(kept, opened)
+    while kept.pending_drops:
+        write(kept, opened)
     assert [one.number for one in KeptRevisions(opened, CACHE, Worker()).read(0)] == left
     for revision, first in ((2, 50), (61, 61), (102, 102)):
         assert next(kept.read(kept.first_of(revision))).number == first

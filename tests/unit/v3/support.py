@@ -87,7 +87,7 @@ class LocalMember(MemberHost):
 
     def _work(self) -> None:
         try:
-            more = self.part.work()
+            more = self.part.catch_up() or self.part.sweep()
         except Busy:
             more = True
         if more:

@@ -1,0 +1,71 @@
+"""The real tables of the v3 store in an in-memory SQLite database that can be copied."""
+
+import functools
+import math
+import sqlite3
+from contextlib import contextmanager
+from pathlib import Path
+
+from vard_http.mvcc import part, store
+from vard_http.storage import revisions, schema
+
+
+@functools.cache
+def _empty():
+    connection = sqlite3.connect(":memory:", isolation_level=None)
+    connection.execute("PRAGMA page_size=512")
+    schema.migrate(connection, schema.MIGRATIONS)
+    return connection.serialize()
+
+
+class MemoryDatabase:
+    """Stands for storage.database.Database, as far as KeptRevisions uses that."""
+
+    path = Path("memory")
+    checkpoint_due = False
+
+    def __init__(self, image=None):
+        """Begin with what `image` returned, or with empty tables."""
+        self._connection = sqlite3.connect(":memory:", isolation_level=None)
+        self._connection.deserialize(image or _empty())
+
+    def image(self):
+        """Return all that is committed."""
+        return self._connection.serialize()
+
+    def query(self, sql, parameters=()):
+        return self._connection.execute(sql, parameters).fetchall()
+
+    @contextmanager
+    def transaction(self, size=0):
+        with self._connection as connection:
+            connection.execute("BEGIN")
+            yield connection
+
+    def count(self, size):
+        """Nothing is checkpointed, so nothing is counted."""
+
+
+def use_tiny_slices(monkeypatch, chance):
+    """Make every piece of work take many slices, so that crashes fall between them."""
+    monkeypatch.setattr(revisions, "WAITING_ROWS", chance.choice((2, 6, 20)))
+    monkeypatch.setattr(revisions, "SLICE_ROWS", chance.choice((1, 2, 5)))
+    monkeypatch.setattr(revisions, "SLICE_BYTES", chance.choice((60, 1000)))
+    monkeypatch.setattr(revisions, "DELETING_SECONDS", math.inf)  # a seed must repeat exactly
+    monkeypatch.setattr(part, "SWEPT_ROWS", chance.choice((1, 3, 50)))
+    monkeypatch.setattr(store, "DELETED_AT_ONCE", chance.choice((1, 2, 50)))
+
+
+def discard_unwritten_rows_at_once(monkeypatch):
+    """Bring back the fault of 0.5: a deletion that is still in memory never reaches the disk."""
+    original = revisions.KeptRevisions.drop
+
+    def drop(kept, freed):
+        for number in freed.keys() & kept._rows.keys():
+            size = len(kept._rows[number].kv)
+            kept._waiting_bytes -= size
+            kept.size -= size
+        written = {number: row for number, row in freed.items() if not kept._rows.pop(number, None)}
+        original(kept, written)
+
+    monkeypatch.setattr(revisions.KeptRevisions, "drop", drop)
