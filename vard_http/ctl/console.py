@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING
 import click
 
 from vard_http.client import ClientError, ClusterUnavailable, RaftInternal
+from vard_http.terminal import write
 
 if TYPE_CHECKING:
     from rich.console import Console
+    from rich.status import Status
 
 
 class Exit(IntEnum):
@@ -57,9 +59,9 @@ def failure_of(error: ClientError, unreached: int = Exit.BAD_CONNECTION) -> Fail
 def say(text: str = "", *, end: str = "\n", err: bool = False) -> None:
     """A line on standard output, or on standard error.
 
-    The bytes of command lines and files that are not UTF-8 are as they were.
+    A terminal gets control characters escaped; a pipe gets all bytes as they were.
     """
-    click.echo((text + end).encode(errors="surrogateescape"), nl=False, err=err)
+    write(text, end=end, err=err)
 
 
 def complain(text: str) -> None:
@@ -88,6 +90,14 @@ def interruptible() -> Iterator[None]:
 @cache
 def console(*, stderr: bool = False) -> "Console":
     """Standard output, or standard error, for rich's texts."""
-    from rich.console import Console  # its import costs more than most commands do
+    from vard_http.ctl.rich_console import EscapingConsole  # rich is slow to import
 
-    return Console(stderr=stderr, highlight=False, soft_wrap=True)
+    return EscapingConsole(stderr=stderr, highlight=False, soft_wrap=True, markup=False)
+
+
+def spinner(text: str) -> "Status":
+    """Show `text` on standard error, if that is a terminal, for the length of a `with` block."""
+    from rich.text import Text
+
+    # A spinner reads a plain string as markup, whatever its console's settings are.
+    return console(stderr=True).status(Text(text))

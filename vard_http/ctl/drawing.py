@@ -12,6 +12,7 @@ import click
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.options import own_command
 from vard_http.ctl.session import Session
+from vard_http.terminal import Styled, write
 from vard_http.transfer.tree import Tree, TreeEntry, counted, path_of, readable, text_of, tree_of
 
 PIPE_WIDTH = 100
@@ -30,11 +31,11 @@ def tree(session: Session, key: str, depth: int | None, values: bool, quorum: bo
     nodes = tree_of(session.client.get(text_of(top), recursive=True, quorum=quorum).node)
     width = shutil.get_terminal_size().columns if sys.stdout.isatty() else PIPE_WIDTH
     for line in draw(nodes, top, depth):
-        click.echo(_styled(line, width if values else None))
+        write(*_styled(line, width if values else None))
     keys = sum(not entry.is_directory for entry in nodes.values())
     directories = sum(entry.is_directory for path, entry in nodes.items() if path != top)
     shown = f"{counted(directories, 'directory', 'directories')}, {counted(keys, 'key', 'keys')}"
-    click.echo("\n" + click.style(shown, dim=True))
+    write("\n", Styled(shown, dim=True))
 
 
 class Drawn(NamedTuple):
@@ -70,18 +71,18 @@ def draw(tree: Tree, top: bytes, depth: int | None = None) -> Iterator[Drawn]:
     return drawn(top, "", "", float("inf") if depth is None else depth)
 
 
-def _styled(line: Drawn, width: int | None) -> str:
+def _styled(line: Drawn, width: int | None) -> Iterator[Styled]:
     """With its value if there is a width; colours are left out where they cannot be seen."""
     entry = line.entry
     name = line.name + "/" * (entry.is_directory and not line.name.endswith("/"))
     notes = f"  ({line.below} below)" if line.below else ""
     notes += f"  (ttl {entry.ttl}s)" if entry.ttl is not None else ""
-    text = click.style(line.branches, dim=True)
-    text += click.style(name, bold=True, fg="blue" if entry.is_directory else None)
+    yield Styled(line.branches, dim=True)
+    yield Styled(name, "blue" if entry.is_directory else None, bold=True)
     if width is not None and entry.value is not None:
         left = width - len(f"{line.branches}{name} = {notes}")
-        text += f" = {shortened(entry.value, max(left, _LEAST_VALUE))}"
-    return text + click.style(notes, fg="yellow")
+        yield Styled(f" = {shortened(entry.value, max(left, _LEAST_VALUE))}")
+    yield Styled(notes, "yellow")
 
 
 def shortened(value: bytes, width: int) -> str:

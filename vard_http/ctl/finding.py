@@ -14,6 +14,7 @@ from vard_http.ctl.console import Exit, Failed, complain, failure_of, say
 from vard_http.ctl.drawing import PIPE_WIDTH, shortened
 from vard_http.ctl.options import own_command
 from vard_http.ctl.session import Session
+from vard_http.terminal import Styled, write
 from vard_http.transfer.tree import path_of, readable, text_of, tree_of
 
 Keys = Iterator[tuple[bytes, bytes]]
@@ -69,4 +70,6 @@ def _show(session: Session, api: str, key: bytes, value: bytes, text: str) -> No
     behind = max(line.lower().find(sought) - width // 4, 0)  # so that what was sought is seen
     part = shortened(line[behind:].strip(), max(width - len(name) - 3, 20))
     shown = name + "..." * bool(behind) + part
-    click.echo(re.sub(re.escape(text), click.style(r"\g<0>", bold=True), shown, flags=re.I))
+    # With a group in the pattern, the matches are the pieces at odd positions.
+    pieces = re.split(f"({re.escape(text)})", shown, flags=re.I)
+    write(*(Styled(piece, bold=place % 2 == 1) for place, piece in enumerate(pieces)))

@@ -14,7 +14,7 @@ import msgspec
 from vard_http.client import ApiError, Client, InvalidAnswer, KeyNotFound, Response
 from vard_http.client.requests import Call, Request
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.console import Exit, Failed, complain, console, failed, say
+from vard_http.ctl.console import Exit, Failed, complain, console, failed, say, spinner
 from vard_http.ctl.document import Document, DocumentError, Form, read_document, write_document
 from vard_http.ctl.options import own_command
 from vard_http.ctl.session import Session
@@ -125,13 +125,13 @@ def dump(
         if not trees.is_within(path, top):
             reason = f"--hidden {readable(path)} is not below {readable(top)}"
             raise failed(Exit.BAD_ARGUMENTS, reason)
-    with console(stderr=True).status(f"reading {readable(top)}"):
+    with spinner(f"reading {readable(top)}"):
         reading = read_subtree(session.client, top, source=source, hidden=named)
         taken = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         exact = not reading.why_not_exact
         text = write_document(Document(top, reading.tree, reading.index, taken, exact), form)
     if output is None:
-        click.echo(text, nl=False)
+        say(text_of(text), end="")
     else:
         try:
             with replacing(output) as file:
@@ -169,7 +169,7 @@ def load(
         raise failed(Exit.BAD_ARGUMENTS, f"{file.name}: {error}") from error
     top = document.key if to is None else path_of(to)
     wanted = _moved(document, top)
-    with console(stderr=True).status(f"reading {readable(top)}"):
+    with spinner(f"reading {readable(top)}"):
         try:
             there = read_subtree(session.client, top, hidden=trees.hidden_tops(wanted))
         except KeyNotFound:

@@ -26,6 +26,7 @@ from vard_http.ctl.drawing import shortened
 from vard_http.ctl.options import own_command
 from vard_http.ctl.session import Session
 from vard_http.govalues import parse_duration
+from vard_http.terminal import Styled, write
 from vard_http.transfer.tree import REPLACEMENT, counted, path_of, readable, text_of
 
 _CONFLICTS: Final = (CompareFailed, KeyNotFound, NodeExists, v3.Conflict)
@@ -267,4 +268,4 @@ def _show(key: bytes, old: bytes | None, new: bytes | None, old_at: str, new_at:
     )
     for line in difflib.unified_diff(was, now, before, after, lineterm=""):
         colour = None if line[:3] in ("+++", "---") else {"+": "green", "-": "red"}.get(line[:1])
-        click.secho(line.encode(errors="surrogateescape").decode(errors="replace"), fg=colour)
+        write(Styled(line, colour))

@@ -2,11 +2,9 @@
 
 import asyncio
 import contextlib
-import io
 import os
 import signal
 import socket
-import sys
 import tempfile
 import threading
 import time
@@ -25,6 +23,7 @@ from vard_http.dev.plan import MAX_NODES, PORTS_OF_A_NODE, Plan, PlanError, rese
 from vard_http.dev.view import ClusterView, Process
 from vard_http.dev.words import HELP, HINT, LEVELS, OF_NODES, NotUnderstood, chosen, words_of
 from vard_http.observe.figures import RaftStatus
+from vard_http.terminal import Styled, write
 
 COLOURS: Final = (
     *("cyan", "magenta", "yellow", "green", "blue"),
@@ -151,11 +150,11 @@ class Session:
     # What happens
 
     def _say(self, text: str, colour: str | None = None) -> None:
-        self._print(click.style(text, fg=colour, bold=True))
+        self._print(Styled(text, colour, bold=True))
 
-    def _print(self, text: str) -> None:
+    def _print(self, *parts: Styled) -> None:
         try:
-            click.echo(text)
+            write(*parts)
         except OSError:  # whoever read this, or the terminal, has gone
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
             self._stop.set()
@@ -163,8 +162,8 @@ class Session:
     def _line(self, member: MemberProcess, text: str) -> None:
         text, serious = view.log_line(text, self._names)
         if self._level == "info" or (self._level == "warnings" and serious):
-            name = click.style(f"{member.endpoint.name} | ", COLOURS[member.endpoint.number - 1])
-            self._print(name + (click.style(text, "red") if serious else text))
+            name = Styled(f"{member.endpoint.name} | ", COLOURS[member.endpoint.number - 1])
+            self._print(name, Styled(text, "red" if serious else None))
 
     def _turned(self, member: MemberProcess) -> None:
         """A process has begun, paused, gone on or ended."""
@@ -309,8 +308,6 @@ def _dev(data_dir: Path | None, logs: str, flags: tuple[str, ...], **wishes: int
     kill, pause, restart and partition nodes. FLAGS go to each node, such as
     -- --election-timeout 500.
     """
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")  # a log line may hold anything
     given = {field: wish for field, wish in wishes.items() if wish is not None}
     return asyncio.run(_run(given, data_dir, logs, flags))
 
@@ -341,6 +338,6 @@ def main(argv: Sequence[str]) -> int:
         error.show()
         return error.exit_code
     except (PlanError, msgspec.DecodeError, OSError) as error:
-        click.echo(f"{name}: {error}", err=True)
+        write(f"{name}: {error}", err=True)
         return 1 if isinstance(error, OSError) else 2
     return status

@@ -5,6 +5,8 @@
 
 import sys
 
+from vard_http.terminal import escaped
+
 
 class TransferError(Exception):
     """The message says what cannot be done, why, and what to do; nothing was left half done."""
@@ -14,4 +16,6 @@ def say(text: str, *, passing: bool = False) -> None:
     """A line on standard error; one in passing is for terminals, and the next replaces it."""
     live = sys.stderr.isatty()
     if live or not passing:
-        print("\r\x1b[K" * live + text, end="" if passing else "\n", file=sys.stderr, flush=True)
+        # CR and "erase to the end of the line" remove the line that was shown in passing.
+        line = f"\r\x1b[K{escaped(text)}" if live else text
+        print(line, end="" if passing else "\n", file=sys.stderr, flush=True)

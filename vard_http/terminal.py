@@ -1,0 +1,55 @@
+"""Output of the commands. Keys, values and names come from other users, and must not be able to
+control the terminal; a pipe or a file gets their bytes unchanged."""
+
+import re
+import sys
+from typing import Final, NamedTuple
+
+import click
+
+_UNSAFE: Final = re.compile(
+    r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]"  # control characters, except tab, LF and CR
+    r"|\r(?!\n)"  # a lone CR lets the rest of a line overwrite its beginning
+    r"|[\u202a-\u202e\u2066-\u2069]"  # bidirectional overrides reorder what is shown
+    r"|[\ud800-\udfff]"  # bytes that are not UTF-8, which may be 8-bit control characters
+)
+
+
+class Styled(NamedTuple):
+    """Text with a style, which only a terminal shows; `colour` is one of click's names."""
+
+    text: str
+    colour: str | None = None
+    bold: bool = False
+    dim: bool = False
+
+
+def escaped(text: str) -> str:
+    r"""Return `text` with what could control a terminal written as `\x1b` or `\u009b`."""
+    return _UNSAFE.sub(_escape, text)
+
+
+def _escape(match: re.Match[str]) -> str:
+    code = ord(match[0])
+    if 0xDC80 <= code <= 0xDCFF:  # how surrogateescape stands for the bytes 0x80 to 0xff
+        return f"\\x{code & 0xFF:02x}"
+    return f"\\x{code:02x}" if code < 0x80 else f"\\u{code:04x}"
+
+
+def write(*parts: str | Styled, end: str = "\n", err: bool = False) -> None:
+    """Write a line to standard output, or to standard error."""
+    stream = sys.stderr if err else sys.stdout
+    if stream is not None and stream.isatty():  # None: the process was started without it
+        text = "".join(map(_for_terminal, parts))
+    else:
+        text = "".join(part if isinstance(part, str) else part.text for part in parts)
+    click.echo((text + end).encode(errors="surrogateescape"), nl=False, err=err)
+
+
+def _for_terminal(part: str | Styled) -> str:
+    if isinstance(part, str):
+        return escaped(part)
+    text, colour, bold, dim = part
+    if not (colour or bold or dim):
+        return escaped(text)
+    return click.style(escaped(text), fg=colour, bold=bold or None, dim=dim or None)
