@@ -36,6 +36,11 @@ _decode_facts: Final = msgspec.msgpack.Decoder(_Facts).decode
 _decode_rows: Final = msgspec.msgpack.Decoder(list[Row]).decode
 
 
+def applied_in(first_chunk: bytes) -> int:
+    """Return the last log entry that a share of a snapshot covers."""
+    return _decode_facts(first_chunk).applied
+
+
 class V3:
     """See machine.parts.Part. Nothing in it ends by itself: the leader has leases revoked."""
 

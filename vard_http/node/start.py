@@ -21,6 +21,7 @@ from vard_http.node.errors import StartError
 from vard_http.node.joining import MakeContext, is_bootstrapped, join
 from vard_http.node.replica import Replica
 from vard_http.node.settings import Clock, ReplicaSettings
+from vard_http.raft.messages import NOOP
 from vard_http.storage import Durable, Identity, Storage, exists, open_storage
 from vard_http.store import Store
 from vard_http.transport import Transport
@@ -106,10 +107,12 @@ def resume(
 
     Raises StorageError if the snapshot cannot be read.
     """
-    machine = ServerMachine((V3(storage.revisions), History(storage.history)))
+    v3 = V3(storage.revisions)
+    machine = ServerMachine((v3, History(storage.history)))
     snapshot = recovered.snapshot or NOTHING
     if recovered.snapshot is not None:
         machine.restore(storage.read_snapshot(snapshot))
+    recovered = _extend_log(storage, recovered, v3.store.applied)
     identity = storage.identity
     state = raft.Recovered(recovered.hard_state, snapshot, recovered.entries)
     server = raft.Raft(identity.node_id, state, core, chance, int(clock.monotonic() * 1000))
@@ -189,6 +192,42 @@ def _begin(config: Config, storage: Storage) -> None:
     storage.append(entries, raft.HardState(term=1, vote=0, commit=len(entries)))
 
 
+def _end_of_log(recovered: Durable) -> tuple[raft.Configuration, int]:
+    """Return the latest configuration, committed or not, and the last index."""
+    snapshot = recovered.snapshot or NOTHING
+    configuration, index = snapshot.configuration, snapshot.index
+    for entry in recovered.entries:
+        if entry.index > index and entry.kind == raft.CONFIGURATION:
+            configuration = raft.decode_data(entry.data).configuration
+        index = max(index, entry.index)
+    return configuration, index
+
+
+def _extend_log(storage: Storage, recovered: Durable, applied: int) -> Durable:
+    """If this member is the only voter, fill its log with no-ops up to the v3 store's `applied`.
+
+    The v3 rows in a leader's snapshot are newer than the snapshot's index, and the store skips the
+    entries that they cover. A member that was forced to go on alone never gets those entries, and
+    would skip new writes in their place. With several voters the leader does this (`log_gap`).
+    """
+    last = recovered.entries[-1].index if recovered.entries else 0
+    if applied <= last:
+        return recovered
+    configuration, last = _end_of_log(recovered)
+    if applied <= last or configuration.voters != (storage.identity.node_id,):
+        return recovered
+    term = recovered.hard_state.term
+    entries = [raft.Entry(index, term, NOOP, b"") for index in range(last + 1, applied + 1)]
+    storage.append(entries, None)
+    log.warning(
+        "the v3 data are ahead of the log: they are kept, but v2 writes and changes of members"
+        " between the two indexes are lost",
+        log_index=last,
+        v3_index=applied,
+    )
+    return storage.recover()
+
+
 def force_new_cluster(storage: Storage, recovered: Durable) -> None:
     """--force-new-cluster: one member goes on alone with its data when the others are lost.
 
@@ -198,12 +237,7 @@ def force_new_cluster(storage: Storage, recovered: Durable) -> None:
     have been acknowledged. Raises StartError if this member is none of its cluster.
     """
     me = storage.identity.node_id
-    snapshot = recovered.snapshot or NOTHING
-    configuration, index = snapshot.configuration, snapshot.index
-    for entry in recovered.entries:
-        if entry.index > index and entry.kind == raft.CONFIGURATION:
-            configuration = raft.decode_data(entry.data).configuration
-        index = max(index, entry.index)
+    configuration, index = _end_of_log(recovered)
     if me not in configuration.voters + configuration.learners:
         raise StartError("cannot force a new cluster: this member's data do not show it in any")
     state = recovered.hard_state

@@ -19,6 +19,7 @@ from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import address_of, scheme_of
 from vard_http.node import ServerReplica, StartError, start_replica
+from vard_http.node.log_gap import close_log_gap
 from vard_http.server.discovery import discovered
 from vard_http.server.process import keep_watchdog, notify, stop_signal, unless_stopped
 from vard_http.server.stalls import Stalls
@@ -98,7 +99,8 @@ async def run_member(config: Config) -> signal.Signals | None:
     vard_clients = VardClients(node, Crowd(for_vard, memory=memory))
     stalls = Stalls()
     service.more_metrics.append(stalls.metrics)
-    watching = [asyncio.ensure_future(work) for work in (keep_watchdog(), stalls.watch())]
+    background = (keep_watchdog(), stalls.watch(), close_log_gap(node))
+    watching = [asyncio.ensure_future(work) for work in background]
     ready = asyncio.ensure_future(_have_v2_keys(node, config, v3_data))
     try:
         notify("STATUS=waiting for a quorum of the members")

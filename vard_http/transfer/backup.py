@@ -24,8 +24,8 @@ from vard_http.client.requests import get_request
 from vard_http.files import replacing
 from vard_http.machine import ServerMachine, UnknownCommand, replay
 from vard_http.machine.history import History
-from vard_http.machine.parts import share_of
-from vard_http.mvcc.part import V3
+from vard_http.machine.parts import opened, share_of
+from vard_http.mvcc.part import V3, applied_in
 from vard_http.storage import open_storage
 from vard_http.store import Directory, DumpError, Node, Store, write_image
 from vard_http.transfer import TransferError
@@ -143,6 +143,15 @@ class Content(msgspec.Struct, frozen=True):
     def store(self) -> Store:
         """v2's tree."""
         return self.machine.store
+
+    @property
+    def v3_index(self) -> int:
+        """The last log entry that the v3 data cover; 0 without any.
+
+        It is beyond `index` if they come from a member that stopped while it installed a snapshot.
+        """
+        first = next((chunk for chunk in self.later if share_of(chunk) == V3.kinds[0]), None)
+        return 0 if first is None else applied_in(opened(first))
 
     def chunks(self) -> Iterator[bytes]:
         """All of it, as in a snapshot."""

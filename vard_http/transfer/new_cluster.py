@@ -132,12 +132,14 @@ def refuse_existing(data_dir: Path) -> None:
 
 def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
     configuration = Configuration(tuple(sorted(plan.members)))
-    meta = SnapshotMeta(content.index, content.term, configuration)
+    # The v3 store skips the entries that its rows cover, so the new log must begin behind them.
+    index = max(content.index, content.v3_index)
+    meta = SnapshotMeta(index, content.term, configuration)
     with closing(open_storage(data_dir, plan.identity)) as storage:
         image = rebased(content.machine.image(), plan.members)
         for number, chunk in enumerate(chain(write_image(image), content.later)):
             storage.receive_chunk(meta, number, chunk)
-        storage.install_snapshot(meta, HardState(content.term, 0, content.index))
+        storage.install_snapshot(meta, HardState(content.term, 0, index))
         chunks = storage.read_snapshot(meta)
         Store().restore(chunk for chunk in chunks if not share_of(chunk))
 
