@@ -10,9 +10,10 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.transfers import begun_by, only
+from tests.cluster.transfers import begun_by, import_keys, only
 from tests.harness.processes import Server, etcd_release, start_server
 from tests.harness.v3 import add_users, ask, encoded, get, log_in, put
+from tests.unit.transfer.test_missing_leases import write_file
 
 pytestmark = pytest.mark.etcd
 
@@ -78,6 +79,9 @@ def test_etcd_runs_on_what_etcdctl_saved_from_here(tmp_path: Path) -> None:
         middle = fill(vard)
         etcdctl("--endpoints", vard.endpoint.client_url, "snapshot", "save", file)
         said = content(vard, middle)
+    if etcd_release() < (3, 6):
+        status = json.loads(etcdctl("snapshot", "status", file, "--write-out=json"))
+        assert status["revision"] == middle + 1
     with Server("etcd") as etcd:
         restore(file, etcd.directory / "data")
         etcd.start()
@@ -110,3 +114,12 @@ def test_a_stopped_etcd_lives_on_with_its_v3_keys_and_users(end: str) -> None:
         getattr(etcd, end)()
         with begun_by(1, "import", "--data-dir", etcd.directory / "data") as new:
             assert content(only(new), middle) == said
+
+
+def test_a_key_that_etcd_keeps_without_its_lease_is_imported(tmp_path: Path) -> None:
+    with Server("etcd") as etcd, start_server("vard") as vard:
+        restore(write_file(tmp_path / "saved.db"), etcd.directory / "data")
+        etcd.start()
+        assert "1 key has a lease that the source lacks: orphan" in import_keys(etcd, vard)
+        left = ask(vard, "lease/timetolive", ID=0xAB, keys=True)
+        assert (left["grantedTTL"], left["keys"]) == ("3600", [encoded("orphan")])

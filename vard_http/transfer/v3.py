@@ -24,7 +24,12 @@ from vard_http.etcdpb.administration import User
 from vard_http.etcdpb.protobuf import DecodeError, decode
 from vard_http.transfer import TransferError, say
 from vard_http.transfer.etcd.bbolt import DatabaseReader
-from vard_http.transfer.etcd.directory import is_taken, left_out
+from vard_http.transfer.etcd.directory import (
+    MISSING_LEASE_SECONDS,
+    is_taken,
+    left_out,
+    missing_leases,
+)
 from vard_http.transfer.tree import some
 
 PASSES: Final = 10
@@ -135,6 +140,10 @@ class _Copying:
     """Revisions of the target that this copy made."""
     _leases: dict[int, bool] = field(default_factory=dict)
     """For each lease of the source, whether the target has it now."""
+    _ended: set[int] = field(default_factory=set)
+    """Leases that the source lacked in the pass before: their keys should be gone by now."""
+    _orphans: dict[bytes, int] = field(default_factory=dict)
+    """Keys that have outlived their lease in the source, with its id."""
     _batch: list[tuple[KeyValue, int]] = field(default_factory=list)
     """What is to be put next, each with the revision of what it replaces."""
 
@@ -142,6 +151,7 @@ class _Copying:
         """One pass; returns the report, or nothing if it had to write and another must follow."""
         keys = extra = different = 0
         in_the_way: list[bytes] = []
+        self._find_ended_leases()
         found = self.target.all_keys()
         theirs = next(found, None)
         revision = self.source.revision()
@@ -175,9 +185,20 @@ class _Copying:
             f"{target} has all {keys} keys that the v3 API of {self.source.url} has at revision"
             f" {revision}; {self._written} were written"
         )
-        return [told, f"{extra} more keys are only in {target}"] if extra else [told]
+        report = [told, f"{extra} more keys are only in {target}"] if extra else [told]
+        return [*report, missing_leases(self._orphans)] if self._orphans else report
+
+    def _find_ended_leases(self) -> None:
+        """Note the leases that are gone; an expired one is listed until it is revoked."""
+        if missing := {lease for lease, granted in self._leases.items() if not granted}:
+            listed = self.source.ask("kv/lease/leases").get("leases", ())
+            self._ended |= missing - {int(lease["ID"]) for lease in listed}
 
     def _put(self, wanted: KeyValue, replaces: int) -> None:
+        if wanted.lease in self._ended:
+            self._orphans[wanted.key] = wanted.lease
+            if not self._leases[wanted.lease]:
+                self._grant(wanted.lease, MISSING_LEASE_SECONDS)
         if wanted.lease and not self._has_lease(wanted.lease):
             return  # it ends, and the key with it
         self._batch.append((wanted, replaces))
@@ -201,14 +222,18 @@ class _Copying:
         """Give the target a lease of the source, with its full time; False if it has ended."""
         if lease not in self._leases:
             left = self.source.ask("kv/lease/timetolive", ID=lease)
-            self._leases[lease] = "grantedTTL" in left
-            if self._leases[lease]:
-                try:
-                    self.target.ask("lease/grant", ID=lease, TTL=left["grantedTTL"])
-                except Refused as refusal:
-                    if not refusal.lease_exists:
-                        raise
+            self._leases[lease] = False
+            if "grantedTTL" in left:
+                self._grant(lease, int(left["grantedTTL"]))
         return self._leases[lease]
+
+    def _grant(self, lease: int, seconds: int) -> None:
+        try:
+            self.target.ask("lease/grant", ID=lease, TTL=seconds)
+        except Refused as refusal:
+            if not refusal.lease_exists:
+                raise
+        self._leases[lease] = True
 
 
 def copy_accounts(source: Side, target: Side, *, overwrite: bool = False) -> Iterator[str]:

@@ -5,7 +5,7 @@ import hashlib
 import os
 import struct
 import tempfile
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from itertools import count, islice
 from pathlib import Path
@@ -19,7 +19,7 @@ from vard_http.etcdpb.protobuf import DecodeError, decode, encode
 from vard_http.machine import ServerMachine
 from vard_http.machine.bookkeeping import read_cluster
 from vard_http.mvcc.etcd_rows import read_revision_key
-from vard_http.mvcc.keyvalue import encode_deletion
+from vard_http.mvcc.keyvalue import encode_deletion, life_of
 from vard_http.mvcc.part import V3
 from vard_http.mvcc.revisions import FIRST_REVISION
 from vard_http.mvcc.rows import Row
@@ -33,10 +33,16 @@ from vard_http.transfer.etcd.messages import Position
 from vard_http.transfer.etcd.requests import replay_log
 from vard_http.transfer.etcd.snapshot import restore_snapshot
 from vard_http.transfer.etcd.wal import entries_after, read_wal, wal_files
+from vard_http.transfer.tree import counted, some
 
 _READ_LOCK: Final = struct.pack("hhqqi0q", fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
 _PAGE: Final = 4096
 _BATCH: Final = 500
+
+MISSING_LEASE_SECONDS: Final = 3600
+"""The TTL of a lease that keys name but their source lacks: time enough for holders to return."""
+
+_LEASES_NAMED: Final = 5
 
 
 def read_data_directory(data_dir: Path, wal_dir: Path | None = None) -> Content:
@@ -67,8 +73,10 @@ def read_snapshot_file(path: Path) -> Content:
         if (end := file.read()) not in (b"", digest.digest()):
             raise TransferError(f"{path} is damaged: it ends with {end[:32].hex()}, no checksum")
     with _scratch_part() as part:
-        _read_database(path, part)
-        notes = without_costly_hashes(part)
+        notes = _read_database(path, part) + without_costly_hashes(part)
+        if part.store.revisions.revision > FIRST_REVISION:
+            # A store that has applied nothing counts as empty, and etcd needs no consistent_index.
+            part.store.applied = max(1, part.store.applied)
         later = list(ServerMachine((part,)).freeze_later())
     index = max(1, part.store.applied)
     return Content(ServerMachine(), 0, index, 1, digest.hexdigest()[:8], later, notes)
@@ -86,8 +94,8 @@ def _read(data_dir: Path, files: Sequence[Path], part: V3) -> Content:
             restore_snapshot(store, path, position)
             start = position
             break
-    if (database := snapshots / "db").exists():
-        _read_database(database, part)
+    database = snapshots / "db"
+    notes = _read_database(database, part) if database.exists() else []
     log = entries_after(wal.entries, start.index)
     replay_log(store, part, log)
     last = Position(log[-1].index, log[-1].term) if log else start
@@ -100,7 +108,7 @@ def _read(data_dir: Path, files: Sequence[Path], part: V3) -> Content:
     has_v2 = any(isinstance(top, Directory) and top.children for top in tops)
     if not has_v2 and part.store.revisions.revision == FIRST_REVISION:
         raise TransferError(f"{data_dir} holds no keys")
-    notes = _notes(store, wal.member.node, last, wal.state.commit) + without_costly_hashes(part)
+    notes += _notes(store, wal.member.node, last, wal.state.commit) + without_costly_hashes(part)
     later = list(ServerMachine((part,)).freeze_later())
     term = max(wal.state.term, last.term)
     return Content(machine, wal.member.cluster, last.index, term, f"{last.index:x}", later, notes)
@@ -115,21 +123,28 @@ def _scratch_part() -> Iterator[V3]:
             yield V3(storage.revisions)
 
 
-def _read_database(path: Path, part: V3) -> None:
-    """Fill `part` with what the file has. Raises TransferError, OSError."""
+def _read_database(path: Path, part: V3) -> list[str]:
+    """Fill `part` from the file; return notes for the operator. Raises TransferError, OSError."""
     with path.open("rb") as file:
         try:
-            _fill(part, DatabaseReader(file, str(path)))
+            return _fill(part, DatabaseReader(file, str(path)))
         except (DecodeError, ValueError) as error:
             raise TransferError(f"{path} is damaged: {error}") from error
 
 
-def _fill(part: V3, database: DatabaseReader) -> None:
+def _fill(part: V3, database: DatabaseReader) -> list[str]:
     store, rows = part.store, part.store.revisions.rows
     meta = dict(database.bucket(b"meta"))
     changes = map(_row, count(1), database.bucket(b"key"))
     last = None
+    lease_of: dict[bytes, int] = {}
     while batch := list(islice(changes, _BATCH)):
+        for row in batch:
+            key, _, _, leased = life_of(row.kv, row.revision)
+            if leased:
+                lease_of[key] = leased
+            else:
+                lease_of.pop(key, None)
         rows.add(batch)
         rows.settle()
         last = batch[-1]
@@ -143,6 +158,9 @@ def _fill(part: V3, database: DatabaseReader) -> None:
     for _, value in database.bucket(b"lease"):
         lease = decode(pb.StoredLease, value)
         store.leases.grant(lease.ID, lease.TTL)
+    orphans = {key: id for key, id in lease_of.items() if store.leases.get(id) is None}
+    for id in sorted(set(orphans.values())):
+        store.leases.grant(id, MISSING_LEASE_SECONDS)
     auth = dict(database.bucket(b"auth"))
     store.access.enabled = auth.get(b"authEnabled") == b"\1"
     store.access.revision = int.from_bytes(auth.get(b"authRevision", b"\1"), "big")
@@ -155,6 +173,24 @@ def _fill(part: V3, database: DatabaseReader) -> None:
     for fact, value in store.facts().items():
         rows.set(fact, value)
     part.store = MvccStore(rows)
+    return [missing_leases(orphans)] if orphans else []
+
+
+def missing_leases(orphans: Mapping[bytes, int]) -> str:
+    """Return the note about keys whose leases, given by id, were missing and have been granted.
+
+    Snapshots of vard_http up to 0.5 lack the leases that were granted while they were written. etcd
+    keeps such a key for ever, with a lease that can be neither renewed nor revoked.
+    """
+    ids = sorted(set(orphans.values()))
+    named = ", ".join(f"{id:016x}" for id in ids[:_LEASES_NAMED])
+    named += ", ..." * (len(ids) > _LEASES_NAMED)
+    return (
+        f"{counted(len(orphans), 'key has', 'keys have')} a lease that the source lacks:"
+        f" {some(sorted(orphans))}. The keys are kept, and each such lease ({named}) is granted for"
+        f" {MISSING_LEASE_SECONDS} s: its keys expire then unless it is renewed. `etcdctl lease"
+        " revoke ID` deletes them sooner; a key that is put again without a lease stays"
+    )
 
 
 def _row(number: int, pair: tuple[bytes, bytes]) -> Row:
