@@ -1,12 +1,14 @@
 """GET /vard/backup: everything this node holds, as a backup file."""
 
+from collections.abc import Iterator
 from itertools import chain
 
 from vard_http.api.authorization import require_administrator
 from vard_http.api.history import settled
 from vard_http.api.request import Answer, Request, bare, message
+from vard_http.api.scans import download_seconds, unless_replaced
 from vard_http.api.service import Service
-from vard_http.node import ReplicaError
+from vard_http.node import ReplicaError, ServerReplica
 from vard_http.transfer.backup import VERSIONS, Head, write_archive
 
 
@@ -33,6 +35,16 @@ async def _backup(service: Service, request: Request) -> Answer:
     machine = node.machine
     version = VERSIONS[machine.has_later_parts]
     head = Head(version, node.cluster_id, node.applied, node.term, machine.store.index)
-    parts = write_archive(head, chain(machine.freeze(), machine.freeze_kept()))
+    chunks = unless_replaced(node, chain(machine.freeze(), machine.freeze_kept()))
+    deadline = node.clock.monotonic() + download_seconds(machine.snapshot_bytes)
+    parts = write_archive(head, _until(deadline, node, chunks))
     kind = (b"Content-Type", b"application/octet-stream")
     return Answer(200, (kind, service.cluster_id), parts=parts)
+
+
+def _until(deadline: float, node: ServerReplica, chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Pass on `chunks`. Raises TimeoutError, so that no client holds compaction back for ever."""
+    for chunk in chunks:
+        if node.clock.monotonic() > deadline:
+            raise TimeoutError("the client read the backup too slowly")
+        yield chunk

@@ -6,8 +6,10 @@ from typing import Final
 
 import orjson
 
-from vard_http.api.request import CONTENT_JSON, Answer, method_not_allowed, not_found
+from vard_http.api.request import CONTENT_JSON, Answer, method_not_allowed, not_found, plain_error
+from vard_http.api.scans import scan
 from vard_http.config.identity import format_id
+from vard_http.mvcc.errors import StatusError
 from vard_http.node import ServerReplica
 from vard_http.wire import BrokenBody, Cors, Head, Reply, Site
 
@@ -74,8 +76,10 @@ class PeerSite(Site):
         async with self._one_at_a_time:
             raft = {"raft_index": node.applied, "raft_term": node.term}
             position = {**raft, "etcd_index": node.store.index}
-            digest = ""
-            for part in node.machine.digest_in_slices():
-                digest += part
-                await asyncio.sleep(0)
+            try:
+                digest = "".join(
+                    [part async for part in scan(node, node.machine.digest_in_slices())]
+                )
+            except StatusError as error:
+                return plain_error(503, error.text.encode())
         return Answer(200, (CONTENT_JSON,), orjson.dumps({**position, "digest": digest}))

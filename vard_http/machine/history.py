@@ -5,13 +5,13 @@ its only kind of command. What it keeps is on disk by itself, and no two members
 far back it goes. The changes of v3's keys come to the same place when they are compacted away.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, final
 
 import msgspec
 
 from vard_http.machine import parts
-from vard_http.mvcc.history import V2, Change, Changes
+from vard_http.mvcc.history import V2, Change, Changes, Span
 from vard_http.store import Command, Directory, Event
 
 KIND: Final = "by 0.3.0"
@@ -82,9 +82,12 @@ class History:
     def freeze(self) -> Iterator[bytes]:
         """First the latest change, by which a share is known, then all that are on disk.
 
-        None until all members know what it is.
+        None until all members know what it is. Changes made after this call are left out: the rest
+        of a backup does not have them either.
         """
-        spans = self.kept.spans() if self.is_known() else ()
+        return self._chunks(self.kept.spans() if self.is_known() else ())
+
+    def _chunks(self, spans: Sequence[Span]) -> Iterator[bytes]:
         if spans:
             yield _encode(self.kept.read(spans[-1])[:1])
         for span in spans:

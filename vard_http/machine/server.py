@@ -233,4 +233,5 @@ class ServerMachine:
         """
         digests = [digest_in_slices(self.image()), *(part.digest() for part in self.parts)]
         first = [next(digest) for digest in digests]
-        return (text for begun, rest in zip(first, digests, strict=True) for text in (begun, *rest))
+        pairs = zip(first, digests, strict=True)
+        return chain.from_iterable(chain((begun,), rest) for begun, rest in pairs)

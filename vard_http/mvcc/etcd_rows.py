@@ -2,14 +2,23 @@
 
 import struct
 from collections.abc import Generator, Iterator
-from itertools import islice
 from typing import Final
 
-from vard_http.mvcc.revisions import Revisions
-from vard_http.mvcc.rows import Busy
+from google_crc32c import extend
 
-_SLICE_ROWS: Final = 250
-_SLICE_BYTES: Final = 256 << 10
+from vard_http.mvcc.revisions import Revisions
+
+SLICE_BYTES: Final = 1 << 20
+"""A slice ends with the row that takes it past this."""
+
+_ROW_COST_BYTES: Final = 2048
+"""What a row counts for beside its own bytes: handling one takes as long as copying so many."""
+
+_SLICE_KEYS: Final = 500
+"""Keys of the index that one slice looks at, without reading their values."""
+
+_TOMBSTONE: Final = b"t"
+"""What etcd appends to the storage key of a deletion."""
 
 _revision: Final = struct.Struct(">QcQ")
 
@@ -18,7 +27,7 @@ Pair = tuple[bytes, bytes]
 
 def revision_key(revision: int, position: int = 0) -> bytes:
     """A revision as etcd writes it."""
-    return _revision.pack(revision, b"_", position)
+    return _revision.pack(revision, b"_", position)  # etcd separates the two by an underscore
 
 
 def read_revision_key(key: bytes) -> tuple[int, int, bool]:
@@ -29,49 +38,61 @@ def read_revision_key(key: bytes) -> tuple[int, int, bool]:
     return revision, position, len(key) > _revision.size
 
 
-def stored(revisions: Revisions, hashed_at: int | None = None) -> Iterator[Pair | None]:
-    """All changes up to now as pairs of storage key and KeyValue, in their order.
+def stored(
+    revisions: Revisions, revision: int, compacted: int, *, surviving: bool = False
+) -> Iterator[list[Pair]]:
+    """Yield, in slices, the changes up to `revision` that a compaction at `compacted` leaves.
 
-    With `hashed_at` those that etcd's HashKV of that revision covers: of what was compacted only
-    what exists at that revision, unless nothing exists then.
+    They come in their order, as pairs of storage key and KeyValue. With `surviving`, a change at or
+    before `compacted` is left out unless its key still has that value at `revision`.
 
-    None where others may have their turn: there may be writes meanwhile, but no `sweep`.
+    Each step reads rows, so the storage must be free for it. Between steps there may be writes, and
+    rows may be swept up to `compacted`, but not beyond.
     """
-    until = revisions.revision if hashed_at is None else hashed_at
-    compacted, exists = revisions.compacted, revisions.exists
-    strict = False
-    if hashed_at is not None and compacted > 0:
-        strict = yield from _any_exists(revisions, until)
-    number = size = 0
+    exists = revisions.exists
+    number = 0
     while True:
-        try:
-            rows = list(islice(revisions.rows.read(number), _SLICE_ROWS))
-        except Busy:
-            yield None
-            continue
-        for row in rows:
-            if row.revision > until:
-                return
-            if row.revision > compacted or (
-                exists(row, compacted) and (not strict or exists(row, until))
-            ):
-                yield revision_key(row.revision, row.position) + b"t" * row.deleted, row.kv
-            size += len(row.kv)
-            if size > _SLICE_BYTES:
-                size = 0
-                yield None
-        if len(rows) < _SLICE_ROWS:
+        pairs: list[Pair] = []
+        cost = 0
+        for row in revisions.rows.read(number):
+            if row.revision > revision:
+                break
+            if row.revision > compacted or exists(row, revision if surviving else compacted):
+                key = revision_key(row.revision, row.position) + _TOMBSTONE * row.deleted
+                pairs.append((key, row.kv))
+            number = row.number + 1
+            cost += len(row.kv) + _ROW_COST_BYTES
+            if cost >= SLICE_BYTES:
+                break
+        yield pairs
+        if cost < SLICE_BYTES:
             return
-        number = rows[-1].number + 1
-        yield None
 
 
-def _any_exists(revisions: Revisions, revision: int) -> Generator[None, None, bool]:
-    """Whether there was any key at `revision`."""
+def checksums(slices: Iterator[list[Pair]], bucket: bytes = b"key", crc: int = 0) -> Iterator[int]:
+    """Yield etcd's running CRC-32C of a bucket, continued from `crc`, after each slice."""
+    crc = extend(crc, bucket)
+    for pairs in slices:
+        crc = extend(crc, b"".join([part for pair in pairs for part in pair]))
+        yield crc
+
+
+def hash_kv(revisions: Revisions, revision: int, compacted: int) -> Iterator[int]:
+    """Compute etcd's HashKV of `revision` in steps, as `stored` reads; the last number is the hash.
+
+    Of the compacted changes etcd covers only those that are current at `revision`, unless no key
+    exists then.
+    """
+    surviving = compacted > 0 and (yield from _any_exists(revisions, revision))
+    yield from checksums(stored(revisions, revision, compacted, surviving=surviving))
+
+
+def _any_exists(revisions: Revisions, revision: int) -> Generator[int, None, bool]:
+    """Return whether there was any key at `revision`; yield 0 between slices."""
     first: bytes | None = b""
     while first is not None:
-        stamps, first = revisions.some(first, None, revision, _SLICE_ROWS)
+        stamps, first = revisions.some(first, None, revision, _SLICE_KEYS)
         if stamps:
             return True
-        yield None
+        yield 0
     return False

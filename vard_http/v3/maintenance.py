@@ -2,40 +2,33 @@
 
 import asyncio
 import hashlib
-import os
-import tempfile
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import BinaryIO, Final
+from typing import Final
 
-import orjson
-from google_crc32c import extend
-
-from vard_http.config.identity import format_id
+from vard_http.api.scans import download_seconds, scan
 from vard_http.etcdpb import administration as pb
-from vard_http.etcdpb.messages import AlarmMember, ResponseHeader
-from vard_http.etcdpb.protobuf import Message, encode
-from vard_http.machine import Cluster, Member
+from vard_http.etcdpb.messages import ResponseHeader
 from vard_http.mvcc import errors
 from vard_http.mvcc.errors import UNAVAILABLE, Status, StatusError
-from vard_http.mvcc.etcd_rows import Pair, revision_key, stored
+from vard_http.mvcc.etcd_rows import hash_kv
 from vard_http.mvcc.part import V3
-from vard_http.mvcc.store import MvccStore
 from vard_http.node import ServerReplica
 from vard_http.storage import StorageError
-from vard_http.transfer.etcd.bbolt import DatabaseWriter
 from vard_http.v3.calls import Call, Method, Methods, OneAsked, Streaming, Unary, in_task
 from vard_http.v3.door import Door
+from vard_http.v3.etcd_database import EtcdDatabase
 
-_BLOB: Final = 32 << 10
+_BLOB_BYTES: Final = 32 << 10
+"""Of one response of Snapshot, as in etcd."""
 
-_UNREAD_SECONDS: Final = 60.0
-"""So long a client may take nothing."""
+STALLED_SECONDS: Final = 60.0
+"""A snapshot ends when its client has read nothing for so long."""
 
+MAX_SCANS: Final = 4
+"""Snapshots at a time, and hashes at a time; others wait. Each has a slice in memory."""
 
-Bucket = tuple[bytes, Iterable[Pair | None]]
-"""Its name and its pairs; as in `stored`, None is a pause."""
-
+_TOO_SLOW: Final = Status(UNAVAILABLE, "the client read the snapshot too slowly")
 _BAD_TRANSFEREE: Final = Status(errors.FAILED_PRECONDITION, "etcdserver: bad leader transferee")
 
 
@@ -47,7 +40,8 @@ class Maintenance:
     door: Door
     part: V3
     header: Callable[[], ResponseHeader]
-    _turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _snapshots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_SCANS))
+    _hashes: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_SCANS))
 
     def methods(self) -> Methods:
         named: dict[str, Method] = {
@@ -79,125 +73,58 @@ class Maintenance:
         return pb.Headed()
 
     async def hash(self, call: Call, request: pb.HashRequest) -> pb.HashResponse:
-        """Of all buckets: the same on no two members. For tests only, as etcd says."""
+        """Hash all buckets. Members with equal keys may differ: etcd has it for tests only."""
         self.door.allow_here(call, request)
-        header, crc = self.header(), 0
-        with self.part.held() as store:
-            for name, pairs in buckets(store, self.node.cluster, self.node.applied):
-                kept = (pair for pair in pairs if not (pair and pair[0] == b"consistent_index"))
-                crc = await _checksum(kept, extend(crc, name))
-        return pb.HashResponse(header=header, hash=crc)
+        async with self._hashes:
+            with self.part.held() as store:
+                header = self.header()
+                database = EtcdDatabase(store, self.node.cluster, self.node.applied)
+                found = await self._last(database.checksums())
+        return pb.HashResponse(header=header, hash=found)
 
     async def hash_kv(self, call: Call, request: pb.HashKVRequest) -> pb.HashKVResponse:
-        """As etcd's for the same content; that of a store never compacted has -1."""
+        """Hash the keys as etcd does; a store that was never compacted reports -1."""
         self.door.allow_here(call, request)
-        with self.part.held() as store:
-            revisions, compacted = store.revisions, store.revisions.compacted
-            if request.revision > revisions.revision:
-                raise errors.FUTURE_REVISION.error()
-            if 0 < request.revision <= compacted:
-                raise errors.COMPACTED.error()
-            header = self.header()
-            pairs = stored(revisions, request.revision or revisions.revision)
-            found = await _checksum(pairs, extend(0, b"key"))
+        async with self._hashes:
+            with self.part.held() as store:
+                revisions, compacted = store.revisions, store.revisions.compacted
+                if request.revision > revisions.revision:
+                    raise errors.FUTURE_REVISION.error()
+                if 0 < request.revision <= compacted:
+                    raise errors.COMPACTED.error()
+                header, revision = self.header(), request.revision or revisions.revision
+                found = await self._last(hash_kv(revisions, revision, compacted))
         return pb.HashKVResponse(header=header, hash=found, compact_revision=compacted)
 
-    async def snapshot(self, client: OneAsked, request: pb.SnapshotRequest) -> None:
-        """All that this member has of v3, as a database file of etcd; one is made at a time.
+    async def _last(self, checksums: Iterator[int]) -> int:
+        return [crc async for crc in scan(self.node, checksums)][-1]
 
-        The file has no name, so none can stay behind. It is built first and then sent: a client who
-        reads slowly holds nothing back but that file, and not for long.
+    async def snapshot(self, client: OneAsked, request: pb.SnapshotRequest) -> None:
+        """Stream this member's v3 state as a database file of etcd, followed by its SHA-256.
+
+        Nothing is written to disk, and pages are made as fast as the client reads them. Compacted
+        rows stay until the end, so a client that stalls or is very slow gets an error.
         """
         self.door.allow_here(client.call, request)
-        try:
-            async with self._turn:
-                with tempfile.TemporaryFile(dir=self.node.settings.data_dir) as file:
-                    await self._build(file)
-                    await _send(client, file)
-        except TimeoutError:
-            raise StatusError(UNAVAILABLE, "the snapshot was not read") from None
-        except OSError as failure:
-            reason = f"no snapshot can be made: {failure.strerror}"
-            raise StatusError(UNAVAILABLE, reason) from None
+        async with self._snapshots:
+            with self.part.held() as store:
+                database = EtcdDatabase(store, self.node.cluster, self.node.applied)
+                try:
+                    async with asyncio.timeout(download_seconds(store.size)):
+                        await self._send(client, database)
+                except TimeoutError:
+                    raise _TOO_SLOW.error() from None
 
-    async def _build(self, file: BinaryIO) -> None:
-        """Write what is there now. Raises StatusError if it is replaced meanwhile."""
-        writer = DatabaseWriter(file)
-        with self.part.held() as store:
-            for name, pairs in buckets(store, self.node.cluster, self.node.applied):
-                waiting: list[Pair] = []
-                for pair in pairs:
-                    if pair is not None:
-                        waiting.append(pair)
-                        continue
-                    await asyncio.to_thread(writer.put, waiting)
-                    waiting.clear()
-                    if store is not self.part.store:
-                        raise StatusError(UNAVAILABLE, "the leader has replaced this member's data")
-                await asyncio.to_thread(writer.put, waiting)
-                writer.end_bucket(name)
-        writer.finish()
-
-
-async def _checksum(pairs: Iterable[Pair | None], crc: int) -> int:
-    """CRC-32C of all pairs, after `crc`; calculated in a thread, a slice at a time."""
-    slice = bytearray()
-    for pair in pairs:
-        if pair is not None:
-            slice += pair[0] + pair[1]
-        elif slice:
-            crc = await asyncio.to_thread(extend, crc, bytes(slice))
-            slice.clear()
-        else:
-            await asyncio.sleep(0)
-    return await asyncio.to_thread(extend, crc, bytes(slice))
-
-
-async def _send(client: OneAsked, file: BinaryIO) -> None:
-    """Send all of `file`, then its digest. Raises TimeoutError if the client stops reading."""
-    digest = hashlib.sha256()
-    left = file.seek(0, os.SEEK_END)
-    file.seek(0)
-    while blob := file.read(_BLOB):
-        digest.update(blob)
-        left -= len(blob)
-        await client.send(pb.SnapshotResponse(remaining_bytes=left, blob=blob), _UNREAD_SECONDS)
-    client.call.send(pb.SnapshotResponse(blob=digest.digest()))
-
-
-def buckets(store: MvccStore, cluster: Cluster, applied: int) -> Iterator[Bucket]:
-    """What a member holds, as etcd's database has it (contract 8.4), all in byte order."""
-    members = {format_id(id).encode(): _member(one) for id, one in cluster.members.items()}
-    removed = {format_id(id).encode(): b"removed" for id in cluster.removed}
-    leases = {
-        (lease.id % 2**64).to_bytes(8, "big"): encode(pb.StoredLease(ID=lease.id, TTL=lease.ttl))
-        for lease in store.leases
-    }
-    meta = {b"consistent_index": applied.to_bytes(8, "big")}
-    if (compacted := store.revisions.compacted) >= 0:
-        done = revision_key(compacted)
-        meta |= {b"finishedCompactRev": done, b"scheduledCompactRev": done}
-    access = store.access
-    alarms = (AlarmMember(memberID=member, alarm=kind) for kind, member in store.alarms.raised)
-    yield b"alarm", sorted((encode(alarm), b"") for alarm in alarms)
-    enabled = [(b"authEnabled", b"\1")] if access.enabled else []
-    yield b"auth", (*enabled, (b"authRevision", access.revision.to_bytes(8, "big")))
-    yield b"authRoles", _by_name(access.roles)
-    yield b"authUsers", _by_name(access.users)
-    yield b"cluster", ((b"clusterVersion", (cluster.version or "3.4.0").encode()),)
-    yield b"key", stored(store.revisions)
-    yield b"lease", sorted(leases.items())
-    yield b"members", sorted(members.items())
-    yield b"members_removed", sorted(removed.items())
-    yield b"meta", sorted(meta.items())
-
-
-def _by_name(known: Mapping[str, Message]) -> list[Pair]:
-    pairs = known.items()
-    return sorted((name.encode("utf-8", "surrogateescape"), encode(one)) for name, one in pairs)
-
-
-def _member(member: Member) -> bytes:
-    learner = {"isLearner": True} if member.learner else {}
-    started = {"name": member.name, "clientURLs": member.client_urls} if member.name else {}
-    return orjson.dumps({"id": member.id, "peerURLs": member.peer_urls, **learner, **started})
+    async def _send(self, client: OneAsked, database: EtcdDatabase) -> None:
+        """Raises TimeoutError if the client stops reading."""
+        digest, sent, waiting = hashlib.sha256(), 0, bytearray()
+        async for part in scan(self.node, database.file()):
+            digest.update(part)
+            waiting += part
+            while waiting and len(waiting) >= min(_BLOB_BYTES, database.size - sent):
+                blob = bytes(waiting[:_BLOB_BYTES])
+                del waiting[:_BLOB_BYTES]
+                sent += len(blob)
+                response = pb.SnapshotResponse(remaining_bytes=database.size - sent, blob=blob)
+                await client.send(response, STALLED_SECONDS)
+        client.call.send(pb.SnapshotResponse(blob=digest.digest()))

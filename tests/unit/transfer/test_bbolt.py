@@ -21,13 +21,17 @@ BUCKETS = {
 
 
 def written(buckets: dict[bytes, Pairs]) -> bytes:
-    file = io.BytesIO()
-    writer = DatabaseWriter(file)
-    for name, pairs in buckets.items():
-        writer.put(pairs)
-        writer.end_bucket(name)
-    writer.finish()
-    return file.getvalue()
+    pages: list[bytes] = []
+    layout, writer = DatabaseWriter(), DatabaseWriter(pages.append)
+    for each in (layout, writer):
+        for name, pairs in buckets.items():
+            each.put(pairs)
+            each.end_bucket(name)
+    meta_pages = layout.finish()
+    assert writer.finish() == meta_pages
+    data = meta_pages + b"".join(pages)
+    assert len(data) == layout.size
+    return data
 
 
 @pytest.mark.parametrize("name", BUCKETS)

@@ -1,4 +1,4 @@
-"""etcd's database file: the pages of bbolt, written and read in one pass (contract 8.4).
+"""etcd's database file: the pages of bbolt, written and read as a stream (contract 8.4).
 
     page 0, 1   meta: where the root and the free pages are; of the valid ones the newer counts
     leaf        sorted keys with their values; in the root page these are buckets
@@ -9,7 +9,7 @@ stand before the keys and values that they point to. All numbers are little-endi
 """
 
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import BinaryIO, Final
 
@@ -38,86 +38,105 @@ _PAGE_SIZES: Final = tuple(PAGE << shift for shift in range(5))
 
 
 class DatabaseWriter:
-    """Writes buckets one after the other into a file that is empty.
+    """Turns buckets, one after the other, into the pages that follow the two meta pages.
 
-    Of what it wrote it remembers the first key of every page of the bucket.
+    It keeps one unfinished page for each level of the tree. The meta pages come first in the file
+    but are known last, so a file is streamed in two passes: one without `write`, which only lays
+    the pages out and yields the meta pages, and one that writes the same content.
     """
 
-    def __init__(self, file: BinaryIO) -> None:
-        self._file = file
+    def __init__(self, write: Callable[[bytes], object] | None = None) -> None:
+        self._write = write
         self._next = 2
         self._buckets: list[tuple[bytes, bytes]] = []
-        self._waiting: list[tuple[bytes, bytes]] = []
-        self._size = _PageHead.size
-        self._pages: list[tuple[bytes, int]] = []
-        file.write(bytes(2 * PAGE))
+        self._leaf: list[tuple[bytes, bytes]] = []
+        self._leaf_bytes = _PageHead.size
+        self._branches: list[list[tuple[bytes, int]]] = []
+        """The children of the unfinished branch page of each level, the lowest level first."""
+        self._branch_bytes: list[int] = []
+
+    @property
+    def size(self) -> int:
+        """Bytes of all pages so far, the meta pages included."""
+        return self._next * PAGE
 
     def put(self, pairs: Iterable[tuple[bytes, bytes]]) -> None:
         """Add keys with their values to the bucket that is being written, in their order."""
         for key, value in pairs:
             size = _LeafElement.size + len(key) + len(value)
-            if self._waiting and self._size + size > PAGE:
+            if self._leaf and self._leaf_bytes + size > PAGE:
                 self._end_leaf()
-            self._waiting.append((key, value))
-            self._size += size
+            self._leaf.append((key, value))
+            self._leaf_bytes += size
 
     def end_bucket(self, name: bytes) -> None:
-        """What was put since the last one is the bucket `name`."""
-        self._buckets.append((name, _Bucket.pack(self._end_tree(), 0)))
+        """Make what was put since the last bucket the bucket `name`."""
+        self._end_leaf()
+        level = 0
+        while level < len(self._branches) - 1 or len(self._branches[level]) > 1:
+            self._end_branch(level)
+            level += 1
+        ((_, root),) = self._branches[level]
+        self._branches, self._branch_bytes = [], []
+        self._buckets.append((name, _Bucket.pack(root, 0)))
 
-    def finish(self) -> None:
-        """Write the list of buckets, and the meta pages."""
-        root = self._write_leaf(sorted(self._buckets), _IS_BUCKET)
-        free = self._write(_FREELIST, 0, b"")
+    def finish(self) -> bytes:
+        """Write the list of buckets; return the two meta pages, with which the file begins."""
+        root = self._leaf_page(sorted(self._buckets), _IS_BUCKET)
+        free = self._page(_FREELIST, 0, ())
+        pages = []
         for number in (0, 1):
             meta = _Meta.pack(_MAGIC, _VERSION, PAGE, 0, root, 0, free, self._next, number)
             page = _PageHead.pack(number, _META, 0, 0) + meta + _fnv(meta).to_bytes(8, "little")
-            self._file.seek(number * PAGE)
-            self._file.write(page)
+            pages.append(page + bytes(PAGE - len(page)))
+        return b"".join(pages)
 
     def _end_leaf(self) -> None:
-        page = self._write_leaf(self._waiting)
-        self._pages.append((self._waiting[0][0] if self._waiting else b"", page))
-        self._waiting, self._size = [], _PageHead.size
+        pairs, self._leaf, self._leaf_bytes = self._leaf, [], _PageHead.size
+        self._add_child(0, pairs[0][0] if pairs else b"", self._leaf_page(pairs))
 
-    def _end_tree(self) -> int:
-        """Write the branches above the leaves; returns the root's number."""
-        if self._waiting or not self._pages:
-            self._end_leaf()
-        level, self._pages = self._pages, []
-        while len(level) > 1:
-            groups: list[list[tuple[bytes, int]]] = [[]]
-            size = 0
-            for key, page in level:
-                size += _BranchElement.size + len(key)
-                if size > PAGE - _PageHead.size and len(groups[-1]) > 1:
-                    groups.append([])
-                    size = _BranchElement.size + len(key)
-                groups[-1].append((key, page))
-            level = [(group[0][0], self._write_branch(group)) for group in groups]
-        return level[0][1]
+    def _add_child(self, level: int, key: bytes, page: int) -> None:
+        """List a page in the branch of `level`.
 
-    def _write_leaf(self, pairs: Sequence[tuple[bytes, bytes]], flags: int = 0) -> int:
-        elements, position = [], len(pairs) * _LeafElement.size
-        for key, value in pairs:
-            elements.append(_LeafElement.pack(flags, position, len(key), len(value)))
-            position += len(key) + len(value) - _LeafElement.size
-        return self._write(_LEAF, len(pairs), b"".join(chain(elements, *pairs)))
+        A full branch hands its last child on to the next one: bbolt panics when it rebalances below
+        a branch with a single child.
+        """
+        if level == len(self._branches):
+            self._branches.append([])
+            self._branch_bytes.append(_PageHead.size)
+        size = _BranchElement.size + len(key)
+        if self._branch_bytes[level] + size > PAGE and len(self._branches[level]) > 2:
+            last = self._branches[level].pop()
+            self._end_branch(level)
+            self._add_child(level, *last)
+        self._branches[level].append((key, page))
+        self._branch_bytes[level] += size
 
-    def _write_branch(self, children: Sequence[tuple[bytes, int]]) -> int:
+    def _end_branch(self, level: int) -> None:
+        children = self._branches[level]
+        self._branches[level], self._branch_bytes[level] = [], _PageHead.size
         elements, position = [], len(children) * _BranchElement.size
         for key, page in children:
             elements.append(_BranchElement.pack(position, len(key), page))
             position += len(key) - _BranchElement.size
         keys = [key for key, _ in children]
-        return self._write(_BRANCH, len(children), b"".join(elements + keys))
+        self._add_child(level + 1, keys[0], self._page(_BRANCH, len(children), elements + keys))
 
-    def _write(self, kind: int, count: int, body: bytes) -> int:
-        number = self._next
-        pages = -(-(_PageHead.size + len(body)) // PAGE)
-        page = _PageHead.pack(number, kind, count, pages - 1) + body
-        self._file.write(page.ljust(pages * PAGE, b"\0"))
+    def _leaf_page(self, pairs: Sequence[tuple[bytes, bytes]], flags: int = 0) -> int:
+        elements, position = [], len(pairs) * _LeafElement.size
+        for key, value in pairs:
+            elements.append(_LeafElement.pack(flags, position, len(key), len(value)))
+            position += len(key) + len(value) - _LeafElement.size
+        return self._page(_LEAF, len(pairs), [*chain(elements, *pairs)])
+
+    def _page(self, kind: int, count: int, body: Sequence[bytes]) -> int:
+        """Write a page, with as many overflow pages as `body` needs; return its number."""
+        number, size = self._next, _PageHead.size + sum(map(len, body))
+        pages = -(-size // PAGE)
         self._next += pages
+        if self._write is not None:
+            head = _PageHead.pack(number, kind, count, pages - 1)
+            self._write(b"".join([head, *body, bytes(pages * PAGE - size)]))
         return number
 
 
