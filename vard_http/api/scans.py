@@ -5,11 +5,13 @@ Snapshots, backups and hashes do that. A scan sees the moment at which it began,
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
+from contextlib import closing, contextmanager
 from functools import partial
 from typing import Final, TypeVar
 
 from vard_http.api.history import when_free
 from vard_http.mvcc.errors import UNAVAILABLE, Status
+from vard_http.mvcc.store import MvccStore
 from vard_http.node import ServerReplica
 
 T = TypeVar("T")
@@ -23,6 +25,15 @@ DOWNLOAD_BYTES_PER_SECOND: Final = 1 << 20
 def download_seconds(size: int) -> float:
     """Return how long a client may take for `size` bytes: compacted rows stay meanwhile."""
     return DOWNLOAD_SECONDS + size / DOWNLOAD_BYTES_PER_SECOND
+
+
+@contextmanager
+def pinned(store: MvccStore) -> Iterator[MvccStore]:
+    """Keep all that is readable now. Earlier compactions go on; later ones wait for the exit."""
+    reader = store.revisions.readers.open(store.revisions.compacted)
+    reader.evictable = False
+    with closing(reader):
+        yield store
 
 
 def unless_replaced(node: ServerReplica, slices: Iterator[T]) -> Iterator[T]:

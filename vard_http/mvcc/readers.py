@@ -26,6 +26,8 @@ class Reader:
     def __init__(self, revision: int, open_readers: "WeakSet[Reader]") -> None:
         self.revision = revision
         self.memory_bytes = 0
+        self.evictable = True
+        """False for a reader whose owner bounds its time and notices when the store is replaced."""
         self._open_readers = open_readers
         self._closed = False
         open_readers.add(self)
@@ -70,5 +72,5 @@ class Readers:
     def close_before(self, revision: int) -> None:
         """End the reads that need a revision before this one."""
         for reader in list(self._open):
-            if reader.revision < revision:
+            if reader.revision < revision and reader.evictable:
                 reader.close()

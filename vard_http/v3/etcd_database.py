@@ -21,9 +21,9 @@ class EtcdDatabase:
     """The state at the moment of construction, however long it takes to read.
 
     Everything but the keys is copied at once. Keys are read by revision, in steps for which the
-    storage must be free; the caller holds the store meanwhile (`V3.held`). A write that is being
-    applied in slices is left out as a whole: its revision is not reached yet, and a lease that it
-    revokes still exists.
+    storage must be free; the caller pins the store meanwhile (`scans.pinned`). A write that is
+    being applied in slices is left out as a whole: its revision is not reached yet, and a lease
+    that it revokes still exists.
     """
 
     def __init__(self, store: MvccStore, cluster: Cluster, applied: int) -> None:

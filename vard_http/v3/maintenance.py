@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
-from vard_http.api.scans import download_seconds, scan
+from vard_http.api.scans import download_seconds, pinned, scan
 from vard_http.etcdpb import administration as pb
 from vard_http.etcdpb.messages import ResponseHeader
 from vard_http.mvcc import errors
@@ -76,7 +76,7 @@ class Maintenance:
         """Hash all buckets. Members with equal keys may differ: etcd has it for tests only."""
         self.door.allow_here(call, request)
         async with self._hashes:
-            with self.part.held() as store:
+            with pinned(self.part.store) as store:
                 header = self.header()
                 database = EtcdDatabase(store, self.node.cluster, self.node.applied)
                 found = await self._last(database.checksums())
@@ -86,7 +86,7 @@ class Maintenance:
         """Hash the keys as etcd does; a store that was never compacted reports -1."""
         self.door.allow_here(call, request)
         async with self._hashes:
-            with self.part.held() as store:
+            with pinned(self.part.store) as store:
                 revisions, compacted = store.revisions, store.revisions.compacted
                 if request.revision > revisions.revision:
                     raise errors.FUTURE_REVISION.error()
@@ -107,7 +107,7 @@ class Maintenance:
         """
         self.door.allow_here(client.call, request)
         async with self._snapshots:
-            with self.part.held() as store:
+            with pinned(self.part.store) as store:
                 database = EtcdDatabase(store, self.node.cluster, self.node.applied)
                 try:
                     async with asyncio.timeout(download_seconds(store.size)):

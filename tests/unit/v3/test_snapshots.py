@@ -123,7 +123,7 @@ async def test_what_happens_during_a_download_is_not_in_it(node: ServerReplica) 
     await until(lambda: bool(download.responses))
     await write(node, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
     await write(node, pb.CompactionRequest(revision=await put(node, b"later")))
-    while await when_free(node, node.v3.work):
+    while await when_free(node, node.v3.sweep):
         pass
     file = await download.file()
     assert [kv.key for kv in changes(file)] == [b"k%02d" % number for number in range(KEYS)]
@@ -191,10 +191,23 @@ async def test_a_client_that_stops_reading_blocks_no_other_and_is_dropped(
     monkeypatch.setattr(maintenance, "STALLED_SECONDS", 0.01)
     stalled.receiver.resume()
     assert "too slowly" in (await stalled.ended).text
-    while await when_free(node, node.v3.work):
+    while await when_free(node, node.v3.sweep):
         pass
     kept = await when_free(node, lambda: list(node.v3.store.revisions.rows.read(0)))
     assert [row.key for row in kept] == [b"later"]
+
+
+async def test_a_download_holds_back_only_later_compactions(node: ServerReplica) -> None:
+    """Else downloads that overlap would hold all of them back for ever."""
+    await write(node, pb.DeleteRangeRequest(key=b"k00", range_end=b"k20"))
+    revision = await put(node, b"later")
+    await write(node, pb.CompactionRequest(revision=revision))
+    download = Download(service_of(node), busy=True)
+    await until(lambda: bool(download.responses))
+    while await when_free(node, node.v3.sweep):
+        pass
+    assert node.v3.store.revisions.swept_to == revision
+    assert len(changes(await download.file())) == KEYS - 20 + 1
 
 
 async def test_a_client_that_never_stalls_but_never_ends_is_dropped(
@@ -233,12 +246,11 @@ async def test_a_snapshot_fails_if_the_store_is_replaced(node: ServerReplica) ->
 async def backup_of(node: ServerReplica, monkeypatch: pytest.MonkeyPatch) -> Callable[[], object]:
     """Begin a backup; what yields its next part."""
 
-    async def allowed(*_: object) -> None:
+    async def allowed(*_: object, **__: object) -> None:
         return None
 
-    monkeypatch.setattr(backup_route, "demand_root_of_v3", allowed)
-    guard = SimpleNamespace(accounts=SimpleNamespace(enabled=False, exist=False))
-    service = SimpleNamespace(replica=node, guard=guard, cluster_id=(b"X-Etcd-Cluster-Id", b"1"))
+    monkeypatch.setattr(backup_route, "require_administrator", allowed)
+    service = SimpleNamespace(replica=node, cluster_id=(b"X-Etcd-Cluster-Id", b"1"))
     parts = (await backup_route.backup(service, None)).parts
     return lambda: when_free(node, lambda: next(parts, None))
 
