@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Callable
+from decimal import Decimal
 from typing import Any
 
 import pytest
 
+from tests.client.clients import Manner, opened
 from vard_http.client import (
     Client,
+    ClusterUnavailable,
     CompareFailed,
     DirectoryNotEmpty,
     KeyNotFound,
@@ -152,5 +156,24 @@ def test_a_value_that_is_no_text_is_refused(client: Client) -> None:
     for write in (client.set, client.create_in_order):
         with pytest.raises(TypeError, match="a value is a text, not dict"):
             write("/a", value)
-    with pytest.raises(TypeError, match="not int"):
-        client.set("/a", "1", prev_value=value["x"])
+    with pytest.raises(TypeError, match="not bytes"):
+        client.set("/a", "1", prev_value=b"1")
+
+
+@pytest.mark.parametrize(
+    ("value", "text"), [(5, "5"), (0, "0"), (2.5, "2.5"), (True, "true"), (Decimal("1.10"), "1.10")]
+)
+def test_a_number_is_stored_as_its_text(client: Client, value: Any, text: str) -> None:
+    assert client.set("/a", value).node.value == text
+    assert client.set("/a", "next", prev_value=value).prev_node.value == text
+    assert client.create_in_order("/queue", value).node.value == text
+
+
+def test_a_call_takes_a_timeout_of_its_own(manner: Manner) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"http://127.0.0.1:{silent.getsockname()[1]}"
+        with (
+            opened(manner, url, timeout=3600) as client,
+            pytest.raises(ClusterUnavailable, match="timed out"),
+        ):
+            client.call(keys.get("/a"), timeout=0.05)

@@ -161,3 +161,15 @@ def test_a_watch_is_ended_by_another_thread(server: Server) -> None:
     with Client(server.endpoint.client_url) as client, client.watch("/nothing") as watch:
         threading.Timer(0.1, watch.close).start()
         assert list(watch) == []
+
+
+def test_locks_and_elections_are_kept_below_their_prefix(client: Client) -> None:
+    lock = client.lock("job/", ttl=30, prefix="/app/locks")
+    assert not lock.busy
+    with lock, client.election("job", ttl=30, prefix="/app/votes/") as election:
+        assert lock.busy
+        assert lock.key.startswith("/app/locks/job/")
+        assert not client.lock("job", ttl=30, prefix="app/locks").acquire(timeout=0.05)
+        assert client.lock("job", ttl=30).holder() is None
+        assert election.campaign("me")
+        assert len(client.get("/app/votes/job").node.nodes) == 1

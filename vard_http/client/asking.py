@@ -6,7 +6,7 @@ import base64
 import os
 import ssl
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Self, TypeAlias, TypeVar
 
 from vard_http.client import requests
@@ -164,12 +164,16 @@ class Asking(Shared):
 
 
 class BlockingAsking(Blocking, Asking):
-    def call(self, call: Call[T]) -> T:
-        """Make a call; raises what it raises."""
-        return self._run(self._carry_out(self._exchange(call)))
+    def call(self, call: Call[T], timeout: float | None = None) -> T:
+        """Make a call, with `timeout` seconds for each endpoint; raises what it raises."""
+        return self._run(self._carry_out(self._exchange(_with_timeout(call, timeout))))
 
 
 class AsynchronousAsking(Asynchronous, Asking):
-    async def call(self, call: Call[T]) -> T:
-        """Make a call; raises what it raises."""
-        return await self._carry_out(self._exchange(call))
+    async def call(self, call: Call[T], timeout: float | None = None) -> T:  # noqa: ASYNC109
+        """Make a call, with `timeout` seconds for each endpoint; raises what it raises."""
+        return await self._carry_out(self._exchange(_with_timeout(call, timeout)))
+
+
+def _with_timeout(call: Call[T], timeout: float | None) -> Call[T]:
+    return call if timeout is None else replace(call, timeout=timeout)

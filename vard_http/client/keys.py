@@ -8,6 +8,9 @@ from __future__ import annotations
 from vard_http.client.model import Result, read_result
 from vard_http.client.requests import Call, Request, form_request, get_request, key_path, with_query
 
+Value = str | int | float
+"""A number is stored as its text, and a bool as `true` or `false`."""
+
 
 def get(
     key: str, *, recursive: bool = False, sorted: bool = False, quorum: bool = False
@@ -25,10 +28,10 @@ def get(
 
 def set(
     key: str,
-    value: str | None,
+    value: Value | None,
     *,
     ttl: int | None = None,
-    prev_value: str | None = None,
+    prev_value: Value | None = None,
     prev_index: int | None = None,
     prev_exist: bool | None = None,
     refresh: bool = False,
@@ -42,14 +45,14 @@ def set(
 
     Raises KeyNotFound, CompareFailed, NotFile, NotDirectory, NodeExists, RootReadOnly,
     Unauthorized; OutcomeUnknown if it may have happened; ClusterUnavailable if it did not.
-    ValueError for what the server would misread, TypeError for a value that is no text.
+    ValueError for what the server would misread, TypeError for bytes, lists and the like.
     """
     _check_text(value, prev_value)
     if refresh and (value or ttl is None):
         raise ValueError("refresh needs a ttl, and value=None")
     _check(ttl, prev_value, prev_index)
     form = {
-        "value": None if refresh else (value or ""),
+        "value": None if refresh else ("" if value is None else value),
         "ttl": ttl,
         "prevValue": prev_value,
         "prevIndex": prev_index,
@@ -81,7 +84,7 @@ def make_directory(
     return Call(form_request("PUT", key_path(key), form), read_result)
 
 
-def create_in_order(key: str, value: str, *, ttl: int | None = None) -> Call[Result]:
+def create_in_order(key: str, value: Value, *, ttl: int | None = None) -> Call[Result]:
     """Make a file in the directory `key` with a name that sorts after all made before it.
 
     The name is the event's index with 20 digits; `node.key` tells it. Raises as `set` does.
@@ -96,7 +99,7 @@ def delete(
     *,
     recursive: bool = False,
     dir: bool = False,
-    prev_value: str | None = None,
+    prev_value: Value | None = None,
     prev_index: int | None = None,
 ) -> Call[Result]:
     """Delete a file, an empty directory (`dir`) or a whole tree (`recursive`).
@@ -112,13 +115,18 @@ def delete(
 
 
 def _check_text(*values: object) -> None:
-    """Raises TypeError for what would be stored as Python shows it."""
+    """Raises TypeError for what would be stored as its repr, such as a dict or bytes.
+
+    Objects with a text of their own, such as a Decimal, a Path or a UUID, are stored as that.
+    """
     for value in values:
-        if value is not None and not isinstance(value, str):
+        if value is None or isinstance(value, Value):
+            continue
+        if isinstance(value, bytes | bytearray) or type(value).__str__ is object.__str__:
             raise TypeError(f"a value is a text, not {type(value).__name__}; json.dumps makes one")
 
 
-def _check(ttl: int | None, prev_value: str | None = None, prev_index: int | None = None) -> None:
+def _check(ttl: int | None, prev_value: Value | None = None, prev_index: int | None = None) -> None:
     if ttl is not None and ttl < 0:
         raise ValueError(f"ttl is in whole seconds, 0 or more: {ttl!r}")
     if prev_value == "":

@@ -24,23 +24,39 @@ class Holding(Shared):
     it changes elsewhere. Threads or tasks that want to exclude each other need a lock each.
 
     `text` is what others see of the holder; the default is host name and process number. With v3
-    it is the lock of `etcdctl lock`, too.
+    it is the lock of `etcdctl lock`, too. With `prefix`, its keys are below `prefix`/`name`.
     """
 
     _new_event: Callable[[], Any]
     _kind = "_locks"
 
-    def __init__(self, client: Shared, name: str, *, ttl: int, text: str | None = None) -> None:
-        if not name.rpartition("/")[2]:
+    def __init__(
+        self,
+        client: Shared,
+        name: str,
+        *,
+        ttl: int,
+        text: str | None = None,
+        prefix: str | None = None,
+    ) -> None:
+        if not name.strip("/"):
             raise ValueError("a lock or election needs a name")
         super().__init__(client)
-        self._queue = Queue(self._space, self._space.prefix(name, self._kind))
+        if prefix is None:
+            self._queue = Queue(self._space, self._space.prefix(name, self._kind))
+        else:
+            self._queue = Queue(self._space, self._space.prefix(f"{prefix.rstrip('/')}/{name}"))
         self._text = text or f"{socket.gethostname()}:{os.getpid()}"
         self._place = Place(self._queue, self._text, ttl, self._connections.timeout)
         self._keeping: asyncio.Task[None] | None = None
         self._busy = False
         self.lost = self._new_event()
         self.reason = ""
+
+    @property
+    def busy(self) -> bool:
+        """Whether the lock is held, or waited for."""
+        return self._busy
 
     @property
     def held(self) -> bool:

@@ -68,7 +68,13 @@ class Call(Generic[T]):
     def returning(self, read: Callable[[T], U]) -> Call[U]:
         """The same, with what `read` makes of its result."""
         whole = self.read
-        return Call(self.request, lambda response: read(whole(response)), self.endpoint, self.final)
+        return Call(
+            self.request,
+            lambda response: read(whole(response)),
+            self.endpoint,
+            self.final,
+            self.timeout,
+        )
 
 
 def raw(data: Data) -> bytes:

@@ -12,10 +12,12 @@ from vard_http.raft.configuration import encode_data as encode_data
 from vard_http.raft.core import Raft as Raft
 from vard_http.raft.messages import CONFIGURATION as CONFIGURATION
 from vard_http.raft.messages import NOBODY as NOBODY
+from vard_http.raft.messages import NOOP as NOOP
 from vard_http.raft.messages import NORMAL as NORMAL
 from vard_http.raft.messages import AnyMessage as AnyMessage
 from vard_http.raft.messages import AppendEntries as AppendEntries
 from vard_http.raft.messages import AppendEntriesReply as AppendEntriesReply
+from vard_http.raft.messages import Chunk as Chunk
 from vard_http.raft.messages import Configuration as Configuration
 from vard_http.raft.messages import Entry as Entry
 from vard_http.raft.messages import HardState as HardState
@@ -27,4 +29,5 @@ from vard_http.raft.messages import Ready as Ready
 from vard_http.raft.messages import SnapshotMeta as SnapshotMeta
 from vard_http.raft.state import Chance as Chance
 from vard_http.raft.state import Recovered as Recovered
+from vard_http.raft.state import Role as Role
 from vard_http.raft.state import Settings as Settings

@@ -64,6 +64,11 @@ class Raft:
         return self.state.last_applied
 
     @property
+    def snapshot_index(self) -> int:
+        """The index at which the latest durable snapshot ends."""
+        return self.state.snapshot.index
+
+    @property
     def configuration(self) -> msg.Configuration:
         return self.state.log.configuration
 
