@@ -13,7 +13,7 @@ from tests.harness.wire import FORM, Connection, Deadline
 
 @pytest.fixture(scope="module")
 def dev(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Dev]:
-    with running(tmp_path_factory.mktemp("faults"), ["--nodes", "3"]) as dev:
+    with running(tmp_path_factory.mktemp("faults"), ["--nodes", "3", "--plain"]) as dev:
         yield dev
 
 
@@ -89,7 +89,7 @@ def test_a_paused_node_is_not_there_until_it_goes_on(
     dev.tell("status")
     dev.wait_for(f"2 of 3 healthy; leader node{leader}, .*; paused: node{follower}$")
     dev.tell(f"continue {follower}")
-    dev.wait_for(f"node{follower} runs, process ")
+    dev.wait_for(f"node{follower} goes on")
     dev.wait_for("all nodes are healthy")
 
 
@@ -121,3 +121,16 @@ def test_what_is_not_understood_is_said(dev: Dev, ports: dict[int, int]) -> None
     dev.wait_for("no command 'explode 1'")
     dev.tell("help")
     dev.wait_for(r"partition N\.\.\.")
+
+
+def test_the_writer_reports_the_gap_of_an_election(dev: Dev, leader: int) -> None:
+    dev.tell("write on")
+    dev.wait_for("writing to")
+    dev.tell("kill leader")
+    dev.wait_for(f"no leader: node{leader} leads no more")
+    gap = dev.wait_for(r"writes are acknowledged again, after a gap of (\d+) ms")
+    assert int(gap[1]) >= 250
+    dev.tell("write off")
+    assert int(dev.wait_for(r"no more writes; writer: (\d+) acknowledged")[1]) > 0
+    dev.tell(f"start {leader}")
+    dev.wait_for("all nodes are healthy")

@@ -22,6 +22,7 @@ from vard_http.dev.member import TERMINATE, MemberProcess
 from vard_http.dev.plan import MAX_NODES, PORTS_OF_A_NODE, Plan, PlanError, reserve
 from vard_http.dev.view import ClusterView, Process
 from vard_http.dev.words import HELP, HINT, LEVELS, OF_NODES, NotUnderstood, chosen, words_of
+from vard_http.dev.writer import KEY, WRITES_PER_SECOND, Writer
 from vard_http.observe.figures import RaftStatus
 from vard_http.terminal import Styled, write
 
@@ -58,16 +59,24 @@ class Session:
     """A cluster, made inside the event loop and run once.
 
     `level` is one of words.LEVELS; `flags` are further ones for each node; all ends when `stop` is
-    set.
+    set. `plain` is the option of that name.
     """
 
     def __init__(
-        self, plan: Plan, data_dir: Path, level: str, flags: Sequence[str], stop: asyncio.Event
+        self,
+        plan: Plan,
+        data_dir: Path,
+        level: str,
+        flags: Sequence[str],
+        stop: asyncio.Event,
+        plain: bool = False,
     ) -> None:
         self._plan = plan
         self._data_dir = data_dir
         self._level = level
         self._stop = stop
+        self._plain = plain
+        self._paused: set[str] = set()
         self._members = {
             one.number: MemberProcess(
                 one.member_id,
@@ -87,6 +96,7 @@ class Session:
         self._was_ready = False
         """Whether the cluster has been ready at any time."""
         self._work = asyncio.TaskGroup()
+        self._writing: tuple[Writer, asyncio.Task[None]] | None = None
         self._failed = False
 
     async def run(self, sockets: Sequence[socket.socket]) -> int:
@@ -170,8 +180,11 @@ class Session:
         if self._stop.is_set():
             return
         name = member.endpoint.name
+        was_paused = name in self._paused
+        self._paused.discard(name)
         match member.process:
             case Process.PAUSED:
+                self._paused.add(name)
                 self._say(f"{name} paused")
             case Process.DOWN:
                 status = member.status
@@ -183,6 +196,9 @@ class Session:
                         self._say(f"  {line}", "red")
                     self._failed = True
                     self._stop.set()
+            case Process.RUNNING if self._was_ready and self._plain:
+                how = "goes on" if was_paused else f"started again, process {member.pid}"
+                self._say(f"{name} {how}")
             case Process.RUNNING if self._was_ready:
                 self._say(f"{name} runs, process {member.pid}")
         self._news()
@@ -226,6 +242,14 @@ class Session:
                 self._say(view.summary(self._view))
                 for endpoint in self._plan.endpoints:
                     self._say("  " + view.row(self._view, endpoint))
+                if self._writing is not None:
+                    self._say(self._writing[0].summary())
+            case ["write"]:
+                self._write(on=self._writing is None)
+            case ["write", "on" | "off" as switch]:
+                self._write(on=switch == "on")
+            case ["logs"]:
+                self._obey(["logs", LEVELS[(LEVELS.index(self._level) + 1) % len(LEVELS)]])
             case ["logs", level] if level in LEVELS:
                 self._level = level
                 self._say(f"log lines shown: {level}")
@@ -235,6 +259,17 @@ class Session:
                 self._do(word, nodes)
             case _:
                 raise NotUnderstood(f"no command {' '.join(words)!r}; `help` lists them")
+
+    def _write(self, *, on: bool) -> None:
+        """Start the writer, or stop it."""
+        if on and self._writing is None:
+            writer = Writer([one.client_url for one in self._plan.endpoints], self._say)
+            self._writing = writer, self._work.create_task(writer.run())
+            self._say(f"writing to {KEY}, {WRITES_PER_SECOND} times a second")
+        elif not on and self._writing is not None:
+            (writer, task), self._writing = self._writing, None
+            task.cancel()
+            self._say(f"no more writes; {writer.summary()}")
 
     def _do(self, word: str, nodes: Sequence[int]) -> None:
         """Do something to nodes; what becomes of their processes `_turned` tells."""
@@ -294,6 +329,11 @@ def _read_stdin(loop: asyncio.AbstractEventLoop, typed: Callable[[str], None]) -
     " removed at the end).",
 )
 @click.option(
+    "--plain",
+    is_flag=True,
+    help="Report a node that continues or restarts in the words of release 0.1, for its scripts.",
+)
+@click.option(
     "--logs",
     type=click.Choice(LEVELS),
     default="info",
@@ -301,7 +341,9 @@ def _read_stdin(loop: asyncio.AbstractEventLoop, typed: Callable[[str], None]) -
     help="Which lines of the nodes' logs to show.",
 )
 @click.argument("flags", nargs=-1, type=click.UNPROCESSED, metavar="[-- FLAGS]...")
-def _dev(data_dir: Path | None, logs: str, flags: tuple[str, ...], **wishes: int | None) -> int:
+def _dev(
+    data_dir: Path | None, logs: str, plain: bool, flags: tuple[str, ...], **wishes: int | None
+) -> int:
     """Run a cluster on this machine, to try it and to break it.
 
     Each node is a process of its own that listens on 127.0.0.1. Words on stdin (`help` lists them)
@@ -309,11 +351,11 @@ def _dev(data_dir: Path | None, logs: str, flags: tuple[str, ...], **wishes: int
     -- --election-timeout 500.
     """
     given = {field: wish for field, wish in wishes.items() if wish is not None}
-    return asyncio.run(_run(given, data_dir, logs, flags))
+    return asyncio.run(_run(given, data_dir, logs, flags, plain))
 
 
 async def _run(
-    wishes: dict[str, int], data_dir: Path | None, level: str, flags: tuple[str, ...]
+    wishes: dict[str, int], data_dir: Path | None, level: str, flags: tuple[str, ...], plain: bool
 ) -> int:
     stop = asyncio.Event()
     on_signals(stop.set)
@@ -323,7 +365,7 @@ async def _run(
             data_dir = Path(end.enter_context(made))
         data_dir.mkdir(parents=True, exist_ok=True)
         plan, sockets = reserve(wishes, data_dir)
-        return await Session(plan, data_dir, level, flags, stop).run(sockets)
+        return await Session(plan, data_dir, level, flags, stop, plain).run(sockets)
 
 
 def main(argv: Sequence[str]) -> int:

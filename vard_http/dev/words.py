@@ -7,10 +7,20 @@ from typing import Final
 LEVELS: Final = ("info", "warnings", "none")
 
 OF_NODES: Final = ("kill", "terminate", "pause", "continue", "restart", "partition", "cut", "heal")
-_WORDS: Final = (*OF_NODES[:-1], "help", "heal", "logs", "status", "quit")
+_WORDS: Final = (*OF_NODES[:-1], "help", "heal", "logs", "status", "quit", "write")
 """A letter alone is the first of them that begins with it."""
 
 _LETTERS: Final = {word[0]: word for word in reversed(_WORDS)} | {"x": "partition", "?": "help"}
+_SYNONYMS: Final = {
+    "term": "terminate",
+    "stop": "terminate",
+    "cont": "continue",
+    "resume": "continue",
+    "start": "restart",
+    "writer": "write",
+    "log": "logs",
+    "exit": "quit",
+}
 _NODE: Final = re.compile(r"(?:node)?([1-9])")
 
 HINT: Final = "Type `help` to see how to break it. Ctrl-C or `quit` ends all."
@@ -22,6 +32,7 @@ partition N...   cut these nodes off from the others
 cut A B          let nothing that A says reach B
 heal [N...]      make the links of these nodes, or of all, whole
 logs info|warnings|none   which lines of the nodes to show
+write on|off     write all the time, and report gaps between acknowledgements
 status           what is known of the cluster       quit            end all
 N is a node's number, `leader` or `all`. The first letter of a word will do, x for partition."""
 
@@ -33,7 +44,7 @@ class NotUnderstood(Exception):
 def words_of(line: str) -> list[str]:
     """What was typed in small letters, the first word written out."""
     first, *rest = line.lower().replace(",", " ").split() or [""]
-    return [_LETTERS.get(first, first), *rest] if first else []
+    return [(_LETTERS | _SYNONYMS).get(first, first), *rest] if first else []
 
 
 def chosen(word: str, names: Sequence[str], nodes: Sequence[int], leader: int | None) -> list[int]:

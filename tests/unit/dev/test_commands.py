@@ -17,6 +17,8 @@ from vard_http.dev.words import NotUnderstood, chosen, words_of
         ("x 1 2", ["partition", "1", "2"]),
         ("h", ["help"]),
         ("l none", ["logs", "none"]),
+        ("stop 1", ["terminate", "1"]),
+        ("exit", ["quit"]),
         ("", []),
     ],
 )
