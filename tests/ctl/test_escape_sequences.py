@@ -95,7 +95,7 @@ def test_names_of_members_are_escaped() -> None:
         server.terminate()
         server.extra_flags = ["--name", name]
         server.start()
-        for line in ("member list", "status"):
+        for line in ("member list", "status", "top --once"):
             assert_escaped(on_a_terminal(server, *line.split()))
 
 

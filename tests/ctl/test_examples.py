@@ -16,7 +16,7 @@ from vard_http.ctl import main
 LINES = Path(main.__file__).with_name("examples.txt").read_text().splitlines()
 # They wait for what does not come, or need members that are not there.
 ONLY_READ = (
-    *("watch", "exec-watch", "elect", "status --watch", "--context", "check"),
+    *("watch", "exec-watch", "elect", "status --watch", "--context", "check", "import"),
     *("member add", "member update", "member remove"),
 )
 

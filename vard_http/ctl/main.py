@@ -6,6 +6,7 @@ what others need.
 
 import contextlib
 import importlib
+import keyword
 import os
 import re
 import sys
@@ -32,14 +33,15 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "finding": "find",
         "values": "history diff restore",
     },
-    "Cluster": {"members": "cluster-health member backup"},
+    "Cluster": {"members": "cluster-health member backup", "importing": "import"},
     "Access": {"access": "user role auth why"},
     "Subtrees and values": {"drawing": "tree", "subtrees": "dump load", "values": "edit"},
     "Locks and elections": {"locking": "lock elect"},
-    "The cluster as it runs": {"status": "status check"},
+    "The cluster as it runs": {"status": "status check", "top": "top", "bench": "bench"},
     "Shell": {"contexts": "context", "completion": "completion"},
 }
-"""The commands of each module, which has them under their names, with `_` for `-`."""
+"""The commands of each module, which has them under their names, with `_` for `-` and behind a
+keyword of Python."""
 
 _MODULES: Final[Mapping[str, str]] = {
     name: module
@@ -59,7 +61,7 @@ class Table(GoGroup):
         if cmd_name not in _MODULES:
             return super().get_command(ctx, cmd_name)
         module = importlib.import_module(f"vard_http.ctl.{_MODULES[cmd_name]}")
-        command = getattr(module, cmd_name.replace("-", "_"))
+        command = getattr(module, cmd_name.replace("-", "_") + "_" * keyword.iskeyword(cmd_name))
         assert isinstance(command, click.Command)
         return _with_examples(command, cmd_name)
 

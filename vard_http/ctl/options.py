@@ -20,6 +20,7 @@ from vard_http.transfer.tree import path_of, text_of
 _TYPES: Final = {
     "number": GO_INT,
     "duration": GO_DURATION,
+    "share": click.FLOAT,
     "seconds": click.FloatRange(min=0),
     "from 0": click.IntRange(min=0),
     "from 1": click.IntRange(min=1),

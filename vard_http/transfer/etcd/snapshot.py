@@ -69,6 +69,10 @@ class _Hub(msgspec.Struct, rename="pascal"):
     event_history: _History
 
 
+class _Rooted(msgspec.Struct, rename="pascal"):
+    root: _Node
+
+
 class _Store(msgspec.Struct, rename="pascal"):
     root: _Node
     watcher_hub: _Hub
@@ -112,6 +116,11 @@ def read_store(text: bytes) -> Image:
         root.children.setdefault(name, Directory(Node(None, 0, 0, 0), {}, 0))
     history = _unbroken([_read_event(event) for event in events], stored.current_index)
     return Image(stored.current_index, stored.stats, history, root)
+
+
+def read_root(text: bytes) -> Directory:
+    """Only the nodes of a store in etcd's JSON. Raises msgspec.DecodeError, ValueError."""
+    return _directory(msgspec.json.decode(text, type=_Rooted).root)
 
 
 def read_time(text: str) -> int:

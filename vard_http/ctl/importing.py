@@ -1,0 +1,64 @@
+"""`vardctl import` copies the keys of an etcd 0.4 into a cluster, as etcdctl 2 did."""
+
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from vard_http.client import Client, ClientError
+from vard_http.ctl.console import Exit, Failed, complain, failure_of, say
+from vard_http.ctl.options import go_command
+from vard_http.ctl.session import Session
+
+if TYPE_CHECKING:
+    from vard_http.transfer.etcd.migration import MigratedKey
+
+_SHORTEST_TTL_SECONDS: Final = 300
+"""A key that would expire sooner gets this TTL, so that it outlives the import."""
+
+
+@go_command("import")
+def import_(session: Session, snap: str, hidden: Sequence[str], clients: int) -> None:
+    """Copy the keys of an etcd 0.4 into a cluster.
+
+    FILE is the response of http://HOST:4001/v2/migration/snapshot. Existing keys are overwritten.
+    To move from etcd 2 or 3, use `vard-http import`.
+    """
+    if not snap:
+        say("no snapshot file provided (use --snap)")
+        raise Failed(Exit.BAD_ARGUMENTS)
+    keys = _read(Path(snap), hidden)
+    say(f"starting to import snapshot {snap} with {clients} clients")
+    with ThreadPoolExecutor(max(clients, 1)) as pool:
+        # The first failure, or Ctrl-C, cancels the copies that have not started.
+        list(pool.map(partial(_copy, session.cluster), keys))
+    say(f"finished importing {len(keys)} keys")
+
+
+def _read(file: Path, hidden: Sequence[str]) -> "list[MigratedKey]":
+    from vard_http.transfer import TransferError
+    from vard_http.transfer.etcd.migration import read_migration  # imports the whole server
+
+    try:
+        return read_migration(file, hidden, time.time_ns())
+    except OSError as error:
+        say(f"cannot read snapshot file {file}")
+        raise Failed(Exit.BAD_ARGUMENTS, error.strerror) from error
+    except TransferError as error:
+        raise Failed(Exit.BAD_ARGUMENTS, str(error)) from error
+
+
+def _copy(client: Client, key: "MigratedKey") -> None:
+    complain(f"copying key: {key.path}")
+    ttl = key.ttl
+    if ttl is not None and ttl < _SHORTEST_TTL_SECONDS:
+        ttl = _SHORTEST_TTL_SECONDS
+        complain(f"extending key {key.path}'s ttl to {ttl} seconds")
+    try:
+        client.set(key.path, key.value, ttl=ttl)
+    except ClientError as error:
+        raise failure_of(error, unreached=Exit.SERVER_ERROR) from error
+    except ValueError as error:  # a name such as ".."
+        raise Failed(Exit.BAD_ARGUMENTS, str(error)) from error
