@@ -1,0 +1,173 @@
+"""Prints the surface of the imported `vard_http`: Python names, commands, flags and variables.
+
+It is run as a script and uses nothing of tests/, so that it works on the source of any release.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import enum
+import importlib
+import inspect
+import io
+import re
+from collections.abc import Iterator
+from unittest import mock
+
+import click
+
+PACKAGES = ("vard_http", "vard_http.client", "vard_http.client.v3", "vard_http.raft")
+"""All names that they export are public."""
+
+CALL_MODULES = ("keys", "cluster", "accounts", "history")
+"""Modules of the client whose functions build the argument of `Client.call`."""
+
+RETURNED = (
+    "vard_http.client.requests.Call",
+    "vard_http.client.requests.Request",
+    "vard_http.client.living.Kept",
+    "vard_http.client.living.Mirror",
+    "vard_http.client.living.AsyncKept",
+    "vard_http.client.living.AsyncMirror",
+    "vard_http.client.v3.clients.Txn",
+)
+"""Classes that programs use although no package exports them."""
+
+MADE_BY_CLIENT = re.compile(r".*\.(Async)?(Lock|Election|Watch|Kept|Mirror|Txn)")
+"""Only a client's methods construct these, so their constructors are not public."""
+
+PROTOCOLS = {
+    *("__enter__", "__exit__", "__aenter__", "__aexit__"),
+    *("__iter__", "__next__", "__aiter__", "__anext__", "__getitem__", "__len__"),
+}
+
+
+def module_named(name: str):
+    """None if this release does not have it."""
+    try:
+        return importlib.import_module(name)
+    except ModuleNotFoundError:
+        return None
+
+
+def python_names() -> Iterator[str]:
+    for package in filter(None, map(module_named, PACKAGES)):
+        for name in getattr(package, "__all__", None) or list(vars(package)):
+            value = getattr(package, name)
+            if not name.startswith("_") and name != "annotations" and not inspect.ismodule(value):
+                yield from described(f"{package.__name__}.{name}", value)
+    for module in filter(None, (module_named(f"vard_http.client.{one}") for one in CALL_MODULES)):
+        for name, value in vars(module).items():
+            own = inspect.isfunction(value) and value.__module__ == module.__name__
+            if own and name[0] != "_" and "Call[" in str(value.__annotations__.get("return")):
+                yield from described(f"{module.__name__}.{name}", value)
+    for path in RETURNED:
+        module, _, name = path.rpartition(".")
+        if found := module_named(module):
+            yield from described(path, getattr(found, name))
+
+
+def described(path: str, value: object) -> Iterator[str]:
+    yield path
+    if inspect.isfunction(value):
+        yield from parameters(path, value)
+    if not inspect.isclass(value):
+        return
+    if issubclass(value, BaseException):
+        yield from (f"{path} is a {base.__name__}" for base in value.__mro__[1:-3])
+    if not issubclass(value, enum.Enum) and not MADE_BY_CLIENT.fullmatch(path):
+        yield from parameters(path, value)
+    for name in sorted(attributes(value)):
+        yield f"{path}.{name}"
+        member = getattr(value, name, None)
+        if name[0] != "_" and (inspect.isfunction(member) or inspect.ismethod(member)):
+            yield from parameters(f"{path}.{name}", member)
+
+
+def attributes(kind: type) -> set[str]:
+    """The public ones, with those that a constructor assigns."""
+    names = PROTOCOLS & set(dir(kind))
+    for base in kind.__mro__:
+        if base.__module__.startswith("vard_http"):
+            own = {*vars(base), *vars(base).get("__annotations__", ())}
+            with contextlib.suppress(KeyError, OSError, TypeError):  # none, or a generated one
+                source = inspect.getsource(vars(base)["__init__"])
+                own.update(re.findall(r"self\.(\w+)(?:: [^=\n]+)? = ", source))
+            names |= {name for name in own if name[0] != "_"}
+    return names
+
+
+def parameters(path: str, function) -> Iterator[str]:
+    """A line for each way to pass a parameter, and for its default."""
+    try:
+        found = inspect.signature(function).parameters.values()
+    except ValueError:  # an exception without a constructor of its own
+        return
+    for position, one in enumerate(each for each in found if each.name != "self"):
+        if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD):
+            yield f"{path}({one.name} at {position})"
+        if one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY):
+            yield f"{path}({one.name}=)"
+        if one.default is not one.empty:
+            yield f"{path}({one.name} is optional)"
+
+
+def click_command(path: str, command: click.Command) -> Iterator[str]:
+    yield path
+    context = click.Context(command)
+    for option in command.params:
+        if isinstance(option, click.Option):
+            for name in (*option.opts, *option.secondary_opts):
+                yield f"{path} {name}" + ("" if option.is_flag else " VALUE")
+                yield from (f"{path} {name} {one}" for one in getattr(option.type, "choices", ()))
+            variables = [option.envvar] if isinstance(option.envvar, str) else option.envvar
+            yield from (f"{path} ${name}" for name in variables or ())
+    if isinstance(command, click.Group):
+        for name in command.list_commands(context):
+            yield from click_command(f"{path} {name}", command.get_command(context, name))
+
+
+def subcommand(name: str) -> Iterator[str]:
+    """The options of `vard-http NAME`, from the parser that would print its help."""
+    from vard_http import cli
+
+    parsers = []
+
+    def stop(parser, *_arguments, **_named):
+        parsers.append(parser)
+        raise SystemExit(0)
+
+    with (
+        mock.patch.object(argparse.ArgumentParser, "print_help", stop),
+        mock.patch.object(click.Command, "main", stop),
+        contextlib.redirect_stdout(io.StringIO()),
+        contextlib.redirect_stderr(io.StringIO()),
+        contextlib.suppress(SystemExit),
+    ):
+        cli.main([name, "--help"])
+    for parser in parsers:
+        if isinstance(parser, click.Command):
+            yield from click_command(f"vard-http {name}", parser)
+            continue
+        yield f"vard-http {name}"
+        for action in parser._actions:
+            for option in action.option_strings:
+                yield f"vard-http {name} {option}" + ("" if action.nargs == 0 else " VALUE")
+
+
+def commands() -> Iterator[str]:
+    from vard_http.config.table import FLAG_SETTINGS, VARIABLE_SETTINGS
+    from vard_http.ctl.main import vardctl
+    from vard_http.transfer.command import COMMANDS
+
+    yield from (f"vard-http --{name}" for name in FLAG_SETTINGS)
+    yield from (f"vard-http $ETCD_{one.variable_suffix}" for one in VARIABLE_SETTINGS.values())
+    for name in (*COMMANDS, "move", "gateway", "dev"):
+        yield from subcommand(name)
+    yield from click_command("vardctl", vardctl)
+
+
+if __name__ == "__main__":
+    print(*(f"python {line}" for line in python_names()), sep="\n")
+    print(*(f"command {line}" for line in commands()), sep="\n")
