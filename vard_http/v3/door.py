@@ -44,7 +44,9 @@ class Door:
             user, revision = self.caller(call)
             store.access.check(user, request, store.leases, revision)
         except StatusError as refusal:
-            return refusal
+            # Its traceback would form a cycle with the frames that hold the request, which can be
+            # megabytes, and keep that until the next full garbage collection.
+            return refusal.with_traceback(None)
         return None
 
     def judge(self, call: Call, request: Message, told: Told) -> None:
