@@ -31,8 +31,9 @@ election-timeout: 1000
 # Committed transactions between two snapshots.
 snapshot-count: 100000
 
-# Limits. Bytes of stored data, 0 is none; of one request; connections of clients, 0 is what the
-# limit of open files allows; watches that may wait, 0 is any number.
+# Limits. Bytes of stored data of each API, 0 is 2 GiB for v3 and none for v2, negative is none;
+# bytes of one request; connections of clients, 0 is what the limit of open files allows; watches
+# that may wait, 0 is any number.
 # quota-backend-bytes: 0
 # max-request-bytes: 1572864
 # max-connections: 0

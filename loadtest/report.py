@@ -172,7 +172,15 @@ def _get(summary: Summary | None, name: str) -> float | None:
 
 def _not_as_wanted(results: Results) -> list[str]:
     main_rows = (row for row in rows() if row.at is None)
-    return [row.title for row in main_rows if as_wanted(row, *both(results, row)) is False]
+    other = results.machine.get("other etcd", "the other etcd").replace(" Version:", "")
+    sides: dict[Side, str] = {"etcd": "", "other": f" (beside {other})"}
+    return [
+        row.title + suffix
+        for row in main_rows
+        for side, suffix in sides.items()
+        if side == "etcd" or results.summary(row.name, side) is not None
+        if as_wanted(row, *both(results, row, side)) is False
+    ]
 
 
 def _value(summary: Summary | None) -> str:

@@ -167,3 +167,10 @@ def test_charts_are_drawn_from_the_same_results(tmp_path: Path) -> None:
         "ratios.svg",
         "by-connections.svg",
     }
+
+
+def test_a_target_that_is_missed_beside_the_other_etcd_is_listed() -> None:
+    sides = {"vard": 9.0, "etcd": 10.0, "other": 8.0}
+    text = markdown(results(*(cells("idle-cpu", side, value) for side, value in sides.items())))
+    (listed,) = [line for line in text.splitlines() if line.startswith("Not as wanted")]
+    assert listed.count("(beside ") == 1
