@@ -48,6 +48,11 @@ snapshot-count: 100000
 # enable-grpc-gateway: true
 # experimental-watch-progress-notify-interval: 10m
 
+# When the leader compares the members' v3 data: after starts, after compactions, and at an interval.
+# experimental-initial-corrupt-check: true
+# experimental-compact-hash-check-enabled: true
+# experimental-corrupt-check-time: 0s
+
 # The version of etcd that clients are told. With 3.5.13 Kubernetes reads from its caches, as it should.
 # claim-version: 3.4.23
 

@@ -125,6 +125,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes: the quota is reached or the disk is full."
 
+      - alert: VardCorrupt
+        expr: max by (member) (vard_corrupt_alarm{job="vard-http"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The v3 data of member {{ $labels.member }} differ from the others': v3 writes are refused."
+
       - alert: VardQuotaLow
         expr: >
           vard_quota_used_bytes{job="vard-http"}

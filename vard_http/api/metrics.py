@@ -19,6 +19,7 @@ from vard_http import __version__
 from vard_http.api.request import Answer, Request
 from vard_http.api.service import Service
 from vard_http.config.identity import format_id
+from vard_http.etcdpb.messages import AlarmType
 from vard_http.node import Histogram, ServerReplica
 from vard_http.raft import NOBODY
 from vard_http.store import Store
@@ -169,6 +170,8 @@ def _server(service: Service) -> Iterator[Metric]:
 def own_families(node: ServerReplica) -> Iterator[Metric]:
     """What an operator needs beside etcd's metrics."""
     yield family("vard_build_info", {(__version__,): 1}, "version")
+    corrupt = sorted(node.v3.store.alarms.members(AlarmType.CORRUPT))
+    yield family("vard_corrupt_alarm", {(format_id(id),): 1 for id in corrupt}, "member")
     yield family("vard_database_size_bytes", node.storage.file_bytes)
     yield family("vard_disk_free_bytes", node.quota.free_bytes())
     yield family("vard_nospace_alarm", node.quota.alarm)

@@ -104,6 +104,11 @@ class Config:
     experimental_watch_progress_notify_interval: int = _default(
         "experimental-watch-progress-notify-interval"
     )
+    experimental_initial_corrupt_check: bool = _default("experimental-initial-corrupt-check")
+    experimental_compact_hash_check_enabled: bool = _default(
+        "experimental-compact-hash-check-enabled"
+    )
+    experimental_corrupt_check_time: int = _default("experimental-corrupt-check-time")
     force_new_cluster: bool = _default("force-new-cluster")
 
     warnings: tuple[str, ...] = ()

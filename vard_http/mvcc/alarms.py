@@ -3,7 +3,7 @@
 | alarm | who raises it | what is refused |
 | --- | --- | --- |
 | NOSPACE | a member without room, or anybody | what adds to the store |
-| CORRUPT | anybody | all writes |
+| CORRUPT | the leader, for a member whose data differ, or anybody | all writes |
 
 They are kept as facts beside the store's rows, `alarm/TYPE/MEMBER`.
 """
@@ -40,6 +40,10 @@ class Alarms:
 
     def has(self, kind: messages.AlarmType) -> bool:
         return any(kind == raised for raised, _ in self.raised)
+
+    def members(self, kind: messages.AlarmType) -> set[int]:
+        """Return the members for which `kind` is raised."""
+        return {member for raised, member in self.raised if raised == kind}
 
     def carry_out(self, request: messages.AlarmRequest) -> AlarmResponse:
         """The alarms that are asked for, or the one that is raised or taken back.

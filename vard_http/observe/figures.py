@@ -128,6 +128,12 @@ class Figures(RaftStatus):
     cluster_version: str
     """Without the patch, such as 3.4."""
     connected: Mapping[str, bool]
+    corrupt: tuple[str, ...] = ()
+    """The ids of the members that have a CORRUPT alarm; "0" if it is not known which is wrong."""
+    equal_members: int = 0
+    different_members: int = 0
+    compared_revision: int = 0
+    """These three are the outcome of a leader's last comparison of the members' v3 data."""
 
 
 def figures(metrics: Exposition, raft: RaftStatus) -> Figures:
@@ -137,6 +143,7 @@ def figures(metrics: Exposition, raft: RaftStatus) -> Figures:
     peers = metrics.by("etcd_network_active_peers", "Remote")
     own = metrics.label("vard_build_info", "version")
     etcd = metrics.label("etcd_server_version", "server_version")
+    compared = metrics.by("vard_hash_check_members", "result")
     return Figures(
         **vars(raft),
         leader_changes=metrics.value("etcd_server_leader_changes_seen_total"),
@@ -153,7 +160,15 @@ def figures(metrics: Exposition, raft: RaftStatus) -> Figures:
         version=f"vard_http {own}" if own else f"etcd {etcd}" if etcd else "",
         cluster_version=metrics.label("etcd_cluster_version", "cluster_version"),
         connected={id: bool(active) for id, active in peers.items()},
+        corrupt=tuple(metrics.by("vard_corrupt_alarm", "member")),
+        equal_members=_count(compared.get("equal")),
+        different_members=_count(compared.get("different")),
+        compared_revision=_count(metrics.value("vard_hash_check_revision")),
     )
+
+
+def _count(value: float | None) -> int:
+    return int(value) if value is not None and math.isfinite(value) else 0
 
 
 UNKNOWN: Final = "-"

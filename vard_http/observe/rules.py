@@ -39,6 +39,9 @@ FULL: Final = (0.8, 0.95)
 RESERVE_BYTES: Final = 32 << 20
 """vard_http refuses writes if the disk has less free than this and a snapshot."""
 
+_UNKNOWN_MEMBER: Final = "0"
+"""The member of a CORRUPT alarm when no majority tells which one is wrong."""
+
 
 class Level(IntEnum):
     """How bad a finding is; the exit status of `check` is that of its worst."""
@@ -198,6 +201,31 @@ def peers(seen: Observed) -> Iterator[Finding]:
         yield found("peers", "all")
 
 
+def data(seen: Observed) -> Iterator[Finding]:
+    """No member has a CORRUPT alarm, and the leader has found the members' v3 data equal."""
+    shot = seen.after
+    # The leader's alarms are current; a member that lags may still have one that was disarmed.
+    leading = shot.samples().get(shot.leader)
+    told = [leading.figures] if leading else [one for _, one in shot.figures()]
+    alarmed = sorted({id for one in told for id in one.corrupt})
+    for id in alarmed:
+        if id == _UNKNOWN_MEMBER:
+            yield found("data", "no-majority")
+        elif id in shot.answers:
+            name = shot.name(id)
+            urls = next(",".join(one.peer_urls) for one in shot.members if one.id == id)
+            yield found("data", "corrupt", name, id=id, name=name, urls=urls)
+        else:
+            yield found("data", "removed", id=id)
+    if leading and not alarmed:
+        last = leading.figures
+        if last.different_members:
+            yield found("data", "undecided", revision=last.compared_revision)
+        elif last.equal_members > 1:
+            equal, count = last.equal_members, len(shot.members)
+            yield found("data", "equal", equal=equal, count=count, revision=last.compared_revision)
+
+
 def lists(seen: Observed) -> Iterator[Finding]:
     """All members list the same members, of the same cluster."""
     ids = Counter(one.cluster_id for one in seen.listings.values() if one.cluster_id)
@@ -331,7 +359,7 @@ def _level(value: float, bounds: tuple[float, float]) -> Level:
     return Level.FAIL if value > fail else Level.WARN if value > warn else Level.OK
 
 
-_OF_AGREEMENT: Final = (health, quorum, leader, term, raft_lag, peers)
+_OF_AGREEMENT: Final = (health, quorum, leader, term, raft_lag, peers, data)
 _OF_MEMBERS: Final = (lists, learners, urls, versions)
 _OF_MACHINES: Final = (clocks, disk, room, files)
 RULES: Final = (*_OF_AGREEMENT, *_OF_MEMBERS, *_OF_MACHINES)

@@ -19,6 +19,7 @@ from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import address_of, scheme_of
 from vard_http.node import ServerReplica, StartError, start_replica
+from vard_http.node.joining import MakeContext
 from vard_http.node.log_gap import close_log_gap
 from vard_http.server.discovery import discovered
 from vard_http.server.process import keep_watchdog, notify, stop_signal, unless_stopped
@@ -28,7 +29,10 @@ from vard_http.storage import exists
 from vard_http.transport import PeerListener, Refusals
 from vard_http.ui import WebPage
 from vard_http.v3.api import PREFIXES as V3_PREFIXES
-from vard_http.v3.api import V3Api
+from vard_http.v3.api import SECOND, V3Api
+from vard_http.v3.hash_check import HashCheck, Triggers
+from vard_http.v3.peer_hashes import PATH as HASH
+from vard_http.v3.peer_hashes import PeerHashes
 from vard_http.v3.relay import PATH as LEASES
 from vard_http.v3.tokens import Signed, Tokens, make_tokens
 from vard_http.vard import VardClients
@@ -91,6 +95,7 @@ async def run_member(config: Config) -> signal.Signals | None:
     _mount_v3(v3, service, peers)
     if v3_data is not None:
         v3_data.v3.api = v3
+    hash_check = _mount_hash_check(config, node, as_peer, service, peers)
     aside = Crowd(ASIDE, renews=True, memory=memory)
     monitoring = await serve_clients(service, metrics_side, for_clients, aside, monitoring_route)
     for url in config.listen_metrics_urls:
@@ -99,7 +104,7 @@ async def run_member(config: Config) -> signal.Signals | None:
     vard_clients = VardClients(node, Crowd(for_vard, memory=memory))
     stalls = Stalls()
     service.more_metrics.append(stalls.metrics)
-    background = (keep_watchdog(), stalls.watch(), close_log_gap(node))
+    background = (keep_watchdog(), stalls.watch(), close_log_gap(node), hash_check.run())
     watching = [asyncio.ensure_future(work) for work in background]
     ready = asyncio.ensure_future(_have_v2_keys(node, config, v3_data))
     try:
@@ -198,6 +203,22 @@ def _mount_v3(v3: V3Api, service: Service, peers: PeerSite) -> None:
     for prefix in V3_PREFIXES:
         service.mount(prefix + b"/kv", v3.answer, v3.max_body, often=True)
         service.mount(prefix, v3.answer, v3.max_body)
+
+
+def _mount_hash_check(
+    config: Config, node: ServerReplica, as_peer: MakeContext, service: Service, peers: PeerSite
+) -> HashCheck:
+    """Answer the leader's questions about the v3 data; return the check that runs as leader."""
+    hashes = PeerHashes(node, as_peer)
+    peers.mount(HASH, hashes.answer)
+    triggers = Triggers(
+        after_start=config.experimental_initial_corrupt_check,
+        after_compaction=config.experimental_compact_hash_check_enabled,
+        period_seconds=config.experimental_corrupt_check_time / SECOND,
+    )
+    check = HashCheck(node, hashes.ask, triggers)
+    service.more_metrics.append(check.metrics)
+    return check
 
 
 async def _with_members(config: Config) -> Config:

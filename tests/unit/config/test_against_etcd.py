@@ -66,6 +66,7 @@ COMMAND_LINES = """
 DEPARTURES = {
     "data-dir": "${name}.vard",
     "enable-v2": "true",
+    "experimental-initial-corrupt-check": "true",
     "pre-vote": "true",
 }
 TRIED_ELSEWHERE = {
