@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, Page, expect
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
 from tests.ui.browser import opened
-from tests.ui.steps import ask_v3, edit, fill_v3, node, open_events, open_v3, put_v3, value_v3
+from tests.ui.steps import ask_v3, edit, fill_v3, node, open_events, open_v3, put_v3, row, value_v3
 
 
 def test_a_change_is_shown_and_put_back(cluster: Cluster, page: Page) -> None:
@@ -225,3 +225,13 @@ def test_events_of_v3_are_told_and_lead_to_their_keys(cluster: Cluster, page: Pa
     view = page.locator("#keys-v3")
     expect(view.locator("h2.path")).to_have_text("streamed/\\xff")
     expect(view.get_by_label("Value", exact=True)).to_have_value("live")
+
+
+@pytest.mark.usefixtures("guarded")
+def test_with_v3_auth_alone_the_leader_moves_for_its_root(cluster: Cluster, page: Page) -> None:
+    to = cluster.followers()[0].endpoint.name
+    page.get_by_role("button", name=f"Make {to} the leader").click()
+    page.get_by_role("button", name="Move leader").click()
+    page.get_by_label("Password").fill("secret")
+    page.get_by_role("dialog").get_by_role("button", name="Sign in").click()
+    expect(row(page, to).locator(".state")).to_have_text("Leader")
