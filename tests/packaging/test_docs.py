@@ -82,7 +82,7 @@ def test_the_page_on_compatibility_names_each_rpc_of_etcd_3_4() -> None:
 
 def test_what_is_open_without_a_user_is_what_the_page_on_security_says() -> None:
     text = (DOCS / "security.md").read_text()
-    listed = re.search(r"^- Rights are for paths(.*?)\[The page\]", text, re.DOTALL | re.MULTILINE)
+    listed = re.search(r"^\| (.*) \| open, as in etcd \| open, as in etcd \|$", text, re.MULTILINE)
     assert listed is not None
     with start_server("vard") as server:
         with server.connect() as connection:
