@@ -17,7 +17,7 @@ define debian
 	|| { echo "Could not install it. Have root run: apt-get install $(1)" >&2; false; }
 endef
 
-.PHONY: help run cluster debug tools test unit test-simulation test-reckoning test-clusters test-conformance test-unit test-rest lint dist docs screenshots upgrade clean patroni simulate campaign fuzz bench-vard bench-etcd bench-compare
+.PHONY: help run cluster debug tools test unit test-simulation test-reckoning test-clusters test-conformance test-unit test-rest lint dist docs screenshots upgrade clean patroni kubernetes simulate campaign fuzz bench-vard bench-etcd bench-compare
 
 help:
 	@echo "make run      install, and serve on http://127.0.0.1:2379 (data: default.vard/);"
@@ -31,6 +31,9 @@ help:
 	@echo "make docs     build the documentation's site into site/"
 	@echo "make patroni  run PostgreSQL under Patroni on three members, and kill some of them;"
 	@echo "              by both APIs, or FLAGS=etcd3"
+	@echo "make kubernetes"
+	@echo "              run a real Kubernetes control plane on three members, and kill and pause them;"
+	@echo "              FLAGS='--objects 500 --secrets-mb 20 --store etcd'"
 	@echo "make simulate clusters in virtual time, fresh seeds or SEEDS=0:1000; FLAGS='--profile nodes-chaos'"
 	@echo "make campaign real members under kills, partitions, broken disks, power cuts, moved clocks;"
 	@echo "              FLAGS='--nodes 5 --seconds 60 --seed 1 --faults kill,partition'"
@@ -130,6 +133,9 @@ docs: $(VENV)/.docs
 patroni: $(VENV)/.dev
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || $(call debian,postgresql)
 	@$(BIN)/python -m tests.clients.patroni_failover $(FLAGS)
+
+kubernetes: $(VENV)/.dev
+	@$(BIN)/python -m tests.kubernetes $(FLAGS)
 
 simulate: $(VENV)/.dev
 	@$(BIN)/python -m tests.simulation $(if $(SEEDS),--seeds $(SEEDS)) $(FLAGS)

@@ -11,7 +11,7 @@ from base64 import b64decode
 from collections.abc import Iterator
 from typing import Any, Final
 
-from tests.conformance.v3golden import Client, Stream
+from tests.conformance.v3golden import TIMEOUT, Client, Stream
 from tests.harness.processes import Server
 from tests.harness.v3 import encoded
 
@@ -45,14 +45,17 @@ def _text(data: str) -> str:
 class Storage:
     """One apiserver's way to the store."""
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: Server, timeout: float = TIMEOUT) -> None:
+        """`timeout` is the seconds that each request may take."""
         self.client = Client(server)
+        self._timeout = timeout
         version = self.ask("Maintenance/Status")["version"]
         self.tells_progress = _tells_progress(version)
 
     def ask(self, method: str, **message: Any) -> Json:
         """Raises Refused."""
-        answer = self.client.grpc({"method": f"etcdserverpb.{method}", "message": message})
+        request = {"method": f"etcdserverpb.{method}", "message": message, "timeout": self._timeout}
+        answer = self.client.grpc(request)
         if answer["code"]:
             raise Refused(answer["details"])
         found: Json = answer["message"]

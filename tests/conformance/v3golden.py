@@ -226,7 +226,7 @@ class Client:
         data = b"" if raw else to_message(types_of(request["method"])[0], request["message"])
         metadata = list(request.get("metadata", {}).items())
         call = self.channel.unary_unary(f"/{request['method']}")
-        return call.future(data, metadata=metadata, timeout=TIMEOUT)
+        return call.future(data, metadata=metadata, timeout=request.get("timeout", TIMEOUT))
 
     def result(self, call: grpc.Future, method: str, raw: bool = False) -> Json:
         try:

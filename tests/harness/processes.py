@@ -180,7 +180,7 @@ class Server:
                 stderr=subprocess.STDOUT,
                 cwd=Path(__file__).parents[2],
                 start_new_session=True,
-                preexec_fn=_prepare(os.getpid(), self.limits),
+                preexec_fn=dies_with(os.getpid(), self.limits),
             )
         _LIVE.add(self)
 
@@ -295,7 +295,9 @@ def etcd_release() -> tuple[int, int]:
     return int(major), int(minor)
 
 
-def _prepare(parent: int, limits: Mapping[int, tuple[int, int]]) -> Callable[[], None]:
+def dies_with(parent: int, limits: Mapping[int, tuple[int, int]]) -> Callable[[], None]:
+    """Return a `preexec_fn` that sets `limits`, and has the child killed when `parent` ends."""
+
     def in_child() -> None:
         _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
         for which, limit in limits.items():

@@ -1,0 +1,1 @@
+"""Real Kubernetes on three members, under faults: `make kubernetes`."""
