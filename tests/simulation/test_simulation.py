@@ -94,6 +94,12 @@ def test_what_clients_of_v3_see_follows_from_the_log(profile: str) -> None:
     assert all_that_happened(run.happened for run in runs) >= OF_V3
 
 
+def test_leases_hold_through_faults_that_outlast_them() -> None:
+    runs = [play("nodes-leases", seed, 6000) for seed in range(12)]
+    expected = OF_V3 | set(node_profiles.PROFILES["nodes-leases"].faults)
+    assert all_that_happened(run.happened for run in runs) >= expected
+
+
 @pytest.mark.parametrize("profile", WITHOUT_V3)
 def test_verdis_theorems_hold_at_each_step_of_nodes(profile: str) -> None:
     runs = [watched.play(profile, seed, NODE_MILLISECONDS) for seed in range(WATCHED_RUNS)]

@@ -7,7 +7,7 @@ that make such a Put if one key compares so, and else read its key or do nothing
 
 import struct
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
@@ -141,6 +141,20 @@ def request_size(body: bytes) -> int:
     """The bytes of the client's request in a command."""
     name: int = _HEAD.unpack_from(body)[2]
     return len(body) - _HEAD.size - name
+
+
+def lease_change(body: bytes, kind: str) -> pb.LeaseGrantRequest | pb.LeaseRevokeRequest | None:
+    """Return the request of a command that grants or revokes a lease, without decoding others.
+
+    The leader confirms keepalives ahead of applying, so this must know every kind that has them.
+    """
+    if kind == ACCESS:
+        body = open_users(body)[1]
+    elif kind != KIND:
+        return None
+    if _BY_NUMBER[body[0]].request not in (pb.LeaseGrantRequest, pb.LeaseRevokeRequest):
+        return None
+    return cast(pb.LeaseGrantRequest | pb.LeaseRevokeRequest, _decode(body)[1])
 
 
 def check_command(body: bytes, kind: str = KIND) -> None:

@@ -5,7 +5,7 @@ only: keepalives are not replicated, and a new leader gives every lease its full
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from heapq import nsmallest
+from heapq import heapify, heappop, heappush
 from typing import Final
 
 import msgspec
@@ -14,11 +14,11 @@ from vard_http.mvcc.errors import LEASE_EXISTS, LEASE_NOT_FOUND, LEASE_TTL_TOO_L
 
 MAX_TTL: Final = 9_000_000_000
 MAX_REVOKED: Final = 500
-"""Leases that the leader ends at one look."""
+"""Leases that the leader revokes at one check."""
+MAX_EXAMINED: Final = 10_000
+"""Deadlines that it examines at one check; most belong to leases that were renewed since."""
 
 _NANOSECONDS: Final = 1_000_000_000
-_REVOKED_AGAIN: Final = 3 * _NANOSECONDS
-_NEVER: Final = 1 << 63
 
 
 class Lease(msgspec.Struct, gc=False):
@@ -34,6 +34,10 @@ class Leases:
 
     def __init__(self) -> None:
         self._leases: dict[int, Lease] = {}
+        self.drop_callbacks()
+
+    def drop_callbacks(self) -> None:
+        """Stop reporting grants and revocations."""
         self.on_grant: Callable[[Lease], None] = lambda _: None
         self.on_end: Callable[[Lease], None] = lambda _: None
 
@@ -76,57 +80,90 @@ class Leases:
             self._leases[new].keys.add(key)
 
 
-class Deadlines:
-    """When each lease ends, on the leader; times are in nanoseconds of one clock.
+class LeaseClock:
+    """The time by which leases age, in nanoseconds from 0 on.
 
-    A lease that has ended is asked to be revoked, again after a while if that got lost, and cannot
-    be renewed any more.
+    It follows the monotonic clock for at most `max_step` after each `advance`, and then stops. The
+    leader advances it whenever it has shown that it can renew leases. It never runs faster than
+    the monotonic clock, so a stall can only lengthen a lease.
+    """
+
+    def __init__(self, monotonic: int, max_step: int) -> None:
+        self._max_step = max_step
+        self._advanced_at = monotonic
+        self._time = 0
+
+    def read(self, monotonic: int) -> int:
+        return self._time + min(monotonic - self._advanced_at, self._max_step)
+
+    def advance(self, monotonic: int) -> int:
+        """Let the clock run on, and return the time up to which leases may be expired now.
+
+        After a stall that is the time before it: renewals may still wait in the sockets.
+        """
+        stalled = monotonic - self._advanced_at > self._max_step
+        before, self._time = self._time, self.read(monotonic)
+        self._advanced_at = monotonic
+        return before if stalled else self._time
+
+
+class Deadlines:
+    """When each lease expires, on the leader; times are nanoseconds of a LeaseClock.
+
+    A heap has an entry for each lease, at or before its deadline. A renewal leaves that entry
+    where it is, and `due` moves it when it comes up, so a keepalive takes constant time.
     """
 
     def __init__(self, leases: Leases, now: int, extra: int) -> None:
         """Every lease gets its full time, and `extra` more."""
         self._ends = {lease.id: now + lease.ttl * _NANOSECONDS + extra for lease in leases}
-        self._ended: set[int] = set()
-        self._earliest = now
-        """No lease ends before this."""
+        self._rebuild_heap()
 
-    def begin(self, lease: Lease, now: int) -> None:
-        """Give a lease its full time from `now` on."""
+    def _rebuild_heap(self) -> None:
+        self._heap = [(end, number) for number, end in self._ends.items()]
+        heapify(self._heap)
+
+    def renew(self, lease: Lease, now: int) -> None:
+        """Give a lease, which may be new, its full time from `now` on."""
+        previous = self._ends.get(lease.id)
         self._ends[lease.id] = end = now + lease.ttl * _NANOSECONDS
-        self._earliest = min(self._earliest, end)
-
-    def renew(self, lease: Lease, now: int) -> bool:
-        """As `begin`, but False for a lease that has ended.
-
-        A leader that stood still may not know yet that another one has revoked it.
-        """
-        if lease.id in self._ended or self._ends[lease.id] <= now:
-            return False
-        self.begin(lease, now)
-        return True
+        if previous is None or end < previous:
+            heappush(self._heap, (end, lease.id))
 
     def in_order(self, leases: Iterable[Lease]) -> list[Lease]:
-        """`leases` by when they end."""
+        """Sort `leases` by their deadlines."""
         return sorted(leases, key=lambda lease: self._ends[lease.id])
 
     def remaining(self, lease: Lease, now: int) -> int:
-        """Whole seconds that are left, rounded down; -1 once the lease has ended."""
-        if lease.id in self._ended:
-            return -1
-        return max(-1, (self._ends[lease.id] - now) // _NANOSECONDS)
+        """Return the whole seconds that are left, rounded down."""
+        return max(0, (self._ends[lease.id] - now) // _NANOSECONDS)
+
+    def is_expired(self, lease: Lease, now: int) -> bool:
+        return self._ends[lease.id] <= now
 
     def forget(self, lease: Lease) -> None:
+        """Drop a revoked lease. Its heap entry stays until such entries are the majority."""
         self._ends.pop(lease.id, None)
-        self._ended.discard(lease.id)
+        if len(self._heap) > 2 * len(self._ends) + MAX_REVOKED:
+            self._rebuild_heap()
+
+    def requeue(self, lease: Lease) -> None:
+        """Watch a lease again that was due but has not been revoked."""
+        if (end := self._ends.get(lease.id)) is not None:
+            heappush(self._heap, (end, lease.id))
 
     def due(self, now: int) -> list[int]:
-        """The ids of leases to be revoked now, those that ended first first."""
-        if now < self._earliest:
-            return []
-        late = ((end, number) for number, end in self._ends.items() if end <= now)
-        chosen = [number for _, number in nsmallest(MAX_REVOKED, late)]
-        self._ended.update(chosen)
-        for number in chosen:
-            self._ends[number] = now + _REVOKED_AGAIN
-        self._earliest = min(self._ends.values(), default=_NEVER)
-        return chosen
+        """Take the ids of expired leases, earliest first; see `requeue`."""
+        heap, expired = self._heap, dict[int, None]()
+        for _ in range(MAX_EXAMINED):
+            if not heap or heap[0][0] > now or len(expired) == MAX_REVOKED:
+                break
+            number = heappop(heap)[1]
+            end = self._ends.get(number)
+            if end is None:
+                continue
+            if end <= now:
+                expired[number] = None  # a dict, because a lease may have two entries
+            else:
+                heappush(heap, (end, number))
+        return list(expired)

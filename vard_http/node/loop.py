@@ -185,7 +185,7 @@ class TurnLoop:
             replica = self._replica
             led = now - replica.leadership.elected
             for command in replica.machine.due(self._clock.time_ns(), led):
-                replica.propose(command, self._seen_to)
+                replica.propose_as_leader(command, self._seen_to)
 
     def _seen_to(self, outcome: object) -> None:
         if outcome is MORE_DUE:

@@ -59,6 +59,14 @@ class Waiting(msgspec.Struct, gc=False):
     started: float
 
 
+class _LeaderProposal(msgspec.Struct):
+    """A proposal that only this member may append, in `term`, and only while it is `valid`."""
+
+    proposal: Proposal
+    term: int
+    valid: Callable[[], bool] | None
+
+
 class Pending(dict[bytes, Waiting]):
     """Waiting proposals by request number, oldest first.
 
@@ -101,7 +109,7 @@ class Proposals:
         self.pending = Pending(replica.me, first_number)
         self.own: list[Proposal] = []
         """What this member's clients ask for, until the core takes it."""
-        self._for_leader: list[Proposal] = []
+        self._for_leader: list[_LeaderProposal] = []
         self.more: Callable[[], Iterable[tuple[Any, Done]]] = tuple
         """What gathers elsewhere until it is asked for: commands, and who waits for them."""
         self._replica = replica
@@ -116,9 +124,16 @@ class Proposals:
         self.own.append(self._numbered(command, done))
         self._replica.schedule()
 
-    def propose_as_leader(self, command: Any, done: Done) -> None:
-        """As `propose`, but `done` gets NotLeader unless this member itself can append it."""
-        self._for_leader.append(self._numbered(command, done))
+    def propose_as_leader(
+        self, command: Any, done: Done, valid: Callable[[], bool] | None = None
+    ) -> None:
+        """As `propose`, for a decision of the current term's leader: it is never forwarded.
+
+        `done` gets NotLeader unless this member appends the command itself in this term, and
+        `valid` returns true just before that.
+        """
+        proposal = self._numbered(command, done)
+        self._for_leader.append(_LeaderProposal(proposal, self._raft.term, valid))
         self._replica.schedule()
 
     def _gather(self) -> None:
@@ -139,13 +154,15 @@ class Proposals:
             self._offer_to_leader()
 
     def _offer_to_leader(self) -> None:
-        proposals, self._for_leader = self._for_leader, []
-        if self._raft.is_leader and self._raft.propose(proposals):
-            return
-        for proposal in proposals:
-            waiting = self.pending.pop(proposal.data[:REQUEST_NUMBER_BYTES], None)
-            if waiting is not None:
-                answer(waiting.done, NotLeader())
+        raft = self._raft
+        queued, self._for_leader = self._for_leader, []
+        for one in queued:
+            number = one.proposal.data[:REQUEST_NUMBER_BYTES]
+            if number not in self.pending:
+                continue  # it has timed out in the queue
+            leads = raft.is_leader and raft.term == one.term
+            if not (leads and (one.valid is None or one.valid()) and raft.propose((one.proposal,))):
+                answer(self.pending.pop(number).done, NotLeader())
 
     def overdue(self, before: float) -> list[Waiting]:
         """Take those that started before the given time: nobody waits for them any more."""

@@ -22,6 +22,8 @@ class WaitingRead(msgspec.Struct):
 
     done: ReadDone
     started: float
+    needs_apply: bool = True
+    """False for a caller that waits only for the quorum's confirmation."""
 
 
 class Batch(msgspec.Struct):
@@ -30,6 +32,8 @@ class Batch(msgspec.Struct):
     reads: list[WaitingRead]
     asked: float
     index: int | None = None
+    only_reads: bool = False
+    """Whether the callers that need no apply have been taken out."""
 
 
 class LinearizableReads:
@@ -48,8 +52,8 @@ class LinearizableReads:
     def __bool__(self) -> bool:
         return bool(self._new or self._batches)
 
-    def add(self, done: ReadDone, now: float) -> None:
-        self._new.append(WaitingRead(done, now))
+    def add(self, done: ReadDone, now: float, needs_apply: bool = True) -> None:
+        self._new.append(WaitingRead(done, now, needs_apply))
 
     def due(self, now: float) -> bool:
         """Whether there are new reads to ask for."""
@@ -78,13 +82,17 @@ class LinearizableReads:
 
     def ready(self, applied: int) -> Iterator[WaitingRead]:
         """Take the reads that may be served now that `applied` is."""
-        ready = [
-            context
-            for context, batch in self._batches.items()
-            if batch.index is not None and batch.index <= applied
-        ]
-        for context in ready:
-            yield from self._batches.pop(context).reads
+        for context, batch in list(self._batches.items()):
+            if batch.index is None:
+                continue
+            if batch.index <= applied:
+                yield from self._batches.pop(context).reads
+            elif not batch.only_reads:
+                reads, batch.only_reads = batch.reads, True
+                batch.reads = [read for read in reads if read.needs_apply]
+                if not batch.reads:
+                    del self._batches[context]
+                yield from (read for read in reads if not read.needs_apply)
 
     def overdue(self, before: float) -> Iterator[WaitingRead]:
         """Take those that started before the given time."""

@@ -118,6 +118,15 @@ class Replica(Generic[M]):
         if self.reads.due(now):
             self.schedule()
 
+    def confirm_quorum(self, done: ReadDone) -> None:
+        """As `read`, without waiting for entries to be applied.
+
+        If this member leads the same term before and after, a quorum has followed it in between.
+        """
+        self.reads.add(done, now := self.clock.monotonic(), needs_apply=False)
+        if self.reads.due(now):
+            self.schedule()
+
     def when_free(self, again: Callable[[None], None]) -> None:
         """Call `again` once the storage may be read, which was Busy."""
         self._turns.writer.when_free(again)

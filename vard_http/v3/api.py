@@ -31,7 +31,7 @@ from vard_http.v3.locks import Locks
 from vard_http.v3.maintenance import Maintenance
 from vard_http.v3.member import MemberHost
 from vard_http.v3.metrics import of_calls, of_store
-from vard_http.v3.relay import Relay, decode_questions, encode_answers
+from vard_http.v3.relay import PeerClient, Relay, decode_questions, encode_answers
 from vard_http.v3.services import MORE_THAN_REQUEST, ServiceLimits, Services
 from vard_http.v3.tokens import Signed, Tokens
 from vard_http.wire.crowd import Crowd, Memory, Successor
@@ -84,9 +84,13 @@ class V3Api:
         door = Door(member, tokens)
         member.hear_of_sessions(tokens)
         services = Services(member, limits, door)
-        self._lessor = Lessor(node, member, Relay(node, make_context), _retention(config))
+        self._lessor = Lessor(node, _retention(config))
+        self._peer_client = PeerClient(node, make_context)
+        self._relay = Relay(node, self._lessor, self._peer_client.ask)
         shortest_ttl = -(-3 * config.election_timeout // 2000)  # 1.5 election timeouts, as in etcd
-        leases = LeaseService(member, self._lessor, door, services.propose, shortest_ttl)
+        leases = LeaseService(
+            member, self._lessor, self._relay, door, services.propose, shortest_ttl
+        )
         self._methods = guarded(
             {
                 **services.methods(),
@@ -135,7 +139,7 @@ class V3Api:
     async def answer_member(self, body: bytes) -> Answer:
         """Answer another member that asks about leases."""
         try:
-            answers = await self._lessor.answer_another(decode_questions(body))
+            answers = await self._relay.answer_member(decode_questions(body))
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
             return plain_error(400, b"Bad Request")
         if answers is None:
@@ -145,7 +149,9 @@ class V3Api:
     async def close(self) -> None:
         self._server.close()
         self._member.close()
-        await self._lessor.close()
+        self._lessor.close()
+        self._relay.close()
+        await self._peer_client.close()
 
     async def ask(self, path: str, body: bytes, token: str) -> Answer:
         """What a method such as `kv/range` answers to a part of this process.

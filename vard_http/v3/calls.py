@@ -45,6 +45,9 @@ class Call(Protocol):
     def busy(self) -> bool:
         """Whether the client takes no more for now; `Receiver.resume` follows."""
 
+    def pause_requests(self, paused: bool) -> None:
+        """Ask the transport to hold back the further requests of a stream, or to go on."""
+
     def send(self, response: Message, endings: Sequence[bytes] = ALONE) -> None:
         """Send a response of a stream, once for each of `endings`: more of its fields, encoded."""
 
@@ -112,6 +115,9 @@ class Single:
     @property
     def over(self) -> bool:
         return self.answered.done()
+
+    def pause_requests(self, paused: bool) -> None:
+        """There is no stream of requests."""
 
     def send(self, response: Message, _: Sequence[bytes] = ALONE) -> None:
         if not self.answered.done():

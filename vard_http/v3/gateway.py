@@ -138,6 +138,9 @@ class _JsonCall:
     def busy(self) -> bool:
         return self._unread >= _UNREAD
 
+    def pause_requests(self, paused: bool) -> None:
+        """All requests came in one body, whose size is limited."""
+
     def send(self, response: Message, endings: Sequence[bytes] = ALONE) -> None:
         for ending in endings:
             if isinstance(response, WatchResponse) and len(response.events) > _MANY_KEYS:

@@ -64,6 +64,10 @@ class GrpcCall(msgspec.Struct, eq=False):
     _buffer: bytearray | None = None
     """A part of a message."""
     _kept: int = 0
+    _paused: bool = False
+    """Whether the receiver takes no requests for now; they stay in `_buffer`."""
+    _end_pending: bool = False
+    """Whether the client has half-closed behind the requests in `_buffer`."""
 
     @property
     def metadata(self) -> Mapping[bytes, bytes]:
@@ -154,36 +158,52 @@ class GrpcCall(msgspec.Struct, eq=False):
         self.half_close()
         return True
 
+    def pause_requests(self, paused: bool) -> None:
+        if paused == self._paused or self.over:
+            return
+        self._paused = paused
+        if paused:
+            self._stream.throttled = True
+        else:
+            self._connection.resume_requests(self._stream)
+
     def receive(self, data: bytes) -> None:
         """Take in a part of the requests."""
         if self._buffer is None:
             self._buffer = bytearray()
         self._buffer += data
-        self._read_messages(self._buffer)
+        if self._read_messages(self._buffer) and self._stream.throttled:
+            # Only now: an earlier window update would let requests come faster than they go.
+            self._connection.http2.unthrottle(self._stream)
+            if self._end_pending:
+                self.half_close()
         if not self.over:
             size = len(self._buffer) + len(self._message or b"")
             self._connection.kept += size - self._kept
             self._kept = size
 
-    def _read_messages(self, buffer: bytearray) -> None:
+    def _read_messages(self, buffer: bytearray) -> bool:
+        """Pass on whole messages; return whether the call waits for more from the client."""
         most = self._connection.max_message
         for number in itertools.count():
-            if len(buffer) < PREFIX or self.over:
-                return
+            if self._paused or self.over:
+                break
+            if len(buffer) < PREFIX:
+                return True
             if number == BURST:
                 self._connection.come_back(self._stream)
-                return
+                break
             size = int.from_bytes(buffer[1:PREFIX], "big")
             if size > most:
                 text = f"grpc: received message larger than max ({size} vs. {most})"
                 self.end(StatusError(RESOURCE_EXHAUSTED, text))
-                return
+                break
             if len(buffer) < PREFIX + size:
-                return
+                return True
             if buffer[0]:
                 text = "grpc: compressed flag set with identity or empty encoding"
                 self.end(StatusError(INTERNAL, text))
-                return
+                break
             message = bytes(buffer[PREFIX : PREFIX + size])
             del buffer[: PREFIX + size]
             self._meaning.counted.received += 1
@@ -195,10 +215,14 @@ class GrpcCall(msgspec.Struct, eq=False):
                     self._receiver.receive(decode(self._receiver.request, message))
                 except Exception as error:
                     self._fail(error)
+        return False
 
     def half_close(self) -> None:
         """The client has sent all: now a single request is carried out, or as soon as it can be."""
         if self.over:
+            return
+        if self._stream.throttled:
+            self._end_pending = True
             return
         if self._receiver is None and self._connection.is_full:
             self._connection.postpone(self)

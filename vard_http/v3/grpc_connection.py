@@ -219,6 +219,13 @@ class Grpc(Successor):
         """Come back to the messages of a stream before anything else that its client sent."""
         self._events.appendleft(Received(stream, b""))
 
+    def resume_requests(self, stream: Stream) -> None:
+        """Go on with the buffered messages of a stream whose receiver had paused."""
+        self._events.append(Received(stream, b""))
+        if not self._scheduled:
+            self._scheduled = True
+            self._loop.call_soon(self._work_on)
+
     def postpone(self, call: GrpcCall) -> None:
         """Have a whole request carried out later."""
         self._postponed.append(call)

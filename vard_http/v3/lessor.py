@@ -1,136 +1,240 @@
-"""The lessor: lease deadlines and the leader's periodic decisions.
+"""The lessor: what the leader decides about leases, and its periodic compaction.
 
-Only the leader knows when a lease expires. Twice a second it proposes to revoke the expired ones.
-A new leader gives all leases their full time again, once it has applied all earlier entries.
+Only the leader knows when a lease expires. These rules keep a client's lease alive for its TTL
+from the moment it sent an acknowledged keepalive:
+
+- The leader answers only after a quorum has confirmed its term since the question arrived. Any
+  later leader is elected after that, and gives every lease its full TTL again.
+- It does not answer about a lease while a revocation or grant in its log could change the answer.
+  Other unapplied entries do not matter, so a long apply does not delay keepalives.
+- It appends a revocation only to its own log, in the term of the decision, and only if the lease
+  is still expired at that moment.
+- Leases age on a `LeaseClock`, which stops while the leader cannot complete a quorum round.
 """
 
 import asyncio
 import contextlib
-import random
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final
+from functools import partial
+from typing import Final, NamedTuple
 
 from vard_http.etcdpb import messages as pb
 from vard_http.etcdpb.protobuf import Message
+from vard_http.machine import NotYetKnown, PartCommand
+from vard_http.mvcc import commands
 from vard_http.mvcc.errors import StatusError
-from vard_http.mvcc.leases import Deadlines, Lease
+from vard_http.mvcc.leases import Deadlines, Lease, LeaseClock
 from vard_http.mvcc.retention import Retention
-from vard_http.node import ServerReplica, outcome_of
-from vard_http.v3.member import MemberHost
-from vard_http.v3.relay import Question, Relay
+from vard_http.node import ReplicaError, ServerReplica
+from vard_http.v3.unapplied import UnappliedLeaseChanges
 
-LOOK_SECONDS: Final = 0.5
-"""How often the leader looks for expired leases."""
+CHECK_SECONDS: Final = 0.25
+"""How often the leader checks for expired leases."""
+
+MAX_STEP_SECONDS: Final = 0.5
+"""Leases age by at most this much between two checks, however long the leader is stalled."""
+
+UNDECIDED: Final = -2
+"""An answer: it depends on entries that are not applied yet, so the question must be repeated."""
+
+DENIED: Final = -3
+"""An answer: the user may not renew this lease."""
+
+Answered = Callable[[list[int] | None], None]
+
+
+class Question(NamedTuple):
+    """A request to renew a lease, or to tell its remaining time.
+
+    `user` asks for the renewal, and is empty for an anonymous client. It is None if there is
+    nothing to authorize, and in questions from members before version 0.6.0.
+    """
+
+    lease: int
+    renew: bool
+    user: bytes | None = None
+
+
+class _Term(NamedTuple):
+    """The state of one term in which this member leads."""
+
+    number: int
+    clock: LeaseClock
+    deadlines: Deadlines
+    unapplied: UnappliedLeaseChanges
 
 
 class Lessor:
-    """Renews and expires leases on the leader, and asks the leader on other members."""
+    """Renews and expires leases while this member leads."""
 
-    def __init__(
-        self, node: ServerReplica, member: MemberHost, relay: Relay, retention: Retention | None
-    ) -> None:
+    def __init__(self, node: ServerReplica, retention: Retention | None) -> None:
         self._node = node
-        self._member = member
-        self._relay = relay
         self._retention = retention
-        self._deadlines: Deadlines | None = None
-        """On the leader only."""
-        self._led_term = 0
-        """The term in which `_deadlines` were made."""
+        self._term: _Term | None = None
+        self._closed = False
         self._loop = asyncio.get_running_loop()
-        self._look()
+        self._schedule_check()
 
-    async def close(self) -> None:
+    def close(self) -> None:
+        self._closed = True
         self._timer.cancel()
-        await self._relay.close()
 
-    def renew(self, lease: int, done: Callable[[int | StatusError], None]) -> None:
-        """Give a lease its full time; `done` gets that, in seconds, or 0 if there is none."""
-        self._ask(Question(lease, renew=True), done)
-
-    def remaining(self, lease: int, done: Callable[[int | StatusError], None]) -> None:
-        """`done` gets the seconds that a lease has left, or -1."""
-        self._ask(Question(lease, renew=False), done)
-
-    def _ask(self, question: Question, done: Callable[[int | StatusError], None]) -> None:
-        if (answers := self.answer([question])) is None:
-            self._relay.ask(question, done)
-        else:
-            done(answers[0])
-
-    def answer(self, questions: Iterable[Question]) -> list[int] | None:
-        """The seconds that each lease has; None on a member that does not lead.
-
-        0 if there was no such lease to renew, -1 if there is none that has time left.
-        """
-        deadlines = self.lead()
-        if deadlines is None:
-            return None
-        now, answers = self._now(), []
-        for lease, renew in questions:
-            found = self._member.store.leases.get(lease)
-            if found is None:
-                answers.append(0 if renew else -1)
-            elif renew:
-                self._member.store.done.renewed += 1
-                answers.append(found.ttl if deadlines.renew(found, now) else 0)
-            else:
-                answers.append(deadlines.remaining(found, now))
-        return answers
-
-    async def answer_another(self, questions: Sequence[Question]) -> list[int] | None:
-        """As `answer`, to a member that may have applied a grant before this one."""
-        answers = self.answer(questions)
-        if answers and min(answers) <= 0:
-            try:
-                await outcome_of(self._member.read)
-            except StatusError:
-                return None
-            return self.answer(questions)
-        return answers
+    def prepare_grant(self) -> None:
+        """Make sure that a lease granted now does not get a new leader's extra time."""
+        self._current_term()
 
     def leases(self) -> Iterable[Lease]:
-        """All that this member knows of; the leader has them by when they end."""
-        deadlines, leases = self.lead(), self._member.store.leases
-        return leases if deadlines is None else deadlines.in_order(leases)
+        """Return all leases that this member knows; the leader sorts them by expiry."""
+        term, leases = self._current_term(), self._node.v3.store.leases
+        return leases if term is None else term.deadlines.in_order(leases)
 
-    def new_lease(self) -> int:
-        """As in etcd, a part of the member's id, a 1 until 2039, and then chance."""
-        return (self._node.me >> 48 & 0x7FFF) << 48 | 1 << 47 | random.getrandbits(47)
+    # Questions.
 
-    def _look(self) -> None:
-        """As leader, propose to revoke expired leases and to compact the history."""
-        self._timer = self._loop.call_later(LOOK_SECONDS, self._look)
-        if (deadlines := self.lead()) is None:
+    def answer(self, questions: Sequence[Question], done: Answered) -> None:
+        """Call `done` with an answer to each question, or with None if this member does not lead.
+
+        An answer is a number of seconds, UNDECIDED or DENIED. For a lease that does not exist it
+        is 0 after a renewal and -1 otherwise.
+        """
+        term = self._current_term()
+        if term is None:
+            done(None)
             return
-        ended = deadlines.due(self._now())
-        self._member.store.done.expired += len(ended)
-        for lease in ended:
-            self._propose_as_leader(pb.LeaseRevokeRequest(ID=lease))
-        revisions = self._member.store.revisions
-        if self._retention is not None:
-            due = self._retention.due(self._node.clock.monotonic(), revisions.revision)
-            if due > max(0, revisions.compacted):
-                self._propose_as_leader(pb.CompactionRequest(revision=due))
 
-    def _propose_as_leader(self, request: Message) -> None:
-        """What has not come about is due again."""
-        with contextlib.suppress(StatusError):
-            self._member.propose(request, "", lambda _: None)
+        def confirmed(leads: bool) -> None:
+            done([self._answer(term, question) for question in questions] if leads else None)
 
-    def _now(self) -> int:
-        """Nanoseconds for leases: no jump of the time of day may end them."""
+        self._confirm(term, confirmed)
+
+    def _answer(self, term: _Term, question: Question) -> int:
+        store = self._node.v3.store
+        lease = store.leases.get(question.lease)
+        if lease is None:
+            if term.unapplied.grants(question.lease):
+                return UNDECIDED
+            return 0 if question.renew else -1
+        now = term.clock.read(self._monotonic_ns())
+        if question.renew:
+            if not self._may_renew(question):
+                # An entry that is committed may already have given the permission.
+                return UNDECIDED if self._node.applied < self._node.raft.commit_index else DENIED
+            term.deadlines.renew(lease, now)  # also if undecided: the revocation may be refused
+        if term.unapplied.revokes(lease.id):
+            return UNDECIDED
+        if question.renew:
+            store.done.renewed += 1
+            return lease.ttl
+        return term.deadlines.remaining(lease, now)
+
+    def _may_renew(self, question: Question) -> bool:
+        """Check the user against the leader's state: a follower may not know all keys yet."""
+        store = self._node.v3.store
+        if question.user is None or not store.access.enabled:
+            return True
+        user = question.user.decode("utf-8", "surrogateescape")
+        try:
+            store.access.check(user, pb.LeaseKeepAliveRequest(ID=question.lease), store.leases)
+        except StatusError:
+            return False
+        return True
+
+    # Periodic decisions.
+
+    def _schedule_check(self) -> None:
+        if not self._closed:
+            self._timer = self._loop.call_later(CHECK_SECONDS, self._check)
+
+    def _check(self) -> None:
+        """Start a quorum round if there may be something to decide; an idle leader needs none."""
+        term = self._current_term()
+        if term is None:
+            self._schedule_check()
+            return
+        compact_to = self._compaction_due()
+        if compact_to or len(self._node.v3.store.leases):
+            self._confirm(term, partial(self._decide, term, compact_to))
+        else:
+            term.clock.advance(self._monotonic_ns())
+            self._schedule_check()
+
+    def _compaction_due(self) -> int:
+        """Return the revision to compact to, or 0."""
+        if self._retention is None:
+            return 0
+        revisions = self._node.v3.store.revisions
+        due = self._retention.due(self._node.clock.monotonic(), revisions.revision)
+        return due if due > max(0, revisions.compacted) else 0
+
+    def _decide(self, term: _Term, compact_to: int, leads: bool) -> None:
+        self._schedule_check()
+        if not leads:
+            return
+        cutoff = term.clock.advance(self._monotonic_ns())
+        leases = self._node.v3.store.leases
+        for number in term.deadlines.due(cutoff):
+            self._expire(term, leases.find(number), cutoff)
+        if compact_to:
+            with contextlib.suppress(NotYetKnown):
+                command = self._command(pb.CompactionRequest(revision=compact_to))
+                self._node.propose_as_leader(command, lambda _: None)
+
+    def _expire(self, term: _Term, lease: Lease, cutoff: int) -> None:
+        """Propose to revoke a lease; if that fails, a later check finds it again."""
+        store = self._node.v3.store
+
+        def still_expired() -> bool:
+            # After a client's revocation the same id may be granted again, and that lease lives.
+            return (
+                store.leases.get(lease.id) is lease
+                and term.deadlines.is_expired(lease, cutoff)
+                and not term.unapplied.revokes(lease.id)
+            )
+
+        def done(outcome: object) -> None:
+            if isinstance(outcome, pb.LeaseRevokeResponse):
+                store.done.expired += 1
+            else:
+                term.deadlines.requeue(lease)
+
+        try:
+            command = self._command(pb.LeaseRevokeRequest(ID=lease.id))
+            self._node.propose_as_leader(command, done, still_expired)
+        except NotYetKnown as error:
+            done(error)
+
+    def _command(self, request: Message) -> PartCommand:
+        """Make a command of the cluster itself: it has no author, and needs no permission."""
+        body = commands.encode_command(request, self._node.clock.time_ns(), "")
+        return PartCommand(commands.KIND, body)
+
+    # Leadership.
+
+    def _confirm(self, term: _Term, done: Callable[[bool], None]) -> None:
+        """Tell `done` whether a quorum has confirmed, after this call, that `term` goes on."""
+
+        def confirmed(error: ReplicaError | None) -> None:
+            done(error is None and self._current_term() is term)
+
+        self._node.confirm_quorum(confirmed)
+
+    def _current_term(self) -> _Term | None:
+        """Return None unless this member leads and has applied the entries of earlier terms."""
+        node, term = self._node, self._term
+        if term is not None and not (node.is_leader and node.term == term.number):
+            node.v3.store.leases.drop_callbacks()
+            self._term = None
+        if self._term is None and node.has_settled:
+            self._term = self._begin_term()
+        return self._term
+
+    def _begin_term(self) -> _Term:
+        node, leases = self._node, self._node.v3.store.leases
+        clock = LeaseClock(self._monotonic_ns(), int(MAX_STEP_SECONDS * 1e9))
+        # Clients get an election timeout more to find the new leader, as in etcd.
+        deadlines = Deadlines(leases, 0, int(node.settings.election_timeout * 1e9))
+        leases.on_grant = lambda lease: deadlines.renew(lease, clock.read(self._monotonic_ns()))
+        leases.on_end = deadlines.forget
+        return _Term(node.term, clock, deadlines, UnappliedLeaseChanges(node))
+
+    def _monotonic_ns(self) -> int:
         return int(self._node.clock.monotonic() * 1e9)
-
-    def lead(self) -> Deadlines | None:
-        """When leases end; None for who does not lead, or has not applied all from before it."""
-        if not self._node.has_settled:
-            return None
-        raft, leases = self._node.raft, self._member.store.leases
-        if self._led_term != raft.term:
-            self._led_term = raft.term
-            timeout = int(self._node.settings.election_timeout * 1e9)
-            deadlines = self._deadlines = Deadlines(leases, self._now(), timeout)
-            leases.on_grant = lambda lease: deadlines.begin(lease, self._now())
-            leases.on_end = deadlines.forget
-        return self._deadlines

@@ -1,13 +1,18 @@
-"""Questions about leases on their way to the leader, who alone knows when they end.
+"""Carries questions about leases to the leader, which may be this member, and retries them.
 
-All that came while one request was under way go into the next. The leader answers on its peer port,
-where members trust each other:
+Questions that arrive while a batch is under way form the next batch, and share its quorum round.
+Another member answers on its peer port, where members trust each other:
 
-    POST /vard/leases   [[lease, whether to renew it], …]  ->  [seconds, …]; 409 if it does not lead
+    POST /vard/leases   [[lease, whether to renew it, user], …]  ->  [answer, …]
+
+The answers are those of `Lessor.answer`; the status is 409 if the member does not lead. Members
+before version 0.6.0 send no user, refuse one with 400, and know only answers in seconds.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from ssl import SSLContext
 from typing import Final, NamedTuple
 
@@ -15,101 +20,176 @@ import aiohttp
 import msgspec
 import structlog
 
-from vard_http.mvcc.errors import NO_LEADER, TOO_MANY_REQUESTS, StatusError
-from vard_http.node import ServerReplica
+from vard_http.mvcc import errors
+from vard_http.mvcc.errors import StatusError
+from vard_http.node import ServerReplica, outcome_of
+from vard_http.node.proposing import answer
+from vard_http.v3.lessor import DENIED, UNDECIDED, Lessor, Question
 
 PATH: Final = b"/vard/leases"
 RETRY_SECONDS: Final = 0.1
-MAX_QUESTIONS: Final = 10_000
-"""That go into one request."""
+MAX_BATCH_BYTES: Final = 128 << 10
 MAX_WAITING: Final = 100_000
-"""Questions that wait for a leader; more are refused, as a flood of keepalives would bring."""
+"""Questions without an answer; more are refused."""
+
+_QUESTION_BYTES: Final = 32
+"""An upper bound for a question in JSON, without the name of its user."""
 
 log = structlog.get_logger("leases")
 
 Told = Callable[[int | StatusError], None]
-
-
-class Question(NamedTuple):
-    """How long a lease has left, or that it shall have its full time again."""
-
-    lease: int
-    renew: bool
-
-
-class _Asked(NamedTuple):
-    question: Question
-    done: Told
-    until: float
-
+AskMember = Callable[[int, Sequence[Question]], Awaitable[list[int] | None]]
+"""Sends questions to the member with the given id; the result is None if it does not answer."""
 
 encode_answers: Final = msgspec.json.Encoder().encode
 decode_questions: Final = msgspec.json.Decoder(list[Question]).decode
 _decode_answers: Final = msgspec.json.Decoder(list[int]).decode
 
 
+class _Asked(NamedTuple):
+    """A question that times out at `until`, in monotonic seconds."""
+
+    question: Question
+    done: Told
+    until: float
+
+
 class Relay:
-    """Asks the leader; `make_context` gives the TLS context for calls to members."""
+    """Queues this member's questions until the leader answers or they time out."""
+
+    def __init__(self, node: ServerReplica, lessor: Lessor, ask_member: AskMember) -> None:
+        self._node = node
+        self._lessor = lessor
+        self._ask_member = ask_member
+        self._queue: deque[_Asked] = deque()
+        self._unanswered = 0
+        self._task: asyncio.Task[None] | None = None
+        self._closed = False
+        self._loop = asyncio.get_running_loop()
+
+    def ask(self, question: Question, done: Told) -> None:
+        """Call `done` with the seconds, 0 or less if there is no such lease, or with an error."""
+        if self._unanswered >= MAX_WAITING:
+            done(errors.TOO_MANY_REQUESTS.error())
+            return
+        self._unanswered += 1
+        until = self._node.clock.monotonic() + self._node.settings.request_timeout
+        self._queue.append(_Asked(question, done, until))
+        self._start()
+
+    async def answer_member(self, questions: Sequence[Question]) -> list[int] | None:
+        """Answer another member's questions; None makes it ask again."""
+        answers = await self._ask_lessor(questions)
+        if answers is None or (UNDECIDED in answers and questions[0].user is None):
+            return None  # a member before 0.6.0 would pass UNDECIDED to its client as a TTL
+        return answers
+
+    def close(self) -> None:
+        """Stop asking; waiting callers get no answer."""
+        self._closed = True
+        if self._task is not None:
+            self._task.cancel()
+
+    def _start(self) -> None:
+        if self._task is None and not self._closed:
+            self._task = self._loop.create_task(self._run())
+
+    async def _run(self) -> None:
+        try:
+            while self._queue:
+                batch = self._take_batch()
+                answers = await self._ask_leader([asked.question for asked in batch])
+                if answers is not None and len(answers) == len(batch):
+                    self._deliver(batch, answers)
+                else:
+                    self._queue = deque(self._time_out([*batch, *self._queue], errors.NO_LEADER))
+                    await asyncio.sleep(RETRY_SECONDS)
+        finally:
+            self._task = None
+
+    def _take_batch(self) -> list[_Asked]:
+        batch, size = [], 0
+        while self._queue and size < MAX_BATCH_BYTES:
+            batch.append(asked := self._queue.popleft())
+            size += _QUESTION_BYTES + 2 * len(asked.question.user or b"")  # generous for base64
+        return batch
+
+    async def _ask_leader(self, questions: Sequence[Question]) -> list[int] | None:
+        node = self._node
+        try:
+            async with asyncio.timeout(node.settings.election_timeout):
+                if node.is_leader:
+                    return await self._ask_lessor(questions)
+                return await self._ask_member(node.leader, questions)
+        except TimeoutError:
+            return None
+
+    async def _ask_lessor(self, questions: Sequence[Question]) -> list[int] | None:
+        answers: list[int] | None = await outcome_of(partial(self._lessor.answer, questions))
+        return answers
+
+    def _deliver(self, batch: Sequence[_Asked], answers: Sequence[int]) -> None:
+        """Pass the answers on. Undecided questions wait aside, so that they delay no others."""
+        undecided = []
+        for asked, seconds in zip(batch, answers, strict=True):
+            if seconds == UNDECIDED:
+                undecided.append(asked)
+            elif seconds == DENIED:
+                status = errors.DENIED if asked.question.user else errors.USER_EMPTY
+                self._finish(asked, status.error())
+            else:
+                self._finish(asked, seconds)
+        if undecided:
+            self._loop.call_later(RETRY_SECONDS, self._ask_again, undecided)
+
+    def _ask_again(self, undecided: Sequence[_Asked]) -> None:
+        self._queue.extend(self._time_out(undecided, errors.TIMED_OUT))
+        self._start()
+
+    def _time_out(self, waiting: Sequence[_Asked], status: errors.Status) -> list[_Asked]:
+        """Fail the questions that have waited too long, and return the others."""
+        now = self._node.clock.monotonic()
+        for asked in waiting:
+            if asked.until <= now:
+                # Later, because a callback may ask again while the queue is being replaced.
+                self._loop.call_soon(self._finish, asked, status.error())
+        return [asked for asked in waiting if asked.until > now]
+
+    def _finish(self, asked: _Asked, outcome: int | StatusError) -> None:
+        self._unanswered -= 1
+        answer(asked.done, outcome)
+
+
+class PeerClient:
+    """Posts questions to another member; `make_context` gives the TLS context for that."""
 
     def __init__(self, node: ServerReplica, make_context: Callable[[], SSLContext]) -> None:
         self._node = node
         self._make_context = make_context
-        self._waiting: list[_Asked] = []
-        self._task: asyncio.Task[None] | None = None
         self._session = aiohttp.ClientSession()
 
-    def ask(self, question: Question, done: Told) -> None:
-        """`done` gets the seconds, 0 or less if there is no such lease, or an error."""
-        if len(self._waiting) >= MAX_WAITING:
-            done(TOO_MANY_REQUESTS.error())
-            return
-        until = self._node.clock.monotonic() + self._node.settings.request_timeout
-        self._waiting.append(_Asked(question, done, until))
-        if self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._run())
-
     async def close(self) -> None:
-        """Leave whoever waits without an answer."""
-        if self._task is not None:
-            self._task.cancel()
         await self._session.close()
 
-    async def _run(self) -> None:
-        """Ask until nobody waits."""
-        while self._waiting:
-            batch = self._waiting[:MAX_QUESTIONS]
-            answers = await self._send([one.question for one in batch])
-            if answers is None or len(answers) != len(batch):
-                self._give_up()
-                await asyncio.sleep(RETRY_SECONDS)
-                continue
-            del self._waiting[: len(batch)]
-            for one, seconds in zip(batch, answers, strict=True):
-                one.done(seconds)
-        self._task = None
-
-    async def _send(self, questions: list[Question]) -> list[int] | None:
-        """The leader's answers, if there is one and it gives them."""
-        leader = self._node.cluster.members.get(self._node.leader)
-        if leader is None or not leader.peer_urls:
+    async def ask(self, member_id: int, questions: Sequence[Question]) -> list[int] | None:
+        """See AskMember."""
+        member = self._node.cluster.members.get(member_id)
+        if member is None or not member.peer_urls:
             return None
-        url = leader.peer_urls[0]
+        url = member.peer_urls[0]
         try:
-            async with self._session.post(
-                url + PATH.decode(),
-                data=encode_answers(questions),
-                ssl=self._make_context() if url.startswith("https") else True,
-                timeout=aiohttp.ClientTimeout(self._node.settings.election_timeout),
-            ) as response:
-                return _decode_answers(await response.read()) if response.status == 200 else None
-        except (aiohttp.ClientError, TimeoutError, msgspec.MsgspecError) as error:
+            status, body = await self._post(url, questions)
+            if status == 400:  # it runs a version before 0.6.0
+                status, body = await self._post(url, [(q.lease, q.renew) for q in questions])
+            return _decode_answers(body) if status == 200 else None
+        except (aiohttp.ClientError, msgspec.MsgspecError) as error:
             log.debug("the leader did not answer about leases", url=url, error=repr(error))
             return None
 
-    def _give_up(self) -> None:
-        """Tell those who have waited long enough."""
-        now = self._node.clock.monotonic()
-        late = [one for one in self._waiting if one.until <= now]
-        self._waiting = [one for one in self._waiting if one.until > now]
-        for one in late:
-            one.done(NO_LEADER.error())
+    async def _post(self, url: str, questions: Sequence[object]) -> tuple[int, bytes]:
+        async with self._session.post(
+            url + PATH.decode(),
+            data=msgspec.json.encode(questions),
+            ssl=self._make_context() if url.startswith("https") else True,
+        ) as response:
+            return response.status, await response.read()

@@ -183,6 +183,12 @@ class Connection:
         payload = struct.pack(">II", self._last_stream, code) + reason.encode()
         self.output.add(frames.GOAWAY, 0, 0, payload)
 
+    def unthrottle(self, stream: Stream) -> None:
+        """Let the client send on a stream that was `throttled`."""
+        stream.throttled = False
+        if not stream.ended and stream.id in self.output.streams:
+            self._credit(stream)
+
     def _fail(self, code: int, reason: str) -> Http2Error:
         self.go_away(code, reason)
         return Http2Error(reason)
@@ -214,8 +220,14 @@ class Connection:
             self._events.append(Received(stream, payload))
         if stream.ended:
             self._events.append(Ended(stream))
-        elif stream.received >= _CREDIT_AT:
-            self.output.add(frames.WINDOW_UPDATE, 0, number, stream.received.to_bytes(4, "big"))
+        elif not stream.throttled:
+            self._credit(stream)
+        elif stream.received > frames.WINDOW:
+            self._abort(stream, frames.FLOW_CONTROL_ERROR)
+
+    def _credit(self, stream: Stream) -> None:
+        if stream.received >= _CREDIT_AT:
+            self.output.add(frames.WINDOW_UPDATE, 0, stream.id, stream.received.to_bytes(4, "big"))
             stream.received = 0
 
     def _unpadded(self, payload: bytes) -> bytes:

@@ -22,6 +22,8 @@ class Stream(msgspec.Struct, eq=False, gc=False):
     ended: bool = False
     answered: bool = False
     received: int = 0
+    throttled: bool = False
+    """Whether the client's window for this stream is left to run out."""
     unsent: int = 0
     waiting: "deque[_Piece] | tuple[()]" = ()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from random import Random
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from tests.simulation.nodes.disk import Disk
 from tests.simulation.nodes.loop import SECOND, LocalClock, VirtualLoop
@@ -21,7 +21,7 @@ from vard_http.raft import AnyMessage, Configuration, Entry, HardState
 from vard_http.storage import Identity, StorageFailed
 from vard_http.transport import HandshakeRefused
 from vard_http.transport.outbound import GONE
-from vard_http.v3.lessor import Lessor
+from vard_http.v3.lessor import Lessor, Question
 from vard_http.v3.member import MemberHost
 from vard_http.v3.relay import Relay
 from vard_http.vard.requests import Requests
@@ -40,6 +40,8 @@ CRASH_POINTS: Final = (
 )
 BOOT_DATE: Final = 1_700_000_000 * 10**9
 SLOW_WRITE: Final = 3_000
+RELAY_DELAY: Final = 1_000
+"""Microseconds that a question about leases, or its answer, travels between members."""
 
 
 class Crashed(BaseException):
@@ -172,7 +174,8 @@ class Process:
         self.requests = Requests(node)
         if world.profile.v3:
             self.v3 = MemberHost(node, 1 << 20, 1 << 30, Memory())
-            self.lessor = Lessor(node, self.v3, cast(Relay, None), None)
+            self.lessor = Lessor(node, None)
+            self.relay = Relay(node, self.lessor, self._ask_member)
         world.started(self, node)
         node.finished.add_done_callback(self._finished)
         node.start()
@@ -288,6 +291,26 @@ class Process:
         frame = Frame(self.wire.introduce(target), data, messages)
         world.network.send(member, target, frame, self.loop.now - world.scheduler.now)
         self.reach("while sending")
+
+    async def _ask_member(self, target: int, questions: Sequence[Question]) -> list[int] | None:
+        """See relay.AskMember. Partitions drop the request or the response."""
+        world, me, answered = self.world, self.host.member, self.loop.create_future()
+        host = world.hosts.get(target)
+        if host is None or (other := host.process) is None or other.node is None:
+            return None
+
+        def deliver(answers: list[int] | None) -> None:
+            if not answered.done():
+                answered.set_result(answers)
+
+        def respond(answers: list[int] | None) -> None:
+            if world.network.blocked_since(target, me) is None:
+                world.scheduler.after(RELAY_DELAY, self.loop.at_once, deliver, answers)
+
+        if world.network.blocked_since(me, target) is None:
+            ask = other.lessor.answer
+            world.scheduler.after(RELAY_DELAY, other.loop.at_once, ask, questions, respond)
+        return await answered
 
     def arrive(self, source: int, frame: Frame) -> None:
         node = self.node

@@ -34,6 +34,8 @@ WHY: Final = {
     "small_quota": "writes are refused before they are proposed, and taken again afterwards",
     "stall": "timers of others run out meanwhile",
     "stall_leader": "it wakes up and believes to lead still",
+    "pause_leader": "it wakes up with deadlines of leases that were renewed elsewhere",
+    "hang_leader_disk": "it still serves clients, and must not confirm their keepalives",
     "split": "only one side may go on",
     "isolate": "it must not depose the leader when it is back",
     "isolate_leader": "it must not answer reads any more",
@@ -111,7 +113,19 @@ class Nemesis:
             if host.process is not None:
                 host.process.stall(self._chance.randrange(300, 1200) * MILLISECOND)
 
+    def pause_leader(self) -> None:
+        """Stall the leader for longer than a lease."""
+        for host in self._leaders():
+            if host.process is not None:
+                host.process.stall(self._chance.randrange(1000, 2000) * MILLISECOND)
+
     # Disks
+
+    def hang_leader_disk(self) -> None:
+        """The leader's next write outlasts an election and a lease."""
+        for host in self._leaders():
+            host.write_times = (self._chance.randrange(1500, 4000) * MILLISECOND,)
+            self._world.scheduler.after(100 * MILLISECOND, setattr, host, "write_times", FAST)
 
     def write_error(self) -> None:
         if (host := self._someone()) is not None:

@@ -105,3 +105,9 @@ PROFILES["nodes-compaction-v3"] = Profile(
     v3_pause=5,
     faults={"kill": 2, "stop": 1, "crash_within": 2, "power_cut_within": 2},
 )
+PROFILES["nodes-leases"] = Profile(
+    conditions=MILD,
+    pause=1000,
+    v3=True,
+    faults={"pause_leader": 3, "hang_leader_disk": 3, "isolate_leader": 1, "heal": 2, "stop": 1},
+)

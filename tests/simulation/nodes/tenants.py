@@ -1,4 +1,4 @@
-"""Clients that hold a lock with a lease."""
+"""Clients that hold a lock with a lease, and check every answer about it against the log."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from vard_http.etcdpb.messages import (
     TxnRequest,
 )
 from vard_http.etcdpb.protobuf import Message
-from vard_http.v3.relay import Question
+from vard_http.mvcc.errors import StatusError
+from vard_http.v3.lessor import Question
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World
@@ -50,9 +51,13 @@ class Tenant:
         self._state: Literal["idle", "busy", "granted", "holding"] = "idle"
         self._lease = 0
         self._asked = 0
+        self._keep_chance = 0.0
+        """The probability of each further keepalive; some holds must outlast a fault."""
 
     def act(self, number: int, chance: Random) -> None:
         """Go on from where it stands."""
+        if self._state == "holding" and self._is_promised():
+            require(self._in_log(self._lease), "lease_lives", f"{self._lease} is revoked early")
         leaders = [host for host in self._world.up() if host.node and host.node.is_leader]
         host = chance.choice(leaders) if leaders else None
         if host is None or self._state == "busy":
@@ -61,13 +66,14 @@ class Tenant:
         now = self._world.scheduler.now
         if state == "idle":
             self._lease, self._asked = number << 8 | int(self.name), now
+            self._keep_chance = chance.choice((0.8, 0.99))
             self._clients.write(host, LeaseGrantRequest(TTL, self._lease), self._granted)
         elif state == "granted":
             free = Compare(target=CompareTarget.CREATE, key=LOCK, create_revision=0)
             put = RequestOp(request_put=PutRequest(LOCK, self.name.encode(), self._lease))
             self._clients.write(host, TxnRequest([free], [put]), self._taken)
-        elif chance.random() < 0.8:
-            self._renew(host, now)
+        elif chance.random() < self._keep_chance:
+            self._ask(chance.choice((host, *self._world.up())), renew=chance.random() < 0.9)
         else:
             self._gives_up()
             if chance.random() < 0.5:
@@ -83,34 +89,56 @@ class Tenant:
             self._holds()
             self._world.schedule.count("lease holds lock")
 
-    def _renew(self, host: Host, asked: int) -> None:
-        """Asked for again and again, whether or not the last one was answered."""
+    def _ask(self, host: Host, *, renew: bool) -> None:
+        """Send a keepalive or ask for the TTL, whether or not the last request was answered."""
         self._state, lease = "holding", self._lease
+        asked, lived = self._world.scheduler.now, self._in_log(lease)
 
         def start(process: Process, done: Heard) -> None:
-            if not process.failed:  # its leases have their full time again with the next leader
-                done(process.lessor.answer([Question(lease, renew=True)]))
+            def told(seconds: int | StatusError) -> None:
+                if not process.failed:  # otherwise it is about to exit, which ends the request
+                    done(seconds)
 
-        def done(_: Process, answers: list[int] | None) -> None:
+            process.relay.ask(Question(lease, renew, b""), told)
+
+        def done(_: Process, seconds: int | StatusError) -> None:
+            if isinstance(seconds, StatusError):
+                return
+            lives = seconds > 0 if renew else seconds >= 0
+            if lives:
+                require(lived, "revoked_lease_stays_revoked", f"{lease} has {seconds} s")
+            else:
+                require(not self._in_log(lease), "lease_lives", f"{lease} is not found")
             if self._state != "holding" or self._lease != lease:
                 return
-            if answers == [TTL]:
+            if not lives:
+                self._gives_up()
+            elif renew:
                 self._asked = max(self._asked, asked)
                 self._holds()
                 self._world.schedule.count("lease renewed")
-            elif answers is not None:
-                self._gives_up()
 
-        self._clients.send(host, f"is asked to renew {lease}", start, done)
+        what = f"is asked to renew {lease}" if renew else f"is asked for the TTL of {lease}"
+        self._clients.send(host, what, start, done)
+
+    def _in_log(self, lease: int) -> bool:
+        """Whether the committed log has the lease."""
+        return self._world.reference.v3.store.leases.get(lease) is not None
+
+    def _until(self) -> float:
+        return self._asked + TTL * SECOND / (1 + self._world.profile.skew)
+
+    def _is_promised(self) -> bool:
+        """Whether the lease must still live. Clocks that leap may end leases too soon."""
+        world = self._world
+        return self._until() > world.scheduler.now and not world.schedule.counts["monotonic_jump"]
 
     def _holds(self) -> None:
-        """Clocks that leap may end leases too soon: then nothing can be said."""
-        now, lock = self._world.scheduler.now, self._lock
-        until = self._asked + TTL * SECOND / (1 + self._world.profile.skew)
-        if until > now and not self._world.schedule.counts["monotonic_jump"]:
-            free = lock.holder in ("", self.name) or lock.until <= now
+        if self._is_promised():
+            lock = self._lock
+            free = lock.holder in ("", self.name) or lock.until <= self._world.scheduler.now
             require(free, "lock_held_once", f"{self.name} has it, and {lock.holder}")
-            lock.holder, lock.until = self.name, until
+            lock.holder, lock.until = self.name, self._until()
 
     def _gives_up(self) -> None:
         self._state = "idle"

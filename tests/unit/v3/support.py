@@ -22,9 +22,9 @@ from vard_http.v3.door import Door
 from vard_http.v3.grpc import GrpcLimits, Server
 from vard_http.v3.grpc_connection import Grpc
 from vard_http.v3.lease_service import LeaseService
-from vard_http.v3.lessor import Lessor
+from vard_http.v3.lessor import Lessor, Question
 from vard_http.v3.member import MemberHost
-from vard_http.v3.relay import Relay
+from vard_http.v3.relay import PeerClient, Relay
 from vard_http.v3.services import ServiceLimits, Services
 from vard_http.wire.crowd import Crowd, Memory
 from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
@@ -94,36 +94,30 @@ class LocalMember(MemberHost):
             self.catch_up()
 
 
-class LocalLessor(Lessor):
-    """A lessor without deadlines: it finds no lease to renew."""
+class NoLeases:
+    """Stands for the lessor and the relay of a LocalMember: it finds no lease to renew."""
 
     def __init__(self, member: MemberHost) -> None:
         self._member = member
 
-    def lead(self) -> None:
-        return None
+    def prepare_grant(self) -> None:
+        """There are no deadlines."""
 
-    def renew(self, lease: int, done: Callable[[int | StatusError], None]) -> None:
-        done(0)
-
-    def remaining(self, lease: int, done: Callable[[int | StatusError], None]) -> None:
-        done(-1)
+    def ask(self, question: Question, done: Callable[[int | StatusError], None]) -> None:
+        done(0 if question.renew else -1)
 
     def leases(self) -> Iterable[Lease]:
         return self._member.store.leases
 
-    def new_lease(self) -> int:
-        return 1
+
+def lease_service(member: MemberHost, lessor=None, relay=None) -> LeaseService:
+    propose, none = Services(member, ServiceLimits()).propose, NoLeases(member)
+    return LeaseService(member, lessor or none, relay or none, Door(member), propose, 2)
 
 
-def lease_service(member: MemberHost, lessor: Lessor | None = None) -> LeaseService:
-    propose = Services(member, ServiceLimits()).propose
-    return LeaseService(member, lessor or LocalLessor(member), Door(member), propose, 2)
-
-
-def methods_of(member: MemberHost, lessor: Lessor | None = None) -> Methods:
+def methods_of(member: MemberHost, lessor=None, relay=None) -> Methods:
     """The methods of the services KV, Watch and Lease."""
-    leases = lease_service(member, lessor)
+    leases = lease_service(member, lessor, relay)
     return {**Services(member, ServiceLimits()).methods(), **leases.methods()}
 
 
@@ -140,15 +134,18 @@ class NoShortWay:
 @contextlib.asynccontextmanager
 async def server_of(node: ServerReplica) -> AsyncIterator[Server]:
     """The same services on a member with a log."""
-    relay = Relay(node, ssl.create_default_context)
     member = MemberHost(node, 1 << 20, 1 << 30, Memory())
-    lessor = Lessor(node, member, relay, None)
-    server = Server(methods_of(member, lessor), GrpcLimits(), member.usual)
+    lessor = Lessor(node, None)
+    peers = PeerClient(node, ssl.create_default_context)
+    relay = Relay(node, lessor, peers.ask)
+    server = Server(methods_of(member, lessor, relay), GrpcLimits(), member.usual)
     server.quick = member.usual.methods()
     yield server
     server.close()
     member.close()
-    await lessor.close()
+    lessor.close()
+    relay.close()
+    await peers.close()
 
 
 class Wire(asyncio.Transport):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import time
-from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -17,9 +16,7 @@ from vard_http.mvcc.keys import CHUNK
 from vard_http.mvcc.part import V3
 from vard_http.node import ServerReplica
 from vard_http.raft import NOBODY
-from vard_http.v3.lessor import Lessor
 from vard_http.v3.member import NEW_CHUNKS, MemberHost
-from vard_http.v3.relay import Question, Relay
 from vard_http.wire.crowd import Memory
 
 LARGE = PutRequest(key=b"k", value=bytes(100_000))
@@ -53,32 +50,6 @@ async def test_large_requests_count_until_they_are_applied_whoever_has_gone() ->
     assert len(told) == 4
     assert memory.held == 0
     member.propose(LARGE, "", told.append)
-    member._timer.cancel()
-
-
-async def test_a_lease_that_the_leader_has_yet_to_apply_is_no_unknown_one() -> None:
-    part = V3(MemoryRows())
-
-    def catch_up(done: Callable[[None], None]) -> None:
-        part.store.leases.grant(7, 60)
-        done(None)
-
-    node = SimpleNamespace(
-        v3=part,
-        proposals=SimpleNamespace(),
-        cluster_id=1,
-        me=1,
-        clock=time,
-        has_settled=True,
-        raft=SimpleNamespace(term=1, state=None),
-        settings=SimpleNamespace(election_timeout=1),
-        metrics=SimpleNamespace(leader_changes=1),
-        read=catch_up,
-    )
-    member = MemberHost(cast(ServerReplica, node), 1 << 20, 1 << 30, Memory(limit=1))
-    lessor = Lessor(cast(ServerReplica, node), member, cast(Relay, None), None)
-    assert await lessor.answer_another([Question(7, renew=True)]) == [60]
-    lessor._timer.cancel()
     member._timer.cancel()
 
 

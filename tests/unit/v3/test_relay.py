@@ -1,36 +1,88 @@
-"""Questions about leases while there is no leader."""
+"""Questions about leases when the leader is missing, silent, undecided or of an older version."""
 
 from __future__ import annotations
 
+import asyncio
+import time
 from types import SimpleNamespace
-from typing import cast
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer as HttpServer
 
-from vard_http.mvcc.errors import TOO_MANY_REQUESTS, StatusError
-from vard_http.node import ServerReplica
-from vard_http.raft import NOBODY
+from tests.unit.node.support import until
+from vard_http.mvcc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS
 from vard_http.v3 import relay
-from vard_http.v3.relay import Question, Relay
+from vard_http.v3.lessor import UNDECIDED, Question
+from vard_http.v3.relay import PeerClient, Relay
+
+RENEW = Question(1, True, b"user")
 
 
-def _no_context() -> None:
-    raise AssertionError("nobody is asked")
+def follower(ask_member):
+    settings = SimpleNamespace(request_timeout=0.05, election_timeout=0.02)
+    node = SimpleNamespace(clock=time, settings=settings, is_leader=False, leader=2)
+    return Relay(node, None, ask_member)
 
 
-async def test_a_flood_of_keepalives_without_a_leader_is_refused_not_kept(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+async def refusing(_member, _questions):
+    return None
+
+
+async def silent(_member, _questions):
+    await asyncio.Event().wait()
+
+
+async def undecided(_member, questions):
+    return [UNDECIDED] * len(questions)
+
+
+@pytest.mark.parametrize(
+    ("leader", "status"), [(refusing, NO_LEADER), (silent, NO_LEADER), (undecided, TIMED_OUT)]
+)
+async def test_a_question_without_an_answer_ends_as_unavailable(leader, status):
+    asking, told = follower(leader), []
+    asking.ask(RENEW, told.append)
+    await until(lambda: bool(told))
+    assert told[0].status == status
+    asking.close()
+
+
+async def test_a_flood_of_keepalives_without_a_leader_is_refused_not_kept(monkeypatch):
     monkeypatch.setattr(relay, "MAX_WAITING", 5)
-    node = SimpleNamespace(
-        clock=SimpleNamespace(monotonic=lambda: 0.0),
-        settings=SimpleNamespace(request_timeout=7.0),
-        cluster=SimpleNamespace(members={}),
-        leader=NOBODY,
-    )
-    asking = Relay(cast(ServerReplica, node), _no_context)  # type: ignore[arg-type]
-    told: list[int | StatusError] = []
+    asking, told = follower(refusing), []
     for _ in range(7):
-        asking.ask(Question(1, renew=True), told.append)
+        asking.ask(RENEW, told.append)
     assert [error.status for error in told] == [TOO_MANY_REQUESTS] * 2
-    await asking.close()
+    asking.close()
+
+
+async def test_questions_share_batches_of_bounded_size():
+    sizes, told = [], []
+
+    async def leader(_member, questions):
+        sizes.append(len(relay.encode_answers(questions)))
+        return [5] * len(questions)
+
+    asking = follower(leader)
+    for _ in range(1000):
+        asking.ask(Question(1, True, b"u" * 1000), told.append)
+    await until(lambda: len(told) == 1000)
+    assert len(sizes) < 20
+    assert max(sizes) < relay.MAX_BATCH_BYTES
+
+
+async def test_a_leader_of_version_0_5_is_asked_without_users():
+    async def old_leader(request):
+        questions = await request.json()
+        if any(len(question) != 2 for question in questions):
+            return web.Response(status=400)
+        return web.json_response([5] * len(questions))
+
+    app = web.Application()
+    app.router.add_post(relay.PATH.decode(), old_leader)
+    async with HttpServer(app) as server:
+        leader = SimpleNamespace(peer_urls=[f"http://127.0.0.1:{server.port}"])
+        client = PeerClient(SimpleNamespace(cluster=SimpleNamespace(members={2: leader})), None)
+        assert await client.ask(2, [RENEW]) == [5]
+        await client.close()
