@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tests.campaign import checks, v3
+from tests.campaign import checks, holders, v3
 from tests.campaign.checks import Verdict
 from tests.campaign.field import Field, Trouble, state_of
 from tests.campaign.history import Event, History
@@ -42,6 +42,8 @@ class Plan(Struct, frozen=True):
     quorum_reads: bool = True
     least_faults: int = 0
     """It goes on beyond its `seconds` until so many have come."""
+    mutant: str = ""
+    """A function of `tests/verification/mutation/faults/leases.py` that breaks all members."""
 
 
 class Report(Struct):
@@ -72,6 +74,8 @@ async def run(plan: Plan, out: Path) -> Report:
     chance = random.Random(plan.seed)
     library = compiled()
     field = Field(plan.nodes, library, chance)
+    for member in field.members:
+        member.mutant = plan.mutant
     nemesis = Nemesis(field, plan.faults, plan.seed, shim=library is not None)
     try:
         await field.start()
@@ -135,6 +139,8 @@ async def _battle(plan: Plan, field: Field, nemesis: Nemesis, sites: Sites) -> l
         no_more_writes.set()
         await asyncio.gather(*working)
         if not trouble:
+            trouble += await _revoke_all(field)
+        if not trouble:
             trouble += await _watchers_arrive(field, watchers)
         no_more_watches.set()
         await asyncio.gather(*watching)
@@ -162,6 +168,8 @@ def _clients_of_v3(plan: Plan, site: Site) -> list[Client]:
     ]
     clients += [v3.Promises(f"p{number}", site, plan.seed) for number in range(2)]
     clients += [v3.Locks(f"l{number}", site, plan.seed) for number in range(3)]
+    for member in site.ports:
+        clients += [holders.Holder(member, site, plan.seed), holders.Rival(member, site, plan.seed)]
     return [*clients, v3.Compactor("c", site, plan.seed)]
 
 
@@ -180,6 +188,17 @@ async def _peace(field: Field, site: Site) -> list[str]:
                 await asyncio.sleep(0.05)
             if time.monotonic() > deadline:
                 return [f"{member.name} takes no write in {PEACE_SECONDS:g} s of peace"]
+    return []
+
+
+async def _revoke_all(field: Field) -> list[str]:
+    """Revoke the remaining leases, so that no expiry changes the store during the verdicts."""
+    port, deadline = field.members[0].port, time.monotonic() + PEACE_SECONDS
+    while leases := parsed(await ask(port, "POST", "/v3/lease/leases", 30, {})).get("leases"):
+        if time.monotonic() > deadline:
+            return [f"{len(leases)} leases cannot be revoked"]
+        for lease in leases:
+            await ask(port, "POST", "/v3/lease/revoke", 30, lease)
     return []
 
 
@@ -216,6 +235,7 @@ async def _verdicts(
         checks.nothing_else("no member ends by itself", field.deaths, "none"),
         checks.nothing_else("no odd answers", of_v2.odd_answers + of_v3.odd_answers, "none"),
         _no_tracebacks(field),
+        checks.long_holds_exclusive(of_v3.long_holds),
     ]
     if trouble:
         return verdicts
@@ -224,6 +244,7 @@ async def _verdicts(
     port = field.members[0].port
     kept = {name: await kept_events(port, name, index) for name in DIRECTORIES}
     final = [event for events in kept.values() for event in events]
+    hashes = {each.name: await v3.hash_kv(each.port) for each in field.members}
     # No time of day ends a lease of v3, so its clocks always agree.
     return [
         *verdicts,
@@ -237,6 +258,7 @@ async def _verdicts(
             for each in _of_events(of_v3, [], v3.LOCK, clocks=True)
         ),
         checks.replicas_agree(states),
+        checks.hashes_agree(hashes),
     ]
 
 
@@ -248,7 +270,11 @@ def _of_events(
     yield checks.watches_complete(history.watched, final, acknowledged)
     events = [*final, *(event for each in history.watched for event in each.events)]
     locked = {event.index: event for event in events if event.key == lock}
-    yield checks.lock_exclusive(history.holds, list(locked.values()), clocks_agree=clocks)
+    # Only v3 is compacted; what its first watcher has seen is enough.
+    gaps = history.watched[0].gaps if lock == v3.LOCK else ()
+    yield checks.lock_exclusive(
+        history.holds, list(locked.values()), clocks_agree=clocks, gaps=gaps
+    )
 
 
 def _acknowledged(history: History) -> dict[int, str]:

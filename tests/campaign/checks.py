@@ -18,6 +18,8 @@ STATES: Final = 200_000
 
 RELEASES: Final = frozenset({"delete", "compareAndDelete", "expire"})
 
+LONG_HOLDS: Final = "v3: no lock is lost within its TTL"
+
 
 class Verdict(Struct, frozen=True):
     name: str
@@ -140,25 +142,48 @@ def _missed(
 
 
 def lock_exclusive(
-    holds: Sequence[Hold], events: Sequence[Event], *, clocks_agree: bool
+    holds: Sequence[Hold],
+    events: Sequence[Event],
+    *,
+    clocks_agree: bool,
+    gaps: Sequence[tuple[int, int]] = (),
 ) -> Verdict:
     """The lock is never held twice.
 
     By its fences: between two of them the event history gives the lock back. And by time, if no
     clock was moved: nobody acquires it while another holds it by his own reckoning.
+    `gaps` are ranges of indexes whose events were compacted before they were seen.
     """
     wrong: list[str] = []
     ordered = sorted(holds, key=lambda each: each.fence)
     ends = [event.index for event in events if event.action in RELEASES]
     first = min((event.index for event in events), default=0)
     for one, two in pairwise(ordered):
-        if one.fence >= first and not any(one.fence < end < two.fence for end in ends):
+        unseen = one.fence < first or any(a < two.fence and one.fence < b for a, b in gaps)
+        if not unseen and not any(one.fence < end < two.fence for end in ends):
             wrong.append(f"{two.holder} at {two.fence} while {one.holder} at {one.fence} held it")
         until = min(one.expires, one.released if one.released is not None else one.expires)
         if clocks_agree and one.acquired <= two.acquired < until:
             wrong.append(f"{two.holder} from {two.acquired:.3f} s, {one.holder} to {until:.3f} s")
     how = "fences and times" if clocks_agree else "fences (clocks were moved)"
     return verdict("the lock is never held twice", wrong, f"{len(holds)} holds, by {how}")
+
+
+def long_holds_exclusive(locks: Mapping[str, Sequence[Hold]]) -> Verdict:
+    """Nobody acquires a lock before the TTL of its holder's last confirmed keepalive is over."""
+    wrong = [
+        f"{lock}: {two.holder} from {two.acquired:.3f} s, {one.holder} to {until:.3f} s"
+        for lock, holds in locks.items()
+        for one, two in pairwise(sorted(holds, key=lambda each: each.fence))
+        if two.acquired < (until := min(one.expires, one.released or one.expires))
+    ]
+    return verdict(LONG_HOLDS, wrong, f"{sum(map(len, locks.values()))} holds")
+
+
+def hashes_agree(hashes: Mapping[str, tuple[int, int]]) -> Verdict:
+    """All members have the same HashKV and compaction revision."""
+    wrong = [] if len(set(hashes.values())) == 1 else [f"{hashes}"]
+    return verdict("v3: HashKV is equal", wrong, f"{len(hashes)} members")
 
 
 def replicas_agree(states: Mapping[str, Mapping[str, Any]]) -> Verdict:

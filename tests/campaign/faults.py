@@ -12,16 +12,20 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from typing import Final
 
+from tests.campaign import holders, v3
 from tests.campaign.damage import damage
 from tests.campaign.field import Field, Trouble, member_request, state_of
-from tests.campaign.http import Connection, NotSent, Unanswered, parsed
+from tests.campaign.http import Connection, NotSent, Unanswered, ask, parsed
 from tests.campaign.links import Link, Rule
 from tests.campaign.members import Member
 from tests.campaign.shim import Policy
+from tests.harness.v3 import encoded
 
 REPLACE_SECONDS: Final = 60.0
 FILL_SECONDS: Final = 20.0
 CATCH_UP_SECONDS: Final = 60.0
+OUTLASTS_LEASE_SECONDS: Final = holders.TTL + 4.0
+"""Time for an election, for a lease to expire at the new leader, and for a rival to notice."""
 
 FIVE_MB: Final = {"value": "x" * 5_000_000}
 
@@ -32,6 +36,7 @@ class Fault(ABC):
     needs_shim = False
     alone = False
     """Whether links have to be whole while it lasts."""
+    least_seconds = 0.0
 
     @abstractmethod
     async def inject(self, field: Field) -> str:
@@ -132,6 +137,53 @@ class Pause(OnOne):
         return f"resume {self.target.name}"
 
 
+class OnLeader(OnOne):
+    """A fault of the leader that lasts longer than the leases of `holders`."""
+
+    least_seconds = OUTLASTS_LEASE_SECONDS
+
+    async def inject(self, field: Field) -> str:
+        leader = await field.leader()
+        if leader is None:
+            return ""
+        self.target = leader
+        return f"{await self.strike(field)}, the leader"
+
+
+class PauseLeader(OnLeader, Pause):
+    """The leader wakes up with deadlines of leases that were renewed at its successor."""
+
+
+class CompactAndRestart(OnOne):
+    """Keys with many revisions are deleted and compacted away, and a member restarts right then."""
+
+    async def strike(self, field: Field) -> str:
+        prefix, port = f"/compacted/{field.chance.getrandbits(32):x}/", self.target.port
+        puts = [
+            {"request_put": {"key": encoded(f"{prefix}{number}"), "value": encoded("x" * 2000)}}
+            for number in range(100)
+        ]
+        # Watchers of /v3/ must get the last revision, so the last writes are there.
+        marker = {"key": encoded("/v3/compacted")}
+        try:
+            for _ in range(15):
+                await ask(port, "POST", "/v3/kv/txn", 10, {"success": puts})
+            await ask(port, "POST", "/v3/kv/deleterange", 10, v3.range_below(prefix))
+            revision = parsed(await ask(port, "POST", "/v3/kv/put", 10, marker))["header"][
+                "revision"
+            ]
+            await ask(port, "POST", "/v3/kv/compaction", 10, {"revision": revision})
+            await ask(port, "POST", "/v3/kv/put", 10, marker)
+        except (NotSent, Unanswered, KeyError):
+            return ""  # a fault of the links is in the way
+        field.kill(self.target)
+        return f"compact at {revision} and kill {self.target.name}"
+
+    async def heal(self, field: Field) -> str:
+        field.restart(self.target)
+        return f"start {self.target.name}"
+
+
 class ShimFault(OnOne):
     """Settings of the shim below one member, which may end because of them."""
 
@@ -169,6 +221,13 @@ class SlowSync(ShimFault):
     def settings(self, field: Field) -> tuple[str, Mapping[str, int]]:
         milliseconds = field.chance.choice([5, 50, 300, 1500])
         return f"fsync takes {milliseconds} ms", {"sync_delay_us": milliseconds * 1000}
+
+
+class HangLeaderDisk(OnLeader, ShimFault):
+    """The leader's fsync hangs; it goes on serving clients and does not hear of its successor."""
+
+    def settings(self, field: Field) -> tuple[str, Mapping[str, int]]:
+        return "fsync hangs", {"sync_delay_us": int(OUTLASTS_LEASE_SECONDS * 1e6)}
 
 
 class SyncError(ShimFault):
@@ -365,6 +424,9 @@ NODE_FAULTS: Final[Mapping[str, type[Fault]]] = {
     "kill-all": KillAll,
     "fall-behind": FallBehind,
     "pause": Pause,
+    "pause-leader": PauseLeader,
+    "hang-leader-disk": HangLeaderDisk,
+    "compact-restart": CompactAndRestart,
     "clock": Clock,
     "disk-full": DiskFull,
     "quota": SmallQuota,

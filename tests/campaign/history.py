@@ -81,6 +81,8 @@ class History(Struct):
     records: list[Record] = []
     promises: list[Promise] = []
     holds: list[Hold] = []
+    long_holds: dict[str, list[Hold]] = {}
+    """Those of `holders`, by lock."""
     watched: list[Watched] = []
     odd_answers: list[str] = []
     """Answers that no request of the campaign may ever get."""
@@ -91,6 +93,7 @@ class History(Struct):
         _lines(directory / "registers.jsonl", self.records)
         _lines(directory / "promises.jsonl", self.promises)
         _lines(directory / "locks.jsonl", self.holds)
+        _lines(directory / "long-holds.jsonl", self.long_holds.items())
         _lines(directory / "watches.jsonl", self.watched)
         _lines(directory / "odd-answers.jsonl", self.odd_answers)
 

@@ -55,6 +55,8 @@ class Member(Server):
             members=members,
             extra_flags=(*flags, listen),
         )
+        self.mutant = ""
+        """The name of a deliberate fault to run with; see `mutated`."""
         self.shim: Shim | None = None
         if library is not None:
             self.shim = Shim(library, self.directory / "data", self.directory / "control")
@@ -69,6 +71,9 @@ class Member(Server):
 
     def command(self) -> list[str]:
         program = super().command()
+        if self.mutant:
+            program[program.index(self.module)] = "tests.campaign.mutated"
+            program.append(self.mutant)
         return program if self.shim is None else ["env", *self.shim.environment(), *program]
 
     def close(self) -> None:

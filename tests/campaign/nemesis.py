@@ -76,7 +76,7 @@ class Nemesis:
                 return
             self.counts[kind] += 1
             self._note(what)
-            await _pause(stop, hold)
+            await _pause(stop, max(hold, fault.least_seconds))
         except BaseException:
             self._note(f"{kind} is broken off")
             raise

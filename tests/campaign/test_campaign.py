@@ -15,8 +15,9 @@ from tests.campaign.power import describe as describe_cuts
 from tests.campaign.shim import MISSING, compiled
 
 CI_SECONDS = {3: 15.0, 5: 8.0}
-CI_FAULTS = sorted(FAULTS.keys() - {"fall-behind"})
-"""That one takes longer than these; `tests/cluster/test_large_backlog.py` has its like."""
+LONG_FAULTS = ["pause-leader", "hang-leader-disk", "compact-restart"]
+CI_FAULTS = sorted(FAULTS.keys() - {"fall-behind", *LONG_FAULTS})
+"""Without the long ones; `tests/cluster/test_large_backlog.py` has the like of fall-behind."""
 
 
 def carry_out(plan: Plan, out: Path) -> Report:
@@ -29,6 +30,15 @@ def test_under_mixed_faults_everything_promised_holds(nodes: int, tmp_path: Path
     assert not report.violated, describe(report)
     assert sum(report.faults.values()) >= 3, describe(report)
     assert report.operations["registers: done"] > 0
+
+
+@pytest.mark.parametrize("fault", LONG_FAULTS)
+def test_leases_and_hashes_hold_through_one_long_fault(fault: str, tmp_path: Path) -> None:
+    if FAULTS[fault].needs_shim and compiled() is None:
+        pytest.skip(MISSING)
+    seconds = 2 + FAULTS[fault].least_seconds
+    report = carry_out(Plan(3, seconds, 1, [fault], clients=2, least_faults=1), tmp_path)
+    assert not report.violated, describe(report)
 
 
 def test_reads_without_a_quorum_are_reported_when_the_leader_is_isolated(tmp_path: Path) -> None:

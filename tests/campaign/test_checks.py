@@ -8,7 +8,9 @@ import pytest
 
 from tests.campaign.checks import (
     Verdict,
+    hashes_agree,
     lock_exclusive,
+    long_holds_exclusive,
     nothing_else,
     promises_kept,
     registers_linearizable,
@@ -228,6 +230,30 @@ def test_replicas_have_one_digest(other: str, outcome: str) -> None:
         "n2": {"digest": other, "etcd_index": 9, "raft_index": 12},
     }
     assert replicas_agree(states).outcome == outcome
+
+
+@pytest.mark.parametrize(("gap", "outcome"), [((5, 7), "holds"), ((7, 9), "violated")])
+def test_a_release_may_be_missing_only_where_events_were_compacted(gap, outcome) -> None:
+    holds = [FIRST, Hold("b", 7, 20.0, 25.0)]
+    assert lock_exclusive(holds, [event(5)], clocks_agree=True, gaps=[gap]).outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("first", "outcome"),
+    [
+        (Hold("a", 5, 0.0, 3.0), "holds"),
+        (Hold("a", 5, 0.0, 9.0), "violated"),
+        (Hold("a", 5, 0.0, 9.0, released=3.0), "holds"),
+    ],
+)
+def test_a_long_hold_lasts_until_its_last_confirmed_ttl(first, outcome) -> None:
+    locks = {"n1": [Hold("b", 7, 4.0, 7.0), first], "n2": [Hold("c", 6, 0.0, 9.0)]}
+    assert long_holds_exclusive(locks).outcome == outcome
+
+
+@pytest.mark.parametrize(("other", "outcome"), [((1, 5), "holds"), ((2, 5), "violated")])
+def test_members_have_one_hash(other, outcome) -> None:
+    assert hashes_agree({"n1": (1, 5), "n2": other}).outcome == outcome
 
 
 def test_whatever_must_not_happen_is_a_violation() -> None:

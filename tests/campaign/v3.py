@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Any, Final
 
+import grpc
 import msgspec
 
 from tests.campaign.history import Event, Hold, Promise
@@ -22,6 +23,8 @@ from tests.campaign.watching import PATIENCE, Watcher
 from tests.campaign.workload import Client, RegisterClient, Site
 from tests.harness.http1 import Response
 from tests.harness.v3 import encoded
+from vard_http.etcdpb.administration import HashKVRequest, HashKVResponse
+from vard_http.etcdpb.protobuf import decode, encode
 
 DIRECTORY: Final = "v3"
 LOCK: Final = "/v3/lock"
@@ -113,6 +116,18 @@ async def last_revision(port: int) -> int:
     """That of the last write."""
     answer = await ask(port, "POST", "/v3/kv/range", 30, range_below("/v3/"))
     return int(parsed(answer)["header"]["revision"])
+
+
+async def hash_kv(port: int) -> tuple[int, int]:
+    """Return a member's HashKV and compaction revision; the JSON gateway has no route for it."""
+
+    def call() -> HashKVResponse:
+        with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
+            method = channel.unary_unary("/etcdserverpb.Maintenance/HashKV")
+            return decode(HashKVResponse, method(encode(HashKVRequest()), timeout=60))
+
+    response = await asyncio.to_thread(call)
+    return response.hash, response.compact_revision
 
 
 class Locks(Client):

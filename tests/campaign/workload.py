@@ -119,9 +119,11 @@ class Client(ABC):
         answer = parsed(response)
         if response.status == 200:
             return answer
-        if answer.get("code") in NEEDLESS:
+        error = answer.get("error")  # that of a stream is an object
+        code = error["grpc_code"] if isinstance(error, dict) else answer.get("code")
+        if code in NEEDLESS:
             return {}
-        if answer.get("code") not in UNDECIDED:
+        if code not in UNDECIDED:
             self.site.history.odd_answers.append(f"{path} {message}: {response.status} {answer}")
         return None
 

@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import io
+import tempfile
+from pathlib import Path
 from typing import Protocol
 
 import msgspec
 import pytest
 
+from tests.campaign import campaign
+from tests.campaign.checks import LONG_HOLDS
 from tests.simulation.run import SimulationFailed, play
 from tests.verification.model.scopes import SCOPES
 from tests.verification.model.search import explore
 
 SEEDS = 300
 CORE_STEPS = 600
+CAMPAIGNS = 3
+CAMPAIGN_SECONDS = 20
 
 
 class Catch(msgspec.Struct, frozen=True):
@@ -64,6 +71,24 @@ class Modelled(msgspec.Struct, frozen=True):
             return None
         after = f"{explored.states} states, depth {explored.depth}"
         return Catch(f"model checker, {self.scope}", explored.violation.name, after)
+
+
+class Campaigned(msgspec.Struct, frozen=True):
+    """The lock checker of a campaign on three real members, which all run `mutant`."""
+
+    mutant: str
+    fault: str
+    names: tuple[str, ...] = (LONG_HOLDS,)
+
+    def run(self) -> Catch | None:
+        for seed in range(CAMPAIGNS):
+            plan = campaign.Plan(3, CAMPAIGN_SECONDS, seed, [self.fault], mutant=self.mutant)
+            with tempfile.TemporaryDirectory() as out:
+                report = asyncio.run(campaign.run(plan, Path(out)))
+            if any(v.name == LONG_HOLDS and v.outcome == "violated" for v in report.verdicts):
+                after = f"{(seed + 1) * CAMPAIGN_SECONDS} s"
+                return Catch(f"campaign, {self.fault}", LONG_HOLDS, after)
+        return None
 
 
 class Tested(msgspec.Struct, frozen=True):

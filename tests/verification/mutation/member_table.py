@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.verification.mutation.faults import node, storage, store
-from tests.verification.mutation.ways import caught, nodes, unit
+from tests.verification.mutation.faults import leases, node, storage, store
+from tests.verification.mutation.ways import campaign, caught, nodes, unit
 
 LOG = "storage/test_log.py"
 WAITING = "node/test_waiting.py"
@@ -201,4 +201,33 @@ STORE = (
     ),
 )
 
-OF_A_MEMBER = (*STORAGE, *NODE, *STORE)
+LESSOR = "v3/test_lessor.py"
+
+LEASES = (
+    caught(
+        leases.revoke_after_a_pause,
+        nodes("nodes-leases", "lease_lives", "lock_held_once"),
+        campaign(leases.revoke_after_a_pause, "pause-leader"),
+    ),
+    caught(
+        leases.renew_without_a_quorum,
+        unit(f"{LESSOR}::test_a_deposed_leader_neither_confirms_nor_revokes"),
+        nodes("nodes-leases", "revoked_lease_stays_revoked", "lease_lives", "lock_held_once"),
+        campaign(leases.renew_without_a_quorum, "hang-leader-disk"),
+    ),
+    caught(
+        leases.age_leases_during_a_stall,
+        unit(f"{LESSOR}::test_a_pause_without_an_election_does_not_count_against_leases"),
+    ),
+    caught(
+        leases.overlook_unapplied_revocations,
+        unit(f"{LESSOR}::test_unapplied_grants_and_revocations_hold_back_only_their_own_leases"),
+        unit(f"{LESSOR}::test_expiry_spares_a_new_lease_with_the_same_id"),
+    ),
+    caught(
+        leases.renew_only_after_the_apply,
+        unit(f"{LESSOR}::test_unapplied_grants_and_revocations_hold_back_only_their_own_leases"),
+    ),
+)
+
+OF_A_MEMBER = (*STORAGE, *NODE, *STORE, *LEASES)

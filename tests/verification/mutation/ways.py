@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.verification.mutation.checks import Check, Modelled, Simulated, Tested
+from tests.verification.mutation.checks import Campaigned, Check, Modelled, Simulated, Tested
 from tests.verification.mutation.mutant import Break, Mutant
 
 NODE_MILLISECONDS = 3000
@@ -20,6 +20,11 @@ def core(profile: str, *names: str, first: int = 0) -> Check:
 def nodes(profile: str, *names: str, first: int = 0) -> Check:
     """The simulation of whole nodes."""
     return Simulated(profile, names, first, NODE_MILLISECONDS)
+
+
+def campaign(broken: Break, fault: str) -> Check:
+    """Real members that have the fault `broken` of `faults/leases.py`, under one kind of fault."""
+    return Campaigned(broken.__name__, fault)
 
 
 def model(scope: str, *names: str) -> Check:

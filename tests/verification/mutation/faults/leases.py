@@ -1,0 +1,55 @@
+"""Faults of the lessor: decisions without a quorum, outside their term, or on a stale state."""
+
+from __future__ import annotations
+
+import pytest
+
+from vard_http.node.proposing import Proposals
+from vard_http.v3 import lessor
+from vard_http.v3.lessor import Lessor
+from vard_http.v3.unapplied import UnappliedLeaseChanges
+
+
+def age_leases_during_a_stall(patch: pytest.MonkeyPatch) -> None:
+    """Time in which the leader could not take renewals counts against leases."""
+    patch.setattr(lessor, "MAX_STEP_SECONDS", 1e6)
+
+
+def revoke_after_a_pause(patch: pytest.MonkeyPatch) -> None:
+    """A leader expires leases by its own clock alone, and forwards that to its successor."""
+    age_leases_during_a_stall(patch)
+
+    def check(self):
+        if (term := self._current_term()) is None:
+            self._schedule_check()
+        else:
+            self._decide(term, self._compaction_due(), True)
+
+    def forward(self, command, done, valid=None):
+        self.propose(command, done)
+
+    patch.setattr(Lessor, "_check", check)
+    patch.setattr(Proposals, "propose_as_leader", forward)
+
+
+def renew_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
+    """A member that believes it leads answers keepalives without asking the others."""
+
+    def answer(self, questions, done):
+        term = self._current_term()
+        done(None if term is None else [self._answer(term, one) for one in questions])
+
+    patch.setattr(Lessor, "answer", answer)
+
+
+def overlook_unapplied_revocations(patch: pytest.MonkeyPatch) -> None:
+    """The leader renews a lease whose revocation is in its log but not applied yet."""
+    patch.setattr(UnappliedLeaseChanges, "revokes", lambda self, lease: False)
+
+
+def renew_only_after_the_apply(patch: pytest.MonkeyPatch) -> None:
+    """The leader takes no renewals while it applies a long entry."""
+    original = Lessor._current_term
+    patch.setattr(
+        Lessor, "_current_term", lambda self: original(self) if self._node.has_settled else None
+    )
