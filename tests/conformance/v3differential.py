@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import argparse
 import http.client
+import itertools
 import json
 import queue
 import re
@@ -44,7 +45,8 @@ _REMAINING: Final = re.compile(r'("TTL\\*": ?\\*")\d+')
 _REVISION: Final = re.compile(r'"revision\\*": ?\\*"(\d+)')
 _MALFORMED: Final = re.compile("invalid character|unexpected (EOF|end)")
 _RELATIVE: Final = re.compile(r"@([-+]\d+)")
-_PROGRESS: Final[Json] = {"progress_request": {}}
+_FIRST_MARKER: Final = 1000
+"""Ids of watches from here on mark the end of a step; the generator uses none of them."""
 
 
 class Difference(NamedTuple):
@@ -69,7 +71,7 @@ class _Lines:
 
     def __init__(self, port: int, text: str) -> None:
         self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)
-        self._connection.request("POST", "/v3/watch", text + json.dumps(_PROGRESS))
+        self._connection.request("POST", "/v3/watch", text)
         self._lines: queue.Queue[Json] = queue.Queue()
         response = self._connection.getresponse()
         assert self._connection.sock is not None
@@ -99,6 +101,8 @@ class _Side:
 
     def __init__(self, client: Client) -> None:
         self._client = client
+        self._markers = itertools.count(_FIRST_MARKER)
+        self.compacted = 0
         self._streams: dict[int, Stream | _Lines] = {}
         self.watched: dict[tuple[int, str], list[Json]] = defaultdict(list)
         """What each watcher got, by its stream and number."""
@@ -114,31 +118,38 @@ class _Side:
         return self._client.http({"method": "POST", "path": path, "body": text, "headers": {}})
 
     def watch(self, step: Step, text: str) -> None:
-        """Send a request; a request for progress behind it tells when it is carried out."""
+        """Send a request; a watch that is created behind it tells when it is carried out."""
         assert step.stream is not None
+        marker = str(next(self._markers))
+        barrier = {"create_request": {"key": "bWFya2Vy", "watch_id": marker}}
         number = step.stream
         if step.via == "http":
             number += len(self._streams)
-            self._streams[number] = _Lines(self._client.port, text)
+            self._streams[number] = _Lines(self._client.port, text + json.dumps(barrier))
         else:
             if number not in self._streams:
                 self._streams[number] = Stream(self._client.channel, {"method": WATCH})
             stream = self._streams[number]
             assert isinstance(stream, Stream)
             stream.send(json.loads(text))
-            stream.send(_PROGRESS)
-        while not self._take(number, PATIENCE):
+            stream.send(barrier)
+        while self._take(number, PATIENCE) != marker:
             pass
 
-    def _take(self, number: int, timeout: float) -> bool:
-        """Take in the next message of a stream; whether it tells progress. Raises queue.Empty."""
+    def _take(self, number: int, timeout: float) -> str:
+        """Take in the next message of a stream; return its watch id. Raises queue.Empty."""
         message = self._streams[number].receive(timeout)
-        watcher = self.watched[number, message.pop("watch_id", "0")]
+        watch_id = message.pop("watch_id", "0")
+        watcher = self.watched[number, watch_id]
         if "events" in message:
-            watcher.extend(message["events"])
+            watcher.extend(event for event in message["events"] if not self._may_be_lost(event))
         else:
             watcher.append(json.loads(_IDENTITY.sub(r"\1", json.dumps(message))))
-        return list(message) == ["header"]
+        return watch_id
+
+    def _may_be_lost(self, event: Json) -> bool:
+        """etcd before 3.4.34 loses the deletions of the revision that it has compacted at."""
+        return event.get("type") == "DELETE" and int(event["kv"]["mod_revision"]) == self.compacted
 
     def take_all(self) -> None:
         """Take in what has come, until nothing comes for a while."""
@@ -201,8 +212,14 @@ class Pair:
             return found
         if step.category.endswith("Compact"):
             time.sleep(max(0, self._past_since + CATCHING_UP - time.monotonic()))
+            if (found := self._settle()) is not None:
+                return found
         left, right = (self._comparable(step, side.ask(step, text)) for side in self._sides)
         revision = _REVISION.search(json.dumps(left))
+        if step.category.endswith("Compact") and revision is not None:
+            asked = re.search(r"\d+", text)
+            for side in self._sides:
+                side.compacted = int(asked[0]) if asked else 0
         if revision is not None:
             self._revision = int(revision[1])
         how = "unordered" if step.category.endswith("TimeToLive") else ""

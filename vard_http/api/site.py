@@ -1,7 +1,7 @@
 """A member's ports for clients: keys at once, most of the rest by way of the application."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from functools import partial
@@ -102,11 +102,7 @@ class MemberSite(Site):
         if answer.parts is not None:
             await _pour(reply, answer, answer.parts, self._service.replica)
         elif answer.lines is not None:
-            reply.begin(answer.block, cors=answer.cors)
-            async for line in answer.lines:
-                reply.send(line)
-                await reply.drained()
-            reply.end()
+            await _stream(reply, answer, answer.lines)
         else:
             reply.respond(answer)
 
@@ -128,6 +124,20 @@ class MemberSite(Site):
         reply.gone = watcher.cancel
         reply.begin(service.success_headers(service.backend.store.index))
         stream.begin()
+
+
+async def _stream(reply: Reply, answer: Answer, lines: AsyncIterator[bytes]) -> None:
+    """Send a body as it comes about; what fails halfway ends the connection."""
+    reply.begin(answer.block, cors=answer.cors)
+    try:
+        async for line in lines:
+            reply.send(line)
+            await reply.drained()
+    except Exception as error:
+        log.warning("an answer was cut short", error=repr(error))
+        reply.abort()
+    else:
+        reply.end()
 
 
 async def _pour(reply: Reply, answer: Answer, parts: Iterator[bytes], node: ServerReplica) -> None:

@@ -16,6 +16,7 @@ from vard_http.etcdpb.protobuf import DecodeError, Message, decode, encode, read
 from vard_http.mvcc import checks
 from vard_http.mvcc.access import CHANGES
 from vard_http.mvcc.errors import CORRUPT, NO_SPACE, StatusError
+from vard_http.mvcc.pending import PendingResponse
 from vard_http.mvcc.revisions import Put
 from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.transactions import holds
@@ -35,6 +36,9 @@ PUTS: Final = "puts 0.3.0"
 SWAPS: Final = "swaps 0.4.0"
 """As PUTS, with swaps among them."""
 
+BOUNDED: Final = "bounded 0.6.0"
+"""As ACCESS, of a Txn that is refused when it is applied if it would read too many values."""
+
 MOST: Final = 500
 """Puts of one entry: members do nothing else while they carry it out."""
 
@@ -53,7 +57,9 @@ _HEAD: Final = struct.Struct(">BQB")
 """Number of the operation, nanoseconds since 1970, bytes of the name that follows."""
 
 
-Outcome = Message | StatusError | Sequence[int | pb.TxnResponse]
+Response = Message | PendingResponse
+
+Outcome = Response | StatusError | Sequence[int | Response]
 """Of Puts that came together: the revision of each, or the answer to a swap that failed."""
 
 Condition = tuple[pb.Compare, bool]
@@ -65,7 +71,7 @@ class _Operation(NamedTuple):
 
     number: int
     request: type[Message]
-    apply: Callable[[MvccStore, Any], Message | None]
+    apply: Callable[[MvccStore, Any], Response | None]
     check: Callable[[Any], None]
 
 
@@ -162,7 +168,7 @@ def check_command(body: bytes, kind: str = KIND) -> None:
     if kind in (PUTS, SWAPS):
         _check_puts(body, kind)
         return
-    operation, request = _decode(open_users(body)[1] if kind == ACCESS else body)
+    operation, request = _decode(body if kind == KIND else open_users(body)[1])
     if kind == KIND and operation.request in ABOUT_USERS:
         raise DecodeError("a command of another kind")
     try:
@@ -179,7 +185,7 @@ def apply_command(store: MvccStore, body: bytes, kind: str = KIND) -> Outcome | 
     if kind in (PUTS, SWAPS):
         return _apply_puts(store, body)
     user = ""
-    if kind == ACCESS:
+    if kind != KIND:
         user, body = open_users(body)
     operation, request = _decode(body)
     revisions = store.revisions
@@ -190,6 +196,8 @@ def apply_command(store: MvccStore, body: bytes, kind: str = KIND) -> Outcome | 
             _heed(store, user, request)
         if user:
             revisions.by = f"{user}@{revisions.by}"
+        if kind == BOUNDED and isinstance(request, pb.TxnRequest):
+            store.check_txn(request)
         return operation.apply(store, request)
     except StatusError as error:
         return error
@@ -265,6 +273,8 @@ def read_swap(request: bytes) -> tuple[bytes, Condition] | None:
         key = request[start : start + 2 + request[start + 1]]
     except (IndexError, DecodeError):
         return None
+    if compare.target == pb.CompareTarget.VALUE:
+        return None  # the values that an entry compares are bounded by the transaction: see BOUNDED
     read = b"\x1a%b\n%b%b" % (varint(len(key) + 2), varint(len(key)), key)
     if not compare.key or compare.range_end or len(key) > 0x7F or request[end:] not in (b"", read):
         return None
@@ -295,7 +305,7 @@ def _apply_puts(store: MvccStore, body: bytes) -> Outcome:
     except StatusError as error:
         return error
     revisions.at = command.at
-    outcomes: list[int | pb.TxnResponse] = []
+    outcomes: list[int | Response] = []
     if command.conditions:
         rows = []
         for place, put in enumerate(command.puts):

@@ -98,7 +98,6 @@ def life_of(kv: bytes, modified: int) -> tuple[bytes, int, int, int]:
     return key, created, version, lease - ((lease >> 63) << 64)
 
 
-def without_value(kv: bytes) -> bytes:
-    """The same with an empty value."""
-    fields = fields_of(kv)
+def without_value(kv: bytes, fields: Fields) -> bytes:
+    """The same with an empty value; `fields` are its own."""
     return kv[: fields.before_value] + kv[fields.after_value :]

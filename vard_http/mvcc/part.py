@@ -13,9 +13,18 @@ from typing import Final
 import msgspec
 
 from vard_http.etcdpb.messages import CompactionResponse
-from vard_http.mvcc.commands import ACCESS, KIND, PUTS, SWAPS, Outcome, apply_command, check_command
+from vard_http.mvcc.commands import (
+    ACCESS,
+    BOUNDED,
+    KIND,
+    PUTS,
+    SWAPS,
+    Outcome,
+    apply_command,
+    check_command,
+)
 from vard_http.mvcc.errors import TIMED_OUT
-from vard_http.mvcc.rows import Row, Rows
+from vard_http.mvcc.rows import Busy, Row, Rows
 from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.watches import Hub
 
@@ -45,7 +54,7 @@ class V3:
     """See machine.parts.Part. Nothing in it ends by itself: the leader has leases revoked."""
 
     is_kept = True
-    kinds = (KIND, ACCESS, PUTS, SWAPS)
+    kinds = (KIND, ACCESS, PUTS, SWAPS, BOUNDED)
 
     def __init__(self, rows: Rows) -> None:
         self.store = MvccStore(rows)
@@ -95,7 +104,9 @@ class V3:
 
         Raises Busy.
         """
-        return self.store.revisions.is_writing or self.hub.catch_up()
+        if self.store.revisions.is_writing:
+            raise Busy
+        return self.hub.catch_up()
 
     def freeze(self) -> Iterator[bytes]:
         if not self.store.applied:

@@ -1,114 +1,163 @@
-"""Reading keys: which, in what order, how many (contract 3.3)."""
+"""Selecting the keys of a Range: which, in what order, how many (contract 3.3).
 
-import enum
-from collections.abc import Callable, Iterator
+Most selections need the index alone. Rows are read only to filter, to sort by something else than
+the key, or to leave values out.
+"""
+
+from collections.abc import Callable, Generator, Iterator
 from heapq import merge
 from itertools import chain, islice
+from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from vard_http.etcdpb import messages as pb
+from vard_http.mvcc.deferred import DeferredValues, Selected, read_batches
 from vard_http.mvcc.keys import bounds
 from vard_http.mvcc.keyvalue import Fields, fields_of, without_value
+from vard_http.mvcc.readers import Pause, Reader
 from vard_http.mvcc.revisions import Revisions
-from vard_http.mvcc.rows import Busy
 
-SLICE: Final = 2000
-"""Keys that are read before others may have their turn, some milliseconds."""
+SLICE: Final = 512
+"""Keys that are selected before other work may run."""
 
+_STAMP_BYTES: Final = 16
+"""Memory for a selected stamp, which is shared with the index: its places in two lists."""
 
-class Pause(enum.Enum):
-    """Why a read stops in between: others wait, or it waits itself for what is Busy."""
+_RANKED_BYTES: Final = 128
+"""Memory for a selected key with its rank, beside the bytes in them."""
 
-    SLICE = enum.auto()
-    BUSY = enum.auto()
-
-
-_TARGETS: Final[dict[int, Callable[[Fields], int | bytes]]] = {
-    pb.SortTarget.VERSION: lambda fields: fields.version,
-    pb.SortTarget.CREATE: lambda fields: fields.created,
-    pb.SortTarget.MOD: lambda fields: fields.modified,
-    pb.SortTarget.VALUE: lambda fields: fields.value,
+_RANKS: Final[dict[int, Callable[[Fields], int | bytes]]] = {
+    pb.SortTarget.VERSION: attrgetter("version"),
+    pb.SortTarget.CREATE: attrgetter("created"),
+    pb.SortTarget.MOD: attrgetter("modified"),
+    pb.SortTarget.VALUE: attrgetter("value"),
 }
 
-
-def read_range(revisions: Revisions, request: pb.RangeRequest) -> pb.RangeResponse:
-    """The answer to a request whose revision can be read. Raises Busy."""
-    if (answer := read_key(revisions, request)) is not None:
-        return answer
-    for step in read_in_slices(revisions, request):
-        if step is Pause.BUSY:
-            raise Busy
-        if isinstance(step, pb.RangeResponse):
-            break
-    assert isinstance(step, pb.RangeResponse)
-    return step
+_Run = list[Any]
+"""What one slice has selected, in order: each a Selected, or a pair of its rank and that."""
 
 
-def read_key(revisions: Revisions, request: pb.RangeRequest) -> pb.RangeResponse | None:
-    """The answer to the usual request, for one key as it is; None to others. Raises Busy."""
+def is_plain(request: pb.RangeRequest) -> bool:
+    """Tell whether a request asks for one key as it is now, and nothing else."""
     special = request.range_end or request.revision > 0 or request.count_only or request.keys_only
-    if special or _is_filtered(request):
-        return None
-    header = pb.ResponseHeader(revision=revisions.current)
-    item = revisions.living(request.key)
-    if item is None:
-        return pb.RangeResponse(header=header)
-    return pb.RangeResponse(header=header, kvs=(revisions.newest(item),), count=1)
+    return not (special or _is_filtered(request))
 
 
-def read_in_slices(
-    revisions: Revisions, request: pb.RangeRequest
-) -> Iterator[pb.RangeResponse | Pause]:
-    """As `read_range`, with pauses in which there may be writes; the answer is of the beginning.
+class Selection:
+    """Selects for one request among the rows whose stamps are below `bound`.
 
-    Raises StatusError if the revision is compacted meanwhile.
+    Writes during its pauses therefore change nothing in the result.
     """
-    header = pb.ResponseHeader(revision=revisions.current)
-    revision = request.revision if request.revision > 0 else revisions.current
-    count = None
-    if revision == revisions.current:
-        count = revisions.count(request.key, request.range_end)
-        if request.count_only or not count:
-            yield pb.RangeResponse(header=header, count=count)
-            return
-    limit = max(0, request.limit)
-    filtered = _is_filtered(request)
-    enough = None
-    if request.count_only:
-        enough = 0
-    elif limit and not filtered and request.sort_order == pb.SortOrder.NONE:
-        # One more than asked tells whether there is more. An order by something else than the key
-        # is then one of these keys only, as in etcd.
-        enough = limit + 1
-    runs: list[list[bytes]] = []
-    found = seen = 0
-    next_key: bytes | None
-    next_key, end = bounds(request.key, request.range_end)
-    while next_key is not None and (count is None or enough is None or found < enough):
-        most = SLICE if enough is None or count is None else min(SLICE, enough - found)
-        stamps, next_key = revisions.some(next_key, end, revision, most)
-        seen += len(stamps)
-        if enough is not None:
-            del stamps[enough - found :]
-        while (kvs := revisions.kvs(stamps)) is None:
-            yield Pause.BUSY
-            revisions.check(revision)
-        if filtered:
-            kvs = [kv for kv in kvs if _passes(fields_of(kv), request)]
-        found += len(kvs)
-        _sort(kvs, request)
-        runs.append(kvs)
-        if next_key is not None:
-            yield Pause.SLICE
-            revisions.check(revision)
-    kvs = []
-    ordered = islice(_merged(runs, request), limit or None)
-    while part := list(islice(ordered, SLICE)):
-        if kvs:
-            yield Pause.SLICE
-        kvs += map(without_value, part) if request.keys_only else part
-    count = seen if count is None else count
-    yield pb.RangeResponse(header=header, kvs=kvs, more=0 < limit < found, count=count)
+
+    def __init__(
+        self, revisions: Revisions, reader: Reader, request: pb.RangeRequest, bound: int
+    ) -> None:
+        self._revisions = revisions
+        self._reader = reader
+        self._request = request
+        self._bound = bound
+        self._descending = request.sort_order == pb.SortOrder.DESCEND
+        self._rank = _rank_of(request)
+        self._filtered = _is_filtered(request)
+        self._limit = max(0, request.limit)
+        self.count = 0
+        """How many keys the range has, whatever the filters and the limit are."""
+        self.more = False
+        self.values = DeferredValues()
+
+    def run(self) -> Iterator[Pause]:
+        """Work out `count`, `more` and `values`. Raises StatusError."""
+        runs = yield from self._scan()
+        self.more = 0 < self._limit < sum(map(len, runs))
+        ordered = islice(self._merged(runs), self._limit or None)
+        while part := list(islice(ordered, SLICE)):
+            self.values.extend(part)
+            if len(part) == SLICE:
+                yield Pause.SLICE
+
+    def _scan(self) -> Generator[Pause, None, list[_Run]]:
+        revisions, request = self._revisions, self._request
+        self._reader.check()
+        # The index counts living keys by chunk; those of an earlier moment have to be visited.
+        counted = self._bound >= revisions.end
+        if counted:
+            self.count = revisions.count(request.key, request.range_end)
+        wanted = self._enough()
+        runs: list[_Run] = []
+        next_key: bytes | None
+        next_key, end = bounds(request.key, request.range_end)
+        while not (counted and wanted == 0):
+            most = min(SLICE, wanted) if counted and wanted else SLICE
+            stamps, next_key = revisions.visible(next_key, end, self._bound, most)
+            if not counted:
+                self.count += len(stamps)
+            if wanted is not None:
+                del stamps[wanted:]
+                wanted -= len(stamps)
+            runs.append((yield from self._run_of(stamps)))
+            if next_key is None:
+                break
+            if most == SLICE or wanted:
+                yield Pause.SLICE
+                self._reader.check()
+        return runs
+
+    def _enough(self) -> int | None:
+        """Return how many keys settle the response; None if all have to be seen."""
+        if self._request.count_only:
+            return 0
+        if self._limit and not self._filtered and self._request.sort_order == pb.SortOrder.NONE:
+            # One more than asked tells whether there is more. An order by something else than the
+            # key is then one of these keys only, as in etcd.
+            return self._limit + 1
+        return None
+
+    def _run_of(self, stamps: list[int]) -> Generator[Pause, None, _Run]:
+        """Filter and order the keys of one slice."""
+        run: _Run = []
+        if self._filtered or self._rank or self._request.keys_only:
+            unread = iter(stamps)
+            for batch in read_batches(self._revisions, self._reader, stamps):
+                if isinstance(batch, Pause):
+                    yield batch
+                else:
+                    run += self._examine(batch, unread)
+        else:
+            run += stamps
+            self._reserve(_STAMP_BYTES * len(stamps))
+        if self._rank is not None:
+            run.sort(key=itemgetter(0), reverse=self._descending)
+        elif self._descending:
+            run.reverse()
+        return run
+
+    def _examine(self, kvs: list[bytes], stamps: Iterator[int]) -> _Run:
+        """Keep what the response needs of those that pass the filters, but not their values."""
+        run: _Run = []
+        memory = 0
+        for kv, stamp in zip(kvs, stamps, strict=False):
+            fields = fields_of(kv)
+            if self._filtered and not _passes(fields, self._request):
+                continue
+            selected: Selected = stamp
+            if self._request.keys_only:
+                selected = without_value(kv, fields)
+                memory += len(selected)
+            if self._rank is None:
+                run.append(selected)
+            else:
+                run.append((rank := self._rank(fields), selected))
+                memory += len(rank) if isinstance(rank, bytes) else 0
+        self._reserve(memory + _RANKED_BYTES * len(run))
+        return run
+
+    def _reserve(self, size: int) -> None:
+        self._reader.reserve(size, self._revisions.rows.size)
+
+    def _merged(self, runs: list[_Run]) -> Iterator[Selected]:
+        if self._rank is not None:
+            return map(itemgetter(1), merge(*runs, key=itemgetter(0), reverse=self._descending))
+        return chain.from_iterable(reversed(runs) if self._descending else runs)
 
 
 def _is_filtered(request: pb.RangeRequest) -> bool:
@@ -129,29 +178,7 @@ def _passes(fields: Fields, request: pb.RangeRequest) -> bool:
     )
 
 
-def _sort(kvs: list[bytes], request: pb.RangeRequest) -> None:
-    """Order what is in the order of keys; unknown orders change nothing."""
-    descending = request.sort_order == pb.SortOrder.DESCEND
-    if (rank := _rank(request)) is not None:
-        kvs.sort(key=rank, reverse=descending)
-    elif descending and request.sort_target == pb.SortTarget.KEY:
-        kvs.reverse()
-
-
-def _rank(request: pb.RangeRequest) -> Callable[[bytes], Any] | None:
-    """By what to sort, if not by the key."""
+def _rank_of(request: pb.RangeRequest) -> Callable[[Fields], int | bytes] | None:
+    """Return by what to sort, if not by the key; an unknown order changes nothing."""
     known = request.sort_order in (pb.SortOrder.NONE, pb.SortOrder.ASCEND, pb.SortOrder.DESCEND)
-    if request.sort_target == pb.SortTarget.KEY or not known:
-        return None
-    target = _TARGETS[request.sort_target]
-    return lambda kv: target(fields_of(kv))
-
-
-def _merged(runs: list[list[bytes]], request: pb.RangeRequest) -> Iterator[bytes]:
-    """All of `runs`, each of which is in order."""
-    descending = request.sort_order == pb.SortOrder.DESCEND
-    if len(runs) > 1 and (rank := _rank(request)) is not None:
-        return merge(*runs, key=rank, reverse=descending)
-    if descending and request.sort_target == pb.SortTarget.KEY:
-        runs.reverse()
-    return chain.from_iterable(runs)
+    return _RANKS.get(request.sort_target) if known else None

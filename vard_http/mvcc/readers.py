@@ -29,12 +29,12 @@ class Reader:
         self.evictable = True
         """False for a reader whose owner bounds its time and notices when the store is replaced."""
         self._open_readers = open_readers
-        self._closed = False
+        self.is_open = True
         open_readers.add(self)
 
     def check(self) -> None:
         """Raise StatusError if the reader was closed during a pause: its rows may be gone."""
-        if self._closed:
+        if not self.is_open:
             raise REVISION_GONE.error()
 
     def reserve(self, size: int, stored_bytes: int) -> None:
@@ -51,7 +51,7 @@ class Reader:
 
     def close(self) -> None:
         """Let the rows go."""
-        self._closed = True
+        self.is_open = False
         self._open_readers.discard(self)
 
 

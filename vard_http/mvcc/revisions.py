@@ -177,7 +177,7 @@ class Revisions:
 
     def check(self, revision: int) -> None:
         """Raises StatusError if `revision` cannot be read; 0 and less mean the newest."""
-        if revision > self.current:
+        if revision > self.revision:
             raise FUTURE_REVISION.error()
         if 0 < revision < self.compacted:
             raise COMPACTED.error()
@@ -376,7 +376,7 @@ class Revisions:
         """Return the stamp of what the key of a change was at the revision before, for watches.
 
         It is that of a deletion if the key did not exist, or if the change is a put that made the
-        key, be it after a deletion of the same write. The revision before must be readable.
+        key, be it after a deletion of the same write. If that row was swept, it is ABSENT.
         """
         if not row.deleted and life_of(row.kv, row.revision)[1] == row.revision:
             return ABSENT

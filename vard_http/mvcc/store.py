@@ -1,14 +1,14 @@
 """The replicated state of the v3 API, and what its requests do with it (contract 3 and 5).
 
 Requests have passed checks.py. What raises StatusError has changed nothing. The header of an answer
-has the store's revision; who sends it fills in the rest.
+has the store's revision; who sends it fills in the rest. A response with values is a
+PendingResponse: they are read after the request was applied.
 """
 
-import contextlib
 import hashlib
 import struct
 from collections.abc import Iterator, Mapping, Sequence
-from heapq import nsmallest
+from heapq import heapify, heappop
 from typing import Final
 
 import msgspec
@@ -18,20 +18,32 @@ from vard_http.etcdpb.administration import Headed
 from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc.access import Access
 from vard_http.mvcc.alarms import Alarms
-from vard_http.mvcc.errors import KEY_NOT_FOUND, StatusError
+from vard_http.mvcc.deferred import DeferredValues
+from vard_http.mvcc.errors import KEY_NOT_FOUND
 from vard_http.mvcc.keys import Item
 from vard_http.mvcc.keyvalue import fields_of
 from vard_http.mvcc.leases import Leases
-from vard_http.mvcc.ranges import Pause, read_in_slices, read_key, read_range
+from vard_http.mvcc.pending import PendingResponse
+from vard_http.mvcc.ranges import is_plain
 from vard_http.mvcc.revisions import Revisions
 from vard_http.mvcc.rows import Busy, Row, Rows
-from vard_http.mvcc.transactions import MAX_KEYS, Chosen, check_chosen, check_ranges, choose
+from vard_http.mvcc.stamps import fitting, size_of, start_of
+from vard_http.mvcc.transactions import (
+    MAX_KEYS,
+    Chosen,
+    check_chosen,
+    check_ranges,
+    check_values,
+    choose,
+    value_ranges,
+)
 
 _State: Final = struct.Struct(">QqqQ")
 """The last entry applied, and `Revisions.state`."""
 
 DELETED_AT_ONCE: Final = 5000
-"""Keys that a write deletes before other things have their turn, some 20 ms."""
+DELETED_BYTES: Final = 4 << 20
+"""Keys that a write deletes before other work may run, and bytes of those keys: some 20 ms."""
 
 # Names of facts.
 _STATE: Final = "state"
@@ -62,8 +74,10 @@ class MvccStore:
         self.access = Access(rows.set)
         self.alarms = Alarms(rows.set)
         self.changes: Sequence[Row] = ()
-        self._deleted: list[bytes] = []
+        self._deleted = DeferredValues()
         """What a deletion under way has to tell of the keys that it has deleted already."""
+        self._revoking: list[bytes] = []
+        """A heap of the keys that a revocation under way has still to delete."""
         self.applied = 0
         """The index of the last entry of the log that was applied."""
         self._load(rows.facts())
@@ -113,85 +127,97 @@ class MvccStore:
         """Bytes of all keys, their history and their values."""
         return self.revisions.rows.size
 
-    def range(self, request: pb.RangeRequest) -> pb.RangeResponse:
-        """Raises StatusError if the revision cannot be read."""
-        self.revisions.check(request.revision)
+    def range(self, request: pb.RangeRequest) -> pb.RangeResponse | PendingResponse:
+        """Read the last whole revision, also between the slices of a write.
+
+        Raises StatusError if the revision that is asked for cannot be read.
+        """
+        revisions = self.revisions
+        revisions.check(request.revision)
         self.done.ranges += 1
-        return read_range(self.revisions, request)
+        pending = self._pending()
+        bound = start_of(revisions.revision + 1) if revisions.is_writing else revisions.end
+        return pending.around(pending.add_range(request, bound, revisions.revision))
 
-    def range_at_once(self, request: pb.RangeRequest) -> pb.RangeResponse | None:
-        """The answer to the usual request, for one key; None to others, and while that is Busy."""
-        if not self.revisions.is_writing:
-            with contextlib.suppress(Busy):
-                if (answer := read_key(self.revisions, request)) is not None:
-                    self.done.ranges += 1
-                    return answer
-        return None
-
-    def range_in_slices(self, request: pb.RangeRequest) -> Iterator[pb.RangeResponse | Pause]:
-        """As `range`; others may have their turn at each pause."""
+    def range_at_once(self, request: pb.RangeRequest, max_bytes: int) -> pb.RangeResponse | None:
+        """Answer a plain request for one key; None if it has to take the way of `range`."""
+        kv = self.newest_at_once(request.key, max_bytes) if is_plain(request) else None
+        if kv is None:
+            return None
         self.done.ranges += 1
-        while self.revisions.is_writing:
-            yield Pause.BUSY
-        self.revisions.check(request.revision)
-        while True:
-            try:
-                yield from read_in_slices(self.revisions, request)
-                return
-            except StatusError:
-                if request.revision > 0:
-                    raise
-                # The newest revision was compacted in a pause: there is a newer one.
+        kvs = (kv,) if kv else ()
+        return pb.RangeResponse(header=self._header(), kvs=kvs, count=len(kvs))
 
-    def txn_when_free(self, request: pb.TxnRequest) -> Iterator[pb.TxnResponse | Pause]:
-        """As `txn`, for one that only reads."""
-        response = None
-        while response is None:
-            while self.revisions.is_writing:
-                yield Pause.BUSY
-            try:
-                response = self.txn(request)
-            except Busy:
-                yield Pause.BUSY
-        yield response
+    def newest_at_once(self, key: bytes, max_bytes: int) -> bytes | None:
+        """Return the KeyValue of a key, empty if there is none.
 
-    def put(self, request: pb.PutRequest) -> pb.PutResponse:
+        None if it is larger than `max_bytes`, or cannot be read right now.
+        """
+        revisions = self.revisions
+        if revisions.is_writing:
+            return None
+        if (item := revisions.living(key)) is None:
+            return b""
+        try:
+            return revisions.newest(item) if size_of(item.last) <= max_bytes else None
+        except Busy:
+            return None
+
+    def put(self, request: pb.PutRequest) -> pb.PutResponse | PendingResponse:
         """Raises StatusError for an unknown lease, or a missing key of which a part shall stay."""
         if request.lease:
             self.leases.find(request.lease)
         keeps = request.ignore_value or request.ignore_lease
         if keeps and self.revisions.living(request.key) is None:
             raise KEY_NOT_FOUND.error()
-        response = self._put(request)
+        pending = self._pending()
+        response = self._put(request, pending)
         self.changes = self.revisions.commit()
-        return response
+        return pending.around(response)
 
-    def delete_range(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse | None:
+    def delete_range(
+        self, request: pb.DeleteRangeRequest
+    ) -> pb.DeleteRangeResponse | PendingResponse | None:
         """None: a slice is done, and the same has to be called again before anything else."""
         revisions = self.revisions
-        items = revisions.some_living(request.key, request.range_end, DELETED_AT_ONCE)
+        found = revisions.some_living(request.key, request.range_end, DELETED_AT_ONCE)
+        items = found[: fitting([len(item.key) for item in found], DELETED_BYTES)]
         if request.prev_kv:
-            self._deleted += map(revisions.newest, items)
+            self._deleted.extend([item.last for item in items])
         self._delete(items)
-        if len(items) == DELETED_AT_ONCE:
+        if len(items) < len(found) or len(found) == DELETED_AT_ONCE:
             return None
-        before, self._deleted = self._deleted, []
-        response = pb.DeleteRangeResponse(
-            header=self._header(), deleted=revisions.changed, prev_kvs=before
-        )
-        self.changes = self.revisions.commit()
-        return response
+        before, self._deleted = self._deleted, DeferredValues()
+        response = pb.DeleteRangeResponse(header=self._header(), deleted=revisions.changed)
+        pending = self._pending()
+        pending.defer(response, "prev_kvs", before)
+        self.changes = revisions.commit()
+        return pending.around(response)
 
-    def txn(self, request: pb.TxnRequest) -> pb.TxnResponse:
+    def txn(self, request: pb.TxnRequest) -> pb.TxnResponse | PendingResponse:
         """Raises StatusError if an operation of the chosen branches cannot be."""
         check_ranges(self.revisions, request, MAX_KEYS)
         chosen = choose(self.revisions, request)
         check_chosen(self.revisions, self.leases, chosen)
-        response = self._run(chosen)
+        pending = self._pending()
+        response = self._run(chosen, pending)
         self.done.txns += len(response.responses) > 1  # as etcd counts them
         response.header = self._header()
         self.changes = self.revisions.commit()
-        return response
+        return pending.around(response)
+
+    def check_txn(self, request: pb.TxnRequest) -> None:
+        """Raises StatusError if applying the transaction would read too many bytes of values."""
+        if any(value_ranges(request)):
+            check_ranges(self.revisions, request, MAX_KEYS)  # bounds the work of the next line
+            check_values(self.revisions, request)
+
+    def read_only_txn(self, request: pb.TxnRequest) -> pb.TxnResponse | PendingResponse:
+        """Carry out a transaction without writes outside the log. Raises StatusError, and Busy."""
+        if self.revisions.is_writing:
+            raise Busy
+        self.check_txn(request)
+        return self.txn(request)
 
     def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse:
         """Raises StatusError for a revision that is compacted already, or not reached yet."""
@@ -221,7 +247,14 @@ class MvccStore:
         Raises StatusError for an unknown lease.
         """
         lease = self.leases.find(request.ID)
-        keys = nsmallest(DELETED_AT_ONCE, lease.keys)
+        if not self._revoking:
+            self._revoking = list(lease.keys)
+            heapify(self._revoking)
+        keys: list[bytes] = []
+        size = 0
+        while self._revoking and len(keys) < DELETED_AT_ONCE and size < DELETED_BYTES:
+            keys.append(heappop(self._revoking))
+            size += len(keys[-1])
         self.done.deletes += len(keys)
         self._delete([item for key in keys if (item := self.revisions.living(key))])
         if lease.keys:
@@ -238,32 +271,40 @@ class MvccStore:
     def _header(self) -> pb.ResponseHeader:
         return pb.ResponseHeader(revision=self.revisions.current)
 
-    def _put(self, request: pb.PutRequest) -> pb.PutResponse:
+    def _pending(self) -> PendingResponse:
+        return PendingResponse(self.revisions, self.revisions.revision)
+
+    def _put(self, request: pb.PutRequest, pending: PendingResponse) -> pb.PutResponse:
         self.done.puts += 1
         revisions = self.revisions
         item = revisions.living(request.key)
         value, lease = request.value, request.lease
-        before = None
-        if item is not None and (request.prev_kv or request.ignore_value):
-            before = revisions.newest(item)
+        response = pb.PutResponse()
+        if item is not None and request.prev_kv:
+            pending.defer(response, "prev_kv", DeferredValues((item.last,)))
         # A key to be kept is missing here only if the same transaction has just deleted it.
-        if request.ignore_value and before is not None:
-            value = fields_of(before).value
+        if item is not None and request.ignore_value:
+            value = fields_of(revisions.newest(item)).value
         old_lease = 0 if item is None else item.lease
         if request.ignore_lease:
             lease = old_lease
         if old_lease != lease:
             self.leases.move(request.key, old_lease, lease)
         revisions.put(request.key, value, lease, item)
-        return pb.PutResponse(header=self._header(), prev_kv=before if request.prev_kv else None)
+        response.header = self._header()
+        return response
 
-    def _delete_range(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse:
+    def _delete_range(
+        self, request: pb.DeleteRangeRequest, pending: PendingResponse
+    ) -> pb.DeleteRangeResponse:
         self.done.deletes += 1
-        revisions = self.revisions
-        items = revisions.living_between(request.key, request.range_end)
-        before = [revisions.newest(item) for item in items] if request.prev_kv else []
+        items = self.revisions.living_between(request.key, request.range_end)
+        response = pb.DeleteRangeResponse(deleted=len(items))
+        if request.prev_kv:
+            pending.defer(response, "prev_kvs", DeferredValues([item.last for item in items]))
         self._delete(items)
-        return pb.DeleteRangeResponse(header=self._header(), deleted=len(items), prev_kvs=before)
+        response.header = self._header()
+        return response
 
     def _delete(self, items: Sequence[Item]) -> None:
         for item in items:
@@ -271,21 +312,24 @@ class MvccStore:
                 self.leases.move(item.key, item.lease, 0)
         self.revisions.delete(items)
 
-    def _run(self, chosen: Chosen) -> pb.TxnResponse:
+    def _run(self, chosen: Chosen, pending: PendingResponse) -> pb.TxnResponse:
         """Carry out what was chosen; each operation sees those before it."""
         responses = []
         for number, operation in enumerate(chosen.operations):
             if operation.request_put is not None:
-                response = pb.ResponseOp(response_put=self._put(operation.request_put))
+                response = pb.ResponseOp(response_put=self._put(operation.request_put, pending))
             elif operation.request_range is not None:
                 self.done.ranges += 1
-                answer = read_range(self.revisions, operation.request_range)
+                revisions = self.revisions
+                answer = pending.add_range(
+                    operation.request_range, revisions.end, revisions.current
+                )
                 response = pb.ResponseOp(response_range=answer)
             elif operation.request_delete_range is not None:
-                deleted = self._delete_range(operation.request_delete_range)
+                deleted = self._delete_range(operation.request_delete_range, pending)
                 response = pb.ResponseOp(response_delete_range=deleted)
             else:
-                inner = self._run(chosen.within[number])
+                inner = self._run(chosen.within[number], pending)
                 inner.header = pb.ResponseHeader()
                 response = pb.ResponseOp(response_txn=inner)
             responses.append(response)

@@ -3,7 +3,9 @@
 All comparisons, also those of transactions within, look at the state before the outermost one.
 
 All members do nothing else while they carry out a transaction. So its ranges have MAX_KEYS keys at
-most, all together; etcd has no such limit. What is larger can be read or deleted by itself.
+most, all together; etcd has no such limit. What is larger can be read or deleted by itself. The
+values that it compares, or copies for `ignore_value`, have MAX_VALUE_BYTES at most. No other value
+is read while it is applied.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -13,13 +15,21 @@ from typing import Any, Final
 import msgspec
 
 from vard_http.etcdpb import messages as pb
-from vard_http.mvcc.errors import COMPACTED, FUTURE_REVISION, KEY_NOT_FOUND, TOO_MANY_KEYS
+from vard_http.mvcc.errors import (
+    COMPACTED,
+    FUTURE_REVISION,
+    KEY_NOT_FOUND,
+    TOO_MANY_KEYS,
+    TOO_MANY_VALUES,
+)
 from vard_http.mvcc.keys import Item
 from vard_http.mvcc.keyvalue import fields_of
 from vard_http.mvcc.leases import Leases
 from vard_http.mvcc.revisions import Revisions, modified
+from vard_http.mvcc.stamps import size_of
 
 MAX_KEYS: Final = 100_000
+MAX_VALUE_BYTES: Final = 64 << 20
 
 _MISSING: Final = Item(b"")
 
@@ -64,6 +74,30 @@ def check_ranges(revisions: Revisions, request: pb.TxnRequest, left: int) -> int
             if left < 0:
                 raise TOO_MANY_KEYS.error()
     return left
+
+
+def value_ranges(request: pb.TxnRequest) -> Iterator[tuple[bytes, bytes]]:
+    """Yield key and range end of all whose values may be read while a transaction is applied."""
+    waiting = [request]
+    while waiting:
+        txn = waiting.pop()
+        for compare in txn.compare:
+            if compare.target == pb.CompareTarget.VALUE:
+                yield compare.key, compare.range_end
+        for operation in (*txn.success, *txn.failure):
+            if operation.request_txn is not None:
+                waiting.append(operation.request_txn)
+            elif operation.request_put is not None and operation.request_put.ignore_value:
+                yield operation.request_put.key, b""
+
+
+def check_values(revisions: Revisions, request: pb.TxnRequest) -> None:
+    """Raises StatusError if those values are too many bytes; the index tells, alike everywhere."""
+    left = MAX_VALUE_BYTES
+    for key, range_end in value_ranges(request):
+        left -= sum(size_of(item.last) for item in revisions.living_between(key, range_end))
+        if left < 0:
+            raise TOO_MANY_VALUES.error()
 
 
 def choose(revisions: Revisions, request: pb.TxnRequest) -> Chosen:

@@ -10,25 +10,32 @@ A watcher is in one of these states:
 
 It starts behind if it asks for the past, and falls behind when its client takes no more: then only
 its next revision is kept. So a slow client costs nobody memory, and no event is left out. Where
-more than AT_ONCE watch what is written, the others fall behind, too, and get it in slices.
+more than AT_ONCE watch what is written, the others fall behind, too, and get it in slices. So do
+all watchers at a revision of more than MAX_ROWS or MAX_BYTES, whose events are read as they leave.
 
 All watches together may take MAX_HELD bytes; more are refused.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, Protocol
 
 from vard_http.etcdpb import messages as pb
 from vard_http.etcdpb.messages import ResponseHeader, WatchResponse
-from vard_http.etcdpb.protobuf import encode, varint
+from vard_http.etcdpb.protobuf import encode
+from vard_http.mvcc.events import DeferredEvents, encode_event, event_size, read_slice
 from vard_http.mvcc.interests import Interests, has_place
 from vard_http.mvcc.keys import bounds
+from vard_http.mvcc.pending import PendingResponse
 from vard_http.mvcc.revisions import Revisions
 from vard_http.mvcc.rows import Row
+from vard_http.mvcc.stamps import ABSENT, size_of
 
 MAX_ROWS: Final = 1000
-MAX_BYTES: Final = 16 << 20
-"""What is read at once for those who are behind; a revision is not divided."""
+MAX_BYTES: Final = 4 << 20
+"""Events of so many rows, or bytes, are held in memory at once."""
+
+_EVENT_BYTES: Final = 128
+"""Passing an event to one more watcher costs about as much time as so many bytes of it."""
 
 
 COMPACTED: Final = -(1 << 64)
@@ -57,6 +64,12 @@ class Client(Protocol):
     def busy(self) -> bool:
         """Whether it should be sent no more events for now."""
 
+    def takes(self, size: int) -> bool:
+        """Tell whether it may be sent `size` bytes of events now. If not, it is `busy`."""
+
+    def send_pending(self, response: PendingResponse) -> None:
+        """Send a WatchResponse whose events are read as they leave."""
+
     def send(self, response: WatchResponse, numbers: Sequence[bytes] = (b"",)) -> None:
         """Send a response, once for each of `numbers`: watches, as `RangeWatcher.encoded_number`.
 
@@ -67,13 +80,21 @@ class Client(Protocol):
 class RangeWatcher:
     """One watch of a stream."""
 
-    def __init__(self, number: int, request: pb.WatchCreateRequest, stream: "WatchStream") -> None:
+    def __init__(
+        self,
+        number: int,
+        request: pb.WatchCreateRequest,
+        stream: "WatchStream",
+        start_revision: int,
+    ) -> None:
         self.number = number
         self.encoded_number = encode(WatchResponse(watch_id=number))
         self.stream = stream
         self.key = request.key
         self.range_end = request.range_end
         self.next_revision = request.start_revision
+        self.start_revision = start_revision
+        """As the client asked for it. Progress must not take the client back before it."""
         self.prev_kv = request.prev_kv
         self.fragment = request.fragment
         self.progress_notify = request.progress_notify
@@ -94,6 +115,49 @@ class RangeWatcher:
             return False
         return not (self._no_delete if row.deleted else self._no_put)
 
+    def matches(self, row: Row) -> bool:
+        """See events.Interest."""
+        (first, end), key = bounds(self.key, self.range_end), row.key
+        filtered = self._no_delete if row.deleted else self._no_put
+        return not filtered and first <= key and (end is None or key < end)
+
+
+class _LargeRevision:
+    """Measures, a slice at a time, what some watchers get of one large revision."""
+
+    def __init__(self, revisions: Revisions, watchers: Interests[RangeWatcher], first: Row) -> None:
+        self.watchers = watchers
+        self.revision = first.revision
+        self.reader = revisions.readers.open(first.revision - 1)
+        self.responses: dict[RangeWatcher, list[DeferredEvents]] = {}
+        """What each watcher gets: one response, or its fragments."""
+        self._revisions = revisions
+        self._number = first.number
+        self._has_previous = first.revision > revisions.compacted
+
+    def measure(self) -> bool:
+        """Go through the next rows; whether there were any. Raises Busy."""
+        rows = read_slice(self._revisions, self._number, self.revision)
+        events = 0
+        for row in rows:
+            for watcher in self.watchers.of(row.key):
+                if watcher.wants(row):
+                    self._add(watcher, row)
+                    events += 1
+            self._number = row.number + 1
+            if events >= AT_ONCE:
+                break
+        return bool(rows)
+
+    def _add(self, watcher: RangeWatcher, row: Row) -> None:
+        with_previous = watcher.prev_kv and self._has_previous
+        size = event_size(row, self._revisions.previous(row) if with_previous else ABSENT)
+        responses = self.responses.setdefault(watcher, [])
+        limit = watcher.stream.max_response
+        if not responses or (watcher.fragment and responses[-1].size + size > limit):
+            responses.append(DeferredEvents(watcher, row, with_previous=with_previous))
+        responses[-1].add(size)
+
 
 class Hub:
     """All watchers of one member."""
@@ -102,6 +166,7 @@ class Hub:
         self.revisions = revisions
         self._in_step: Interests[RangeWatcher] = Interests()
         self._behind: dict[RangeWatcher, None] = {}
+        self._large: _LargeRevision | None = None
         self.held = 0
         """Bytes of all watches that are not cancelled."""
         self.events = 0
@@ -149,24 +214,33 @@ class Hub:
 
         Whether `catch_up` has to tell some who take it.
         """
-        told = self._events(self._in_step, changes)
         revision, count = changes[0].revision, 0
+        if len(changes) > 1 and len(self._within_limits(changes)) < len(changes):
+            for watcher in list(self._in_step):
+                self._postpone(watcher, revision)
+            return True
+        told, _ = self._events(self._in_step, changes)
         for watchers, events in _alike(told):
             count += 1 + len(watchers) // ALIKE
             stream = watchers[0].stream
-            if count <= AT_ONCE and not stream.client.busy:
+            if count <= AT_ONCE and stream.client.takes(sum(map(len, events))):
                 stream.deliver(watchers, revision, events)
                 continue
             for watcher in watchers:
-                self.remove(watcher)
-                watcher.next_revision = revision
-                self._fall_behind(watcher)
+                self._postpone(watcher, revision)
         return count > AT_ONCE
+
+    def _postpone(self, watcher: RangeWatcher, revision: int) -> None:
+        """Leave `revision` and all that follows to `catch_up`, for a watcher that is in step."""
+        if watcher.next_revision <= revision:
+            self.remove(watcher)
+            watcher.next_revision = revision
+            self._fall_behind(watcher)
 
     def move(self, revisions: Revisions) -> None:
         """Go on with another store, which is further than this one."""
         next_revision = self.revisions.revision + 1
-        self.revisions = revisions
+        self.revisions, self._large = revisions, None
         for watcher in list(self._in_step):
             self.remove(watcher)
             watcher.next_revision = max(watcher.next_revision, next_revision)
@@ -174,6 +248,9 @@ class Hub:
 
     def catch_up(self) -> bool:
         """Read on for those who are behind and take more; whether there is more to read."""
+        if self._large is not None:
+            self._go_on_with(self._large)
+            return True
         ready: Interests[RangeWatcher] = Interests()
         start = self.revisions.revision + 1
         for watcher in list(self._behind):
@@ -187,36 +264,75 @@ class Hub:
                     break
         if not ready:
             return False
-        rows = self._read(start)
-        end = rows[-1].revision if rows else self.revisions.revision
-        for watchers, events in _alike(self._events(ready, rows)):
-            watchers[0].stream.deliver(watchers, self.revisions.revision, events)
-        for watcher in ready:
-            if watcher.next_revision <= end:
+        rows = self._within_limits(self.revisions.since(start))
+        if not rows and (first := next(self.revisions.since(start), None)) is not None:
+            self._large = _LargeRevision(self.revisions, ready, first)
+            return True
+        told, end = self._events(ready, rows)
+        refused = self._deliver(told)
+        self._advance((watcher for watcher in ready if watcher not in refused), end)
+        return any(not watcher.stream.client.busy for watcher in self._behind)
+
+    def _deliver(self, told: dict[RangeWatcher, list[bytes]]) -> set[RangeWatcher]:
+        """Send events to watchers that are behind; return those whose clients take none now."""
+        refused: set[RangeWatcher] = set()
+        sent: dict[WatchStream, int] = {}
+        for watchers, events in _alike(told):
+            stream, size = watchers[0].stream, sum(map(len, events))
+            # A stream is asked once, or most events would be prepared again and again in vain.
+            if sent[stream] < MAX_BYTES if stream in sent else stream.client.takes(size):
+                sent[stream] = sent.get(stream, 0) + size * len(watchers)
+                stream.deliver(watchers, self.revisions.revision, events)
+            else:
+                refused.update(watchers)
+        return refused
+
+    def _advance(self, watchers: Iterable[RangeWatcher], end: int) -> None:
+        """Note that watchers that are behind have had all up to revision `end`."""
+        for watcher in watchers:
+            if watcher.next_revision <= end and self.is_behind(watcher):
                 self._leave_behind(watcher)
                 watcher.next_revision = end + 1
                 self.add(watcher)
                 watcher.stream.tell_progress()
-        return any(not watcher.stream.client.busy for watcher in self._behind)
 
-    def _read(self, start: int) -> Sequence[Row]:
-        """Some rows from revision `start` on; the last revision is whole."""
-        rows: list[Row] = []
+    def _go_on_with(self, large: _LargeRevision) -> None:
+        """Measure a slice of a large revision; after the last, have its events sent."""
+        if large.reader.is_open:
+            if large.measure():
+                return
+            for watcher, responses in large.responses.items():
+                if self.is_behind(watcher):  # else it was cancelled meanwhile
+                    watcher.stream.deliver_large(watcher, large.revision, responses)
+            self._advance(large.watchers, large.revision)
+        large.reader.close()
+        self._large = None
+
+    def _within_limits(self, rows: Iterable[Row]) -> list[Row]:
+        """Take the first whole revisions of `rows` whose events may be held in memory."""
+        taken: list[Row] = []
         size = 0
-        for row in self.revisions.since(start):
-            full = len(rows) >= MAX_ROWS or size >= MAX_BYTES
-            if full and row.revision != rows[-1].revision:
-                break
-            rows.append(row)
-            size += len(row.kv)
-        return rows
+        for row in rows:
+            size += len(row.kv) + size_of(self.revisions.previous(row))
+            if len(taken) >= MAX_ROWS or size > MAX_BYTES:
+                return [one for one in taken if one.revision < row.revision]
+            taken.append(row)
+        return taken
 
     def _events(
         self, watchers: Interests[RangeWatcher], rows: Sequence[Row]
-    ) -> dict[RangeWatcher, list[bytes]]:
-        """What each watcher gets of `rows`, each event encoded once."""
+    ) -> tuple[dict[RangeWatcher, list[bytes]], int]:
+        """Return what each watcher gets of `rows`, and up to which revision.
+
+        Each event is encoded once. Later revisions are left out once the events of all
+        watchers together have MAX_BYTES.
+        """
         found: dict[RangeWatcher, list[bytes]] = {}
+        size, revision = 0, rows[0].revision if rows else self.revisions.revision
         for row in rows:
+            if size >= MAX_BYTES and row.revision > revision:
+                break
+            revision = row.revision
             plain = with_before = b""
             for watcher in watchers.of(row.key):
                 if not watcher.wants(row):
@@ -228,7 +344,8 @@ class Hub:
                 else:
                     event = plain = plain or encode_event(row, None)
                 found.setdefault(watcher, []).append(event)
-        return found
+                size += len(event) + _EVENT_BYTES
+        return found, revision
 
 
 def _alike(
@@ -247,13 +364,6 @@ def _alike(
             yield watchers[first : first + most], events
 
 
-def encode_event(row: Row, before: bytes | None) -> bytes:
-    """An Event as it travels; a deletion tells its key and revision (contract 4.2)."""
-    kv = row.kv + b"\x18" + varint(row.revision) if row.deleted else row.kv
-    event = b"%b\x12%b%b" % (b"\x08\x01" if row.deleted else b"", varint(len(kv)), kv)
-    return event if before is None else b"%b\x1a%b%b" % (event, varint(len(before)), before)
-
-
 class WatchStream:
     """The watches of one client's stream: answers its requests, and numbers its watchers."""
 
@@ -261,7 +371,7 @@ class WatchStream:
         """A response of more than `max_response` bytes is divided, if the watch allows it."""
         self.client = client
         self._hub = hub
-        self._max_response = max_response
+        self.max_response = max_response
         self._watchers: dict[int, RangeWatcher] = {}
         self._next_number = 0
         self._progress_wanted = False
@@ -311,7 +421,7 @@ class WatchStream:
         start, revisions = request.start_revision, self._hub.revisions
         if not start or revisions.compacted <= start < 0:
             request.start_revision = revisions.revision + 1
-        watcher = RangeWatcher(number, request, self)
+        watcher = RangeWatcher(number, request, self, start)
         if self._hub.held + watcher.held > MAX_HELD:
             self.refuse("etcdserver: too many watches")
             return
@@ -339,10 +449,27 @@ class WatchStream:
         header = ResponseHeader(revision=revision)
         numbers = [watcher.encoded_number for watcher in watchers]
         if watchers[0].fragment:
-            *parts, events = _parts(events, self._max_response)
+            *parts, events = _parts(events, self.max_response)
             for part in parts:
                 self.client.send(WatchResponse(header=header, fragment=True, events=part), numbers)
         self.client.send(WatchResponse(header=header, events=events), numbers)
+
+    def deliver_large(
+        self, watcher: RangeWatcher, revision: int, responses: list[DeferredEvents]
+    ) -> None:
+        """Send the events of one large revision: all responses but the last are fragments."""
+        watcher.quiet = False
+        for events in responses:
+            self._hub.events += events.count
+            pending = PendingResponse(self._hub.revisions, revision - 1)
+            response = WatchResponse(
+                header=ResponseHeader(revision=self._hub.revisions.revision),
+                watch_id=watcher.number,
+                fragment=events is not responses[-1],
+            )
+            pending.defer(response, "events", events)
+            pending.around(response)
+            self.client.send_pending(pending)
 
     def compacted(self, watcher: RangeWatcher, revision: int) -> None:
         """End a watch whose events are gone; its number stays taken until it is cancelled."""
@@ -356,16 +483,23 @@ class WatchStream:
         self.tell_progress()
 
     def tell_progress(self) -> None:
-        """Answer a request for progress once all watchers are in step."""
+        """Answer a request for progress once all watchers are in step.
+
+        A client resumes its watches at the revision after the one it is told. So there is no
+        response while that would be before the start of one of them.
+        """
         if self._progress_wanted and not self.behind:
             self._progress_wanted = False
-            self._send(WatchResponse(watch_id=-1))
+            resumed_at = self._hub.revisions.revision + 1
+            if all(watcher.start_revision <= resumed_at for watcher in self._watchers.values()):
+                self._send(WatchResponse(watch_id=-1))
 
     def notify(self) -> None:
         """Once an interval: tell watchers without events how far they are, if they want it."""
         for watcher in self._watchers.values():
             in_step = watcher.next_revision != COMPACTED and not self._hub.is_behind(watcher)
-            if watcher.progress_notify and watcher.quiet and in_step:
+            started = watcher.start_revision <= self._hub.revisions.revision
+            if watcher.progress_notify and watcher.quiet and in_step and started:
                 self._send(WatchResponse(watch_id=watcher.number))
             watcher.quiet = True
 

@@ -34,7 +34,8 @@ from vard_http.v3.metrics import of_calls, of_store
 from vard_http.v3.relay import PeerClient, Relay, decode_questions, encode_answers
 from vard_http.v3.services import MORE_THAN_REQUEST, ServiceLimits, Services
 from vard_http.v3.tokens import Signed, Tokens
-from vard_http.wire.crowd import Crowd, Memory, Successor
+from vard_http.wire.crowd import Crowd, Successor
+from vard_http.wire.memory import Memory
 
 SECOND: Final = 1e9
 """Nanoseconds, in which settings have durations."""
@@ -98,7 +99,9 @@ class V3Api:
                 **Locks(services, leases.grant).methods(),
                 **Auth(services, door, passwords).methods(),
                 **ClusterService(node, door, member.members, member.header).methods(),
-                **Maintenance(node, door, member.part, member.header).methods(),
+                **Maintenance(
+                    node, door, member.part, member.header, member.when_compacted
+                ).methods(),
             },
             lambda: self._member.has_leader,
             config.election_timeout / 1000,
@@ -116,6 +119,7 @@ class V3Api:
             member.usual,
         )
         self._server.quick = member.usual.methods() if limits.txn_ops > 0 else {}
+        self._memory = memory
         self._gateway = config.enable_grpc_gateway
         targets = [prefix + path for prefix in PREFIXES for path in (b"/kv/put", b"/kv/range")]
         self.quick = dict.fromkeys(targets if self._gateway else (), member.usual.json)
@@ -179,7 +183,9 @@ class V3Api:
         if request.peer_names and self._member.store.access.enabled:
             return plain_error(400, _NO_NAMES)
         peer = request.address or "unix"
-        return await gateway.carry_out(method, request.headers, request.body, peer)
+        return await gateway.carry_out(
+            method, request.headers, request.body, peer, memory=self._memory
+        )
 
 
 def _retention(config: Config) -> Retention | None:

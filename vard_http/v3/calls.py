@@ -12,12 +12,21 @@ import structlog
 
 from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc.errors import INTERNAL, StatusError
+from vard_http.v3.streaming import LargeResponse
 
 log = structlog.get_logger("v3")
 
 
 ALONE: Final = (b"",)
 """The ending of a response that is sent once, as it is."""
+
+
+def status_of(error: Exception) -> StatusError:
+    """Return what a client is told of an error; one that is no refusal is logged."""
+    if isinstance(error, StatusError):
+        return error
+    log.error("a call failed", exc_info=error)
+    return StatusError(INTERNAL, "internal error")
 
 
 class Call(Protocol):
@@ -53,6 +62,12 @@ class Call(Protocol):
 
     def answer(self, response: Message) -> None:
         """Send the only response."""
+
+    def takes(self, size: int) -> bool:
+        """Tell whether `size` bytes may be sent now. If not, the call is `busy`."""
+
+    def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
+        """Send a response as it is read, and close it. The `last` one ends the call."""
 
     def end(self, error: StatusError | None = None) -> None:
         """End the call, with an error or well."""
@@ -125,6 +140,15 @@ class Single:
 
     answer = send
 
+    def takes(self, size: int) -> bool:
+        return not self.busy
+
+    def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
+        if self.answered.done():
+            response.close()
+        else:
+            self.answered.set_result(response)
+
     def end(self, error: StatusError | None = None) -> None:
         if error is not None and not self.answered.done():
             self.answered.set_exception(error)
@@ -134,7 +158,8 @@ async def ask(call: Call, handle: Callable[[Call, Any], None], request: Message)
     """What a Unary's `handle` answers to who makes `call`. Raises StatusError."""
     inner = Single(call.metadata, call.peer, call.names)
     handle(inner, request)
-    return await inner.answered
+    response = await inner.answered
+    return await response.whole() if isinstance(response, LargeResponse) else response
 
 
 def in_task(
@@ -145,11 +170,8 @@ def in_task(
     async def answer(call: Call, request: Any) -> None:
         try:
             call.answer(await work(call, request))
-        except StatusError as error:
-            call.end(error)
-        except Exception:
-            log.exception("a call failed")
-            call.end(StatusError(INTERNAL, "internal error"))
+        except Exception as error:
+            call.end(status_of(error))
 
     def handle(call: Call, request: Any) -> None:
         call.when_over = asyncio.get_running_loop().create_task(answer(call, request)).cancel
@@ -174,11 +196,8 @@ class OneAsked:
     async def _answer(self, request: Any) -> None:
         try:
             await self.work(self, request)
-        except StatusError as error:
-            self.call.end(error)
-        except Exception:
-            log.exception("a call failed")
-            self.call.end(StatusError(INTERNAL, "internal error"))
+        except Exception as error:
+            self.call.end(status_of(error))
         else:
             self.call.end()
 

@@ -5,18 +5,20 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
 from vard_http.etcdpb.jsonpb import behind_space, from_json, read_value, to_json
-from vard_http.etcdpb.messages import RangeResponse, WatchResponse
 from vard_http.etcdpb.protobuf import Message, decode, encode
 from vard_http.gojson import GoJsonError
 from vard_http.mvcc import errors
 from vard_http.mvcc.errors import StatusError
 from vard_http.store import json_string
 from vard_http.v3.calls import ALONE, Method, Single, Streaming, read_timeout
+from vard_http.v3.streaming import LargeResponse
 from vard_http.wire.answers import Answer, header_block
+from vard_http.wire.memory import Memory
 
 PATHS: Final[Mapping[str, str]] = dict(
     line.split() for line in Path(__file__).with_name("paths.txt").read_text("utf-8").splitlines()
@@ -32,14 +34,14 @@ _HTTP_STATUS: Final = {
 MAX_PARTS: Final = 50_000
 """Commas of a request: what is behind each costs more than its bytes."""
 
-_UNREAD: Final = 1 << 20
+_UNREAD: Final = 256 << 10
 """So many bytes of a stream's answers may wait before it is told to wait."""
 
 _BURST: Final = 64
 """Requests of a stream that are carried out before others get their turn."""
 
-_MANY_KEYS: Final = 2000
-"""An answer with more is made into JSON beside the event loop."""
+_LARGE: Final = 64 << 10
+"""Bytes of a response for which there has to be room among what waits for all clients."""
 
 _JSON: Final = (b"Content-Type", b"application/json")
 ANSWERED: Final = header_block((_JSON, (b"Grpc-Metadata-Content-Type", b"application/grpc")))
@@ -54,10 +56,13 @@ async def carry_out(
     body: bytes,
     peer: str,
     names: tuple[bytes, ...] = (),
+    *,
+    memory: Memory | None = None,
 ) -> Answer:
     """The answer to a request that names `method`; the names of `headers` are in lower case.
 
-    `names` prove who asks, as those of a certificate would.
+    `names` prove who asks, as those of a certificate would. `memory` is that of all clients. A
+    caller without it is in this process, and gets a large response in one piece.
     """
     if body.count(b",") > MAX_PARTS:
         return refused(StatusError(errors.RESOURCE_EXHAUSTED, "too many values in a request"))
@@ -65,7 +70,8 @@ async def carry_out(
     try:
         seconds = _timeout(headers)
         if isinstance(method, Streaming):
-            return await _JsonCall(method, metadata_of(headers), peer, names).begin(text)
+            stream = _JsonCall(method, metadata_of(headers), peer, names, memory or Memory())
+            return await stream.begin(text)
         call = Single(metadata_of(headers), peer, names)
         request = from_json(method.request, read_value(text)[0])
     except GoJsonError as error:
@@ -78,6 +84,10 @@ async def carry_out(
         else:
             async with asyncio.timeout(seconds):
                 message = await call.answered
+        if isinstance(message, LargeResponse):
+            if memory is not None:
+                return Answer(200, ANSWERED, lines=_stream_json(message, memory))
+            return Answer(200, ANSWERED, await asyncio.to_thread(to_json, await message.whole()))
     except TimeoutError:
         return refused(StatusError(errors.DEADLINE_EXCEEDED, "context deadline exceeded"))
     except StatusError as error:
@@ -85,9 +95,23 @@ async def carry_out(
     finally:
         if call.when_over is not None:
             call.when_over()
-    if isinstance(message, RangeResponse) and len(message.kvs) > _MANY_KEYS:
-        return Answer(200, ANSWERED, await asyncio.to_thread(to_json, message))
     return Answer(200, ANSWERED, to_json(message))
+
+
+async def _stream_json(
+    response: LargeResponse, memory: Memory, prefix: bytes = b"", suffix: bytes = b""
+) -> AsyncIterator[bytes]:
+    """Yield a large response in parts, each read once there is room for it. Raises StatusError."""
+    try:
+        parts = response.json(prefix, suffix)
+        while True:
+            await memory.uncongested()
+            if (part := await response.slices.next_part(parts)) is None:
+                return
+            for start in range(0, len(part), _UNREAD):
+                yield part[start : start + _UNREAD]
+    finally:
+        response.close()
 
 
 def metadata_of(headers: Mapping[bytes, bytes]) -> Mapping[bytes, bytes]:
@@ -124,31 +148,50 @@ class _JsonCall:
     metadata: Mapping[bytes, bytes]
     peer: str
     names: tuple[bytes, ...]
+    memory: Memory
 
     def __post_init__(self) -> None:
         self.when_over: Callable[[], object] | None = None
-        self._lines: deque[bytes | tuple[Message, bytes]] = deque()
+        self._lines: deque[bytes | LargeResponse] = deque()
         self._unread = 0
         self.over = False
         self._error: StatusError | None = None
         self._changed = asyncio.Event()
+        self._requests: Iterator[Message] | None = None
+        """Those that the receiver has not had yet; None once it has had their end."""
+        self._paused = False
+        self._waits_for_memory = False
         self._receiver = self.method.open(self)
 
     @property
     def busy(self) -> bool:
-        return self._unread >= _UNREAD
+        return self._unread >= _UNREAD or self._waits_for_memory
+
+    def takes(self, size: int) -> bool:
+        if not self.busy and size > _LARGE and self.memory.congested:
+            self._waits_for_memory = True
+            self.memory.when_uncongested(self._memory_freed)
+        return not self.busy
+
+    def _memory_freed(self) -> None:
+        self._waits_for_memory = False
+        self._changed.set()
 
     def pause_requests(self, paused: bool) -> None:
-        """All requests came in one body, whose size is limited."""
+        if self._paused and not paused:
+            self._changed.set()
+        self._paused = paused
 
     def send(self, response: Message, endings: Sequence[bytes] = ALONE) -> None:
         for ending in endings:
-            if isinstance(response, WatchResponse) and len(response.events) > _MANY_KEYS:
-                self._lines.append((response, ending))
-                self._unread += _UNREAD
-            else:
-                self._lines.append(line := _line(response, ending))
-                self._unread += len(line)
+            self._lines.append(line := _line(response, ending))
+            self._unread += len(line)
+        self._changed.set()
+
+    def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
+        self._lines.append(response)
+        self._unread += _UNREAD
+        self.over = self.over or last
         self._changed.set()
 
     def answer(self, response: Message) -> None:
@@ -161,40 +204,63 @@ class _JsonCall:
         self._changed.set()
 
     async def begin(self, text: str) -> Answer:
-        """Hand in all requests, and wait for the first answer. Raises GoJsonError."""
+        """Pass on requests until there is a first response. Raises GoJsonError."""
+        self._requests = _requests(self._receiver.request, text)
         try:
-            for number, request in enumerate(_requests(self._receiver.request, text), 1):
-                if not number % _BURST:
-                    await asyncio.sleep(0)
-                self._receiver.receive(request)
-            self._receiver.half_close()
-            await self._changed.wait()
+            while not (self._lines or self.over):
+                await self._advance()
         except BaseException:
-            self._receiver.close()
+            self._close()
             raise
         if self._lines:
             return Answer(200, ANSWERED, lines=self._read())
-        self._receiver.close()
+        self._close()
         if self._error is None:
             return Answer(200, (_JSON,))
         return Answer(_HTTP_STATUS[self._error.code], (_JSON,), _last_line(self._error))
 
+    async def _advance(self) -> None:
+        """Pass on some more requests, or wait for the receiver.
+
+        It is called only when the client has been sent all responses so far: that is the
+        backpressure on requests.
+        """
+        self._changed.clear()
+        if self._requests is None or self._paused:
+            self._receiver.resume()
+            await self._changed.wait()
+            return
+        requests = list(islice(self._requests, _BURST))
+        for request in requests:
+            self._receiver.receive(request)
+        if len(requests) == _BURST:
+            await asyncio.sleep(0)
+        else:
+            self._requests = None
+            self._receiver.half_close()
+
     async def _read(self) -> AsyncIterator[bytes]:
         try:
-            while True:
-                while self._lines:
-                    line = self._lines.popleft()
-                    yield line if isinstance(line, bytes) else await asyncio.to_thread(_line, *line)
-                    self._unread -= len(line) if isinstance(line, bytes) else _UNREAD
-                if self.over:
-                    break
-                self._receiver.resume()
-                self._changed.clear()
-                await self._changed.wait()
+            while self._lines or not self.over:
+                if not self._lines:
+                    await self._advance()
+                elif isinstance(line := self._lines.popleft(), bytes):
+                    yield line
+                    self._unread -= len(line)
+                else:
+                    async for part in _stream_json(line, self.memory, b'{"result":', b"}\n"):
+                        yield part
+                    self._unread -= _UNREAD
             if self._error is not None:
                 yield _last_line(self._error)
         finally:
-            self._receiver.close()
+            self._close()
+
+    def _close(self) -> None:
+        self._receiver.close()
+        for line in self._lines:
+            if isinstance(line, LargeResponse):
+                line.close()
 
 
 def _line(response: Message, ending: bytes) -> bytes:

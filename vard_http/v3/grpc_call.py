@@ -6,26 +6,31 @@ from typing import TYPE_CHECKING, Final, cast
 from urllib.parse import quote
 
 import msgspec
-import structlog
 
 from vard_http.etcdpb.protobuf import DecodeError, Message, decode, encode
-from vard_http.mvcc.errors import CANCELED, INTERNAL, RESOURCE_EXHAUSTED, StatusError
-from vard_http.v3.calls import ALONE, Method, Receiver, Streaming, Unary
+from vard_http.mvcc.errors import (
+    CANCELED,
+    INTERNAL,
+    RESOURCE_EXHAUSTED,
+    TOO_MANY_REQUESTS,
+    StatusError,
+)
+from vard_http.v3.calls import ALONE, Method, Receiver, Streaming, Unary, status_of
+from vard_http.v3.grpc_queue import PREFIX, ResponseQueue
 from vard_http.v3.metrics import Calls
+from vard_http.v3.streaming import LargeResponse
 from vard_http.wire.hpack import Field
 from vard_http.wire.output import Stream
 
 if TYPE_CHECKING:
     from vard_http.v3.grpc_connection import Grpc
 
-log = structlog.get_logger("grpc")
-
 BURST: Final = 32
 """Messages of one stream that are seen to before the time is looked at."""
 
 LARGE: Final = 64 << 10
 """Bytes of a message for which there has to be room among what waits for all clients."""
-PREFIX: Final = 5
+
 _PRINTABLE: Final = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 
 HEADERS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
@@ -68,6 +73,10 @@ class GrpcCall(msgspec.Struct, eq=False):
     """Whether the receiver takes no requests for now; they stay in `_buffer`."""
     _end_pending: bool = False
     """Whether the client has half-closed behind the requests in `_buffer`."""
+    _unfinished: int = 0
+    """Of the bytes that are kept, those of a request whose end the client has still to send."""
+    _queue: ResponseQueue | None = None
+    _waits_for_memory: bool = False
 
     @property
     def metadata(self) -> Mapping[bytes, bytes]:
@@ -83,7 +92,34 @@ class GrpcCall(msgspec.Struct, eq=False):
 
     @property
     def busy(self) -> bool:
-        return self._connection.paused or self._stream.unsent > 0
+        return bool(self._queue) or self._is_blocked()
+
+    def _is_blocked(self) -> bool:
+        """Tell whether nothing more may be written; `resume` is called when that ends."""
+        return (
+            self._stream.unsent > 0
+            or self._waits_for_memory
+            or self._connection.blocks(self._stream)
+        )
+
+    def takes(self, size: int) -> bool:
+        return not self._queue and self.has_room(size)
+
+    def has_room(self, size: int) -> bool:
+        """See grpc_queue.Sink."""
+        if self._is_blocked():
+            return False
+        memory = self._connection.memory
+        if size > LARGE and memory.congested:
+            self._waits_for_memory = True
+            memory.when_uncongested(self._memory_freed)
+            return False
+        return True
+
+    def _memory_freed(self) -> None:
+        self._waits_for_memory = False
+        if not self.over:
+            self.resume()
 
     # What the service sends.
 
@@ -91,17 +127,36 @@ class GrpcCall(msgspec.Struct, eq=False):
         if self.over:
             return
         message = encode(response)
-        size = len(message) * len(endings) + sum(map(len, endings))
-        if size <= LARGE or self._connection.make_room(size):
-            self._meaning.counted.sent_bytes += size
-            output = self._connection.http2.output
-            if not self._stream.answered:
-                output.send_headers(self._stream, *self._meaning.headers)
-            wholes = [message + ending for ending in endings]
-            data = b"".join([len(whole).to_bytes(PREFIX, "big") + whole for whole in wholes])
-            output.send_data(self._stream, data)
-            self._connection.flush_soon()
-            self._meaning.counted.sent += len(endings)
+        wholes = [message + ending for ending in endings]
+        data = b"".join([len(whole).to_bytes(PREFIX) + whole for whole in wholes])
+        self._meaning.counted.sent_bytes += len(data) - PREFIX * len(wholes)
+        self._meaning.counted.sent += len(wholes)
+        if self._queue:
+            self._queue.add(data)
+        else:
+            self.write(data)
+
+    def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
+        if self.over:
+            response.close()
+            return
+        self._meaning.counted.sent_bytes += response.size
+        self._meaning.counted.sent += not last
+        if self._queue is None:
+            self._queue = ResponseQueue(self, response.slices)
+        self._queue.add(response, last=last)
+
+    def write(self, data: bytes) -> None:
+        """See grpc_queue.Sink."""
+        output = self._connection.http2.output
+        if not self._stream.answered:
+            output.send_headers(self._stream, *self._meaning.headers)
+        output.send_data(self._stream, data)
+        self._connection.flush_soon(len(data))
+
+    def hold(self, size: int) -> None:
+        """See grpc_queue.Sink."""
+        self._connection.kept += size
 
     def answer(self, response: Message) -> None:
         self.answer_encoded(encode(response))
@@ -112,15 +167,17 @@ class GrpcCall(msgspec.Struct, eq=False):
             return
         size = len(message)
         connection, meaning, stream = self._connection, self._meaning, self._stream
-        if size <= LARGE or connection.make_room(size):
-            meaning.counted.sent_bytes += size
-            message, output = size.to_bytes(PREFIX) + message, connection.http2.output
-            if meaning.headers != HEADERS or not output.send_usual(stream, message):
-                output.send_headers(stream, *meaning.headers)
-                output.send_data(stream, message)
-                output.send_headers(stream, *OK, last=True)
-            connection.flush_soon()
-            self.close(0)
+        if size > LARGE and not connection.memory.has_room(size):
+            self.end(TOO_MANY_REQUESTS.error())
+            return
+        meaning.counted.sent_bytes += size
+        message, output = size.to_bytes(PREFIX) + message, connection.http2.output
+        if meaning.headers != HEADERS or not output.send_usual(stream, message):
+            output.send_headers(stream, *meaning.headers)
+            output.send_data(stream, message)
+            output.send_headers(stream, *OK, last=True)
+        self.close(0)
+        connection.flush_soon(size)
 
     def end(self, error: StatusError | None = None) -> None:
         if self.over:
@@ -181,6 +238,13 @@ class GrpcCall(msgspec.Struct, eq=False):
             size = len(self._buffer) + len(self._message or b"")
             self._connection.kept += size - self._kept
             self._kept = size
+            self._note_unfinished(size)
+            if size and self._connection.is_overloaded:
+                self.end(TOO_MANY_REQUESTS.error())
+
+    def _note_unfinished(self, size: int) -> None:
+        self._connection.unfinished += size - self._unfinished
+        self._unfinished = size
 
     def _read_messages(self, buffer: bytearray) -> bool:
         """Pass on whole messages; return whether the call waits for more from the client."""
@@ -224,8 +288,13 @@ class GrpcCall(msgspec.Struct, eq=False):
         if self._stream.throttled:
             self._end_pending = True
             return
+        if self._unfinished:
+            self._note_unfinished(0)
         if self._receiver is None and self._connection.is_full:
-            self._connection.postpone(self)
+            if self._connection.is_overloaded:
+                self.end(TOO_MANY_REQUESTS.error())
+            else:
+                self._connection.postpone(self)
             return
         quick = self._meaning.quick
         if quick is not None and self._message is not None and quick(self, self._message):
@@ -243,7 +312,9 @@ class GrpcCall(msgspec.Struct, eq=False):
 
     def resume(self) -> None:
         """The client may take responses again."""
-        if self._receiver is not None and not self.busy:
+        if self._queue:
+            self._queue.resume()
+        elif self._receiver is not None and not self.busy:
             self._receiver.resume()
 
     def close(self, code: int = CANCELED) -> None:
@@ -254,6 +325,9 @@ class GrpcCall(msgspec.Struct, eq=False):
         connection = self._connection
         del connection.calls[self._stream.id]
         connection.kept -= self._kept
+        connection.unfinished -= self._unfinished
+        if self._queue is not None:
+            self._queue.close()
         connection.server.deadlines.pop(self, None)
         self._meaning.counted.handled[code] += 1
         if self._receiver is not None:
@@ -265,10 +339,7 @@ class GrpcCall(msgspec.Struct, eq=False):
         """End with what went wrong while a request was seen to."""
         if isinstance(error, DecodeError):
             error = StatusError(INTERNAL, f"grpc: error unmarshalling request: {error}")
-        elif not isinstance(error, StatusError):
-            log.error("a call failed", exc_info=error)
-            error = StatusError(INTERNAL, "internal error")
-        self.end(error)
+        self.end(status_of(error))
 
 
 def _status(error: StatusError) -> tuple[Field, Field]:

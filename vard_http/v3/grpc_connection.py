@@ -1,8 +1,8 @@
 """One client's connection of gRPC: what it sends becomes calls, and is bounded.
 
-What is read at once is answered in one write, as far as it can be. A client that does not read is
-not read from. One that gives no leave for more answers may give it, but its requests wait. What is
-kept for it counts in the crowd's memory.
+What is read at once is answered in one write, as far as it can be. While a client is behind with
+reading, or has closed its flow control windows, its requests and large responses wait; if it is far
+behind, it is not read from. What is kept for it counts in the memory of all (wire/memory.py).
 
 | a request | becomes | and is answered |
 | --- | --- | --- |
@@ -26,7 +26,8 @@ import structlog
 from vard_http.mvcc.errors import DEADLINE, StatusError
 from vard_http.v3.calls import read_timeout
 from vard_http.v3.grpc import Pings, Server
-from vard_http.v3.grpc_call import HEADERS, OK, PREFIX, GrpcCall
+from vard_http.v3.grpc_call import HEADERS, LARGE, OK, GrpcCall
+from vard_http.v3.grpc_queue import PREFIX
 from vard_http.v3.usual import KEY_AT, LINEARIZABLE
 from vard_http.wire.crowd import Crowd, Successor
 from vard_http.wire.frames import ENHANCE_YOUR_CALM, PING, PROTOCOL_ERROR
@@ -36,8 +37,11 @@ from vard_http.wire.tls import caller_names
 
 log = structlog.get_logger("grpc")
 
-MAX_UNSENT: Final = 1 << 20
-"""Bytes of answers that wait for a client before its next requests wait, too."""
+MAX_UNSENT: Final = 8 << 20
+"""Bytes of answers that wait for a client before its next requests wait, too.
+
+One stream whose client has stopped reading holds less, and so does not block the others.
+"""
 
 BURST_SECONDS: Final = 0.005
 """For so long one connection is seen to before others get their turn."""
@@ -75,7 +79,15 @@ class Grpc(Successor):
         self.names: tuple[bytes, ...] = ()
         self.kept = 0
         """Bytes of requests, whole or not, that are not answered."""
+        self.unfinished = 0
+        """Of these, the bytes of requests whose end the client has still to send."""
+        self.memory = crowd.memory
         self._crowd = crowd
+        self._unflushed = 0
+        self._moved = 0
+        """Bytes that were received or written since progress was last reported."""
+        self._blocked: dict[int, None] = {}
+        """The streams that wait until the connection is not full, in the order they came to."""
         self._noted = False
         self._events: deque[Event | _Read] = deque()
         """What the client sent and is not seen to yet; nothing is read meanwhile."""
@@ -116,7 +128,7 @@ class Grpc(Successor):
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
         self._crowd.leave(self)
-        self._crowd.memory.release(self)
+        self.memory.release(self)
         self.server.connections.discard(self)
         self._events.clear()
         for reads in list(self._unconfirmed):
@@ -136,8 +148,6 @@ class Grpc(Successor):
 
     def resume_writing(self) -> None:
         self.paused = False
-        for call in list(self.calls.values()):
-            call.resume()
         self._work()
 
     def ping(self) -> None:
@@ -148,6 +158,7 @@ class Grpc(Successor):
 
     def data_received(self, data: bytes) -> None:
         self.heard = self._loop.time()
+        self._moved += len(data)
         idle = not self.http2.output.streams
         try:
             self._events += self.http2.receive(data)
@@ -185,13 +196,15 @@ class Grpc(Successor):
                 self._confirm()
             while self._postponed and not self.is_full:
                 self._postponed.popleft().half_close()
+            if self._blocked and not self.is_full:
+                self._unblock()
         except Exception:
             log.exception("a connection failed", peer=self.peer)
             self.abort()
         self.flush()
         if not self._noted and (self.http2.output.streams or self.kept):
             self._note_kept()
-        if events or not self._reads:
+        if events or self.paused or not self._reads:
             self._read_or_not()
         if events and not self._scheduled:
             self._scheduled = True
@@ -202,7 +215,8 @@ class Grpc(Successor):
         self._work()
 
     def _read_or_not(self) -> None:
-        reads = not (self.paused or self._events)
+        # A large response keeps the transport paused; other calls must get through meanwhile.
+        reads = not self._events and self._buffered() <= MAX_UNSENT
         if reads != self._reads and self._transport is not None:
             self._reads = reads
             if reads:
@@ -213,7 +227,31 @@ class Grpc(Successor):
     @property
     def is_full(self) -> bool:
         """Whether the client has to take answers before it gets more."""
-        return self.paused or self.http2.output.unsent > MAX_UNSENT
+        unsent = self.http2.output.unsent
+        return self.paused or (unsent > LARGE and (unsent > MAX_UNSENT or self.memory.congested))
+
+    @property
+    def is_overloaded(self) -> bool:
+        """Whether no further request of this client may be kept in memory."""
+        return self.kept > LARGE and self.memory.crowded
+
+    def blocks(self, stream: Stream) -> bool:
+        """Tell whether the connection is full; if so, the stream's call is resumed afterwards."""
+        if full := self.is_full:
+            self._blocked[stream.id] = None
+        return full
+
+    def _unblock(self) -> None:
+        blocked, self._blocked = self._blocked, {}
+        for number in blocked:
+            if (call := self.calls.get(number)) is not None:
+                call.resume()
+
+    def _buffered(self) -> int:
+        """Return the bytes in the transport, if they are many."""
+        if self.paused and self._transport is not None:
+            return self._transport.get_write_buffer_size()
+        return 0
 
     def come_back(self, stream: Stream) -> None:
         """Come back to the messages of a stream before anything else that its client sent."""
@@ -230,41 +268,39 @@ class Grpc(Successor):
         """Have a whole request carried out later."""
         self._postponed.append(call)
 
-    def make_room(self, size: int) -> bool:
-        """Whether a large message may be sent; otherwise the connection ends."""
-        self.flush()
-        self._note_kept()
-        if self._transport is None or self._transport.is_closing():
-            return False
-        if not self._crowd.memory.has_room(size):
-            self.abort()
-            return False
-        return True
-
     def _note_kept(self) -> None:
-        """Tell the crowd how much is kept for this client."""
-        size = self.kept + self.http2.output.unsent + _CALL_BYTES * len(self.calls)
-        if self.paused and self._transport is not None:
-            size += self._transport.get_write_buffer_size()
-        if size > _NOTED and self._transport is not None:
+        """Report how much is kept for this client."""
+        backlog = self.unfinished + self.http2.output.unsent + self._buffered()
+        own = self.kept - self.unfinished + _CALL_BYTES * len(self.calls)
+        if backlog + own > _NOTED and self._transport is not None:
             self._noted = True
-            self._crowd.memory.hold(self, size, None)
+            if progressed := self._moved >= LARGE:
+                self._moved = 0
+            self.memory.hold(self, backlog + own, None, own=own, progressed=progressed)
         elif self._noted:
             self._noted = False
-            self._crowd.memory.release(self)
+            self.memory.release(self)
 
-    def flush_soon(self) -> None:
-        """Write what was sent, with all else that is sent in the same turn of the event loop."""
-        if not self._flushing:
+    def flush_soon(self, size: int = 0) -> None:
+        """Write what was sent, with all else that is sent in the same turn of the event loop.
+
+        `size` is its bytes. Many are written at once: only then does backpressure show.
+        """
+        self._unflushed += size
+        if self._unflushed > LARGE:
+            self.flush()
+            self._note_kept()
+        elif not self._flushing:
             self._flushing = True
             self._loop.call_soon(self.flush)
 
     def flush(self, *, pongs: bool = False) -> None:
         """Write what was sent; with `pongs`, answers to PINGs, too."""
-        self._flushing = False
+        self._flushing, self._unflushed = False, 0
         output = self.http2.output
         if (output.frames or output.pongs) and self._transport is not None:
             if sent := output.take(due=pongs):
+                self._moved += len(sent)
                 self._transport.write(sent)
             if output.pongs:
                 self.server.pong_soon(self)

@@ -19,6 +19,7 @@ from vard_http.mvcc.keyvalue import Fields, fields_of, key_of
 from vard_http.v3 import calls
 from vard_http.v3.calls import ALONE, Call, OneAsked, Single, Streaming, Unary, ask, in_task
 from vard_http.v3.services import Services
+from vard_http.v3.streaming import LargeResponse
 
 LEASE_SECONDS: Final = 60
 """Of a lease that is granted to who has none; nobody keeps it alive but he."""
@@ -231,7 +232,7 @@ class _Watching(Single):
 
     def __init__(self, services: Services, call: Call) -> None:
         super().__init__(call.metadata, call.peer, call.names)
-        self._responses: asyncio.Queue[messages.WatchResponse] = asyncio.Queue()
+        self._responses: asyncio.Queue[messages.WatchResponse | LargeResponse] = asyncio.Queue()
         self._receiver = services.watch(self)
 
     @property
@@ -240,6 +241,9 @@ class _Watching(Single):
 
     def close(self) -> None:
         self._receiver.close()
+        while not self._responses.empty():
+            if isinstance(unread := self._responses.get_nowait(), LargeResponse):
+                unread.close()
 
     def begin(self, key: bytes, since: int, end: bytes = b"", *, deletions: bool = False) -> None:
         """Watch one more key, or range."""
@@ -254,9 +258,14 @@ class _Watching(Single):
         if response.events or response.canceled:
             self._responses.put_nowait(response)
 
+    def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
+        self._responses.put_nowait(response)
+
     async def next(self) -> messages.WatchResponse:
         """The next events; none if what was asked for is compacted. Raises StatusError."""
-        response = await self._responses.get()
+        found = await self._responses.get()
+        response: messages.WatchResponse
+        response = await found.whole() if isinstance(found, LargeResponse) else found
         if self._responses.empty():
             self._receiver.resume()
         if response.cancel_reason:

@@ -13,7 +13,7 @@ from vard_http.mvcc import errors
 from vard_http.mvcc.errors import UNAVAILABLE, Status, StatusError
 from vard_http.mvcc.etcd_rows import hash_kv
 from vard_http.mvcc.part import V3
-from vard_http.node import ServerReplica
+from vard_http.node import ServerReplica, outcome_of
 from vard_http.storage import StorageError
 from vard_http.v3.calls import Call, Method, Methods, OneAsked, Streaming, Unary, in_task
 from vard_http.v3.door import Door
@@ -40,6 +40,7 @@ class Maintenance:
     door: Door
     part: V3
     header: Callable[[], ResponseHeader]
+    when_compacted: Callable[[Callable[[], None]], None]
     _snapshots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_SCANS))
     _hashes: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_SCANS))
 
@@ -66,6 +67,8 @@ class Maintenance:
 
     async def defragment(self, call: Call, request: pb.DefragmentRequest) -> pb.Headed:
         self.door.allow_here(call, request)
+        # What compactions have freed is to be given back, too.
+        await outcome_of(lambda done: self.when_compacted(lambda: done(None)))
         try:
             await self.node.defragment()
         except StorageError as error:

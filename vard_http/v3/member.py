@@ -13,15 +13,21 @@ from vard_http.machine import NotYetKnown, PartCommand
 from vard_http.mvcc import commands, errors
 from vard_http.mvcc.checks import added_bytes
 from vard_http.mvcc.errors import StatusError
+from vard_http.mvcc.pending import PendingResponse
+from vard_http.mvcc.readers import Pause
 from vard_http.mvcc.rows import Busy
 from vard_http.mvcc.store import MvccStore
+from vard_http.mvcc.transactions import value_ranges
 from vard_http.mvcc.watches import Hub
 from vard_http.node import ReplicaError, ServerReplica
 from vard_http.raft import NOBODY
+from vard_http.v3.calls import Call
 from vard_http.v3.compaction import Compactor
+from vard_http.v3.responding import respond
+from vard_http.v3.slices import SliceScheduler
 from vard_http.v3.tokens import Signed, Tokens
 from vard_http.v3.usual import Usual, write_failure
-from vard_http.wire.crowd import Left, Memory
+from vard_http.wire.memory import Left, Memory
 
 LOOK_SECONDS: Final = 0.5
 """How often a member checks the size of its store."""
@@ -39,7 +45,9 @@ _ETCD_OVERHEAD: Final = 15
 _ALARMS: Final = {kind.value: kind.name for kind in pb.AlarmType}
 
 
-def _tell_gathered(done: Callable[[Message | StatusError], None], swap: bool, outcome: Any) -> None:
+def _tell_gathered(
+    done: Callable[[commands.Response | StatusError], None], swap: bool, outcome: Any
+) -> None:
     """Make a response of what `Usual.gather` tells."""
     if type(revision := outcome) is int:
         outcome = pb.PutResponse(header=pb.ResponseHeader(revision=revision))
@@ -71,8 +79,9 @@ class MemberHost:
         """Those that the garbage collector passes over."""
         self._node = node
         self._max_request = max_request
-        self.usual = Usual(node, quota, min(LARGE, max_request - _ETCD_OVERHEAD))
+        self.usual = Usual(node, quota, min(LARGE, max_request - _ETCD_OVERHEAD), self.respond)
         self._loop = asyncio.get_running_loop()
+        self.slices = SliceScheduler(node.when_free, node.clock.monotonic)
         self._working = False
         self._compactor = Compactor(node, self.part)
         self.part.on_work = self._on_work
@@ -105,6 +114,20 @@ class MemberHost:
         header.cluster_id = self._node.cluster_id
         header.member_id = self._node.me
         header.raft_term = self._node.term
+
+    def fill_header(self, response: Any) -> None:
+        """Fill the header of a response, if it has one."""
+        if response.header is not None:
+            self.fill(response.header)
+
+    def respond(self, call: Call, response: commands.Response) -> None:
+        """Answer a call with what the store has made of its request."""
+        if isinstance(response, PendingResponse):
+            self.fill_header(response.message)
+            respond(call, response, self.slices)
+        else:
+            self.fill_header(response)
+            call.answer(response)
 
     def header(self) -> pb.ResponseHeader:
         """That of an answer which changes no key."""
@@ -170,7 +193,7 @@ class MemberHost:
         self,
         request: Message,
         by: str,
-        done: Callable[[Message | StatusError], None],
+        done: Callable[[commands.Response | StatusError], None],
         user: str = "",
     ) -> None:
         """`done` gets the response. Raises StatusError for what must not get into the log."""
@@ -189,6 +212,12 @@ class MemberHost:
         command = PartCommand(commands.KIND, body)
         if (by and self.store.access.enabled) or type(request) in commands.ABOUT_USERS:
             command = PartCommand(commands.ACCESS, commands.encode_for(user, body))
+        if isinstance(request, pb.TxnRequest) and any(value_ranges(request)):
+            # Checked here already, for as long as some member cannot check it in the log.
+            self.store.check_txn(request)
+            with contextlib.suppress(NotYetKnown):
+                self._node.machine.require_everywhere(commands.BOUNDED)
+                command = PartCommand(commands.BOUNDED, commands.encode_for(user, body))
 
         def applied(outcome: Any) -> None:
             if left is not None:
@@ -201,7 +230,7 @@ class MemberHost:
         except NotYetKnown:
             raise errors.NOT_CAPABLE.error() from None
         if left is not None:
-            self._memory.hold(left, len(body), None)
+            self._memory.hold(left, len(body), None, own=len(body))
 
     def read(self, done: Callable[[StatusError | None], None]) -> None:
         """Call `done` when the store may be read linearizably."""
@@ -223,7 +252,7 @@ class MemberHost:
         """Send watchers that are behind their events, in slices, until nothing is left."""
         if not self._working:
             self._working = True
-            self._loop.call_soon(self._work)
+            self.slices.schedule(self._work)
 
     def _work(self) -> None:
         self._working = False
@@ -231,7 +260,7 @@ class MemberHost:
             more = self.part.catch_up()
         except Busy:
             self._working = True
-            self._node.when_free(lambda _: self._work())
+            self.slices.schedule(self._work, Pause.BUSY)
             return
         if more:
             self.catch_up()

@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -12,8 +12,11 @@ from vard_http.etcdpb import messages as pb
 from vard_http.etcdpb.messages import WatchRequest, WatchResponse
 from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc import checks
+from vard_http.mvcc.commands import Response
 from vard_http.mvcc.errors import INTERNAL, NOT_FOUND, StatusError
-from vard_http.mvcc.ranges import Pause
+from vard_http.mvcc.pending import PendingResponse
+from vard_http.mvcc.readers import Pause
+from vard_http.mvcc.rows import Busy
 from vard_http.mvcc.store import MvccStore
 from vard_http.mvcc.watches import WatchStream
 from vard_http.node import outcome_of
@@ -21,8 +24,10 @@ from vard_http.v3.calls import ALONE, Call, Method, Methods, Streaming, Unary
 from vard_http.v3.door import Door
 from vard_http.v3.member import MemberHost
 from vard_http.v3.metrics import CODE_NAMES
+from vard_http.v3.responding import SMALL_BYTES
+from vard_http.v3.streaming import LargeResponse
 
-_Read = Callable[[MvccStore], Iterator[Any]]
+_Read = Callable[[MvccStore], Response]
 
 log = structlog.get_logger("v3")
 
@@ -59,11 +64,21 @@ class WatchCall:
     def busy(self) -> bool:
         return self._call.busy
 
+    def takes(self, size: int) -> bool:
+        return self._call.takes(size)
+
+    def send_pending(self, response: PendingResponse) -> None:
+        response.open()
+        self._member.fill_header(response.message)
+        try:
+            self._call.send_large(LargeResponse(response, self._member.slices))
+        except StatusError as error:
+            self._call.end(error)
+
     def send(self, response: WatchResponse, numbers: Sequence[bytes] = ALONE) -> None:
         """Events come while the log is applied: no connection's failure may end that."""
         try:
-            if response.header is not None:
-                self._member.fill(response.header)
+            self._member.fill_header(response)
             self._call.send(response, numbers)
         except Exception:
             log.exception("a watch failed")
@@ -131,12 +146,12 @@ class Services:
     def _range(self, call: Call, request: pb.RangeRequest, error: StatusError | None) -> None:
         """Most are answered at once."""
         answer = None
-        if error is None and self._door.refusal(call, request) is None:
-            answer = self._member.store.range_at_once(request)
+        if error is None and self._door.refusal(call, request) is None and not call.busy:
+            answer = self._member.store.range_at_once(request, SMALL_BYTES)
         if answer is not None:
-            self._answer(call, answer)
+            self._member.respond(call, answer)
         else:
-            self._begin(call, request, lambda store: store.range_in_slices(request), error)
+            self._begin(call, request, lambda store: store.range(request), error)
 
     def put(self, call: Call, request: pb.PutRequest) -> None:
         self._member.check_space(request)
@@ -157,7 +172,7 @@ class Services:
             return
         # A transaction that only reads, and one that only compares, may be a local read.
         local = all(one.serializable for one in ranges)
-        self._read(call, request, lambda store: store.txn_when_free(request), local)
+        self._read(call, request, lambda store: store.read_only_txn(request), local)
 
     def compact(self, call: Call, request: pb.CompactionRequest) -> None:
         """With `physical` the response waits until this member has deleted what is compacted."""
@@ -203,7 +218,7 @@ class Services:
     def alarm(self, call: Call, request: pb.AlarmRequest) -> None:
         self._door.allow_here(call, request)
         if request.action == pb.AlarmAction.GET:
-            self._read(call, request, lambda store: iter((store.alarm(request),)), local=False)
+            self._read(call, request, lambda store: store.alarm(request), local=False)
         else:
             self.propose(call, request)
 
@@ -215,7 +230,7 @@ class Services:
     # Users and roles.
 
     def ask_users(self, call: Call, request: Message) -> None:
-        self._read(call, request, lambda store: iter((store.administer(request),)), local=False)
+        self._read(call, request, lambda store: store.administer(request), local=False)
 
     async def current(self) -> MvccStore:
         """The store with all that was acknowledged anywhere. Raises StatusError."""
@@ -225,7 +240,7 @@ class Services:
     # What they share.
 
     def _read(self, call: Call, request: Message, read: _Read, local: bool) -> None:
-        """Answer with what `read` gives after its pauses, once it may be asked."""
+        """Answer with what `read` gives, once it may be asked."""
         if local:
             self._begin(call, request, read, None)
         else:
@@ -238,36 +253,16 @@ class Services:
             call.end(error)
 
     def _start(self, call: Call, request: Message, read: _Read) -> None:
-        store = self._member.store
-        self._go_on(call, request, read, store, read(store))
-
-    def _go_on(
-        self,
-        call: Call,
-        request: Message,
-        read: _Read,
-        store: MvccStore,
-        steps: Iterator[Any],
-        _: None = None,
-    ) -> None:
         if call.over:
             return
-        if store is not self._member.store:
-            self._begin(call, request, read, None)  # a snapshot has taken its place
-            return
         try:
-            step = next(steps)
-        except StatusError as refusal:
-            call.end(refusal)
-            return
-        if isinstance(step, Pause):
-            go_on = partial(self._go_on, call, request, read, store, steps)
-            if step is Pause.BUSY:
-                self._member.when_free(go_on)
-            else:
-                asyncio.get_running_loop().call_soon(go_on)
+            response = read(self._member.store)
+        except Busy:
+            # From the beginning: the caller's rights count in the state that is read.
+            again = partial(self._begin, call, request, read, None)
+            self._member.slices.schedule(again, Pause.BUSY)
         else:
-            self._answer(call, step)
+            self._member.respond(call, response)
 
     def propose(self, call: Call, request: Message) -> None:
         """Answer with what comes of a request in the log."""
@@ -281,13 +276,8 @@ class Services:
         user = self._door.caller(call)[0] if self._member.store.access.enabled else ""
         self._member.propose(request, call.peer, applied, user)
 
-    def _tell(self, call: Call, outcome: Message | StatusError) -> None:
+    def _tell(self, call: Call, outcome: Response | StatusError) -> None:
         if isinstance(outcome, StatusError):
             call.end(outcome)
         else:
-            self._answer(call, outcome)
-
-    def _answer(self, call: Call, response: Any) -> None:
-        if response.header is not None:
-            self._member.fill(response.header)
-        call.answer(response)
+            self._member.respond(call, outcome)

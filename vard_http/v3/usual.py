@@ -12,19 +12,21 @@ from typing import Any, Final
 
 import msgspec
 
-from vard_http.etcdpb.messages import PutRequest, ResponseHeader, TxnResponse
+from vard_http.etcdpb.messages import PutRequest, ResponseHeader
 from vard_http.etcdpb.protobuf import encode, varint
 from vard_http.machine import PartCommand
 from vard_http.mvcc import commands, errors
 from vard_http.mvcc.errors import StatusError
 from vard_http.mvcc.keyvalue import fields_of
 from vard_http.mvcc.revisions import Put
-from vard_http.mvcc.rows import Busy
 from vard_http.node import ReplicaError, ServerReplica
 from vard_http.node.proposing import Done, answer
 from vard_http.raft import NOBODY
+from vard_http.v3.calls import Call
 from vard_http.v3.gateway import ANSWERED, FROM_SERVER, refused
-from vard_http.v3.grpc_call import PREFIX, GrpcCall, Quick
+from vard_http.v3.grpc_call import GrpcCall, Quick
+from vard_http.v3.grpc_queue import PREFIX
+from vard_http.v3.responding import SMALL_BYTES
 from vard_http.wire import Head, Reply
 from vard_http.wire.answers import Success
 
@@ -80,9 +82,19 @@ def write_failure(node: ServerReplica, error: ReplicaError) -> StatusError:
 class Usual:
     """Those of one member's clients."""
 
-    def __init__(self, node: ServerReplica, quota: int, most: int) -> None:
-        """`quota`: bytes of the store; `most`: bytes of a request that does not go alone."""
+    def __init__(
+        self,
+        node: ServerReplica,
+        quota: int,
+        most: int,
+        respond: Callable[[Call, commands.Response], None],
+    ) -> None:
+        """`quota`: bytes of the store; `most`: bytes of a request that does not go alone.
+
+        `respond` sends a response that is not put together here.
+        """
         self._node, self._part, self._quota, self._most = node, node.v3, quota, most
+        self._respond = respond
         self._me = encode(ResponseHeader(cluster_id=node.cluster_id, member_id=node.me))
         self._json_me = b'"cluster_id":"%d","member_id":"%d"' % (node.cluster_id, node.me)
         self._entries: list[tuple[list[Put], dict[int, commands.Condition], list[Done]]] = []
@@ -173,13 +185,9 @@ class Usual:
 
     def _newest(self, key: bytes) -> bytes | None:
         """The KeyValue of a key, empty if there is none; None if that needs a closer look."""
-        revisions = self._part.store.revisions
-        if not key or revisions.is_writing or not self._is_open():
+        if not key or not self._is_open():
             return None
-        try:
-            return b"" if (item := revisions.living(key)) is None else revisions.newest(item)
-        except Busy:
-            return None
+        return self._part.store.newest_at_once(key, SMALL_BYTES)
 
     def _read_json(self, call: _JsonCall, key: bytes) -> bool:
         if (kv := self._newest(key)) is not None:
@@ -202,7 +210,7 @@ class Usual:
     def txn(self, call: GrpcCall, request: bytes) -> bool:
         return self.gather(request, call.peer, partial(self._swapped, call), swap=True)
 
-    def _swapped(self, call: GrpcCall, outcome: int | TxnResponse | StatusError) -> None:
+    def _swapped(self, call: GrpcCall, outcome: int | commands.Response | StatusError) -> None:
         if isinstance(outcome, int):
             # succeeded, responses { response_put { header { revision } } }
             size = len(revision := varint(outcome))
@@ -211,8 +219,7 @@ class Usual:
         elif isinstance(outcome, StatusError):
             call.end(outcome)
         else:
-            header, outcome.header = outcome.header or ResponseHeader(), None
-            call.answer_encoded(self._header(header.revision) + encode(outcome))
+            self._respond(call, outcome)
 
     def gather(self, request: bytes, by: str, done: Done, *, swap: bool = False) -> bool:
         """Have an encoded Put, or Txn, carried out with others; False if it is no usual one.

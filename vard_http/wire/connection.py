@@ -18,7 +18,7 @@ read and thrown away if it is short, and otherwise the connection ends with the 
 Never may happen: that the site has two requests of one connection; that it sees a part of one, or
 one that breaks the rules; that an answer is written after the connection is lost, or before the one
 to an earlier request; that a client makes us keep bytes, or wait for him, without a limit
-(`crowd.py`); that one connection has all the turns (BURST).
+(`memory.py`); that one connection has all the turns (BURST).
 
 The site sees no more of a connection than `Reply` (`site.py`), so that one of another protocol can
 stand in this one's place. Which protocol it is shows before the first request.

@@ -1,133 +1,20 @@
-"""What all clients together may take of this process: connections, and bytes that wait for them."""
+"""How many connections all clients together may have; memory.py bounds their bytes."""
 
 import asyncio
 from collections.abc import Callable, Iterator
-from typing import Final, Protocol
+from typing import Final
 
-import msgspec
 import structlog
+
+from vard_http.wire.memory import Abortable, Memory
 
 log = structlog.get_logger("wire")
 
-MAX_HELD: Final = 256 << 20
-"""Bytes of unfinished requests and unread answers; memory is the process's, not theirs."""
-
-LOOK_SECONDS: Final = 1.0
 OUTBOX: Final = 16
-
-
-class Abortable(Protocol):
-    def abort(self) -> None:
-        """Close at once, whatever is under way."""
 
 
 class Successor(asyncio.Protocol, Abortable):
     """A connection in another protocol, which takes the place of the one that it began as."""
-
-
-class Left(Abortable):
-    """Stands for bytes that are needed for a while, whatever becomes of who sent them."""
-
-    def abort(self) -> None:
-        """There is no connection to close."""
-
-
-class _Held(msgspec.Struct):
-    """`due`, on the loop's clock, is when the client has to have gone on, if it is his turn.
-
-    Of a connection that is `closing` the bytes are still there, but not for long.
-    """
-
-    size: int = 0
-    due: float | None = None
-    closing: bool = False
-
-
-class Memory:
-    """The bytes that wait for clients, at most `limit`.
-
-    Beyond it the connections that have kept bytes for the longest are closed: who sends and reads
-    as fast as he can is through before it is his turn.
-    """
-
-    def __init__(self, limit: int = MAX_HELD) -> None:
-        self.held = 0
-        self._limit = limit
-        self._closing = 0
-        self._of: dict[Abortable, _Held] = {}
-        self._timer: asyncio.TimerHandle | None = None
-
-    @property
-    def crowded(self) -> bool:
-        """Whether more than half of the limit is taken."""
-        return self.held > self._limit // 2
-
-    def has_room(self, size: int, *, spare: bool = False) -> bool:
-        """Whether so many bytes more may wait; if not, old ones go, so that soon they may.
-
-        With `spare` half of the limit is left to others.
-        """
-        most = self._limit // 2 if spare else self._limit
-        if self.held + size <= most:
-            return True
-        self._make_room(most - size)
-        return False
-
-    def hold(
-        self, connection: Abortable, size: int, patience: float | None, *, anew: bool = False
-    ) -> bool:
-        """So many bytes are kept for a connection now; False if there is nothing to note.
-
-        With `patience` it is the client's turn: he has to go on within so many seconds since that
-        was first told, or since now if he begins `anew`.
-        """
-        if not size and patience is None:
-            self.release(connection)
-            return False
-        held = self._of.setdefault(connection, _Held())
-        if held.closing:
-            return True
-        self.held += size - held.size
-        held.size = size
-        if patience is None:
-            held.due = None
-        elif anew or held.due is None:
-            held.due = asyncio.get_running_loop().time() + patience
-        if self.held > self._limit:
-            self._make_room(self._limit)
-        if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(LOOK_SECONDS, self._look)
-        return True
-
-    def release(self, connection: Abortable) -> None:
-        """Nothing is kept for a connection any more."""
-        held = self._of.pop(connection, None)
-        if held is not None:
-            self.held -= held.size
-            self._closing -= held.size if held.closing else 0
-
-    def _make_room(self, most: int) -> None:
-        if not self._closing:
-            log.warning("too many bytes wait for clients: closing connections", limit=self._limit)
-        for connection, held in list(self._of.items()):
-            if self.held - self._closing <= most:
-                break
-            self._close(connection, held)
-
-    def _close(self, connection: Abortable, held: _Held) -> None:
-        if not held.closing:
-            held.closing = True
-            self._closing += held.size
-            connection.abort()
-
-    def _look(self) -> None:
-        """Close the connections whose clients stopped in the middle of a request."""
-        loop = asyncio.get_running_loop()
-        now = loop.time()
-        for connection, held in list(self._of.items()):
-            if held.due is not None and held.due < now:
-                self._close(connection, held)
-        self._timer = loop.call_later(LOOK_SECONDS, self._look) if self._of else None
 
 
 class Outbox:

@@ -14,18 +14,22 @@ from tests.simulation.nodes.wire import Frame, Wire
 from tests.simulation.promises import require
 from tests.simulation.schedule import bits
 from tests.simulation.words import of_write
+from tests.unit.storage.in_memory import MemoryDatabase
+from vard_http.mvcc.part import V3
 from vard_http.node import ServerReplica
 from vard_http.node.settings import ReplicaSettings
 from vard_http.node.start import bootstrap_entries, resume
 from vard_http.raft import AnyMessage, Configuration, Entry, HardState
 from vard_http.storage import Identity, StorageFailed
+from vard_http.storage.revisions import KeptRevisions
+from vard_http.storage.worker import Worker
 from vard_http.transport import HandshakeRefused
 from vard_http.transport.outbound import GONE
 from vard_http.v3.lessor import Lessor, Question
 from vard_http.v3.member import MemberHost
 from vard_http.v3.relay import Relay
 from vard_http.vard.requests import Requests
-from vard_http.wire.crowd import Memory
+from vard_http.wire.memory import Memory
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World
@@ -141,6 +145,7 @@ class Process:
         self.failed = False
         self.write_seconds = 0.0
         self._job = 0
+        self._checked = host.disk.image.v3_database
         self._applied = 0
         self.configuration = Configuration(())
         self._ending: asyncio.Task[None] | None = None
@@ -260,7 +265,18 @@ class Process:
 
     def synced(self) -> None:
         self.world.schedule.count("write")
+        self._check_stored_rows()
         self.reach("after a write")
+
+    def _check_stored_rows(self) -> None:
+        """A crash may come after any transaction: what a start would find must be right."""
+        stored = self.host.disk.image.v3_database
+        if self.world.profile.v3 and stored is not self._checked and self.node is not None:
+            self._checked = stored
+            self.observe()
+            part = V3(KeptRevisions(MemoryDatabase(stored), 0, Worker()))
+            expected = self.world.reference.v3.digests[part.store.applied]
+            require("".join(part.digest()) == expected, "v3_crash_consistency", self.host.name)
 
     # storage.Watching
 

@@ -7,6 +7,7 @@ from collections.abc import Hashable, Sequence
 import msgspec
 
 from tests.simulation.promises import require
+from tests.unit.mvcc.outcomes import finished
 from tests.unit.mvcc.rows import MemoryRows
 from vard_http.etcdpb.messages import (
     PutResponse,
@@ -19,9 +20,8 @@ from vard_http.etcdpb.protobuf import Message, encode
 from vard_http.machine import ServerMachine, replay
 from vard_http.mvcc.commands import Outcome
 from vard_http.mvcc.errors import StatusError
+from vard_http.mvcc.events import encode_event
 from vard_http.mvcc.part import V3
-from vard_http.mvcc.ranges import read_range
-from vard_http.mvcc.watches import encode_event
 from vard_http.raft import Entry
 from vard_http.store import Event, digest_in_slices
 
@@ -60,7 +60,7 @@ class V3Reference(V3):
         before = self.revision
         while (answer := super().apply(index, kind, body)) is None:
             """A long one takes several slices."""
-        revisions = self.store.revisions
+        revisions, answer = self.store.revisions, finished(answer)
         if isinstance(answer, Message | StatusError):
             self.answers[revisions.by] = outcome(answer)
         else:
@@ -71,7 +71,7 @@ class V3Reference(V3):
         for revision in range(before + 1, self.revision + 1):
             rows = [row for row in revisions.since(revision) if row.revision == revision]
             self.events[revision] = [encode_event(row, None) for row in rows]
-            self.keys[revision] = read_range(revisions, _all_at(revision)).kvs
+            self.keys[revision] = finished(self.store.range(_all_at(revision))).kvs
         return answer
 
 

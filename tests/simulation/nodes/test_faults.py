@@ -147,7 +147,7 @@ FAULTS: tuple[tuple[Break, str, set[str]], ...] = (
         "nodes-network-v3",
         {"watch_complete", "liveness"},
     ),
-    (discard_unwritten_rows_at_once, "nodes-compaction-v3", {"v3_state_safety", "linearizable"}),
+    (discard_unwritten_rows_at_once, "nodes-compaction-v3", {"v3_crash_consistency"}),
     (expire_a_second_early, "nodes", {"nothing_expires_early"}),
     (expire_by_who_one_is, "nodes", {"state_machine_safety"}),
     (answer_again, "nodes", {"answered_once"}),

@@ -13,6 +13,7 @@ from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.oracle import outcome
 from tests.simulation.nodes.watchers import ROUND_TRIP, WatchingClient
 from tests.simulation.promises import require
+from tests.unit.mvcc.outcomes import finished
 from vard_http.etcdpb.messages import (
     CompactionRequest,
     Compare,
@@ -28,6 +29,7 @@ from vard_http.etcdpb.messages import (
 )
 from vard_http.etcdpb.protobuf import Message
 from vard_http.mvcc.errors import UNAVAILABLE, UNKNOWN, StatusError
+from vard_http.mvcc.pending import PendingResponse
 from vard_http.mvcc.watches import WatchStream
 from vard_http.node import ServerReplica
 
@@ -81,7 +83,7 @@ class V3Clients:
 
         def start(process: Process, done: Heard) -> None:
             try:
-                process.v3.propose(request, by, done)
+                process.v3.propose(request, by, lambda answer: done(finished(answer)))
             except StatusError as error:
                 done(error)
 
@@ -105,10 +107,7 @@ class V3Clients:
 
         def start(process: Process, done: Heard) -> None:
             def confirmed(error: StatusError | None) -> None:
-                if process.v3.store.revisions.is_writing:
-                    process.v3.read(confirmed)
-                else:
-                    done(error or process.v3.store.range(request))
+                done(error or finished(process.v3.store.range(request)))
 
             process.v3.read(confirmed)
 
@@ -171,6 +170,12 @@ class RevisionWatcher(WatchingClient):
         create = WatchCreateRequest(ALL, ALL, self.seen + 1)
         WatchStream(process.v3.hub, self, 1 << 20).receive(WatchRequest(create_request=create))
         process.v3.catch_up()
+
+    def takes(self, size: int) -> bool:
+        return not self.busy
+
+    def send_pending(self, response: PendingResponse) -> None:
+        self.send(finished(response))
 
     def send(self, response: WatchResponse, _: Sequence[bytes] = ()) -> None:
         """Take what a member tells (mvcc.watches.Client)."""

@@ -317,7 +317,7 @@ HALF_BODY = request_bytes("PUT", KEY, {"Content-Type": FORM, "Content-Length": "
 async def test_who_stops_in_the_middle_of_a_request_is_left(
     site: MemberSite, half: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for seconds in ("connection.HEAD_SECONDS", "connection.BODY_SECONDS", "crowd.LOOK_SECONDS"):
+    for seconds in ("connection.HEAD_SECONDS", "connection.BODY_SECONDS", "memory.LOOK_SECONDS"):
         monkeypatch.setattr(f"vard_http.wire.{seconds}", 0)
     idle, stuck = (Client(site) for _ in range(2))
     idle.send(GET)

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.unit.mvcc.outcomes import finished
 from tests.unit.mvcc.rows import MemoryRows
 from tests.unit.store.support import NOW, SECOND, commands
 from vard_http.client.v3.messages import KeyValue, text
@@ -51,7 +52,7 @@ class Etcd:
     def run(self, message: Mapping[str, Any]) -> Sequence[KeyChange] | None:
         """The changes that a transaction makes; None if its compares fail."""
         request = from_json(messages.TxnRequest, read_value(json.dumps(message))[0])
-        if not self.store.txn(request).succeeded:
+        if not finished(self.store.txn(request)).succeeded:
             return None
         return [_change(decode(messages.KeyValue, row.kv)) for row in self.store.changes]
 
@@ -65,7 +66,7 @@ class Etcd:
         return [_change(decode(messages.KeyValue, row.kv)) for row in self.store.changes]
 
     def keys(self) -> Iterator[KeyValue]:
-        answer = self.store.range(messages.RangeRequest(key=b"\0", range_end=b"\0"))
+        answer = finished(self.store.range(messages.RangeRequest(key=b"\0", range_end=b"\0")))
         for kv in answer.kvs:
             yield _change(decode(messages.KeyValue, kv)).kv
 

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.conformance.v3golden import Step, expand, load, types_of
+from tests.unit.mvcc.outcomes import finished
 from tests.unit.mvcc.rows import MemoryRows
 from vard_http.etcdpb.jsonpb import from_json, read_value, to_json
 from vard_http.etcdpb.protobuf import Message
@@ -58,7 +59,7 @@ def _answer(store: MvccStore, method: str, message: Any) -> object:
     request = from_json(types_of(method)[0], read_value(json.dumps(message))[0])
     try:
         check(request)
-        answer = carry_out(store, request)
+        answer = finished(carry_out(store, request))
         assert answer is not None
         return json.loads(to_json(answer))
     except StatusError as error:

@@ -2,34 +2,38 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 
+from tests.unit.mvcc.outcomes import finished, steps_of
 from tests.unit.mvcc.rows import MemoryRows
 from vard_http.etcdpb.messages import (
     CompactionRequest,
     Compare,
+    CompareResult,
     CompareTarget,
     DeleteRangeRequest,
-    DeleteRangeResponse,
     LeaseGrantRequest,
     LeaseRevokeRequest,
     PutRequest,
     RangeRequest,
-    RangeResponse,
     RequestOp,
     SortOrder,
     SortTarget,
     TxnRequest,
 )
 from vard_http.etcdpb.protobuf import Message
-from vard_http.mvcc import ranges
+from vard_http.mvcc import ranges, readers, transactions
 from vard_http.mvcc import store as store_module
-from vard_http.mvcc.commands import KIND, encode_command
-from vard_http.mvcc.errors import COMPACTED, TOO_MANY_KEYS, StatusError
+from vard_http.mvcc.commands import BOUNDED, KIND, encode_command, encode_for
+from vard_http.mvcc.errors import (
+    REVISION_GONE,
+    TOO_MANY_KEYS,
+    TOO_MANY_REQUESTS,
+    TOO_MANY_VALUES,
+    StatusError,
+)
 from vard_http.mvcc.part import V3
-from vard_http.mvcc.ranges import Pause
+from vard_http.mvcc.rows import Busy
 from vard_http.mvcc.store import MvccStore
 
 ALL = b"\0"
@@ -108,42 +112,117 @@ def test_a_range_read_in_slices_is_that_of_its_beginning(
     for number in range(100):
         store.put(PutRequest(key=b"%04d" % number, value=b"%d" % (number * 7 % 10)))
     store.delete_range(DeleteRangeRequest(key=b"0010", range_end=b"0015"))
-    whole = store.range(request_)
+    whole = finished(store.range(request_))
     monkeypatch.setattr(ranges, "SLICE", 10)
-    pauses = 0
-    for step in store.range_in_slices(request_):
-        if step is Pause.SLICE:
-            pauses += 1
-            store.put(PutRequest(key=b"%04d" % (pauses * 9), value=b"new"))
-            store.put(PutRequest(key=b"%04d+" % (pauses * 11)))
-            store.delete_range(DeleteRangeRequest(key=b"%04d" % (pauses * 9 + 1)))
-    assert step == whole
+    pending, pauses = store.range(request_), 0
+    for pauses, _ in enumerate(steps_of(pending), 1):
+        store.put(PutRequest(key=b"%04d" % (pauses * 9), value=b"new"))
+        store.put(PutRequest(key=b"%04d+" % (pauses * 11)))
+        store.delete_range(DeleteRangeRequest(key=b"%04d" % (pauses * 9 + 1)))
+        store.compact(CompactionRequest(revision=store.revisions.revision))
+        store.revisions.sweep(1000)
+    assert pending.message == whole
     assert pauses > 1
 
 
-def test_a_range_of_the_newest_begins_anew_if_its_revision_is_compacted(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_range_is_whole_across_a_put_a_compaction_and_a_deletion_in_slices(monkeypatch):
+    monkeypatch.setattr(ranges, "SLICE", 10)
+    monkeypatch.setattr(store_module, "DELETED_AT_ONCE", 5)
+    store = store_of(60, MemoryRows())
+    pending = store.range(RangeRequest(key=ALL, range_end=ALL))
+    steps = steps_of(pending)
+    next(steps)
+    store.compact(CompactionRequest(revision=store.put(PutRequest(key=b"z")).header.revision))
+    for _ in steps:
+        store.delete_range(DeleteRangeRequest(key=ALL, range_end=ALL))
+    assert len(pending.message.kvs) == pending.message.count == 60
+
+
+def test_a_read_that_was_ended_fails_with_a_status(monkeypatch):
     monkeypatch.setattr(ranges, "SLICE", 10)
     store = store_of(30, MemoryRows())
-    newest = store.range_in_slices(RangeRequest(key=ALL, range_end=ALL))
-    old = store.range_in_slices(RangeRequest(key=ALL, range_end=ALL, revision=31))
-    assert [next(newest), next(old)] == [Pause.SLICE] * 2
-    revision = store.put(PutRequest(key=b"z")).header.revision  # type: ignore[union-attr]
-    store.compact(CompactionRequest(revision=revision))
-    *_, answer = newest
-    assert isinstance(answer, RangeResponse)
-    assert answer.count == 31
+    steps = steps_of(store.range(RangeRequest(key=ALL, range_end=ALL)))
+    next(steps)
+    store.revisions.readers.close_before(100)
     with pytest.raises(StatusError) as refused:
-        next(old)
-    assert refused.value.status == COMPACTED
+        next(steps)
+    assert refused.value.status == REVISION_GONE
 
 
-def one_answer(steps: Iterator[RangeResponse | Pause]) -> RangeResponse:
-    """What a read gives that does not have to wait."""
-    (answer,) = (step for step in steps if step is not Pause.SLICE)
-    assert isinstance(answer, RangeResponse)
-    return answer
+def test_reads_that_need_much_memory_are_refused_while_others_hold_it(monkeypatch):
+    monkeypatch.setattr(readers, "SMALL_BYTES", 1000)
+    monkeypatch.setattr(readers, "MAX_MEMORY_BYTES", 10_000)
+    store = MvccStore(MemoryRows())
+    for number in range(10):
+        store.put(PutRequest(key=b"%d" % number, value=bytes(5000)))
+    by_value = RangeRequest(key=ALL, range_end=ALL, sort_target=SortTarget.VALUE)
+    first = store.range(by_value)
+    first.open()
+    list(first.select())
+    with pytest.raises(StatusError) as refused:
+        finished(store.range(by_value))
+    assert refused.value.status == TOO_MANY_REQUESTS
+    assert finished(store.range(RangeRequest(key=ALL, range_end=ALL))).count == 10
+    first.close()
+    assert finished(store.range(by_value)).count == 10
+
+
+ALL_KEYS = RequestOp(request_range=RangeRequest(key=ALL, range_end=ALL))
+WITH_PREVIOUS = DeleteRangeRequest(key=ALL, range_end=ALL, prev_kv=True)
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        within(TxnRequest(success=[ALL_KEYS] * 100)),
+        TxnRequest(success=[RequestOp(request_delete_range=WITH_PREVIOUS)]),
+        WITH_PREVIOUS,
+        PutRequest(key=b"0001", prev_kv=True),
+    ],
+)
+def test_applying_an_entry_reads_no_value_for_its_response(request_):
+    part = V3(UnreadRows())
+    for number in range(80):
+        part.store.put(PutRequest(key=b"%04d" % number))
+    assert part.apply(1, KIND, encode_command(request_, 1, "")).message.header.revision >= 81
+
+
+def test_each_range_of_a_transaction_sees_the_operations_before_it_only():
+    store = store_of(3, MemoryRows())
+    put = RequestOp(request_put=PutRequest(key=b"new"))
+    delete = RequestOp(request_delete_range=DeleteRangeRequest(key=b"0", range_end=b"1"))
+    pending = store.txn(TxnRequest(success=[ALL_KEYS, put, ALL_KEYS, delete, ALL_KEYS]))
+    store.put(PutRequest(key=b"later"))
+    found = [one.response_range for one in finished(pending).responses[::2]]
+    assert [(one.count, len(one.kvs)) for one in found] == [(3, 3), (4, 4), (1, 1)]
+
+
+BY_VALUE = Compare(key=ALL, range_end=ALL, target=CompareTarget.VALUE, result=CompareResult.GREATER)
+COPIES = [RequestOp(request_put=PutRequest(key=b"%d" % n, ignore_value=True)) for n in range(4)]
+
+
+@pytest.mark.parametrize(
+    "request_", [within(TxnRequest(compare=[BY_VALUE])), within(TxnRequest(success=COPIES))]
+)
+def test_the_values_that_a_transaction_compares_or_copies_are_bounded(request_, monkeypatch):
+    monkeypatch.setattr(transactions, "MAX_VALUE_BYTES", 3500)
+    refusing, replaying = V3(UnreadRows()), V3(MemoryRows())
+    for part in (refusing, replaying):
+        for number in range(4):
+            part.store.put(PutRequest(key=b"%d" % number, value=bytes(1000)))
+    command = encode_command(request_, 1, "")
+    assert refusing.apply(1, BOUNDED, encode_for("", command)).status == TOO_MANY_VALUES
+    assert replaying.apply(1, KIND, command).succeeded, "the entries of 0.5 keep their meaning"
+
+
+def test_a_deletion_of_large_keys_goes_in_slices_of_bytes(monkeypatch):
+    monkeypatch.setattr(store_module, "DELETED_BYTES", 2500)
+    store = MvccStore(MemoryRows())
+    for number in range(6):
+        store.put(PutRequest(key=b"%d" % number * 1000))
+    outcomes = [store.delete_range(DeleteRangeRequest(key=ALL, range_end=ALL)) for _ in range(3)]
+    assert outcomes[:2] == [None, None]
+    assert outcomes[2].deleted == 6
 
 
 @pytest.mark.parametrize("by_lease", [False, True])
@@ -158,8 +237,6 @@ def test_a_large_deletion_goes_in_slices_which_nobody_sees(
     for number in range(35):
         store.put(PutRequest(key=b"%04d" % number, lease=1))
     store.applied = 1
-    begun = store.range_in_slices(RangeRequest(key=ALL, range_end=ALL))
-    assert next(begun) is Pause.SLICE
     before, revision = "".join(part.digest()), store.revisions.revision
     request: Message = DeleteRangeRequest(key=ALL, range_end=ALL, prev_kv=True)
     if by_lease:
@@ -170,12 +247,13 @@ def test_a_large_deletion_goes_in_slices_which_nobody_sees(
     while (outcome := part.apply(2, KIND, command)) is None:
         slices += 1
         assert "".join(part.digest()) == before
-        waits = store.range_in_slices(RangeRequest(key=ALL, range_end=ALL))
-        assert next(waits) is Pause.BUSY
-        assert next(store.txn_when_free(TxnRequest(success=[READ]))) is Pause.BUSY
+        seen = finished(store.range(RangeRequest(key=ALL, range_end=ALL, limit=30)))
+        assert (seen.header.revision, seen.count, len(seen.kvs)) == (revision, 35, 30)
+        with pytest.raises(Busy):
+            store.read_only_txn(TxnRequest(success=[READ]))
     assert slices == 3
-    assert one_answer(begun).count == 35
     assert store.revisions.revision == revision + 1
-    assert one_answer(waits).count == 0
-    if isinstance(outcome, DeleteRangeResponse):
-        assert outcome.deleted == len(set(outcome.prev_kvs)) == 35
+    assert finished(store.range(RangeRequest(key=ALL, range_end=ALL))).count == 0
+    if not by_lease:
+        response = finished(outcome)
+        assert response.deleted == len(set(response.prev_kvs)) == 35

@@ -8,13 +8,14 @@ import random
 
 import pytest
 
+from tests.unit.mvcc.outcomes import finished
 from tests.unit.mvcc.rows import MemoryRows
 from vard_http.etcdpb.messages import KeyValue, RangeRequest
 from vard_http.etcdpb.protobuf import encode
 from vard_http.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError
 from vard_http.mvcc.keys import Item
 from vard_http.mvcc.keyvalue import encode_end, encode_kv, fields_of, key_of
-from vard_http.mvcc.ranges import read_range
+from vard_http.mvcc.pending import PendingResponse
 from vard_http.mvcc.revisions import SWEPT_BYTES, Revisions
 from vard_http.mvcc.stamps import ABSENT, stamp_of
 
@@ -46,7 +47,9 @@ def read(revisions: Revisions, revision: int) -> State:
     revision = revision if revision > 0 else revisions.current
     kvs = [revisions.kv(stamp) for stamp in revisions.some(b"", None, revision, 1 << 30)[0]]
     counting = RangeRequest(key=b"\x00", range_end=b"\x00", revision=revision, count_only=True)
-    assert read_range(revisions, counting).count == len(kvs)
+    pending = PendingResponse(revisions, revision)
+    counted = finished(pending.around(pending.add_range(counting, revisions.end, revision)))
+    assert counted.count == len(kvs)
     return {key_of(kv): fields_of(kv)[:4] for kv in kvs}
 
 

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.simulation.nodes.oracle import response
+from tests.unit.mvcc.outcomes import finished
 from tests.unit.mvcc.rows import MemoryRows
 from tests.unit.mvcc.test_watches import Client, create
 from vard_http.etcdpb import messages as pb
@@ -45,13 +46,18 @@ def test_answers_rows_and_events_are_those_of_transactions(seed: int) -> None:
         put = encode(request)
         if chance.random() < 0.8:
             request = any_swap(chance)
-            put, conditions[place] = commands.read_swap(encode(request)) or pytest.fail("no swap")
+            (compare,) = request.compare
+            put = encode(request.success[0].request_put)
+            conditions[place] = compare, bool(request.failure)
+            # Only the logs of 0.4 and 0.5 have swaps that compare a value.
+            found = None if compare.target == pb.CompareTarget.VALUE else (put, conditions[place])
+            assert commands.read_swap(encode(request)) == found
         puts.append((f"{place}", *(commands.read_put(put) or pytest.fail("no Put"))))
         body = commands.encode_command(request, 1, f"{place}")
-        expected.append(alone.apply(place + 1, commands.KIND, body))
+        expected.append(finished(alone.apply(place + 1, commands.KIND, body)))
     shared = commands.encode_puts(puts, 1, conditions)
     together.check(commands.SWAPS, shared)
-    outcomes = together.apply(1, commands.SWAPS, shared)
+    outcomes = finished(together.apply(1, commands.SWAPS, shared))
     assert isinstance(outcomes, list)
     assert [response(one, swap=at in conditions) for at, one in enumerate(outcomes)] == expected
     assert list(together.store.revisions.since(0)) == list(alone.store.revisions.since(0))

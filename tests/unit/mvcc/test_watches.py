@@ -8,11 +8,13 @@ from dataclasses import dataclass, field
 
 import pytest
 
+from tests.unit.mvcc.outcomes import finished
 from tests.unit.mvcc.rows import MemoryRows
 from vard_http.etcdpb.messages import (
     CompactionRequest,
     DeleteRangeRequest,
     Event,
+    EventType,
     KeyValue,
     PutRequest,
     RequestOp,
@@ -41,6 +43,12 @@ class Client:
 
     busy: bool = False
     responses: list[WatchResponse] = field(default_factory=list)
+
+    def takes(self, size):
+        return not self.busy
+
+    def send_pending(self, response):
+        self.send(finished(response))
 
     def send(self, response: WatchResponse, numbers: Sequence[bytes] = (b"",)) -> None:
         whole = encode(response)
@@ -293,3 +301,84 @@ def test_more_watches_than_there_is_memory_for_are_refused(
         assert [response.canceled for response in client.responses] == [False] * fit + [True]
         stream.close()
         assert hub.held == 0
+
+
+def catch_up(hub):
+    while hub.catch_up():
+        pass
+
+
+def test_a_watch_from_the_compacted_revision_gets_its_deletion():
+    store, client = MvccStore(MemoryRows()), Client()
+    store.put(PutRequest(key=b"a"))
+    store.put(PutRequest(key=b"a"))
+    store.delete_range(DeleteRangeRequest(key=b"a"))
+    store.compact(CompactionRequest(revision=4))
+    assert not store.revisions.sweep(100)
+    WatchStream(hub := Hub(store.revisions), client, 1 << 20).receive(create(b"a", start=4))
+    catch_up(hub)
+    assert client.changes(0) == [(4, b"a")]
+    assert decode(Event, client.responses[-1].events[0]).type == EventType.DELETE
+
+
+def test_no_progress_makes_a_watch_resume_before_its_start():
+    store, client = MvccStore(MemoryRows()), Client()
+    stream = WatchStream(hub := Hub(store.revisions), client, 1 << 20)
+    stream.receive(create(b"a", start=50, progress_notify=True))
+    client.responses.clear()
+    while store.revisions.revision < 50:
+        put(store, hub, b"other")
+        stream.notify()
+        stream.receive(WatchRequest(progress_request=WatchProgressRequest()))
+    assert [(one.watch_id, one.header.revision) for one in client.responses] == [
+        (-1, 49),
+        (0, 50),
+        (-1, 50),
+    ]
+
+
+@pytest.mark.parametrize("limit", ["MAX_ROWS", "MAX_BYTES"])
+@pytest.mark.parametrize(
+    "options", [{}, {"prev_kv": True}, {"prev_kv": True, "fragment": True}, {"filters": [0]}]
+)
+def test_a_large_revision_gives_the_events_of_a_small_one(limit, options, monkeypatch):
+    def responses():
+        store, client = MvccStore(MemoryRows()), Client()
+        stream = WatchStream(hub := Hub(store.revisions), client, 1000)
+        stream.receive(create(b"010", b"290", **options))
+        puts = [PutRequest(key=b"%03d" % number, value=bytes(50)) for number in range(300)]
+        for _ in range(2):
+            store.txn(TxnRequest(success=[RequestOp(request_put=one) for one in puts]))
+            hub.publish(store.changes)
+            catch_up(hub)
+        store.delete_range(DeleteRangeRequest(key=b"0", range_end=b"3"))
+        hub.publish(store.changes)
+        catch_up(hub)
+        assert not hub.behind
+        return client.responses
+
+    def events(found):
+        return [event for response in found for event in response.events]
+
+    expected = responses()
+    monkeypatch.setattr(watches, limit, 100)
+    found = responses()
+    assert events(found) == events(expected)
+    assert sum(not one.fragment for one in found) == sum(not one.fragment for one in expected)
+    if options.get("fragment"):
+        assert max(sum(map(len, one.events)) for one in found) <= 1000
+
+
+def test_a_large_write_reads_no_value_for_watchers_while_it_is_applied(monkeypatch):
+    store, client = MvccStore(rows := MemoryRows()), Client()
+    for number in range(5):
+        store.put(PutRequest(key=b"%d" % number, value=bytes(1 << 20)))
+    WatchStream(hub := Hub(store.revisions), client, 1 << 20).receive(
+        create(b"0", b"9", prev_kv=True)
+    )
+    store.delete_range(DeleteRangeRequest(key=b"0", range_end=b"9"))
+    with monkeypatch.context() as patch:
+        patch.setattr(rows, "kv", None)
+        assert hub.publish(store.changes)
+    catch_up(hub)
+    assert [len(one.events) for one in client.responses] == [0, 5]

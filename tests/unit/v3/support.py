@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ssl
+import time
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 
 from tests.unit.mvcc.rows import MemoryRows
@@ -26,10 +27,12 @@ from vard_http.v3.lessor import Lessor, Question
 from vard_http.v3.member import MemberHost
 from vard_http.v3.relay import PeerClient, Relay
 from vard_http.v3.services import ServiceLimits, Services
-from vard_http.wire.crowd import Crowd, Memory
+from vard_http.v3.slices import SliceScheduler
+from vard_http.wire.crowd import Crowd
 from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 from vard_http.wire.hpack import Encoder, Field
 from vard_http.wire.http2 import PREFACE
+from vard_http.wire.memory import Memory
 
 
 class LocalMember(MemberHost):
@@ -42,6 +45,7 @@ class LocalMember(MemberHost):
         self.part = V3(MemoryRows())
         self.part.on_work = self.catch_up
         self._loop = asyncio.get_running_loop()
+        self.slices = SliceScheduler(self.when_free, time.monotonic)
         self._index = 0
 
     def header(self) -> ResponseHeader:
@@ -73,7 +77,6 @@ class LocalMember(MemberHost):
     def _apply(self, body: bytes, done: Callable[[Message | StatusError], None]) -> None:
         self._index += 1
         outcome = self.part.apply(self._index, KIND, body)
-        assert isinstance(outcome, Message | StatusError)
         done(outcome)
 
     def read(self, done: Callable[[StatusError | None], None]) -> None:

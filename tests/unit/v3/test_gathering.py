@@ -14,7 +14,7 @@ from vard_http.mvcc.commands import ACCESS, KIND
 from vard_http.mvcc.errors import NOT_CAPABLE
 from vard_http.node import ServerReplica
 from vard_http.v3.member import MemberHost
-from vard_http.wire.crowd import Memory
+from vard_http.wire.memory import Memory
 
 
 def forget_puts(node: ServerReplica) -> None:

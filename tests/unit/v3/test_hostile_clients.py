@@ -48,14 +48,12 @@ def test_bodies_that_never_end_take_no_more_memory_than_all_clients_may() -> Non
     async def story() -> None:
         client = Client(held=8 << 20)
         part = b"\0" + (1 << 20).to_bytes(4, "big") + bytes(FRAME_BYTES - 5)
-        sent = 0
-        while not client.wire.closed:
-            stream = 2 * sent + 1
+        for stream in range(1, 2000, 2):
             client.send(head(stream, "KV/Put"), frame(DATA, 0, stream, part))
             await turns(3)
-            sent += 1
-            assert sent * FRAME_BYTES <= 9 << 20
-        assert sent * FRAME_BYTES > 6 << 20
+            assert client.crowd.memory.held < 5 << 20
+        assert b"too many requests" in client.wire.written
+        assert not client.wire.closed
         client.close()
         assert client.crowd.memory.held == 0
 
@@ -130,10 +128,13 @@ def test_requests_wait_while_their_client_takes_no_answers_and_none_is_refused()
     run(story)
 
 
-def test_who_does_not_read_is_not_read_from() -> None:
+def test_a_client_that_is_far_behind_with_reading_is_not_read_from() -> None:
     async def story() -> None:
         client = Client()
         client.grpc.pause_writing()
+        assert client.wire.reads, "a large response must not keep other calls out"
+        client.wire.written = bytes(MAX_UNSENT + 1)
+        client.send(call(1, "KV/Range", RangeRequest(key=b"a")))
         assert not client.wire.reads
         client.grpc.resume_writing()
         assert client.wire.reads

@@ -33,7 +33,7 @@ from vard_http.v3.calls import Single
 from vard_http.v3.lessor import UNDECIDED, Lessor, Question
 from vard_http.v3.member import MemberHost
 from vard_http.v3.relay import Relay
-from vard_http.wire.crowd import Memory
+from vard_http.wire.memory import Memory
 
 NO_ELECTIONS = Settings(heartbeat_interval=10, election_timeout=3_600_000)
 RENEW = Question(7, renew=True)

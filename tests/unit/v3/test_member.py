@@ -17,7 +17,7 @@ from vard_http.mvcc.part import V3
 from vard_http.node import ServerReplica
 from vard_http.raft import NOBODY
 from vard_http.v3.member import NEW_CHUNKS, MemberHost
-from vard_http.wire.crowd import Memory
+from vard_http.wire.memory import Memory
 
 LARGE = PutRequest(key=b"k", value=bytes(100_000))
 
@@ -30,6 +30,7 @@ async def test_large_requests_count_until_they_are_applied_whoever_has_gone() ->
         cluster_id=1,
         me=1,
         clock=time,
+        when_free=None,
         leader=NOBODY,
         has_settled=False,
         raft=SimpleNamespace(is_leader=False, state=None),
@@ -61,6 +62,7 @@ async def test_the_garbage_collector_passes_over_the_index_as_it_grows() -> None
         cluster_id=1,
         me=1,
         clock=time,
+        when_free=None,
         has_settled=False,
         raft=SimpleNamespace(state=None),
     )

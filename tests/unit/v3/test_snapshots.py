@@ -55,7 +55,7 @@ async def node(tmp_path: Path) -> AsyncIterator[ServerReplica]:
 
 def service_of(node: ServerReplica) -> Maintenance:
     anybody = SimpleNamespace(allow_here=lambda *_: None)
-    return Maintenance(node, anybody, node.v3, pb.ResponseHeader)
+    return Maintenance(node, anybody, node.v3, pb.ResponseHeader, lambda done: done())
 
 
 class Download:

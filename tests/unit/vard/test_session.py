@@ -29,7 +29,7 @@ async def node() -> AsyncIterator[ServerReplica]:
 async def clients(
     node: ServerReplica, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[VardClients]:
-    monkeypatch.setattr("vard_http.wire.crowd.LOOK_SECONDS", 0.02)
+    monkeypatch.setattr("vard_http.wire.memory.LOOK_SECONDS", 0.02)
     clients = VardClients(node, Crowd(10), patience=0.2)
     yield clients
     clients.crowd.close()

@@ -1,0 +1,30 @@
+"""Calling a server's v3 API over gRPC, with grpcio as the client."""
+
+import grpc
+
+from tests.harness.patience import PATIENCE
+from vard_http.etcdpb.protobuf import decode, encode
+
+_OPTIONS = (("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1))
+
+
+class Rpc:
+    """One connection. Failed calls raise grpc.RpcError."""
+
+    def __init__(self, server, token=""):
+        self.channel = grpc.insecure_channel(f"127.0.0.1:{server.port}", _OPTIONS)
+        self.metadata = (("token", token),) if token else ()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.channel.close()
+
+    def start(self, method, request):
+        """Begin a call of a method such as "KV/Put"; return a future of its encoded response."""
+        call = self.channel.unary_unary(f"/etcdserverpb.{method}")
+        return call.future(encode(request), 5 * PATIENCE, self.metadata, wait_for_ready=True)
+
+    def call(self, method, request, response_type):
+        return decode(response_type, self.start(method, request).result())
