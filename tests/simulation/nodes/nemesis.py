@@ -73,6 +73,11 @@ class Nemesis:
         up = self._world.up()
         return [host for host in up if host.node is not None and host.node.is_leader]
 
+    def _sole_leader(self) -> list[Host]:
+        """Nobody while an old leader is still stalled: its successor must get to expire leases."""
+        leaders = self._leaders()
+        return leaders if len(leaders) == 1 else []
+
     # Machines
 
     def kill(self) -> None:
@@ -115,16 +120,16 @@ class Nemesis:
 
     def pause_leader(self) -> None:
         """Stall the leader for longer than a lease."""
-        for host in self._leaders():
+        for host in self._sole_leader():
             if host.process is not None:
-                host.process.stall(self._chance.randrange(1000, 2000) * MILLISECOND)
+                host.process.stall(self._chance.randrange(1000, 3000) * MILLISECOND)
 
     # Disks
 
     def hang_leader_disk(self) -> None:
         """The leader's next write outlasts an election and a lease."""
-        for host in self._leaders():
-            host.write_times = (self._chance.randrange(1500, 4000) * MILLISECOND,)
+        for host in self._sole_leader():
+            host.write_times = (self._chance.randrange(2500, 5000) * MILLISECOND,)
             self._world.scheduler.after(100 * MILLISECOND, setattr, host, "write_times", FAST)
 
     def write_error(self) -> None:

@@ -109,5 +109,5 @@ PROFILES["nodes-leases"] = Profile(
     conditions=MILD,
     pause=1000,
     v3=True,
-    faults={"pause_leader": 3, "hang_leader_disk": 3, "isolate_leader": 1, "heal": 2, "stop": 1},
+    faults={"pause_leader": 6, "hang_leader_disk": 8, "isolate_leader": 1, "heal": 2},
 )

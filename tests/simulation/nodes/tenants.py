@@ -53,6 +53,8 @@ class Tenant:
         self._asked = 0
         self._keep_chance = 0.0
         """The probability of each further keepalive; some holds must outlast a fault."""
+        self._pinned: Host | None = None
+        """The only member that this hold uses, if any: such a client misses a new leader."""
 
     def act(self, number: int, chance: Random) -> None:
         """Go on from where it stands."""
@@ -67,13 +69,16 @@ class Tenant:
         if state == "idle":
             self._lease, self._asked = number << 8 | int(self.name), now
             self._keep_chance = chance.choice((0.8, 0.99))
+            self._pinned = chance.choice((host, None))
             self._clients.write(host, LeaseGrantRequest(TTL, self._lease), self._granted)
         elif state == "granted":
             free = Compare(target=CompareTarget.CREATE, key=LOCK, create_revision=0)
             put = RequestOp(request_put=PutRequest(LOCK, self.name.encode(), self._lease))
             self._clients.write(host, TxnRequest([free], [put]), self._taken)
         elif chance.random() < self._keep_chance:
-            self._ask(chance.choice((host, *self._world.up())), renew=chance.random() < 0.9)
+            up = self._world.up()
+            through = self._pinned if self._pinned in up else chance.choice(up)
+            self._ask(through, renew=chance.random() < 0.9)
         else:
             self._gives_up()
             if chance.random() < 0.5:

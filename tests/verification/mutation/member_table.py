@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.verification.mutation.faults import leases, node, storage, store
-from tests.verification.mutation.ways import campaign, caught, nodes, unit
+from tests.verification.mutation.ways import campaign, caught, lease_faults, nodes, unit
 
 LOG = "storage/test_log.py"
 WAITING = "node/test_waiting.py"
@@ -206,13 +206,13 @@ LESSOR = "v3/test_lessor.py"
 LEASES = (
     caught(
         leases.revoke_after_a_pause,
-        nodes("nodes-leases", "lease_lives", "lock_held_once"),
+        lease_faults("lease_lives", "lock_held_once"),
         campaign(leases.revoke_after_a_pause, "pause-leader"),
     ),
     caught(
         leases.renew_without_a_quorum,
         unit(f"{LESSOR}::test_a_deposed_leader_neither_confirms_nor_revokes"),
-        nodes("nodes-leases", "revoked_lease_stays_revoked", "lease_lives", "lock_held_once"),
+        lease_faults("revoked_lease_stays_revoked", "lease_lives", "lock_held_once"),
         campaign(leases.renew_without_a_quorum, "hang-leader-disk"),
     ),
     caught(

@@ -22,6 +22,11 @@ def nodes(profile: str, *names: str, first: int = 0) -> Check:
     return Simulated(profile, names, first, NODE_MILLISECONDS)
 
 
+def lease_faults(*names: str) -> Check:
+    """The simulation of whole nodes, long enough for a fault, an election and a lease."""
+    return Simulated("nodes-leases", names, 0, 2 * NODE_MILLISECONDS)
+
+
 def campaign(broken: Break, fault: str) -> Check:
     """Real members that have the fault `broken` of `faults/leases.py`, under one kind of fault."""
     return Campaigned(broken.__name__, fault)
