@@ -93,7 +93,9 @@ class MvccStore:
             if name.startswith(_LEASE):
                 self.leases.grant(int(name[len(_LEASE) :]), int.from_bytes(value, "big"))
         for item in self.revisions.load(*state):
-            self.leases.move(item.key, 0, item.lease)
+            # Versions 0.4 and 0.5 could bring back a key whose lease was revoked.
+            if self.leases.get(item.lease) is not None:
+                self.leases.move(item.key, 0, item.lease)
 
     def facts(self) -> dict[str, bytes]:
         """What is kept beside rows."""

@@ -42,8 +42,8 @@ class Question(msgspec.Struct, frozen=True):
     """Asks `member` of `cluster` where its store is, once that has applied log entry `applied`.
 
     With a `revision` it asks for the hash, too: that of the changes up to there which a compaction
-    at `compacted` leaves. This is etcd's HashKV of a store that is at that revision. HashKV of a
-    store that has gone on differs: it leaves out compacted keys that were changed since.
+    at `compacted` leaves. This is etcd's HashKV, but it covers all values at `compacted`: HashKV
+    leaves out those that were replaced or deleted by `revision`.
     """
 
     cluster: int

@@ -9,12 +9,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.unit.mvcc.rows import MemoryRows
 from tests.unit.node.support import Adjustable, Network, lead_by_first, new_storage, until
-from tests.unit.v3.nodes import put, stored_node, write
+from tests.unit.v3.nodes import command_of, put, stored_node, write
 from vard_http.api.history import when_free
 from vard_http.etcdpb import messages as pb
+from vard_http.mvcc.commands import KIND
 from vard_http.mvcc.errors import StatusError
 from vard_http.mvcc.etcd_rows import hash_kv
+from vard_http.mvcc.part import V3
 from vard_http.v3 import peer_hashes
 from vard_http.v3.hash_check import UNKNOWN_MEMBER, HashCheck, Triggers, blame
 from vard_http.v3.peer_hashes import PeerHashes, Question, Reply, Unsupported
@@ -109,7 +112,6 @@ async def test_a_key_that_came_back_raises_the_alarm_for_its_member(
 
 
 async def test_it_is_seen_although_it_is_deleted_during_the_check(trio: Trio) -> None:
-    """HashKV of the older revision would then leave the key out."""
     await trio.resurrect(3, b"deleted")
 
     async def delete(question: Question) -> None:
@@ -120,6 +122,38 @@ async def test_it_is_seen_although_it_is_deleted_during_the_check(trio: Trio) ->
     trio.before = delete
     await trio.checker.check()
     assert trio.alarmed == {3}
+
+
+async def test_a_compacted_value_counts_although_it_was_replaced_since(trio: Trio) -> None:
+    """It can still be read at the compacted revision, but etcd's HashKV leaves it out."""
+    await trio.in_step()
+    revisions = trio.nodes[2].v3.store.revisions
+    right = revisions.put
+    revisions.put = lambda key, _, *more: right(key, b"wrong", *more)
+    await put(trio.leader, b"k0")
+    await trio.in_step()
+    revisions.put = right
+    await trio.compact()
+    await put(trio.leader, b"k0")
+    await trio.checker.check()
+    assert trio.alarmed == {3}
+
+
+def test_a_store_opens_although_a_key_came_back_whose_lease_is_gone() -> None:
+    """Else its member could be neither compared nor backed up."""
+    rows = MemoryRows()
+    part = V3(rows)
+    requests = (
+        pb.LeaseGrantRequest(ID=7, TTL=9),
+        pb.PutRequest(key=b"event", lease=7),
+        pb.LeaseRevokeRequest(ID=7),
+    )
+    for index, request in enumerate(requests, 1):
+        part.apply(index, KIND, command_of(request).body)
+    rows.drop({row.number: row for row in rows.read(0) if row.deleted})
+    part = V3(rows)
+    assert part.store.revisions.living(b"event").lease == 7
+    assert part.apply(4, KIND, command_of(pb.DeleteRangeRequest(key=b"event")).body).deleted == 1
 
 
 async def test_a_member_that_lacks_the_last_write_is_found(trio: Trio) -> None:
@@ -138,7 +172,7 @@ async def test_without_a_majority_the_alarm_names_no_member(trio: Trio) -> None:
     assert trio.alarmed == {UNKNOWN_MEMBER}
 
 
-async def test_the_hash_is_hashkv(trio: Trio) -> None:
+async def test_the_hash_is_hashkv_while_no_compacted_value_is_replaced(trio: Trio) -> None:
     await trio.compact()
     await put(trio.leader, b"new")
     revisions = trio.leader.v3.store.revisions
