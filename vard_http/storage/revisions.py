@@ -47,7 +47,8 @@ SLICE_BYTES: Final = 4 << 20
 """At most so many are written at once, or one row: some 20 ms."""
 
 DELETING_SECONDS: Final = 0.02
-"""A slice deletes no more rows after so long: no heartbeat leaves while it is written."""
+DELETING_BYTES: Final = 1 << 20
+"""A slice deletes no more rows after so long, or so many bytes: writes and heartbeats wait."""
 
 _PAGE: Final = 64
 _PAGE_BYTES: Final = 256 << 10
@@ -324,7 +325,7 @@ class KeptRevisions:
             if self._history.wanted and not old.deleted:
                 changes += undone(later, old)
             size += len(old.kv)
-            if size >= SLICE_BYTES or monotonic() >= deadline:
+            if size >= DELETING_BYTES or monotonic() >= deadline:
                 break
         packs.insert(connection, *([row for row in rows if row.number in left] for rows in opened))
         self._database.count(len(opened) * PAGE_SIZE)

@@ -14,10 +14,12 @@ from vard_http.etcdpb.protobuf import Message, decode, encode
 from vard_http.gojson import GoJsonError
 from vard_http.mvcc import errors
 from vard_http.mvcc.errors import StatusError
+from vard_http.mvcc.readers import Pause
 from vard_http.store import json_string
 from vard_http.v3.calls import ALONE, Method, Single, Streaming, read_timeout
 from vard_http.v3.streaming import LargeResponse
 from vard_http.wire.answers import Answer, header_block
+from vard_http.wire.connection import MAX_SMALL
 from vard_http.wire.memory import Memory
 
 PATHS: Final[Mapping[str, str]] = dict(
@@ -103,15 +105,19 @@ async def _stream_json(
 ) -> AsyncIterator[bytes]:
     """Yield a large response in parts, each read once there is room for it. Raises StatusError."""
     try:
-        parts = response.json(prefix, suffix)
-        while True:
+        parts = _while_there_is_room(response.json(prefix, suffix), memory)
+        while (part := await response.slices.next_part(parts)) is not None:
+            for start in range(0, len(part), MAX_SMALL):
+                yield part[start : start + MAX_SMALL]
             await memory.uncongested()
-            if (part := await response.slices.next_part(parts)) is None:
-                return
-            for start in range(0, len(part), _UNREAD):
-                yield part[start : start + _UNREAD]
     finally:
         response.close()
+
+
+def _while_there_is_room(parts: Iterator[bytes | Pause], memory: Memory) -> Iterator[bytes | Pause]:
+    """Yield an empty part instead of reading the next one whenever memory is congested."""
+    while (part := b"" if memory.congested else next(parts, None)) is not None:
+        yield part
 
 
 def metadata_of(headers: Mapping[bytes, bytes]) -> Mapping[bytes, bytes]:

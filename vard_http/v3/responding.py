@@ -1,6 +1,7 @@
 """From a response whose values are still in the store (mvcc/pending.py) to its client."""
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 from vard_http.mvcc.pending import PendingResponse
@@ -17,22 +18,23 @@ SMALL_COUNT: Final = 128
 def respond(call: Call, pending: PendingResponse, slices: SliceScheduler) -> None:
     """Answer `call`. The first slice runs at once, and is all that most responses need."""
     pending.open()
-    steps = _steps(call, pending, slices)
+    _step(call, pending, slices, _steps(call, pending, slices))
 
-    def step() -> None:
-        if call.over:
-            pending.close()
-            return
-        try:
-            pause = next(steps, None)
-        except Exception as error:
-            pending.close()
-            call.end(status_of(error))
-            return
-        if pause is not None:
-            slices.schedule(step, pause)
 
-    step()
+def _step(
+    call: Call, pending: PendingResponse, slices: SliceScheduler, steps: Iterator[Pause]
+) -> None:
+    if call.over:
+        pending.close()
+        return
+    try:
+        pause = next(steps, None)
+    except Exception as error:
+        pending.close()
+        call.end(status_of(error))
+        return
+    if pause is not None:
+        slices.schedule(partial(_step, call, pending, slices, steps), pause)
 
 
 def _steps(call: Call, pending: PendingResponse, slices: SliceScheduler) -> Iterator[Pause]:

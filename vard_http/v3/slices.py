@@ -3,6 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final, TypeVar
 
 import structlog
@@ -49,22 +50,21 @@ class SliceScheduler:
         Raises what `parts` raises.
         """
         found: asyncio.Future[T | None] = self._loop.create_future()
-
-        def step() -> None:
-            if found.cancelled():
-                return
-            try:
-                part = next(parts, None)
-            except Exception as error:
-                found.set_exception(error)
-                return
-            if isinstance(part, Pause):
-                self.schedule(step, part)
-            else:
-                found.set_result(part)
-
-        self.schedule(step)
+        self.schedule(partial(self._advance, parts, found))
         return await found
+
+    def _advance(self, parts: Iterator[T | Pause], found: "asyncio.Future[T | None]") -> None:
+        if found.cancelled():
+            return
+        try:
+            part = next(parts, None)
+        except Exception as error:
+            found.set_exception(error)
+            return
+        if isinstance(part, Pause):
+            self.schedule(partial(self._advance, parts, found), part)
+        else:
+            found.set_result(part)
 
     def _run_soon(self) -> None:
         if self._ready and not self._scheduled:

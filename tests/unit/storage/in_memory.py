@@ -51,6 +51,7 @@ def use_tiny_slices(monkeypatch, chance):
     monkeypatch.setattr(revisions, "WAITING_ROWS", chance.choice((2, 6, 20)))
     monkeypatch.setattr(revisions, "SLICE_ROWS", chance.choice((1, 2, 5)))
     monkeypatch.setattr(revisions, "SLICE_BYTES", chance.choice((60, 1000)))
+    monkeypatch.setattr(revisions, "DELETING_BYTES", chance.choice((60, 1000)))
     monkeypatch.setattr(revisions, "DELETING_SECONDS", math.inf)  # a seed must repeat exactly
     monkeypatch.setattr(part, "SWEPT_ROWS", chance.choice((1, 3, 50)))
     monkeypatch.setattr(watches, "MAX_ROWS", chance.choice((1, 3, 1000)))

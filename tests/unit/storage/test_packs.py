@@ -64,7 +64,7 @@ def test_any_are_dropped_in_any_order_and_the_others_stay(opened: Database, seed
         assert_holds(opened, rows)
 
 
-@pytest.mark.parametrize(("limit", "value"), [("SLICE_BYTES", 1), ("DELETING_SECONDS", 0)])
+@pytest.mark.parametrize(("limit", "value"), [("DELETING_BYTES", 1), ("DELETING_SECONDS", 0)])
 def test_a_slice_of_deletions_ends_by_bytes_and_by_time(opened, monkeypatch, limit, value):
     rows = [row(n, n + 1) for n in range(1, 10)]
     kept = kept_with(opened, rows)

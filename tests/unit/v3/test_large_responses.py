@@ -20,7 +20,7 @@ from vard_http.v3.grpc import GrpcLimits, Server
 from vard_http.v3.grpc_connection import MAX_UNSENT, Grpc
 from vard_http.v3.streaming import LargeResponse
 from vard_http.wire.crowd import Crowd
-from vard_http.wire.memory import Memory
+from vard_http.wire.memory import Left, Memory
 
 ALL = pb.RangeRequest(key=b"\0", range_end=b"\0")
 VALUE = bytes(100_000)
@@ -194,4 +194,17 @@ async def test_the_json_gateway_takes_requests_only_as_responses_are_read(member
     for _ in range(4999):
         await anext(answer.lines)
     assert len(member.hub) == 5000
+    await answer.lines.aclose()
+
+
+async def test_the_json_gateway_reads_nothing_while_memory_is_congested(member):
+    method, memory, other = methods_of(member)[b"/etcdserverpb.KV/Range"], Memory(1000), Left()
+    answer = await carry_out(method, {}, to_json(ALL), "", memory=memory)
+    first = asyncio.ensure_future(anext(answer.lines))
+    await asyncio.sleep(0)
+    memory.hold(other, 500, None)
+    await turns()
+    assert not first.done()
+    memory.release(other)
+    assert (await first).startswith(b'{"header"')
     await answer.lines.aclose()
