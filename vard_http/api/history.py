@@ -36,6 +36,7 @@ _BEGINNING: Final = {V2: 64, V3: FIRST_REVISION + 1}
 
 _ALL: Final = 1 << 62
 _MILLISECOND: Final = 1_000_000
+_SETTLE_POLL_SECONDS: Final = 0.001
 
 _asking = asyncio.Semaphore(1)
 T = TypeVar("T")
@@ -80,7 +81,8 @@ async def history(service: Service, request: Request) -> Answer:
     revision before which v3 itself can read nothing.
 
     To `then` or `at`: {"keys": [{"key": BASE64, "value": BASE64 or null}, …]}: null did not exist.
-    404 if the history does not reach back so far.
+    404 if the history does not reach back so far. If the history of some of the keys is excluded
+    or purged, they are left out, and "unknown" lists their prefixes.
     """
     try:
         asked = msgspec.json.decode(request.body, type=Inquiry)
@@ -100,7 +102,11 @@ async def history(service: Service, request: Request) -> Answer:
             found = await _then(service, asked)
             if isinstance(found, str):
                 return message(404, found)
-            told = {"keys": [{"key": key, "value": value} for key, value in sorted(found.items())]}
+            values, unknown = found
+            keys = sorted(key for key in values if not key.startswith(unknown))
+            told = {"keys": [{"key": key, "value": values[key]} for key in keys]}
+            if unknown:
+                told["unknown"] = unknown
     return Answer(
         200, ((b"Cache-Control", b"no-store"), CONTENT_JSON), msgspec.json.encode(told), cors=False
     )
@@ -129,9 +135,11 @@ async def _refusal(service: Service, request: Request, asked: Inquiry) -> Answer
 
 
 async def settled(node: ServerReplica) -> None:
-    """Wait until all changes that were made are on disk."""
-    while not node.storage.settle_history():
+    """Wait until all changes that were made are on disk, unless the disk is full."""
+    while not (node.quota.disk_full or node.storage.settle_history()):
         node.schedule()
+        if not node.storage.worker.is_elsewhere:
+            await asyncio.sleep(_SETTLE_POLL_SECONDS)  # the write may be postponed for want of room
         await outcome_of(node.when_free)
 
 
@@ -162,7 +170,7 @@ def _bounds(asked: Inquiry) -> tuple[bytes, bytes]:
 async def _kept(node: ServerReplica, asked: Inquiry) -> AsyncIterator[Change]:
     """The changes that are kept of the keys, the last first."""
     kept, inside = node.storage.history, asked.key.rstrip(b"/") + b"/"
-    for span in reversed(kept.spans()):
+    for span in reversed(await when_free(node, kept.spans)):
         for change in await when_free(node, partial(kept.read, span, asked.api, *_bounds(asked))):
             if asked.api == V3 or change.key == asked.key or change.key.startswith(inside):
                 yield change
@@ -245,18 +253,52 @@ def _rows(revisions: Revisions, key: bytes, before: int) -> list[KeyState]:
 # Many keys, as they were.
 
 
-async def _then(service: Service, asked: Inquiry) -> dict[bytes, bytes | None] | str:
-    """What has changed since, as it was; else why that is not known."""
+async def _oldest(node: ServerReplica, api: int) -> Change | None:
+    """The oldest change that is kept of an API."""
+    kept = node.storage.history
+    for span in await when_free(node, kept.spans):
+        changes = await when_free(node, partial(kept.read, span))
+        if found := next((one for one in reversed(changes) if one.api == api), None):
+            return found
+        await asyncio.sleep(0)
+    return None
+
+
+def _gaps(node: ServerReplica, asked: Inquiry) -> tuple[bytes, ...]:
+    """The prefixes of asked keys whose changes since the asked moment are excluded or purged."""
+    kept = node.storage.history
+    if asked.then is None:
+        purges = [one for one in kept.purges if one.at > (asked.at or 0) * _MILLISECOND]
+    else:
+        purges = [one for one in kept.purges if one.last(asked.api) > asked.then]
+    return tuple(
+        prefix
+        for prefix in (*kept.excluded, *(one.prefix for one in purges))
+        if asked.key.startswith(prefix) or (asked.below and prefix.startswith(asked.key))
+    )
+
+
+async def _then(
+    service: Service, asked: Inquiry
+) -> tuple[dict[bytes, bytes | None], tuple[bytes, ...]] | str:
+    """What has changed since, as it was, and the prefixes below which that is not known.
+
+    Else why none of it is known.
+    """
     node, v3 = service.replica, asked.api == V3
     revisions, kept = node.v3.store.revisions, node.storage.history
     at, then = (asked.at or 0) * _MILLISECOND, asked.then or 0
     by_time = asked.then is None
     if by_time and v3:
         then = await when_free(node, lambda: revisions.revision_at(at))
+    unknown: tuple[bytes, ...] = ()
     if not (v3 and then >= revisions.compacted):
+        unknown = _gaps(node, asked)
+        if asked.key.startswith(unknown):
+            return "The history of this key was purged, or is not kept: see --history-exclude"
         if not kept.wanted:
             return "This member keeps no history: see --history-bytes"
-        first = await when_free(node, lambda: kept.first(asked.api))
+        first = await _oldest(node, asked.api)
         if (
             first is not None
             and first.revision > _BEGINNING[asked.api]
@@ -277,4 +319,4 @@ async def _then(service: Service, asked: Inquiry) -> dict[bytes, bytes | None] |
             found[key] = fields_of(kv).value
         else:
             found.setdefault(key, None)
-    return found
+    return found, unknown

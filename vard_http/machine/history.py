@@ -89,7 +89,9 @@ class History:
 
     def _chunks(self, spans: Sequence[Span]) -> Iterator[bytes]:
         if spans:
-            yield _encode(self.kept.read(spans[-1])[:1])
+            # A span is empty if all its changes are excluded or purged.
+            latest = next(filter(None, map(self.kept.read, reversed(spans))), [])
+            yield _encode(latest[:1])
         for span in spans:
             yield _encode(self.kept.read(span)[::-1])
 

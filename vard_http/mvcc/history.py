@@ -15,6 +15,9 @@ from vard_http.mvcc.rows import Row
 V2: Final = 2
 V3: Final = 3
 
+EXCLUDED: Final = (b"/registry/secrets/",)
+"""The default of --history-exclude: where Kubernetes stores its Secrets."""
+
 
 class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """A change of `key`, which had the value `before` since revision `since`; None and 0: no value.
@@ -33,12 +36,41 @@ class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
     before: bytes | None = None
 
 
+class Purge(msgspec.Struct, array_like=True, frozen=True):
+    """The removal of all changes of the keys that begin with `prefix`, up to one moment.
+
+    That moment is `v2_index` in v2, `v3_revision` in v3, and `at` in nanoseconds since 1970. It is
+    named in the command, so every member removes the same changes, whenever it applies it.
+    """
+
+    prefix: bytes
+    v2_index: int
+    v3_revision: int
+    at: int
+
+    def last(self, api: int) -> int:
+        """The last revision of an API that is purged."""
+        return self.v2_index if api == V2 else self.v3_revision
+
+    def covers(self, change: Change) -> bool:
+        """Whether `change` is purged."""
+        return change.key.startswith(self.prefix) and change.revision <= self.last(change.api)
+
+    def includes(self, other: "Purge") -> bool:
+        """Whether this purges all that `other` does."""
+        later = self.v2_index >= other.v2_index and self.v3_revision >= other.v3_revision
+        return later and other.prefix.startswith(self.prefix)
+
+
 Span = tuple[int, int]
 """Numbers of the first and the last of some hundred changes that are read at once."""
 
 
 class Changes(Protocol):
     """Where changes are kept, the latest ones as far as there is room."""
+
+    purges: Sequence[Purge]
+    """The changes that these cover are neither kept nor returned."""
 
     @property
     def wanted(self) -> bool:
@@ -69,9 +101,6 @@ class Changes(Protocol):
 
     def read(self, span: Span, api: int = 0, first: bytes = b"", end: bytes = b"") -> list[Change]:
         """Those of a span, the last first; with `api` only those of keys from `first` to `end`."""
-
-    def first(self, api: int) -> Change | None:
-        """The oldest that is kept."""
 
     def replace(self, changes: Iterable[Sequence[Change]]) -> None:
         """Keep these in place of all."""

@@ -35,9 +35,9 @@ class Quota:
     """Decides, before anything is proposed, which writes would not fit.
 
     There are two limits: `limit` bytes of stored data (0: none), as the machine reckons them, and
-    the disk, on which the log must go on and a whole snapshot must fit. A full disk would end the
-    process; a write that is refused in time does not. `free` gives the free bytes of the disk,
-    `space` what the storage can write without them.
+    the disk, on which the log must go on and a whole snapshot must fit. A full disk stops all
+    writes; one that is refused in time leaves room for deletes. `free` gives the free bytes of the
+    disk, `space` what the storage can write without them.
     """
 
     def __init__(
@@ -46,6 +46,8 @@ class Quota:
         self.limit = limit
         self.short = False
         """Whether writes will soon be refused for want of disk unless the log gives some back."""
+        self.disk_full = False
+        """Whether the storage has found no room for a write, and none since."""
         self.free_bytes = free
         self._machine = machine
         self._space = space
@@ -71,6 +73,8 @@ class Quota:
 
     def refuses(self, size: int) -> bool:
         """Whether there is no room for a write that adds up to `size` bytes. 0 always fits."""
+        if self.disk_full:
+            return size > 0
         if size <= self._granted:
             self._granted -= size
             return False
@@ -92,8 +96,13 @@ class Quota:
 
     @property
     def alarm(self) -> bool:
-        """Whether the last write was refused and there still is no room for it."""
-        return bool(self._wanted) and self._wanted > self._left()
+        """Whether the disk is full, or there still is no room for the last refused write."""
+        return self.disk_full or (bool(self._wanted) and self._wanted > self._left())
+
+    @property
+    def fits_snapshot(self) -> bool:
+        """Whether, by the last `look`, the disk has room for a snapshot of this member's own."""
+        return self._room >= self._machine.own_snapshot_bytes
 
     def _left(self) -> int:
         """How many bytes a write may add; there is no room if it is 0 or less."""

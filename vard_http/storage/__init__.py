@@ -5,6 +5,7 @@ from vard_http.storage.durable import Durable as Durable
 from vard_http.storage.durable import Identity as Identity
 from vard_http.storage.errors import StorageError as StorageError
 from vard_http.storage.errors import StorageFailed as StorageFailed
+from vard_http.storage.errors import StorageFull as StorageFull
 from vard_http.storage.opening import exists as exists
 from vard_http.storage.opening import open_storage as open_storage
 from vard_http.storage.storage import SnapshotWriter as SnapshotWriter

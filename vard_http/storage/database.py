@@ -4,11 +4,13 @@ One connection in one place: before 3.51.3 SQLite can corrupt a file when two co
 checkpoint it in WAL mode. It may be used from any thread, but never from two at a time.
 """
 
+import errno
 import os
 import random
+import shutil
 import sqlite3
-from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from itertools import chain
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -17,7 +19,14 @@ from sqlite_utils import Migrations
 
 from vard_http.files import fsync_directory
 from vard_http.storage import files, schema
-from vard_http.storage.errors import StorageError, StorageFailed, damaged, explain
+from vard_http.storage.errors import (
+    StorageError,
+    StorageFailed,
+    StorageFull,
+    damaged,
+    explain,
+    is_full,
+)
 
 PAGE_SIZE = 4096
 CHECKPOINT_PAGES = range(400, 800)
@@ -43,6 +52,9 @@ _SETTINGS: Sequence[tuple[str, str, object]] = (
     # Zeroing freed pages, a default of some distributions, makes compaction write what it drops.
     ("secure_delete", "OFF", 0),
     ("cell_size_check", "ON", 1),
+    # Only the data directory may be writable. No statement sorts, and a statement's journal is
+    # no larger than the slice that it writes.
+    ("temp_store", "MEMORY", 2),
 )
 
 
@@ -66,6 +78,17 @@ def _connect(path: Path) -> sqlite3.Connection:
     return sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False, timeout=0)
 
 
+def _draft_path(path: Path) -> Path:
+    """Where a database is built before it is renamed to `path`."""
+    return path.with_name(path.name + ".new")
+
+
+def _remove_draft(path: Path) -> None:
+    draft = _draft_path(path)
+    for suffix in ("-journal", "-wal", ""):
+        draft.with_name(draft.name + suffix).unlink(missing_ok=True)
+
+
 def create(
     path: Path, migrations: Migrations, rows: Sequence[tuple[str, tuple[object, ...]]]
 ) -> None:
@@ -74,9 +97,8 @@ def create(
     It is built under another name, so that a file called `path` is always complete; what a crash
     left of an earlier attempt is removed.
     """
-    draft = path.with_name(path.name + ".new")
-    draft.unlink(missing_ok=True)
-    draft.with_name(draft.name + "-journal").unlink(missing_ok=True)
+    draft = _draft_path(path)
+    _remove_draft(path)
     draft.touch(mode=0o600)
     try:
         with closing(_connect(draft)) as connection:
@@ -106,12 +128,17 @@ def insert_rows(
 
 
 class Database:
-    """An open database of the latest schema. Failures of a write are final: see StorageFailed."""
+    """An open database of the latest schema.
+
+    A write that finds no room raises StorageFull and may be repeated. Any other failure of a write
+    is final: see StorageFailed.
+    """
 
     def __init__(self, path: Path, migrations: Migrations) -> None:
         """Raises StorageError if the file is damaged, foreign, newer, or open elsewhere."""
         self.path = path
         self._failure: str | None = None
+        self._undo: list[Callable[[], object]] = []
         self._wal_pages = 0
         self._checkpoint_pages = random.choice(CHECKPOINT_PAGES)
         files.check_files(path)
@@ -119,7 +146,9 @@ class Database:
         try:
             self._configure()
             self._check(migrations)
-            self.checkpoint()
+            _remove_draft(path)  # a crash during `defragment` leaves one
+            with suppress(StorageFull):  # the database can be read, and the checkpoint stays due
+                self.checkpoint()
         except sqlite3.Error as error:
             self._connection.close()
             raise StorageError(explain(error, path)) from error
@@ -146,7 +175,8 @@ class Database:
             raise damaged(self.path, " ".join(str(report[0][0]).split()))
         # A crash may have come right after a checkpoint. From here on any close merges the WAL, and
         # the main file would ask for it ever after.
-        self._mark(files.AT_REST)
+        with suppress(StorageFull):
+            self._mark(files.AT_REST)
         if schema.check_version(self._connection, self.path, migrations):
             schema.migrate(self._connection, migrations)
         schema.check_tables(self._connection, self.path, migrations)
@@ -160,13 +190,16 @@ class Database:
         try:
             return self._connection.execute(sql, parameters).fetchall()
         except sqlite3.Error as error:
-            raise StorageError(explain(error, self.path)) from error
+            # Within a transaction a read may have to write modified pages out of the cache.
+            kind = StorageFull if is_full(error) else StorageError
+            raise kind(explain(error, self.path)) from error
 
     @contextmanager
     def transaction(self, size: int = 0) -> Iterator[sqlite3.Connection]:
-        """One durable transaction that writes about `size` bytes; StorageFailed if it cannot be.
+        """One durable transaction that writes about `size` bytes.
 
-        Any other exception rolls it back and passes.
+        Raises StorageFull or StorageFailed if it cannot be committed. Any other exception rolls it
+        back and propagates.
         """
         if self._failure is not None:
             raise StorageFailed(self._failure)
@@ -175,14 +208,24 @@ class Database:
             connection.execute("BEGIN IMMEDIATE")
             try:
                 yield connection
+                connection.execute("COMMIT")
             except BaseException:
+                while self._undo:
+                    self._undo.pop()()
                 if connection.in_transaction:
                     connection.execute("ROLLBACK")
                 raise
-            connection.execute("COMMIT")
         except sqlite3.Error as error:
-            raise self._fail(explain(error, self.path)) from error
+            raise self._write_error(error) from error
+        self._undo = []
         self.count(size)
+
+    def on_rollback(self, undo: Callable[[], object]) -> None:
+        """Call `undo` if the open transaction is rolled back; the last one registered runs first.
+
+        This keeps state in memory in step with the tables.
+        """
+        self._undo.append(undo)
 
     def write(self, sql: str, parameters: Sequence[object], size: int) -> None:
         """A transaction of one statement, for the hot path: without BEGIN and COMMIT around it."""
@@ -191,7 +234,7 @@ class Database:
         try:
             self._connection.execute(sql, parameters)
         except sqlite3.Error as error:
-            raise self._fail(explain(error, self.path)) from error
+            raise self._write_error(error) from error
         self.count(size)
 
     def count(self, size: int) -> None:
@@ -199,6 +242,10 @@ class Database:
         # A small row mostly fits into the last page; a larger one makes new pages, and with them
         # their parent and the file's first page change.
         self._wal_pages += 1 if size < 700 else 3 + size // (PAGE_SIZE - 64)
+
+    def _write_error(self, error: sqlite3.Error) -> StorageError:
+        message = explain(error, self.path)
+        return StorageFull(message) if is_full(error) else self._fail(message)
 
     def _fail(self, message: str) -> StorageFailed:
         self._failure = message
@@ -225,42 +272,101 @@ class Database:
     def checkpoint(self, mode: str = "PASSIVE") -> int:
         """Bring the WAL's pages into the main file; returns how many frames the WAL had.
 
-        The main file is marked as incomplete without its WAL for as long as it is in use.
+        The main file is marked as incomplete without its WAL for as long as it is in use. Raises
+        StorageFull if the main file cannot grow; the WAL then keeps all its pages.
         """
-        self._mark(files.IN_USE)
+        self._wal_pages = self._checkpoint_pages  # it stays due if it fails
+        try:
+            self._mark(files.IN_USE)
+        except StorageFull:
+            # The WAL cannot grow by the mark. Once merged, it is overwritten from its start.
+            self._merge(mode)
+            self._mark(files.IN_USE)
+        frames = self._merge(mode)
+        self._mark(files.AT_REST)
+        self._wal_pages = 1  # the mark
+        self._checkpoint_pages = random.choice(CHECKPOINT_PAGES)
+        return frames
+
+    def _merge(self, mode: str) -> int:
         try:
             rows = self._connection.execute(f"PRAGMA wal_checkpoint({mode})").fetchall()
         except sqlite3.Error as error:
-            raise self._fail(explain(error, self.path)) from error
+            raise self._write_error(error) from error
         busy, frames, done = rows[0]
         if busy or frames != done:
             raise self._fail(f"{self.path}: only {done} of {frames} pages were checkpointed")
-        self._wal_pages = 0
-        self._checkpoint_pages = random.choice(CHECKPOINT_PAGES)
-        self._mark(files.AT_REST)
         return int(frames)
 
     def defragment(self) -> None:
-        """Write the whole file anew, without what is free in it; that takes as much disk again."""
-        self.query("VACUUM")
-        self.checkpoint("TRUNCATE")
+        """Replace the file by a copy of its rows: no free page and no deleted byte is left.
+
+        The copy is made in the data directory and needs room for the rows in use. If it cannot be
+        made, this raises StorageFull or StorageError, and the database stays as it was. After a
+        crash the old file or the new one is there, whole.
+        """
+        self.checkpoint()
+        try:
+            draft = self._copy()
+            self._merge("TRUNCATE")
+        except BaseException:
+            with suppress(OSError):
+                _remove_draft(self.path)
+            raise
+        try:
+            self._connection.close()
+            # The old file's WAL must be gone for good before the new file could meet it.
+            fsync_directory(self.path.parent)
+            os.rename(draft, self.path)
+            fsync_directory(self.path.parent)
+            self._connection = _connect(self.path)
+            self._configure()
+        except (OSError, sqlite3.Error, StorageError) as error:
+            raise self._fail(f"{self.path} was not replaced by its copy: {error}") from error
+        with suppress(StorageFull):
+            self.checkpoint()
+
+    def _copy(self) -> Path:
+        """Write a durable copy of the database, ready to be opened without a write."""
+        draft = _draft_path(self.path)
+        try:
+            _remove_draft(self.path)
+            # A copy that cannot fit would fill the disk for everybody before it fails.
+            needed = _size(self.path) - self.space().pages
+            if (free := shutil.disk_usage(self.path.parent).free) < needed:
+                raise OSError(errno.ENOSPC, f"it needs {needed} bytes, and {free} are free")
+            draft.touch(mode=0o600)
+            # A plain VACUUM would build its copy in a temporary directory, or in memory.
+            self._connection.execute("VACUUM INTO ?", (draft.absolute().as_uri(),))
+            with closing(_connect(draft)) as copy:
+                copy.execute("PRAGMA locking_mode=EXCLUSIVE").fetchall()
+                copy.execute("PRAGMA journal_mode=WAL").fetchall()
+            with draft.open("rb") as file:
+                os.fsync(file.fileno())
+        except (OSError, sqlite3.Error) as error:
+            full = error.errno == errno.ENOSPC if isinstance(error, OSError) else is_full(error)
+            kind = StorageFull if full else StorageError
+            raise kind(f"no defragmented copy of {self.path} can be made: {error}") from error
+        return draft
 
     def _mark(self, value: int) -> None:
         with self.transaction() as connection:
             connection.execute(f"PRAGMA user_version={value}")
 
     def close(self) -> None:
-        """Leave one file without a WAL, unless a write has failed; may be called twice."""
+        """Leave one file without a WAL, unless a write has failed or the disk is full.
+
+        It may be called twice.
+        """
+        full = False
         try:
             if self._failure is None:
-                self._truncate()
+                self._mark(files.AT_REST)
+                self._merge("TRUNCATE")
+        except StorageFull:
+            full = True
         finally:
             self._connection.close()
             self._failure = f"{self.path} is closed"
-
-    def _truncate(self) -> None:
-        self._mark(files.AT_REST)
-        try:
-            self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
-        except sqlite3.Error as error:
-            raise self._fail(explain(error, self.path)) from error
+        if full:
+            files.mark_merged(self.path)

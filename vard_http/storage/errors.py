@@ -24,6 +24,18 @@ class StorageFailed(StorageError):
     """
 
 
+class StorageFull(StorageError):
+    """A write found no room on the disk and was rolled back. It may be repeated.
+
+    Unlike a failed fsync it leaves nothing in doubt: no commit record reached the file.
+    """
+
+
+def is_full(error: sqlite3.Error) -> bool:
+    """Whether write(2) failed with ENOSPC. SQLite reports a failed fsync as an I/O error."""
+    return getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_FULL
+
+
 def damaged(path: Path, what: str) -> StorageError:
     """The error for a file whose content cannot be trusted."""
     return StorageError(f"{path} is damaged: {what}; {REPLACE_MEMBER}")
@@ -57,7 +69,7 @@ def explain(error: sqlite3.Error, path: Path) -> str:
     code = getattr(error, "sqlite_errorcode", None)
     match None if code is None else code & 0xFF:
         case sqlite3.SQLITE_FULL:
-            return f"{path}: {error}; free some space on this file system, then start again"
+            return f"{path}: {error}; free some space on this file system"
         case sqlite3.SQLITE_IOERR:
             name = getattr(error, "sqlite_errorname", "SQLITE_IOERR")
             return (

@@ -37,6 +37,7 @@ AT_REST = 0
 
 _MAGIC = b"SQLite format 3\0"
 _HEADER = 100
+_USER_VERSION = slice(60, 64)
 _WAL_HEADER = 32
 FRAME_HEADER = 24
 _WAL_MAGIC = 0x377F0682
@@ -81,11 +82,26 @@ def check_files(path: Path) -> None:
     expected = int.from_bytes(header[28:32], "big") * (65536 if page_size == 1 else page_size)
     if size < expected and not has_wal and not journal.exists():
         raise damaged(path, f"it is truncated, {size} of {expected} bytes are left")
-    in_use = int.from_bytes(header[60:64], "big") != AT_REST
+    in_use = int.from_bytes(header[_USER_VERSION], "big") != AT_REST
     if has_wal:
         _check_wal(wal, in_use)
     elif in_use:
         raise damaged(path, f"{wal.name}, which holds its latest writes, is missing or empty")
+
+
+def mark_merged(path: Path) -> None:
+    """Clear `IN_USE` in a closed database if SQLite has merged and removed its WAL.
+
+    On a full disk the transaction that clears the mark can fail, and the merge at the close succeed
+    all the same. The next start would then take the WAL for lost.
+    """
+    if wal_path(path).exists():
+        return
+    with path.open("r+b") as file:
+        file.seek(_USER_VERSION.start)
+        file.write(AT_REST.to_bytes(4, "big"))
+        file.flush()
+        os.fsync(file.fileno())
 
 
 def _check_wal(path: Path, required: bool) -> None:

@@ -1,25 +1,36 @@
 """The latest changes of keys, in the table `history` (see mvcc/history.py).
 
-They wait, encoded, until some hundred are written with an append of the log: no sync is theirs.
-What a crash takes is in the log still, and is told again. Under load they are written as one value
-in `history_packed`, a tenth of the work, and become rows when there is time. Both tables are read
-and cut in spans, each what one write has added, so neither needs an index on disk. Texts are texts
-there, for who looks with other tools; keys and values that are not UTF-8 are blobs.
+Changes wait in memory, encoded, until some hundred are written with an append of the log, which
+saves a sync, or until the member is idle. Those that a crash loses are still in the log, and are
+recorded again. Under load they are written as one value in `history_packed`, a tenth of the work,
+and become rows when there is time. Both tables are read and cut in spans, each what one write has
+added, so neither needs an index on disk. Texts are texts there, for other tools; keys and values
+that are not UTF-8 are blobs.
+
+Changes of excluded keys and purged changes are neither written nor returned. Those that the tables
+already hold stay there, unread, until `scrub` or the retention limits remove them.
+
+What a transaction changes in memory is undone if it rolls back, so a write can be repeated.
 """
 
 import sqlite3
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import filterfalse
+from operator import attrgetter
 from time import monotonic
 from typing import Final
 from zlib import crc32
 
 import msgspec
 
-from vard_http.mvcc.history import V2, Change, Span
+from vard_http.mvcc.history import EXCLUDED, V2, Change, Purge, Span
 from vard_http.mvcc.rows import Busy
 from vard_http.storage.database import Database, insert_rows
-from vard_http.storage.errors import damaged
+from vard_http.storage.errors import StorageFull, damaged
 from vard_http.storage.worker import Worker
 
 HISTORY_BYTES: Final = 64 << 20
@@ -32,6 +43,11 @@ _SLICE: Final = 4
 
 _ROW_BYTES: Final = 60
 """What a change takes on disk beside its key, value and author."""
+
+_ROW_SIZE: Final = (
+    "length(CAST(key AS BLOB)) + ifnull(length(CAST(before AS BLOB)), 0) + length(by)"
+    f" + {_ROW_BYTES}"
+)
 
 IDLE_SECONDS: Final = 1.0
 """After so long without a write there is time."""
@@ -80,6 +96,13 @@ def _packs(changes: Iterable[Change]) -> Iterator[_Pack]:
 class KeptHistory:
     """See mvcc.history.Changes."""
 
+    excluded: tuple[bytes, ...] = EXCLUDED
+    """Prefixes of the keys of which nothing is kept."""
+    purges: Sequence[Purge] = ()
+    _waited: tuple[int, int] | None = None
+    """Where writing and adding stood at the last `check_idle`."""
+    _idle = False
+
     def __init__(self, database: Database, worker: Worker) -> None:
         """`worker` is whose thread uses the database beside this one."""
         self._database = database
@@ -93,12 +116,7 @@ class KeptHistory:
         self._measure()
 
     def _measure(self) -> None:
-        sql = (
-            "SELECT max(number), sum(length(CAST(key AS BLOB))"
-            " + ifnull(length(CAST(before AS BLOB)), 0) + length(by) + ?), max(at)"
-            " FROM history GROUP BY number / ? ORDER BY 1"
-        )
-        rows = self._database.query(sql, (_ROW_BYTES, _DUE_ROWS))
+        rows = list(self._row_spans())
         packed = self._database.query("SELECT last, length(changes), at FROM history_packed")
         self._packed = len(packed)
         self._wrote = monotonic()
@@ -106,6 +124,24 @@ class KeptHistory:
         self.size = sum(span.size for span in self._spans)
         self._first = 1
         self._next = self._spans[-1].last + 1 if self._spans else 1
+
+    def _row_spans(self) -> Iterator[tuple[int, int, int]]:
+        """Cut the rows into spans of bounded size. GROUP BY would sort them with their values."""
+        query, last = self._database.query, 0
+        while first := query("SELECT min(number) FROM history WHERE number > ?", (last,))[0][0]:
+            window = (first, first + _DUE_ROWS - 1)
+            source = "FROM history WHERE number BETWEEN ? AND ?"
+            totals = f"SELECT max(number), sum({_ROW_SIZE}), max(at) {source}"
+            last, size, at = query(totals, window)[0]
+            if size <= _DUE_BYTES:
+                yield last, size, at
+                continue
+            size = 0
+            for number, more, at in query(f"SELECT number, {_ROW_SIZE}, at {source}", window):
+                size += more
+                if size >= _DUE_BYTES or number == last:
+                    yield number, size, at
+                    size = 0
 
     def keep(self, size: int, age: int) -> None:
         """Keep so many bytes of changes, and none older than the last one by `age` nanoseconds.
@@ -115,17 +151,28 @@ class KeptHistory:
         self._most_bytes, self._most_age = size if age else 0, age
         self.wanted = self._most_bytes > 0
         if not self.wanted and self._spans:
-            self.replace(())
+            with suppress(StorageFull):  # none is returned, and the next start deletes them
+                self.replace(())
+
+    def _hides(self, change: Change) -> bool:
+        """Whether a change is of an excluded key, or was purged."""
+        if change.key.startswith(self.excluded):
+            return True
+        return bool(self.purges) and any(purge.covers(change) for purge in self.purges)
+
+    def _visible(self, changes: Iterable[Change]) -> Iterator[Change]:
+        return filterfalse(self._hides, changes)
 
     @property
     def latest(self) -> int:
         return self._spans[-1].at if self._spans else 0
 
     def add(self, change: Change) -> None:
-        if self._open.add(change):
+        if not change.key.startswith(self.excluded) and self._open.add(change):
             self._close()
 
     def add_all(self, changes: Iterator[Change]) -> None:
+        changes = self._visible(changes)
         if any(map(self._open.add, changes)):  # what does not fit is encoded when it is written
             self._close()
             self._waiting.append(_packs(changes))
@@ -136,40 +183,55 @@ class KeptHistory:
 
     def resume(self, index: int) -> int:
         for span in reversed(self.spans()):
-            changes = self.read(span)[::-1]
+            changes = self._stored(span)
             last = max((change.revision for change in changes if change.api == V2), default=0)
             if last >= index:
                 whole = [one for one in changes if one.api != V2 or one.revision < last]
-                with self._database.transaction() as connection:
-                    self._delete(connection, span)
-                    _write_rows(connection, span[0], whole)
-                return last - 1
+                # Without room the last write's changes stay as they are, perhaps incomplete.
+                with suppress(StorageFull):
+                    self._rewrite(span, whole)
+                    return last - 1
             if last:
                 return last
         return 0
 
+    def scrub(self, span: Span) -> None:
+        """Delete the excluded and the purged changes of a span from the tables."""
+        changes = self._stored(span)
+        if len(visible := list(self._visible(changes))) < len(changes):
+            self._rewrite(span, visible)
+
+    def _rewrite(self, span: Span, changes: Sequence[Change]) -> None:
+        """Replace the changes of a span by some of them, which become rows."""
+        size = sum(len(one.key) + len(one.before or b"") + _ROW_BYTES for one in changes)
+        with self._database.transaction(size) as connection:
+            self._delete(connection, span)
+            _write_rows(connection, span[1] - len(changes) + 1, changes)
+        at = bisect_left(self._spans, span[1], key=attrgetter("last"))
+        self.size += size - self._spans[at].size
+        self._spans[at].size = size
+
     def spans(self) -> Sequence[Span]:
         found, first = [], self._first
-        for span in self._spans:
+        for span in self._spans if self.wanted else ():
             found.append((first, span.last))
             first = span.last + 1
         return found
 
     def read(self, span: Span, api: int = 0, first: bytes = b"", end: bytes = b"") -> list[Change]:
-        where, values = "number BETWEEN ? AND ?", (*span, api, first, end)
         if not api:
-            rows = self._select(f"{where} ORDER BY number DESC", span)
-            return [*reversed(self._unpacked(span)), *rows]
-        where += " AND api = ? AND CAST(key AS BLOB) >= ? AND CAST(key AS BLOB) < ?"
-        rows = self._select(f"{where} ORDER BY number DESC", values)
+            return list(self._visible(reversed(self._stored(span))))
+        where = "number BETWEEN ? AND ? AND api = ?"
+        where += " AND CAST(key AS BLOB) >= ? AND CAST(key AS BLOB) < ? ORDER BY number DESC"
+        rows = self._select(where, (*span, api, first, end))
         packed = reversed(self._unpacked(span))
-        return [*(one for one in packed if one.api == api and first <= one.key < end), *rows]
+        wanted = (one for one in packed if one.api == api and first <= one.key < end)
+        return list(self._visible((*wanted, *rows)))
 
-    def first(self, api: int) -> Change | None:
-        if found := self._select("api = ? ORDER BY number LIMIT 1", (api,)):
-            return found[0]
-        spans = self.spans() if self._packed else ()
-        return next((one for span in spans for one in self._unpacked(span) if one.api == api), None)
+    def _stored(self, span: Span) -> list[Change]:
+        """All changes of a span in their order, the hidden ones included."""
+        rows = self._select("number BETWEEN ? AND ? ORDER BY number", span)
+        return rows + self._unpacked(span)
 
     def _unpacked(self, span: Span) -> list[Change]:
         """Those of a span that are no rows yet, in their order."""
@@ -201,10 +263,17 @@ class KeptHistory:
             connection.execute("DELETE FROM history_packed")
         self._waiting.clear()
         self._open = _Pack()
+        self._behind = False
         self._measure()
         for some in changes if self.wanted else ():
-            with self._database.transaction() as connection:
-                self.insert(connection, some)
+            self._waiting.extend(iter((pack,)) for pack in _packs(self._visible(some)))
+            # On a full disk they wait in memory: history must not keep a member from catching up.
+            with suppress(StorageFull):
+                if self._database.checkpoint_due:
+                    self._database.checkpoint()
+                while self._waiting:
+                    with self._database.transaction() as connection:
+                        self.write(connection)
 
     # Writing.
 
@@ -220,50 +289,72 @@ class KeptHistory:
 
     @property
     def crowded(self) -> bool:
-        """Whether more waits than is written at once."""
-        return self._behind or len(self._waiting) > _SLICE
+        """Whether more waits than an append writes, or no append comes to write it."""
+        return self._behind or len(self._waiting) > _SLICE or self._idle
+
+    def check_idle(self) -> None:
+        """Have what waits written if nothing was added or written since the last call."""
+        now = (self._next, self._open.count) if self.wanted and self.waits else None
+        self._idle = now is not None and now == self._waited
+        self._waited = now
 
     def write(self, connection: sqlite3.Connection) -> None:
         """Write what waits, or a slice of it, in the caller's transaction."""
-        left = _SLICE
-        if not self._waiting:
+        left, self._idle = _SLICE, False
+        if not self._waiting and self._open.count:
             self._close()
         while left and self._waiting:
             if (pack := next(self._waiting[0], None)) is None:
                 self._waiting.popleft()
             else:
+                self._database.on_rollback(partial(self._waiting.appendleft, iter((pack,))))
                 self._insert(connection, pack)
                 left -= 1
         self._behind = bool(self._waiting)
 
     def insert(self, connection: sqlite3.Connection, changes: Iterable[Change]) -> None:
         """Write these in the caller's transaction, and delete what there is no room for."""
-        for pack in _packs(changes):
+        for pack in _packs(self._visible(changes)):
             self._insert(connection, pack)
 
     def _insert(self, connection: sqlite3.Connection, pack: _Pack) -> None:
         if not pack.count:
             return
-        self._next += pack.count
-        self._wrote = monotonic()
-        last, data = self._next - 1, pack.data
-        data[1:5] = pack.count.to_bytes(4)
+        last, data = self._next + pack.count - 1, pack.data
+        data[1:5] = pack.count.to_bytes(4)  # the length in the array's head
         row = (last, pack.at, data, crc32(data, last & 0xFFFFFFFF))
         connection.execute("INSERT INTO history_packed VALUES (?, ?, ?, ?)", row)
         self._database.count(len(data))
+        self._restore_counters_on_rollback()
+        self._next, self._wrote = last + 1, monotonic()
         self._packed += 1
         self.size += len(data)
         self._spans.append(_Written(last, len(data), pack.at))
-        oldest, last = pack.at - self._most_age, 0
+        self._database.on_rollback(self._spans.pop)
+        self._expire(connection, pack.at - self._most_age)
+
+    def _expire(self, connection: sqlite3.Connection, oldest: int) -> None:
+        """Delete the spans that end before the time `oldest`, and those beyond the size limit."""
+        last = 0
         while self._spans and (self.size > self._most_bytes or self._spans[0].at < oldest):
             span = self._spans.popleft()
+            self._database.on_rollback(partial(self._spans.appendleft, span))
             self.size -= span.size
             last = span.last
         if last:
             self._delete(connection, (self._first, last))
             self._first = last + 1
 
+    def _restore_counters_on_rollback(self) -> None:
+        counters = self._first, self._next, self._packed, self.size
+
+        def restore() -> None:
+            self._first, self._next, self._packed, self.size = counters
+
+        self._database.on_rollback(restore)
+
     def _delete(self, connection: sqlite3.Connection, span: Span) -> None:
+        self._restore_counters_on_rollback()
         connection.execute("DELETE FROM history WHERE number BETWEEN ? AND ?", span)
         sql = "DELETE FROM history_packed WHERE last BETWEEN ? AND ?"
         self._packed -= connection.execute(sql, span).rowcount
@@ -277,10 +368,10 @@ class KeptHistory:
         """Make rows of the oldest that are none."""
         last = connection.execute("SELECT min(last) FROM history_packed").fetchone()[0]
         changes = self._unpacked((last, last))
-        connection.execute("DELETE FROM history_packed WHERE last = ?", (last,))
-        self._packed -= 1
+        self._delete(connection, (last, last))
         self._wrote = monotonic() - IDLE_SECONDS * (1 - _REST)
         _write_rows(connection, last - len(changes) + 1, changes)
+        self._database.count(sum(len(one.before or b"") + _ROW_BYTES for one in changes))
 
 
 def _write_rows(connection: sqlite3.Connection, first: int, changes: Sequence[Change]) -> None:

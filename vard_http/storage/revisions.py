@@ -22,6 +22,7 @@ it changes nothing here, and does not wait for a disk that may hang.
 
 import sqlite3
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import islice
 from operator import itemgetter
 from time import monotonic
@@ -34,7 +35,7 @@ from vard_http.mvcc.history import Change, undone
 from vard_http.mvcc.rows import Busy, Fact, Row
 from vard_http.storage import packs
 from vard_http.storage.database import PAGE_SIZE, Database
-from vard_http.storage.errors import damaged
+from vard_http.storage.errors import StorageFull, damaged
 from vard_http.storage.history import KeptHistory
 from vard_http.storage.worker import Worker
 
@@ -248,10 +249,12 @@ class KeptRevisions:
     # Writing.
 
     def settle(self) -> None:
-        while self.due:
-            self.write_slice()
-            if self._database.checkpoint_due:
-                self._database.checkpoint()
+        # On a full disk the rest waits in memory: half a restored store could not be read.
+        with suppress(StorageFull):
+            while self.due:
+                self.write_slice()
+                if self._database.checkpoint_due:
+                    self._database.checkpoint()
 
     def write_slice(self) -> None:
         """Write some of what waits by itself, without an append of the log."""

@@ -3,6 +3,7 @@
 import fcntl
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from time import perf_counter
@@ -43,8 +44,10 @@ class DirectoryLock:
                 f"data directory {data_dir} is in use by process {holder or '(unknown)'}; "
                 "stop it first, or give this member a data directory of its own"
             ) from None
-        os.ftruncate(self._fd, 0)
-        os.pwrite(self._fd, f"{os.getpid()}\n".encode(), 0)
+        # The number only serves the message above: a full disk must not prevent the start.
+        with suppress(OSError):
+            os.ftruncate(self._fd, 0)
+            os.pwrite(self._fd, f"{os.getpid()}\n".encode(), 0)
 
     def release(self) -> None:
         os.close(self._fd)
@@ -83,9 +86,10 @@ class SnapshotWriter:
 class Storage:
     """An open data directory. Any thread may use it, but never two at a time.
 
-    A method that writes raises StorageFailed if it cannot: that is final, and the process must
-    stop. One that reads raises StorageError for what is damaged. ValueError means a caller's error,
-    and nothing has been written. Indexes are below 2**63; terms and ids are unsigned 64-bit.
+    A method that writes raises StorageFull if the disk has no room: the call may be repeated. It
+    raises StorageFailed for any other failure: that is final, and the process must stop. One that
+    reads raises StorageError for what is damaged. ValueError means a caller's error, and nothing
+    has been written. Indexes are below 2**63; terms and ids are unsigned 64-bit.
     """
 
     def __init__(self, database: Database, lock: DirectoryLock, identity: Identity) -> None:
@@ -188,6 +192,12 @@ class Storage:
         if received is None or received.meta != meta or received.chunks != number:
             raise ValueError(f"chunk {number} of {meta} does not follow on what was received")
         self._snapshots.write(received, data)
+
+    def discard_received(self, up_to_index: int) -> None:
+        """Give up an unfinished snapshot of a leader's that ends at or before `up_to_index`."""
+        if self._received is not None and self._received.meta.index <= up_to_index:
+            self._snapshots.discard(self._received)
+            self._received = None
 
     def install_snapshot(self, meta: SnapshotMeta, hard_state: HardState | None) -> None:
         """Make the received snapshot current and drop the log it replaces, in one transaction.

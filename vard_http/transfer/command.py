@@ -100,7 +100,10 @@ def _restore(arguments: Namespace) -> None:
     refuse_existing(arguments.data_dir)
     with arguments.FILE.open("rb") as file:
         ours = file.read(len(backup.MAGIC)) == backup.MAGIC
-    content = backup.read_backup(arguments.FILE) if ours else read_snapshot_file(arguments.FILE)
+    if ours:
+        content = backup.read_backup(arguments.FILE)
+    else:
+        content = read_snapshot_file(arguments.FILE, arguments.data_dir)
     _make(arguments, arguments.data_dir, content)
 
 
@@ -111,7 +114,8 @@ def _import(arguments: Namespace) -> None:
         _import_keys(arguments)
     elif all(offline) and not any(online):
         refuse_existing(arguments.into)
-        _make(arguments, arguments.into, read_data_directory(arguments.data_dir, arguments.wal_dir))
+        content = read_data_directory(arguments.data_dir, arguments.wal_dir, arguments.into)
+        _make(arguments, arguments.into, content)
     else:
         arguments.refuse("give --from and --to, or --data-dir and --into")
 

@@ -152,7 +152,7 @@ def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence
     """
     try:
         is_etcd = (source / "member").is_dir() or wal_dir is not None
-        content = read_data_directory(source, wal_dir) if is_etcd else read_member(source)
+        content = read_data_directory(source, wal_dir, target) if is_etcd else read_member(source)
         plan = plan_cluster("default", "", f"backup-{secrets.token_hex(8)}", content)
         make_data_directory(target, plan, content)
     except (StorageError, DumpError, CommandError) as error:

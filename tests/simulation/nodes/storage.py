@@ -255,6 +255,12 @@ class SimulatedStorage(Storage):
         """Leave an unfinished snapshot to `release_snapshots`."""
         self._staged.discard(number)
 
+    def discard_received(self, up_to_index: int) -> None:
+        receiving = self._receiving
+        if receiving is not None and self._image.snapshots[receiving].meta.index <= up_to_index:
+            self.discard(receiving)
+            self._receiving = None
+
     def snapshot_chunk_count(self, index: int) -> int | None:
         snapshot = self._whole.get(index)
         return None if snapshot is None else len(snapshot.chunks)

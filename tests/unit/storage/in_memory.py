@@ -42,6 +42,9 @@ class MemoryDatabase:
             connection.execute("BEGIN")
             yield connection
 
+    def on_rollback(self, undo):
+        """No transaction is repeated here."""
+
     def count(self, size):
         """Nothing is checkpointed, so nothing is counted."""
 

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import subprocess
 import sys
+from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import NamedTuple
 
 import pytest
 
 from tests.unit.storage.builders import IDENTITY, entries, entry, meta, populate, read_all
-from vard_http.raft.messages import HardState
-from vard_http.storage import Storage, StorageFailed, open_storage
+from tests.unit.storage.full_disk import FillableDisk
+from vard_http.raft.messages import Entry, HardState
+from vard_http.storage import Storage, StorageFailed, StorageFull, open_storage
 
 APPEND_FOREVER = """
 import sys
@@ -128,17 +132,61 @@ def test_a_failed_sync_is_final(tmp_path: Path) -> None:
     assert recovered in (entries(1, 4), entries(1, 5)), "what was not acknowledged may be there"
 
 
-def test_a_full_disk_is_final_and_said_so(storage: Storage, tmp_path: Path) -> None:
+def test_a_write_that_finds_no_room_can_be_repeated(storage: Storage, tmp_path: Path) -> None:
     populate(storage)
+    before, large = storage.recover(), Entry(61, 3, 0, bytes(1_000_000))
     storage._database.query(f"PRAGMA max_page_count={storage._database.setting('page_count')}")
-    with pytest.raises(StorageFailed, match=r"disk is full; free some space"):
-        storage.receive_chunk(meta(99), 0, bytes(1_000_000))
+    with pytest.raises(StorageFull, match=r"disk is full; free some space"):
+        storage.receive_chunk(meta(99), 0, large.data)
+    with pytest.raises(StorageFull, match="disk is full"):
+        storage.append([large], HardState(4, 0, 60))
+    assert storage.recover() == before
+    storage._database.query("PRAGMA max_page_count=1000000")
+    storage.append([large], None)
+    storage.close()
+    assert read_all(tmp_path / "data")[1].entries == [*before.entries, large]
+
+
+def test_a_close_without_room_for_its_mark_leaves_a_file_that_opens(
+    storage: Storage, tmp_path: Path
+) -> None:
+    populate(storage)
     before = storage.recover()
-    with pytest.raises(StorageFailed, match="disk is full"):
-        storage.append([entry(61, 3)], None)
-    with pytest.raises(StorageFailed, match="disk is full"):
-        storage.append([], HardState(4, 0, 60))
-    with pytest.raises(StorageFailed, match="disk is full"):
-        storage.checkpoint()
+    commits = count()
+    FillableDisk(storage, lambda: next(commits) > 0)
+    with pytest.raises(StorageFull):
+        storage.checkpoint()  # the file is marked as in use, and stays so
     storage.close()
     assert read_all(tmp_path / "data")[1] == before
+
+
+def test_a_defragmentation_without_room_changes_nothing(
+    storage: Storage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    populate(storage)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=100))
+    with pytest.raises(StorageFull, match=r"it needs \d+ bytes, and 100 are free"):
+        storage.defragment()
+    storage.append([entry(61, 3)], None)
+    assert not (tmp_path / "data" / "vard.db.new").exists()
+
+
+@pytest.mark.parametrize("renamed", [False, True])
+def test_a_crash_during_a_defragmentation_leaves_the_old_file_or_the_new(
+    storage: Storage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renamed: bool
+) -> None:
+    populate(storage)
+    before, rename = storage.recover(), os.rename
+
+    def crash(source: Path, target: Path) -> None:
+        if renamed:
+            rename(source, target)
+        raise OSError("the power is cut")
+
+    monkeypatch.setattr(os, "rename", crash)
+    with pytest.raises(StorageFailed):
+        storage.defragment()
+    storage.close()
+    assert read_all(tmp_path / "data")[1] == before
+    assert {path.name for path in (tmp_path / "data").iterdir()} == {"LOCK", "vard.db"}
+    assert (tmp_path / "data" / "vard.db").stat().st_mode & 0o777 == 0o600

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from sqlite_utils import Database as SqliteUtils
 
-from vard_http.mvcc.history import V2, V3, Change
-from vard_http.storage import database, history
+from vard_http.mvcc.history import V2, V3, Change, Purge
+from vard_http.storage import StorageFull, database, history
 from vard_http.storage.database import Database
 from vard_http.storage.history import KeptHistory
 from vard_http.storage.schema import MIGRATIONS
@@ -154,3 +154,63 @@ def test_sqlite_utils_shows_keys_and_values_as_text(
         "revision": 2,
         "since": 1,
     }
+
+
+def test_a_write_that_is_rolled_back_can_be_repeated(
+    opened: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(history, "IDLE_SECONDS", 0)
+    kept = KeptHistory(opened, Worker())
+    kept.keep(3500, HOUR)
+    for index in range(1, 9):
+        kept.add(change(index, size=1000))
+        before = kept.size, revisions(kept)
+        with pytest.raises(StorageFull), opened.transaction() as connection:  # noqa: PT012
+            if kept.has_time:
+                kept.unpack(connection)
+            kept.write(connection)
+            kept.insert(connection, [change(99, size=1000)])
+            raise StorageFull
+        assert (kept.size, revisions(kept)) == before
+        write(kept, opened)
+    assert revisions(kept) == revisions(KeptHistory(opened, Worker())) == [6, 7, 8]
+
+
+def test_spans_are_bounded_in_bytes_after_a_start_too(
+    opened: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kept = KeptHistory(opened, Worker())
+    write(kept, opened, *(change(index, size=600_000) for index in range(1, 10)))
+    unpack(kept, opened, monkeypatch)
+    kept = KeptHistory(opened, Worker())
+    assert [len(kept.read(span)) for span in kept.spans()] == [2, 2, 2, 2, 1]
+
+
+def test_what_waits_is_due_once_nothing_more_comes(opened: Database) -> None:
+    kept = KeptHistory(opened, Worker())
+    for index in (1, 2):
+        kept.add(change(index))
+        kept.check_idle()
+        assert not kept.crowded
+    kept.check_idle()
+    assert kept.crowded
+    write(kept, opened)
+    assert not kept.crowded
+
+
+@pytest.mark.parametrize("as_rows", [False, True])
+def test_excluded_and_purged_changes_are_hidden_at_once_and_then_scrubbed(
+    opened: Database, monkeypatch: pytest.MonkeyPatch, as_rows: bool
+) -> None:
+    kept = KeptHistory(opened, Worker())
+    keys = (b"/secret", b"/purged", b"/other", b"/purged")
+    changes = [change(index, key=key) for index, key in enumerate(keys, 1)]
+    write(kept, opened, *changes)
+    if as_rows:
+        unpack(kept, opened, monkeypatch)
+    kept.excluded, kept.purges = (b"/secret",), [Purge(b"/p", 3, 0, 0)]
+    assert revisions(kept) == [3, 4]
+    kept.scrub(kept.spans()[0])
+    assert revisions(KeptHistory(opened, Worker())) == [3, 4]
+    kept.replace([changes])  # as from a snapshot
+    assert revisions(KeptHistory(opened, Worker())) == [3, 4]

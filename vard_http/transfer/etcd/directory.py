@@ -45,23 +45,25 @@ MISSING_LEASE_SECONDS: Final = 3600
 _LEASES_NAMED: Final = 5
 
 
-def read_data_directory(data_dir: Path, wal_dir: Path | None = None) -> Content:
+def read_data_directory(
+    data_dir: Path, wal_dir: Path | None = None, target: Path | None = None
+) -> Content:
     """Read both APIs' data in `data_dir`, whose etcd must not run; nothing in it changes.
 
     The whole log counts, its end that is not known to be committed too: each entry of it may have
-    been acknowledged. Raises TransferError, OSError.
+    been acknowledged. For `target` see `_scratch_part`. Raises TransferError, OSError.
     """
     logs = wal_dir or data_dir / "member" / "wal"
     if not logs.is_dir():
         raise TransferError(f"{data_dir} is not a data directory of etcd: there is no {logs}")
     files = wal_files(logs)
-    with ExitStack() as held, _scratch_part() as part:
+    with ExitStack() as held, _scratch_part(target) as part:
         for path in files:
             _lock(held.enter_context(path.open("rb")))
         return _read(data_dir, files, part)
 
 
-def read_snapshot_file(path: Path) -> Content:
+def read_snapshot_file(path: Path, target: Path | None = None) -> Content:
     """What `etcdctl snapshot save` wrote: the v3 API's data. Raises TransferError, OSError.
 
     Its last bytes are the SHA-256 of the others; a copy of etcd's database file has none.
@@ -72,7 +74,7 @@ def read_snapshot_file(path: Path) -> Content:
             digest.update(file.read(_PAGE))
         if (end := file.read()) not in (b"", digest.digest()):
             raise TransferError(f"{path} is damaged: it ends with {end[:32].hex()}, no checksum")
-    with _scratch_part() as part:
+    with _scratch_part(target) as part:
         notes = _read_database(path, part) + without_costly_hashes(part)
         if part.store.revisions.revision > FIRST_REVISION:
             # A store that has applied nothing counts as empty, and etcd needs no consistent_index.
@@ -115,9 +117,13 @@ def _read(data_dir: Path, files: Sequence[Path], part: V3) -> Content:
 
 
 @contextmanager
-def _scratch_part() -> Iterator[V3]:
-    """An empty store of the v3 API, whose rows are in a directory that goes with it."""
-    with tempfile.TemporaryDirectory(prefix="vard-http-") as directory:
+def _scratch_part(target: Path | None) -> Iterator[V3]:
+    """An empty store of the v3 API, whose rows are in a directory that goes with it.
+
+    That lies above `target`, the data directory to be made: perhaps the only writable place.
+    """
+    above = target and next(path for path in target.absolute().parents if path.is_dir())
+    with tempfile.TemporaryDirectory(prefix=".vard-http-", dir=above) as directory:
         storage = open_storage(Path(directory), Identity(1, 1, "import"))
         with closing(storage):
             yield V3(storage.revisions)

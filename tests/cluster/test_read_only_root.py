@@ -1,0 +1,74 @@
+"""A member, and the commands that make its data directory, write nowhere else."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.client import put, value_of
+from tests.harness import v3
+from tests.harness.processes import Server
+
+ONLY_ONE_WRITABLE = """
+set -e
+mount --bind "$0" "$0"
+for point in / /tmp /var/tmp /usr/tmp "${TMPDIR:-/tmp}" "$PWD"; do
+    [ -d "$point" ] || continue
+    mount -o remount,bind,ro "$(findmnt -no TARGET -T "$point" | tail -1)"
+done
+test ! -w /tmp
+test -w "$0"
+exec "$@"
+"""
+"""Runs a command; of the places where SQLite and Python look for a temporary directory, none is
+writable. `$0` stays writable."""
+
+
+def confined(writable: Path, *command: str) -> list[str]:
+    """`command` in a mount namespace of its own."""
+    unshare = ["unshare", "--map-root-user", "--mount"]
+    return [*unshare, "sh", "-c", ONLY_ONE_WRITABLE, str(writable), *command]
+
+
+class ConfinedServer(Server):
+    def command(self) -> list[str]:
+        return confined(self.directory, *super().command())
+
+
+@pytest.fixture(autouse=True)
+def needs_namespaces(tmp_path: Path) -> None:
+    probe = subprocess.run(["env", *confined(tmp_path, "true")], capture_output=True, check=False)
+    if probe.returncode:
+        pytest.skip(f"no mount namespace can be made here: {probe.stderr!r}")
+
+
+def test_a_member_writes_compacts_defragments_and_restarts() -> None:
+    with ConfinedServer("vard", extra_flags=["--snapshot-count=500"]) as server:
+        server.start()
+        with server.connect() as connection:
+            for number in range(1200):
+                assert put(connection, f"k{number % 50}", "v" * 4000).status < 300
+        for number in range(1200):
+            revision = v3.put(server, f"k{number % 600}", "v" * 2000)
+        assert "error" not in v3.ask(server, "kv/compaction", revision=revision, physical=True)
+        assert v3.ask(server, "maintenance/defragment") == {}
+        v3.put(server, "last", "1")
+        server.restart()
+        assert (v3.get(server, "last"), value_of(server, "k0")) == ("1", "v" * 4000)
+
+
+def test_a_snapshot_of_etcd_is_restored(tmp_path: Path) -> None:
+    saved = tmp_path / "saved.db"
+    with ConfinedServer("vard") as server:
+        server.start()
+        v3.put(server, "key", "value")
+        save = ["etcdctl", "--endpoints", server.endpoint.client_url, "snapshot", "save", saved]
+        subprocess.run(save, check=True, capture_output=True)
+    restore = ["restore", str(saved), "--data-dir", str(tmp_path / "new" / "data")]
+    command = confined(tmp_path, sys.executable, "-m", "vard_http", *restore)
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert [path.name for path in (tmp_path / "new").iterdir()] == ["data"]
