@@ -1,4 +1,4 @@
-"""A disk without room: the member says so and ends, and has kept what it acknowledged."""
+"""A disk without room: the member says so, serves reads, and keeps what it acknowledged."""
 
 from __future__ import annotations
 
@@ -7,14 +7,27 @@ import os
 import resource
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import FAILURES, agree, get, leaves, put, value_of, wait_until, write
-from tests.harness.cluster import running_cluster
+from tests.cluster.client import (
+    FAILURES,
+    agree,
+    first_write,
+    get,
+    leaves,
+    put,
+    value_of,
+    wait_until,
+    write,
+)
+from tests.harness import v3
+from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.http1 import Response
+from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server
 from vard_http.node.quota import RESERVE_BYTES
 
@@ -39,8 +52,8 @@ def disk(tmp_path: Path) -> Iterator[Path]:
 def fill(disk: Path, leave: int) -> None:
     """Leave so many bytes free."""
     free = os.statvfs(disk)
-    with (disk / "ballast").open("wb") as ballast, contextlib.suppress(OSError):
-        os.posix_fallocate(ballast.fileno(), 0, free.f_bavail * free.f_frsize - leave)
+    with (disk / "ballast").open("ab") as ballast, contextlib.suppress(OSError):
+        os.posix_fallocate(ballast.fileno(), ballast.tell(), free.f_bavail * free.f_frsize - leave)
 
 
 def attempt(server: Server, method: str, target: str) -> Response:
@@ -86,21 +99,62 @@ def test_one_key_written_again_and_again_does_not_fill_the_disk(
             server.start()
 
 
-def test_a_member_ends_when_nothing_is_left_for_its_log(disk: Path) -> None:
+def use_up(server: Server) -> Response:
+    """Write what the quota always lets pass until the files have to grow; returns the refusal."""
+    with server.connect() as connection:
+        for _ in range(5000):
+            answer = connection.request("DELETE", "/v2/keys/" + "absent" * 600)
+            if answer.status != 404:
+                return answer
+    raise AssertionError("the disk was never full")
+
+
+def test_a_member_without_a_free_byte_serves_reads_restarts_and_goes_on(disk: Path) -> None:
     with Server("vard", extra_flags=[f"--data-dir={disk}/data"]) as server:
         server.start()
         for number in range(60):
             write(server, f"k/{number}", VALUE)
+            v3.put(server, f"k{number}", VALUE)
         fill(disk, 0)
-        with contextlib.suppress(*FAILURES):
-            # Some space was taken for the log beforehand, and has to be used up first.
-            for number in range(5000):
-                attempt(server, "DELETE", f"k/{number % 59}")
-        assert server.wait_end() == 1
-        assert "disk is full; free some space" in server.log().splitlines()[-1]
+        assert b"no space left on the disk of this member" in use_up(server).body
+        assert "no space left" in v3.ask(server, "kv/deleterange", key=v3.encoded("k0"))["error"]
+        assert get(server, "/health").status == 503
+        assert server.log().count("the disk is full") == 1
+        for end in (server.terminate, server.kill, None):
+            assert value_of(server, "k/59", quorum=True) == VALUE
+            # After a start, no value is in the cache.
+            assert v3.get(server, "k0") == v3.get(server, "k59") == VALUE
+            assert get(server, "/vard/backup").status == 200
+            if end is not None:
+                assert end() in (-signal.SIGTERM, None)
+                fill(disk, 0)
+                server.start()
+        assert attempt(server, "PUT", "more").status == 500
         (disk / "ballast").unlink()
-        server.start()
-        assert value_of(server, "k/59") == VALUE
+        wait_until(lambda: attempt(server, "PUT", "more").status < 300, "a write succeeds")
+        assert server.log().count("the disk has room again") == 1
+        assert "Traceback" not in server.log()
+        server.restart()
+        assert (value_of(server, "more"), v3.get(server, "k0")) == ("", VALUE)
+
+
+def test_a_leader_without_a_free_byte_gives_way_and_catches_up_later(disk: Path) -> None:
+    with contextlib.closing(Cluster("vard", 3)) as cluster:
+        full, *others = cluster.servers
+        full.extra_flags = (f"--data-dir={disk}/data",)
+        cluster.start()
+        target = int(full.endpoint.member_id, 16)
+        v3.ask(cluster.leader(), "maintenance/transfer-leadership", targetID=str(target))
+        write(full, "before", "1")
+        fill(disk, 0)
+        assert b"no space left" in use_up(full).body
+        first_write(others[0], "meanwhile", time.monotonic() + PATIENCE)
+        assert value_of(full, "before") == "1"
+        assert "no space left" in v3.ask(full, "kv/range", key=v3.encoded("k"))["error"]
+        assert "no space left" in v3.ask(full, "kv/deleterange", key=v3.encoded("k"))["error"]
+        (disk / "ballast").unlink()
+        agree(cluster.servers)
+        assert value_of(full, "meanwhile", quorum=True) == "back"
 
 
 def write_until_the_end(server: Server) -> set[str]:
@@ -117,7 +171,7 @@ def write_until_the_end(server: Server) -> set[str]:
     raise AssertionError("the disk was never full")
 
 
-def test_a_member_whose_disk_is_full_says_so_and_loses_nothing() -> None:
+def test_a_member_whose_files_may_not_grow_ends_and_loses_nothing() -> None:
     with Server("vard") as server:
         server.limits = {resource.RLIMIT_FSIZE: (ROOM, ROOM)}
         server.start()
@@ -132,7 +186,7 @@ def test_a_member_whose_disk_is_full_says_so_and_loses_nothing() -> None:
         write(server, "room", "again")
 
 
-def test_the_other_members_go_on_without_the_one_whose_disk_is_full() -> None:
+def test_the_other_members_go_on_without_the_one_whose_files_may_not_grow() -> None:
     with running_cluster("vard", 3) as cluster:
         full = cluster.leader()
         full.kill()

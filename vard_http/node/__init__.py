@@ -1,5 +1,6 @@
 """A member at work; see `replica`."""
 
+from vard_http.node.errors import DiskFull as DiskFull
 from vard_http.node.errors import MemberConflict as MemberConflict
 from vard_http.node.errors import MemberRemoved as MemberRemoved
 from vard_http.node.errors import MembershipError as MembershipError

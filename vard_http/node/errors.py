@@ -23,6 +23,13 @@ class NotLeader(ReplicaError):
         super().__init__(b"etcdserver: not leader")
 
 
+class DiskFull(ReplicaError):
+    """The member cannot write. A proposal that had reached its log may still take effect."""
+
+    def __init__(self) -> None:
+        super().__init__(b"etcdserver: no space left on the disk of this member")
+
+
 class MembershipError(Exception):
     """A change of members that is not made; the message is etcd's reason."""
 

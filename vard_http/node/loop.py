@@ -11,6 +11,7 @@ runs, the inputs of the next one gather.
 | at work | `_turn`, `_written` | the steps of `turn`; clients are called back, and may propose |
 | writing | a thread writes what the core wants | inputs gather, reads are served, time-outs |
 | | | told; the core is not stepped: a leader whose disk is stuck is silent, and is replaced |
+| disk full | a write finds no room | `full_disk` answers clients and repeats the write |
 | stopped | `stop`, or an error in a turn | nothing: no answer, no message, no write |
 
 What must never happen: that a turn runs while a thread writes or after an error; that a stranger's
@@ -21,10 +22,12 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from vard_http.machine import MORE_DUE
+from vard_http.node.full_disk import FullDisk
 from vard_http.node.proposing import answer
 from vard_http.node.settings import Alarm
 from vard_http.node.turn import Execution, Writer, carry_out, finish
 from vard_http.raft import AnyMessage, AppendEntries, AppendEntriesReply, Propose, Ready
+from vard_http.storage import StorageFull
 
 if TYPE_CHECKING:
     from vard_http.machine import Machine
@@ -63,6 +66,7 @@ class TurnLoop:
         self._snapshotting = snapshotting
         self.writer = Writer(replica.storage, replica.metrics)
         self.execution = Execution(replica, applied, snapshotting, self.writer, self._written)
+        self._full = FullDisk(replica, self.execution, self.writer, self._wake, self._recovered)
         self.finished: asyncio.Future[None] = self._loop.create_future()
         self.stopped = False
         self.next_beat = 0.0
@@ -87,6 +91,11 @@ class TurnLoop:
         if self._scheduled and not self.writer.busy:
             self._loop.call_soon(self._turn)
 
+    def _wake(self) -> None:
+        """Have a turn run, now that the thread has ended its job."""
+        self._scheduled = True
+        self._begin()
+
     def _ring(self) -> None:
         """Something is due: while a thread writes only to tell those who have waited too long."""
         if not self.writer.busy:
@@ -103,6 +112,7 @@ class TurnLoop:
     def stop(self) -> None:
         """No turn runs from here on."""
         self.stopped = True
+        self._full.stop()
         self._alarm.cancel()
 
     def core_time(self) -> int:
@@ -138,10 +148,30 @@ class TurnLoop:
         self._scheduled = False
         self._turn_began = self._clock.monotonic()
         try:
-            self._take_in(self._turn_began)
-            self._proceed()
+            if self._full.active:
+                self._turn_without_room(self._turn_began)
+            else:
+                self._take_in(self._turn_began)
+                self._proceed()
         except Exception as error:
             self._fail(error)
+
+    def _turn_without_room(self, now: float) -> None:
+        self._inbox.clear()
+        self._snapshotting.refuse_jobs(StorageFull("the disk of this member is full"))
+        self._full.turn(now)
+        self._alarm.set(self._full.next_attempt)
+
+    def _recovered(self, ready: Ready | None, seconds: float, error: BaseException | None) -> None:
+        """The disk has taken what it had no room for, or has failed for good."""
+        # Messages were dropped meanwhile: their absence must not start an election.
+        self._deaf += seconds
+        self._turn_began = self._clock.monotonic()
+        if ready is not None:
+            self._written(ready, error)
+        elif error is not None:
+            self._fail(error)
+        self._wake()
 
     def _take_in(self, now: float) -> None:
         """Step the core with all inputs that are waiting."""
@@ -169,7 +199,7 @@ class TurnLoop:
             self._next_round_trips = now + ROUND_TRIP_EVERY
             replica.metrics.note_round_trips(replica.transport.peers)
             replica.quota.look()
-            self._snapshotting.sending.look(now)
+            self._snapshotting.look(now)
         if replica.reads:
             for context in replica.reads.ask(now, now - READ_RETRY_SECONDS):
                 raft.read_index(context)
@@ -210,6 +240,9 @@ class TurnLoop:
         """A thread has made `ready` durable, or not; go on with the turn."""
         if self.stopped:
             return
+        if isinstance(error, StorageFull):
+            self._full.recover(ready)
+            return
         if error is not None:
             self._fail(error)
             return
@@ -226,10 +259,12 @@ class TurnLoop:
 
     def _worked(self, error: BaseException | None) -> None:
         """A thread has done a slice of a snapshot, or not."""
-        if error is not None:
+        if isinstance(error, StorageFull):
+            if not self.stopped:
+                self._full.recover(None)
+        elif error is not None:
             self._fail(error)
-        self._scheduled = True
-        self._begin()
+        self._wake()
 
     def _after_turn(self) -> None:
         """Serve reads, notice a change of leader, and see to what is due off the hot path."""
@@ -249,7 +284,9 @@ class TurnLoop:
             self.schedule()
         if replica.machine.tidy():
             self.schedule()
-        if self.execution.behind:
+        if self.execution.uninstalled is not None:
+            self._full.recover(None)
+        elif self.execution.behind:
             self.schedule()
         elif self._snapshotting.due:
             self.writer.run(self._snapshotting.work, self._worked)

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
-from vard_http.node.errors import ReplicaError
+from vard_http.node.errors import DiskFull, ReplicaError
 
 if TYPE_CHECKING:
     from vard_http.machine import Machine
@@ -16,11 +16,14 @@ log = structlog.get_logger("node")
 REMOVED_SECONDS: Final = 1.0
 """For how long a removed member still answers those who asked it before, as in etcd."""
 
+FULL_DISK_RETRY_SECONDS: Final = 0.5
+
 
 class Presence:
     """Keeps the transport in step with what the machine says of the members.
 
-    `published` ends when the cluster has heard of this member's name and client URLs.
+    `published` ends when the cluster has heard of this member's name and client URLs, or when
+    this is the only voter and its disk is too full to record them.
     """
 
     def __init__(self, replica: "Replica[Machine]") -> None:
@@ -38,7 +41,14 @@ class Presence:
         replica.propose(command, self._introduced)
 
     def _introduced(self, outcome: object) -> None:
-        if isinstance(outcome, ReplicaError):
+        if isinstance(outcome, DiskFull):
+            self._loop.call_later(FULL_DISK_RETRY_SECONDS, self.introduce)
+            # The only voter has the latest state without a write, and so can serve reads.
+            replica = self._replica
+            current = replica.is_leader and replica.applied >= replica.raft.commit_index
+            if current and not self.published.done():
+                self.published.set_result(None)
+        elif isinstance(outcome, ReplicaError):
             log.warning("publishing failed", cause=str(outcome))
             self.introduce()
         elif not self.published.done():

@@ -8,7 +8,7 @@ import functools
 import random
 import time
 from collections.abc import Callable
-from typing import Generic
+from typing import Generic, TypeVar
 
 import structlog
 
@@ -29,6 +29,8 @@ from vard_http.storage import Storage
 from vard_http.transport import Handshake, Line, Transport, check
 
 log = structlog.get_logger("node")
+
+T = TypeVar("T")
 
 
 class Replica(Generic[M]):
@@ -136,13 +138,23 @@ class Replica(Generic[M]):
 
         Reads go on meanwhile, but this member takes no part in the cluster.
         """
+        await self.between_turns(self.storage.defragment)
+
+    async def between_turns(self, job: Callable[[], T]) -> T:
+        """Run `job` in the storage's thread while no turn runs. Raises StorageError."""
         in_loop = asyncio.get_running_loop().call_soon_threadsafe
 
         def ask(done: Done) -> None:
-            self._snapshotting.defragmenting.append(lambda error: in_loop(done, error))
+            self._snapshotting.submit(job, lambda outcome: in_loop(done, outcome))
             self.schedule()
 
-        await outcome_of(ask)
+        result: T = await outcome_of(ask)
+        return result
+
+    def want_snapshot(self, index: int) -> None:
+        """Have a snapshot taken once entry `index` is applied, unless the last one covers it."""
+        self._snapshotting.wanted_index = index
+        self.schedule()
 
     async def caught_up(self) -> None:
         """Wait until all that was acknowledged anywhere is applied here. Raises ReplicaError."""

@@ -31,8 +31,15 @@ from vard_http.machine import REQUEST_NUMBER_BYTES, UNFINISHED
 from vard_http.node.measures import Metrics
 from vard_http.node.proposing import answer
 from vard_http.raft import CONFIGURATION, NORMAL, Raft, Ready, decode_data
-from vard_http.raft.messages import AnyMessage, Entry, InstallSnapshot, ReadState, SnapshotMeta
-from vard_http.storage import Storage
+from vard_http.raft.messages import (
+    AnyMessage,
+    Chunk,
+    Entry,
+    InstallSnapshot,
+    ReadState,
+    SnapshotMeta,
+)
+from vard_http.storage import Storage, StorageFull
 
 if TYPE_CHECKING:
     from vard_http.machine import Machine
@@ -116,6 +123,8 @@ class Execution:
         self.applied = applied
         self.behind: deque[Entry] = deque()
         """Entries that the machine does not have yet: it has a long command in hand."""
+        self.uninstalled: SnapshotMeta | None = None
+        """A received snapshot that the machine has found no room for; no entry is applied."""
         self._replica = replica
         self._machine = replica.machine
         self._snapshotting = snapshotting
@@ -147,11 +156,22 @@ class Execution:
     def install(self, meta: SnapshotMeta) -> None:
         self.behind.clear()
         self._snapshotting.abandon()
-        self._machine.restore(self._replica.storage.read_snapshot(meta))
-        self.applied = meta.index
+        self.uninstalled = meta
+        self.resume_install()
+
+    def resume_install(self) -> StorageFull | None:
+        """Give the machine the `uninstalled` snapshot, if any; return the error of a full disk."""
+        if (meta := self.uninstalled) is None:
+            return None
+        try:
+            self._machine.restore(self._replica.storage.read_snapshot(meta))
+        except StorageFull as error:
+            return error
+        self.applied, self.uninstalled = meta.index, None
         self._replica.members_changed()
         self._replica.reconfiguration.overtaken()
         log.info("snapshot installed", index=meta.index)
+        return None
 
     def apply(self, entries: Sequence[Entry]) -> None:
         self.behind.extend(entries)
@@ -162,6 +182,8 @@ class Execution:
 
         One that takes long is carried out a slice at a time: the next turn goes on with it.
         """
+        if self.uninstalled is not None:
+            return
         replica, machine, committed = self._replica, self._machine, self.behind
         pending, decode = replica.proposals.pending, machine.decode
         while committed:
@@ -204,13 +226,16 @@ class Writer:
         self._storage = storage
         self._metrics = metrics
         self._waiting: list[Callable[[None], None]] = []
+        self._stored: Chunk | None = None
+        self._installed: Chunk | None = None
+        """How far `persist` came with a Ready before the disk was full."""
         self.busy = False
 
     def write(self, ready: Ready, written: Written) -> bool:
         """Carry out step 2 of `ready`. True: there is nothing to be written; False: see `run`."""
         if not (ready.entries or ready.hard_state is not None or ready.chunk is not None):
             return True
-        self.run(functools.partial(self._write, ready), functools.partial(written, ready))
+        self.run(functools.partial(self.persist, ready), functools.partial(written, ready))
         return False
 
     def run(self, job: Callable[[], None], ended: Callable[[BaseException | None], None]) -> None:
@@ -231,7 +256,7 @@ class Writer:
     ) -> None:
         self.busy = False
         waiting, self._waiting = self._waiting, []
-        for again in waiting if error is None else ():
+        for again in waiting if error is None or isinstance(error, StorageFull) else ():
             answer(again, None)
         ended(error)
 
@@ -242,12 +267,16 @@ class Writer:
         else:
             self._loop.call_soon(again, None)
 
-    def _write(self, ready: Ready) -> None:
+    def persist(self, ready: Ready) -> None:
+        """Make `ready` durable, in the thread. After StorageFull it may be called with it again."""
         storage, chunk = self._storage, ready.chunk
         if chunk is not None:
-            storage.receive_chunk(chunk.meta, chunk.number, chunk.data)
-            if chunk.last:
+            if chunk is not self._stored:
+                storage.receive_chunk(chunk.meta, chunk.number, chunk.data)
+                self._stored = chunk
+            if chunk.last and chunk is not self._installed:
                 storage.install_snapshot(chunk.meta, ready.hard_state)
+                self._installed = chunk
         if ready.entries or ready.hard_state is not None:
             storage.append(ready.entries, ready.hard_state)
             self._metrics.wal_fsync.observe(storage.commit_seconds)

@@ -19,7 +19,7 @@ from vard_http.mvcc import commands, errors
 from vard_http.mvcc.errors import StatusError
 from vard_http.mvcc.keyvalue import fields_of
 from vard_http.mvcc.revisions import Put
-from vard_http.node import ReplicaError, ServerReplica
+from vard_http.node import DiskFull, ReplicaError, ServerReplica
 from vard_http.node.proposing import Done, answer
 from vard_http.raft import NOBODY
 from vard_http.v3.calls import Call
@@ -74,7 +74,7 @@ _Call = GrpcCall | _JsonCall
 
 def write_failure(node: ServerReplica, error: ReplicaError) -> StatusError:
     """What is told of a write that the cluster has not answered."""
-    if node.leader == NOBODY:
+    if node.leader == NOBODY and not isinstance(error, DiskFull):
         return errors.DEADLINE.error()
     return StatusError(errors.UNAVAILABLE, error.cause.decode())
 

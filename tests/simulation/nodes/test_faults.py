@@ -37,7 +37,7 @@ def answer_before_the_thread_has_written(patch: pytest.MonkeyPatch) -> None:
     def write(writer: Writer, ready: Ready, written: Written) -> bool:
         if not ready.entries or ready.chunk is not None:
             return original(writer, ready, written)
-        asyncio.get_running_loop().run_in_executor(None, writer._write, ready)
+        asyncio.get_running_loop().run_in_executor(None, writer.persist, ready)
         return True
 
     patch.setattr(Writer, "write", write)

@@ -20,7 +20,7 @@ from vard_http.store import Store, StoreError, Sync
 
 def answer_before_the_write(patch: pytest.MonkeyPatch) -> None:
     """A turn goes on while its write has yet to begin."""
-    original = Writer._write
+    original = Writer.persist
 
     def write(writer: Writer, ready: Ready, written: Written) -> bool:
         asyncio.get_running_loop().call_soon(original, writer, ready)
@@ -46,7 +46,7 @@ def send_before_the_write(patch: pytest.MonkeyPatch) -> None:
 
 def go_on_without_a_disk(patch: pytest.MonkeyPatch) -> None:
     """An error of the storage is passed over."""
-    original = Writer._write
+    original = Writer.persist
 
     def write(writer: Writer, ready: Ready) -> None:
         try:
@@ -54,7 +54,7 @@ def go_on_without_a_disk(patch: pytest.MonkeyPatch) -> None:
         except Exception:
             return
 
-    patch.setattr(Writer, "_write", write)
+    patch.setattr(Writer, "persist", write)
 
 
 def apply_what_is_only_written(patch: pytest.MonkeyPatch) -> None:
