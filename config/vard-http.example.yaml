@@ -95,6 +95,9 @@ pre-vote: true
 # history-bytes: 67108864
 # history-retention: 720h
 
+# Of the keys that begin with one of these prefixes no history is kept.
+# history-exclude: /registry/secrets/
+
 # The page that shows the cluster, at /ui. Off: /ui is 404.
 # enable-ui: true
 

@@ -91,6 +91,7 @@ ROUTES = {
     ],
     "/vard/backup": probes("GET", "/vard/backup", For.ADMINISTRATOR),
     "/vard/history": history("/vard/history"),
+    "/vard/history/purge": probes("GET POST", "/vard/history/purge", For.ADMINISTRATOR),
     "/": probes("GET", "/", For.ANYBODY),
     "/ui": probes("GET", "/ui", For.ANYBODY),
     "/ui/status": probes("GET", "/ui/status", For.ANYBODY),

@@ -68,6 +68,7 @@ class Config:
     auto_compaction_retention: int = _default("auto-compaction-retention")
     history_bytes: int = _default("history-bytes")
     history_retention: int = _default("history-retention")
+    history_exclude: tuple[str, ...] = _default("history-exclude")
     enable_ui: bool = _default("enable-ui")
     cert_file: str = _default("cert-file")
     key_file: str = _default("key-file")

@@ -88,6 +88,13 @@ def _sorted_once(texts: Iterable[str]) -> list[str]:
     return sorted(set(texts))
 
 
+def _prefixes(texts: list[str]) -> list[str]:
+    """An empty prefix, as a stray comma makes one, would match every key."""
+    if "" in texts:
+        raise ValueError("a prefix is empty")
+    return _sorted_once(texts)
+
+
 def _parse_origins(text: str) -> tuple[str, ...]:
     return ("*",) if text == "*" else tuple(_sorted_once(parse_urls(text.split(","))))
 
@@ -160,6 +167,7 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
         _listed(_sorted_once, ("*",)), '"*" or a comma-separated list of host names', (str, list)
     ),
     "words": Kind(_listed(_sorted_once), "a comma-separated list", (str, list)),
+    "prefixes": Kind(_listed(_prefixes), "a comma-separated list of key prefixes", (str, list)),
     "cluster": Kind(
         _parse_cluster,
         "a comma-separated list of name=scheme://host:port, a name once for each of its URLs",

@@ -6,6 +6,7 @@
 | v2 | `set`, `create`, `update`, `cas`, `delete`, `cad`, `get`, `sync` | the image of the store |
 | vard's clients (`clients`) | `vard` | in the image of the store |
 | who changed what of v2 (`history`) | `by`: one of v2's, and who asked for it | chunks of its own |
+| which history is purged (`purges`) | `history purge` | one chunk, once there was a purge |
 | later ones (`mvcc/`) | by their kind, see `parts` | chunks of their own, see `parts` |
 
 `sync` has the leader's clock: only by it does anything of v2 expire.
@@ -23,6 +24,7 @@ from vard_http.machine.clients import ClientCache, ClientRequest
 from vard_http.machine.history import Authored, History
 from vard_http.machine.parts import Part, PartCommand
 from vard_http.machine.protocol import MORE_DUE, UNFINISHED, Cluster, NotYetKnown
+from vard_http.machine.purges import Purges
 from vard_http.raft import Change
 from vard_http.store import Command as StoreCommand
 from vard_http.store import Set, Store, StoreError, Sync, apply, decode, digest_in_slices, encode
@@ -52,13 +54,13 @@ class ServerMachine:
         """`parts` are those that came after version 0.1; they are empty yet."""
         self.store = Store()
         self.clients = ClientCache()
-        self.parts = parts
+        histories = [part for part in parts if isinstance(part, History)]
+        self.parts = (*parts, *(Purges(self.store, part.kept) for part in histories))
         self._by_kind = {kind: part for part in self.parts for kind in part.kinds}
         self.cluster: Cluster = read_cluster(self.store)
-        for part in parts:
-            if isinstance(part, History):
-                self.store.recorder = part.record
-                part.is_known = self._know_authors
+        for part in histories:
+            self.store.recorder = part.record
+            part.is_known = self._know_authors
 
     def _know_authors(self) -> bool:
         if self._asked is not self.cluster:

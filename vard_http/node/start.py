@@ -1,5 +1,6 @@
 """From a configuration and a data directory to a replica at work."""
 
+import os
 import random
 import shutil
 import socket
@@ -68,6 +69,7 @@ def start_replica(
         recovered = storage.recover()
     share = shutil.disk_usage(config.data_dir).total // HISTORY_SHARE
     storage.history.keep(min(config.history_bytes, share), config.history_retention)
+    storage.history.excluded = tuple(map(os.fsencode, config.history_exclude))
     identity = storage.identity
     return resume(
         ReplicaSettings(

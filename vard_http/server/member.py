@@ -12,13 +12,14 @@ from typing import Final
 
 import structlog
 
-from vard_http.api import ClientLimits, MemberBackend, PeerSite, Service
+from vard_http.api import ClientLimits, MemberBackend, PeerSite, Service, purge
 from vard_http.api.keys import MAX_FORM_BYTES
 from vard_http.api.site import monitoring_route, serve_clients
 from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import address_of, scheme_of
 from vard_http.node import ServerReplica, StartError, start_replica
+from vard_http.node.erasure import Erasure
 from vard_http.node.joining import MakeContext
 from vard_http.node.log_gap import close_log_gap
 from vard_http.server.discovery import discovered
@@ -92,6 +93,8 @@ async def run_member(config: Config) -> signal.Signals | None:
     service = _make_service(config, node, v3_data, for_clients, connections, tokens)
     passwords = service.guard.passwords
     v3 = V3Api(node, config, as_peer, passwords, service.client_cert_auth, memory, tokens)
+    erasure = Erasure(node)
+    service.mount(purge.PATH, partial(purge.purge, erasure), purge.MAX_BODY_BYTES)
     _mount_v3(v3, service, peers)
     if v3_data is not None:
         v3_data.v3.api = v3
@@ -104,7 +107,13 @@ async def run_member(config: Config) -> signal.Signals | None:
     vard_clients = VardClients(node, Crowd(for_vard, memory=memory))
     stalls = Stalls()
     service.more_metrics.append(stalls.metrics)
-    background = (keep_watchdog(), stalls.watch(), close_log_gap(node), hash_check.run())
+    background = (
+        keep_watchdog(),
+        stalls.watch(),
+        close_log_gap(node),
+        hash_check.run(),
+        erasure.run(),
+    )
     watching = [asyncio.ensure_future(work) for work in background]
     ready = asyncio.ensure_future(_have_v2_keys(node, config, v3_data))
     try:

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from vard_http.machine import ServerMachine
+from vard_http.machine import NotYetKnown, PartCommand, Reason, ServerMachine, encode_reason, purges
 from vard_http.machine.bookkeeping import attributes, attributes_path
 from vard_http.machine.history import KIND, Authored, History
-from vard_http.mvcc.history import V2, Change
+from vard_http.mvcc.history import V2, Change, Purge
+from vard_http.raft import Change as RaftChange
 from vard_http.storage import Identity, Storage, open_storage
 from vard_http.store import Command, CompareAndSwap, Delete, Set, Sync
 
@@ -96,3 +97,31 @@ def test_a_member_of_an_older_version_is_not_told(storages: list[Storage]) -> No
     one.apply(1, Set(0, attributes_path(2), attributes("n", [], [KIND])))
     assert one.encode(Authored("me", SET)) != plain.encode(SET)
     assert list(one.freeze_kept())
+
+
+def purge(machine: ServerMachine, prefix: bytes) -> PartCommand:
+    return PartCommand(purges.KIND, purges.encode(Purge(prefix, machine.store.index, 0, 9)))
+
+
+def test_a_purge_waits_until_all_members_know_it(storages: list[Storage]) -> None:
+    one = machine(storages[0])
+    one.reconfigure(1, RaftChange("add", 7, encode_reason(Reason(("http://a:1",)))))
+    one.apply(2, Set(1, attributes_path(7), attributes("old", (), [KIND])))
+    with pytest.raises(NotYetKnown, match="member old does not know 'history purge"):
+        one.encode(purge(one, b""))
+
+
+def test_a_purge_comes_with_a_snapshot_and_spares_what_follows_it(storages: list[Storage]) -> None:
+    leader, away = map(machine, storages)
+    for one, storage in zip((leader, away), storages, strict=True):
+        do(one, SET, Set(6, b"/1/a", b"2"), Set(7, b"/1/b", b"3"))
+        assert len(kept(storage)) == 3
+    command = purge(leader, b"/a")
+    leader.apply(5, command)
+    do(leader, Set(8, b"/1/a", b"4"))
+    away.restore(leader.freeze())  # without the leader's history: it keeps its own
+    assert away.digest() == leader.digest()
+    assert [change.key for change in kept(storages[1])] == [b"/b"]
+    leader.apply(6, command)  # as a client's retry would
+    assert [(one.key, one.before) for one in kept(storages[0])] == [(b"/b", None), (b"/a", b"2")]
+    assert leader.store.history.start_index == away.store.history.start_index == 3
