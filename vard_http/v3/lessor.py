@@ -9,7 +9,8 @@ from the moment it sent an acknowledged keepalive:
   Other unapplied entries do not matter, so a long apply does not delay keepalives.
 - It appends a revocation only to its own log, in the term of the decision, and only if the lease
   is still expired at that moment.
-- Leases age on a `LeaseClock`, which stops while the leader cannot complete a quorum round.
+- Leases age on a `LeaseClock`, which stops while the leader cannot complete a quorum round, or
+  applies a long entry.
 """
 
 import asyncio
@@ -169,10 +170,12 @@ class Lessor:
         self._schedule_check()
         if not leads:
             return
-        cutoff = term.clock.advance(self._monotonic_ns())
-        leases = self._node.v3.store.leases
-        for number in term.deadlines.due(cutoff):
-            self._expire(term, leases.find(number), cutoff)
+        # During a long apply the clock stops: followers apply it too, and relay renewals slowly.
+        if self._node.has_settled:
+            cutoff = term.clock.advance(self._monotonic_ns())
+            leases = self._node.v3.store.leases
+            for number in term.deadlines.due(cutoff):
+                self._expire(term, leases.find(number), cutoff)
         if compact_to:
             with contextlib.suppress(NotYetKnown):
                 command = self._command(pb.CompactionRequest(revision=compact_to))

@@ -28,6 +28,12 @@ from vard_http.v3.lessor import DENIED, UNDECIDED, Lessor, Question
 
 PATH: Final = b"/vard/leases"
 RETRY_SECONDS: Final = 0.1
+ATTEMPT_TIMEOUTS: Final = 3
+"""Election timeouts that one attempt may take while the leader stays the same.
+
+During a long apply each step of a request waits for a slice of it, on both members. An attempt
+that is given up too early may never get as far as the leader.
+"""
 MAX_BATCH_BYTES: Final = 128 << 10
 MAX_WAITING: Final = 100_000
 """Questions without an answer; more are refused."""
@@ -65,7 +71,9 @@ class Relay:
         self._unanswered = 0
         self._task: asyncio.Task[None] | None = None
         self._closed = False
+        self._attempt: asyncio.Timeout | None = None
         self._loop = asyncio.get_running_loop()
+        node.leadership.observers.append(self._leader_changed)
 
     def ask(self, question: Question, done: Told) -> None:
         """Call `done` with the seconds, 0 or less if there is no such lease, or with an error."""
@@ -98,7 +106,7 @@ class Relay:
         try:
             while self._queue:
                 batch = self._take_batch()
-                answers = await self._ask_leader([asked.question for asked in batch])
+                answers = await self._ask_leader(batch)
                 if answers is not None and len(answers) == len(batch):
                     self._deliver(batch, answers)
                 else:
@@ -114,15 +122,25 @@ class Relay:
             size += _QUESTION_BYTES + 2 * len(asked.question.user or b"")  # generous for base64
         return batch
 
-    async def _ask_leader(self, questions: Sequence[Question]) -> list[int] | None:
-        node = self._node
+    async def _ask_leader(self, batch: Sequence[_Asked]) -> list[int] | None:
+        node, questions = self._node, [asked.question for asked in batch]
+        election_timeout = node.settings.election_timeout
+        left = max(batch[0].until - node.clock.monotonic(), election_timeout)
         try:
-            async with asyncio.timeout(node.settings.election_timeout):
+            async with asyncio.timeout(min(left, ATTEMPT_TIMEOUTS * election_timeout)) as attempt:
+                self._attempt = attempt
                 if node.is_leader:
                     return await self._ask_lessor(questions)
                 return await self._ask_member(node.leader, questions)
         except TimeoutError:
             return None
+        finally:
+            self._attempt = None
+
+    def _leader_changed(self) -> None:
+        """Stop waiting for the old leader, which may be paused."""
+        if self._attempt is not None and not self._attempt.expired():
+            self._attempt.reschedule(self._loop.time())
 
     async def _ask_lessor(self, questions: Sequence[Question]) -> list[int] | None:
         answers: list[int] | None = await outcome_of(partial(self._lessor.answer, questions))

@@ -211,6 +211,18 @@ async def test_keepalives_are_answered_during_a_long_apply(tmp_path):
             assert (await member.keep_alive(8)).TTL == 0
 
 
+async def test_a_long_apply_does_not_count_against_leases(tmp_path, monkeypatch):
+    monkeypatch.setattr(lessor, "MAX_STEP_SECONDS", 20)
+    async with cluster(tmp_path, 1) as (_, leader):
+        await leader.grant(7, 600)
+        await begin_long_apply(leader)
+        for _ in range(20):
+            leader.clock.ahead += 10
+            await checks(2)
+        (remaining,) = await leader.answer(Question(7, renew=False))
+        assert remaining > 550
+
+
 async def test_unapplied_grants_and_revocations_hold_back_only_their_own_leases(tmp_path):
     async with cluster(tmp_path) as (_, leader, follower, _):
         await leader.grant(7, 60)
@@ -234,7 +246,9 @@ async def test_expiry_spares_a_new_lease_with_the_same_id(tmp_path, monkeypatch)
         await begin_long_apply(leader)
         await follower.propose(pb.LeaseRevokeRequest(ID=7))
         await follower.propose(pb.LeaseGrantRequest(ID=7, TTL=600))
-        leader.lessor._current_term().clock._time += 2 * 10**9
+        # As if the decision had been made just before those entries arrived.
+        term = leader.lessor._current_term()
+        leader.lessor._expire(term, leader.host.store.leases.find(7), 2 * 10**9)
         await checks(10)
         leader.slow = False
         await leader.propose(pb.PutRequest(key=b"later"))

@@ -19,9 +19,12 @@ from vard_http.v3.relay import PeerClient, Relay
 RENEW = Question(1, True, b"user")
 
 
-def follower(ask_member):
-    settings = SimpleNamespace(request_timeout=0.05, election_timeout=0.02)
+def follower(ask_member, election_timeout=0.02):
+    settings = SimpleNamespace(
+        request_timeout=7 * election_timeout, election_timeout=election_timeout
+    )
     node = SimpleNamespace(clock=time, settings=settings, is_leader=False, leader=2)
+    node.leadership = SimpleNamespace(observers=[])
     return Relay(node, None, ask_member)
 
 
@@ -46,6 +49,33 @@ async def test_a_question_without_an_answer_ends_as_unavailable(leader, status):
     await until(lambda: bool(told))
     assert told[0].status == status
     asking.close()
+
+
+async def test_an_answer_that_takes_longer_than_an_election_timeout_arrives():
+    async def slow(_member, _questions):
+        await asyncio.sleep(0.35)
+        return [5]
+
+    asking, told = follower(slow, election_timeout=0.3), []
+    asking.ask(RENEW, told.append)
+    await until(lambda: bool(told))
+    assert told == [5]
+
+
+async def test_a_new_leader_is_asked_without_waiting_for_the_old_one():
+    asked, told = [], []
+
+    async def leaders(member, questions):
+        asked.append(member)
+        return [5] if member == 3 else await silent(member, questions)
+
+    asking = follower(leaders, election_timeout=3600)
+    asking.ask(RENEW, told.append)
+    await until(lambda: bool(asked))
+    asking._node.leader = 3
+    for observer in asking._node.leadership.observers:
+        observer()
+    await until(lambda: told == [5])
 
 
 async def test_a_flood_of_keepalives_without_a_leader_is_refused_not_kept(monkeypatch):
