@@ -12,11 +12,20 @@ def today() -> set[str]:
     return current()
 
 
+def labelled_family(line: str) -> str:
+    """Of the line of a metric's label, the part that names its family; empty for other lines.
+
+    Labels show only in samples, and whether a family has one yet can depend on timing.
+    """
+    return line.partition("{")[0] if line.startswith("metric ") and "{" in line else ""
+
+
 def test_nothing_that_a_release_had_is_missing(today: set[str]) -> None:
-    missing = sorted(recorded() - today)
+    comparable = {"", *map(labelled_family, today)}
+    missing = sorted(line for line in recorded() - today if labelled_family(line) in comparable)
     assert not missing, "programs may use these; restore them:\n" + "\n".join(missing)
 
 
 def test_additions_are_recorded(today: set[str]) -> None:
-    added = sorted(today - recorded())
+    added = sorted(line for line in today - recorded() if not labelled_family(line))
     assert not added, "run `python -m tests.surface` to record:\n" + "\n".join(added)
