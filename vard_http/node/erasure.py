@@ -33,7 +33,7 @@ ERASED_FILE: Final = "history-erased"
 POLL_SECONDS: Final = 0.2
 RETRY_SECONDS: Final = 5.0
 
-COPIED_BYTES_PER_SECOND: Final = 50 << 20
+COPIED_BYTES_PER_SECOND: Final = 25 << 20
 """A cautious estimate for a defragmentation, by which members keep theirs apart."""
 
 
