@@ -88,6 +88,7 @@ class Grpc(Successor):
         """Bytes that were received or written since progress was last reported."""
         self._blocked: dict[int, None] = {}
         """The streams that wait until the connection is not full, in the order they came to."""
+        self._waits_for_memory = False
         self._noted = False
         self._events: deque[Event | _Read] = deque()
         """What the client sent and is not seen to yet; nothing is read meanwhile."""
@@ -198,6 +199,8 @@ class Grpc(Successor):
                 self._postponed.popleft().half_close()
             if self._blocked and not self.is_full:
                 self._unblock()
+            if self._postponed or self._blocked:
+                self._wait_for_memory()
         except Exception:
             log.exception("a connection failed", peer=self.peer)
             self.abort()
@@ -239,7 +242,19 @@ class Grpc(Successor):
         """Tell whether the connection is full; if so, the stream's call is resumed afterwards."""
         if full := self.is_full:
             self._blocked[stream.id] = None
+            self._wait_for_memory()
         return full
+
+    def _wait_for_memory(self) -> None:
+        """Go on when congestion ends: other clients can end it while this one sends nothing."""
+        if self.memory.congested and not self._waits_for_memory:
+            self._waits_for_memory = True
+            self.memory.when_uncongested(self._memory_freed)
+
+    def _memory_freed(self) -> None:
+        self._waits_for_memory = False
+        if self._transport is not None:
+            self._work()
 
     def _unblock(self) -> None:
         blocked, self._blocked = self._blocked, {}

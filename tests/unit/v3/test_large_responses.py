@@ -20,7 +20,7 @@ from vard_http.v3.grpc import GrpcLimits, Server
 from vard_http.v3.grpc_connection import MAX_UNSENT, Grpc
 from vard_http.v3.streaming import LargeResponse
 from vard_http.wire.crowd import Crowd
-from vard_http.wire.memory import Left, Memory
+from vard_http.wire.memory import MAX_HELD, Left, Memory
 
 ALL = pb.RangeRequest(key=b"\0", range_end=b"\0")
 VALUE = bytes(100_000)
@@ -118,6 +118,30 @@ async def test_many_small_responses_wait_for_their_client(member, server):
     assert crowd.memory.held < MAX_UNSENT + (1 << 20)
     await read_until([peer], lambda: all(map(peer.statuses.get, streams)))
     assert set(peer.statuses.values()) == {b"0"}
+
+
+@pytest.mark.parametrize("waiting", ["request", "watch"])
+async def test_a_connection_goes_on_when_others_end_the_congestion(member, server, waiting):
+    """The client sends nothing more: it does not read one stream, and the other one is idle."""
+    memory, other = Memory(), Left()
+    peer = Peer(server, Crowd(memory=memory))
+    peer.h2.increment_flow_control_window(1 << 30)
+    create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"small"))
+    watch = peer.open("Watch/Watch", create, end=False)
+    peer.open("KV/Range", ALL)
+    await until(lambda: peer.grpc.http2.output.unsent)
+    memory.hold(other, MAX_HELD // 3, None)
+    put = pb.PutRequest(key=b"small", value=b"written meanwhile")
+    if waiting == "request":
+        peer.open("KV/Put", put)
+    else:
+        member.propose(put, "", lambda _: None)
+    await turns()
+    assert put.value not in peer.wire.written
+    memory.release(other)
+    await turns()
+    assert put.value in peer.wire.written
+    assert watch in peer.grpc.calls
 
 
 async def test_a_response_beyond_the_limit_of_grpc_fails_that_call_only(server, monkeypatch):
