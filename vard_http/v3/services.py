@@ -50,6 +50,7 @@ class WatchCall:
         self._member = member
         self._door = door
         self._call = call
+        self._closed = False
         self._stream = WatchStream(member.hub, self, limits.request_bytes + MORE_THAN_REQUEST)
         # As in etcd, not all streams are told at the same time.
         self._interval = max(0.1, limits.progress_seconds * random.uniform(1, 1.1))
@@ -92,10 +93,12 @@ class WatchCall:
             self._door.judge(self._call, create, lambda refusal: self._receive(request, refusal))
 
     def _receive(self, request: WatchRequest, refusal: StatusError | None = None) -> None:
+        if self._closed:
+            return  # during the check of permissions: nothing would ever remove this watcher
         if refusal is None:
             self._stream.receive(request)
             self._member.catch_up()
-        elif not self._call.over:
+        else:
             reason = f"rpc error: code = {CODE_NAMES[refusal.code]} desc = {refusal.text}"
             self._stream.refuse(reason)
 
@@ -106,6 +109,7 @@ class WatchCall:
         self._member.catch_up()
 
     def close(self) -> None:
+        self._closed = True
         self._timer.cancel()
         self._stream.close()
 

@@ -1,6 +1,7 @@
 """Large responses are read as the client takes them, and are the same as small ones."""
 
 import asyncio
+from functools import partial
 
 import h2.connection
 import h2.events
@@ -173,6 +174,29 @@ async def test_later_messages_of_a_watch_stay_behind_a_large_one(member, server)
     responses = peer.messages(stream, pb.WatchResponse)
     assert [len(one.events) for one in responses] == [0, KEYS, 0, 1]
     assert all(VALUE in decode(pb.Event, event).prev_kv for event in responses[1].events)
+
+
+@pytest.mark.parametrize("way", ["grpc", "json"])
+async def test_a_watch_that_is_allowed_after_its_stream_has_ended_is_not_created(
+    member, server, way
+):
+    """A member that would refuse a watch catches up first, and the client can leave meanwhile."""
+    catching_up = []
+    member.read, member.store.access.enabled = catching_up.append, True
+    create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"0"))
+    if way == "grpc":
+        peer = Peer(server, Crowd())
+        peer.open("Watch/Watch", create, end=False)
+        leave = partial(peer.grpc.connection_lost, None)
+    else:
+        method = methods_of(member)[b"/etcdserverpb.Watch/Watch"]
+        leave = asyncio.create_task(carry_out(method, {}, to_json(create), "")).cancel
+    await until(lambda: catching_up)
+    leave()
+    await turns()
+    member.store.access.enabled = False
+    catching_up.pop()(None)
+    assert (len(member.hub), member.hub.held) == (0, 0)
 
 
 def nested_transaction():
