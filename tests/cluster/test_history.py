@@ -16,8 +16,10 @@ import msgspec
 import pytest
 
 from tests.harness.processes import Server, start_server
+from tests.harness.rpc import Rpc
 from tests.ui.steps import ask_v3, put_v3
 from vard_http.client import Client
+from vard_http.etcdpb.messages import Headed, PutRequest
 from vard_http.machine import ServerMachine
 from vard_http.machine.history import History
 from vard_http.mvcc.part import V3
@@ -152,3 +154,15 @@ def test_a_backup_has_it_though_others_write(
         kept = storage.history
         keys = {change.key for span in kept.spans() for change in kept.read(span)}
     assert b"/saved" in keys
+
+
+def test_the_values_of_an_earlier_moment_are_bounded_also_before_a_compaction():
+    with start_server("vard") as server, Rpc(server) as rpc:
+        for value in (bytes(1 << 20), b"new"):
+            for number in range(33):
+                put = PutRequest(key=b"large/%d" % number, value=value)
+                rpc.call("KV/Put", put, Headed)
+        body = msgspec.json.encode({"key": b"large/", "below": True, "then": 34})
+        with server.connect() as connection:
+            answer = connection.request("POST", "/vard/history", {}, body)
+        assert (answer.status, b"Too much has changed" in answer.body) == (404, True)

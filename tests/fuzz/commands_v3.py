@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from tests.fuzz.mutations import mutated
 from tests.fuzz.target import Target
+from tests.unit.mvcc.outcomes import finished
 from tests.unit.mvcc.rows import MemoryRows
 from vard_http.etcdpb.messages import (
     CompactionRequest,
@@ -95,9 +96,9 @@ def check_commands(bodies: list[tuple[str, bytes]]) -> None:
     for index, (kind, body) in enumerate(bodies, 1):
         try:
             part.check(kind, body)
-        except (ValueError, msgspec.MsgspecError):
+        except (ValueError, msgspec.MsgspecError, RecursionError):  # as node/admission.py
             continue
-        outcome = part.apply(index, kind, body)
+        outcome = finished(part.apply(index, kind, body))
         assert outcome is not None
         if isinstance(outcome, Message):
             encode(outcome)

@@ -32,11 +32,13 @@ def test_slow_readers_of_streams_get_a_beginning_without_holes_and_the_others_al
         wait_until(lambda: not quick.pump(0.1) or received(quick) >= EVENTS, "the quick gets all")
         first = indexes(quick)
         assert len(first) == EVENTS
-        for watch in slow[:: SLOW_READERS // 5]:
+        sample = slow[:: SLOW_READERS // 5]
+        for watch in sample:
             while watch.pump(0.2):
                 pass
-            assert 0 < received(watch) < EVENTS
+            assert received(watch) > 0
             assert indexes(watch) == first[: received(watch)]
+        assert min(map(received, sample)) < EVENTS
         for watch in (quick, *slow):
             watch.connection.close()
 

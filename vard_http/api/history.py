@@ -6,6 +6,7 @@ compaction takes them, and then kept, too.
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
+from contextlib import closing
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -13,9 +14,13 @@ import msgspec
 
 from vard_http.api.request import CONTENT_JSON, Answer, Request, message, not_found
 from vard_http.api.service import Service
+from vard_http.mvcc.deferred import read_batches
+from vard_http.mvcc.errors import StatusError
 from vard_http.mvcc.history import V2, V3, Change
-from vard_http.mvcc.keyvalue import fields_of
+from vard_http.mvcc.keyvalue import fields_of, key_of
+from vard_http.mvcc.readers import Pause
 from vard_http.mvcc.revisions import FIRST_REVISION, Revisions
+from vard_http.mvcc.stamps import is_deletion, size_of
 from vard_http.node import ServerReplica, outcome_of
 from vard_http.store import Node, StoreError, errors
 
@@ -33,6 +38,9 @@ MOST_THEN: Final = 32 << 20
 
 _BEGINNING: Final = {V2: 64, V3: FIRST_REVISION + 1}
 """No change was missed if the first is as early as that; v2 counts the names of members, too."""
+
+_TOO_MUCH: Final = "Too much has changed since"
+_COMPACTED_MEANWHILE: Final = "The keys were compacted while their history was read: try again"
 
 _ALL: Final = 1 << 62
 _MILLISECOND: Final = 1_000_000
@@ -288,7 +296,7 @@ async def _then(
     node, v3 = service.replica, asked.api == V3
     revisions, kept = node.v3.store.revisions, node.storage.history
     at, then = (asked.at or 0) * _MILLISECOND, asked.then or 0
-    by_time = asked.then is None
+    by_time, compacted = asked.then is None, revisions.compacted
     if by_time and v3:
         then = await when_free(node, lambda: revisions.revision_at(at))
     unknown: tuple[bytes, ...] = ()
@@ -312,11 +320,34 @@ async def _then(
             found[change.key] = change.before
             size += len(change.key) + len(change.before or b"")
         if size > MOST_THEN:
-            return "Too much has changed since"
-    for key, stamp in revisions.changed_since(*_bounds(asked), then) if v3 else ():
-        if not stamp & 1:
-            kv = await when_free(node, partial(revisions.kv, stamp))
-            found[key] = fields_of(kv).value
-        else:
-            found.setdefault(key, None)
+            return _TOO_MUCH
+    if v3:
+        if revisions is not node.v3.store.revisions or revisions.compacted != compacted:
+            return _COMPACTED_MEANWHILE
+        changed = dict(revisions.changed_since(*_bounds(asked), then))
+        if size + sum(len(key) + size_of(stamp) for key, stamp in changed.items()) > MOST_THEN:
+            return _TOO_MUCH
+        try:
+            await _read_values(node, changed, found)
+        except StatusError:
+            return _COMPACTED_MEANWHILE
     return found, unknown
+
+
+async def _read_values(
+    node: ServerReplica, stamps: dict[bytes, int], found: dict[bytes, bytes | None]
+) -> None:
+    """Put the values of the rows of `stamps` into `found`, in slices. Raises StatusError."""
+    revisions = node.v3.store.revisions
+    for key, stamp in stamps.items():
+        if is_deletion(stamp):
+            found.setdefault(key, None)
+    stored = [stamp for stamp in stamps.values() if not is_deletion(stamp)]
+    # Nothing more is swept meanwhile: some of these rows may be compacted already.
+    with closing(revisions.readers.open(revisions.swept_to)) as reader:
+        batches = read_batches(revisions, reader, stored)
+        while (batch := await when_free(node, partial(next, batches, None))) is not None:
+            if isinstance(batch, Pause):
+                await asyncio.sleep(0)
+            else:
+                found.update((key_of(kv), fields_of(kv).value) for kv in batch)
