@@ -1,5 +1,7 @@
 """Compaction on real processes: deleted keys stay deleted, and the room comes back."""
 
+import time
+
 import grpc
 import pytest
 
@@ -7,7 +9,6 @@ from tests.cluster.client import wait_until
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
-from tests.harness.v3 import ask
 from vard_http.etcdpb import messages as pb
 
 ALL = b"\0"
@@ -17,22 +18,28 @@ QUOTA = ["--quota-backend-bytes", str(16 << 20)]
 
 def test_deleted_keys_stay_deleted_after_a_compaction_and_a_restart():
     with running_cluster("vard", 3) as cluster:
+        follower = cluster.followers()[0]
+        puts = [pb.PutRequest(key=b"%03d" % key, value=bytes(4096)) for key in range(100)]
+        write_all = pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts])
         with Rpc(cluster.leader()) as rpc:
             for _ in range(30):
-                puts = [pb.PutRequest(key=b"%03d" % key, value=bytes(4000)) for key in range(100)]
-                for call in [rpc.start("KV/Put", put) for put in puts]:
-                    call.result()
+                rpc.call("KV/Txn", write_all, pb.Headed)
             rpc.call("KV/DeleteRange", pb.DeleteRangeRequest(ALL, ALL), pb.Headed)
+            # The deletions of the compacted revision itself are kept, so one more is written.
             revision = rpc.call("KV/Put", pb.PutRequest(key=b"x"), pb.Headed).header.revision
             rpc.call("KV/Compact", pb.CompactionRequest(revision), pb.Headed)
+            time.sleep(1)  # only makes it likely that the compaction is half written
             rpc.call("KV/Put", pb.PutRequest(key=b"x"), pb.Headed)
-        for server in cluster.servers:
-            server.terminate()
-            server.start()
-        found = [
-            ask(server, "kv/range", key="AA==", range_end="AA==") for server in cluster.servers
-        ]
-        assert [answer["count"] for answer in found] == ["1"] * 3
+        assert count_keys(follower) == 1
+        follower.terminate()
+        follower.start()
+        assert [count_keys(server) for server in cluster.servers] == [1, 1, 1]
+
+
+def count_keys(server):
+    with Rpc(server) as rpc:
+        request = pb.RangeRequest(ALL, ALL, count_only=True)
+        return rpc.call("KV/Range", request, pb.RangeResponse).count
 
 
 def fill_until_refused(rpc):
