@@ -1,15 +1,22 @@
 """Responses of hundreds of megabytes on real processes: they arrive, and harm nobody."""
 
 import queue
+import socket
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import grpc
+import orjson
 import pytest
 
+from tests.harness.patience import PATIENCE
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
 from vard_http.etcdpb import messages as pb
+from vard_http.etcdpb.jsonpb import to_json
 from vard_http.etcdpb.protobuf import decode, encode
+from vard_http.v3.compaction import MAX_HELD_BACK_SECONDS
 
 VALUE = bytes(range(250)) * 4000
 VALUES = 275
@@ -48,6 +55,25 @@ def test_a_range_above_the_memory_of_all_clients_arrives_and_closes_nobody(serve
         other.call("KV/Put", pb.PutRequest(key=b"small"), pb.Headed)
         assert decode(pb.WatchResponse, next(stream)).events
         requests.put(None)
+
+
+def test_a_json_client_that_only_stops_sending_gets_the_whole_response(server):
+    request = pb.RangeRequest(key=RANGE.key, range_end=RANGE.range_end, limit=30)
+    with closing(HTTPConnection("127.0.0.1", server.port, timeout=5 * PATIENCE)) as connection:
+        connection.request("POST", "/v3/kv/range", to_json(request))
+        response = connection.getresponse()
+        connection.sock.shutdown(socket.SHUT_WR)
+        assert len(orjson.loads(response.read())["kvs"]) == request.limit
+
+
+def test_a_json_client_that_leaves_within_a_response_lets_compaction_go_on(server):
+    with closing(HTTPConnection("127.0.0.1", server.port, timeout=5 * PATIENCE)) as connection:
+        connection.request("POST", "/v3/kv/range", to_json(RANGE))
+        connection.getresponse()
+    with Rpc(server) as rpc:
+        revision = rpc.call("KV/Put", pb.PutRequest(key=b"later"), pb.Headed).header.revision
+        request = pb.CompactionRequest(revision=revision, physical=True)
+        rpc.start("KV/Compact", request).result(MAX_HELD_BACK_SECONDS / 2)
 
 
 def test_a_nested_transaction_that_reads_gigabytes_fails_alone_also_when_replayed(server):

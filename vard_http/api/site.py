@@ -128,11 +128,15 @@ class MemberSite(Site):
 
 async def _stream(reply: Reply, answer: Answer, lines: AsyncIterator[bytes]) -> None:
     """Send a body as it comes about; what fails halfway ends the connection."""
+    if answer.finite:
+        reply.gone = None  # a client that only stops sending gets all of it
     reply.begin(answer.block, cors=answer.cors)
     try:
         async for line in lines:
             reply.send(line)
             await reply.drained()
+            if reply.lost:
+                return
     except Exception as error:
         log.warning("an answer was cut short", error=repr(error))
         reply.abort()

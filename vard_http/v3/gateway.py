@@ -88,7 +88,7 @@ async def carry_out(
                 message = await call.answered
         if isinstance(message, LargeResponse):
             if memory is not None:
-                return Answer(200, ANSWERED, lines=_stream_json(message, memory))
+                return Answer(200, ANSWERED, lines=_stream_json(message, memory), finite=True)
             return Answer(200, ANSWERED, await asyncio.to_thread(to_json, await message.whole()))
     except TimeoutError:
         return refused(StatusError(errors.DEADLINE_EXCEEDED, "context deadline exceeded"))

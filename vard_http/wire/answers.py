@@ -38,8 +38,8 @@ class Answer(msgspec.Struct):
 
     `cors` is False where etcd answers before its CORS handler; `close` ends the connection.
     `parts` are a body that is made while it is sent, in place of `body`; so are `lines`, which go
-    on for as long as the client listens. `guessed` is a type that Go finds by looking at the body:
-    it stands behind the length then.
+    on for as long as the client listens, unless they are `finite`. `guessed` is a type that Go
+    finds by looking at the body: it stands behind the length then.
     """
 
     status: int
@@ -50,6 +50,7 @@ class Answer(msgspec.Struct):
     parts: Iterator[bytes] | None = None
     lines: AsyncIterator[bytes] | None = None
     guessed: bytes = b""
+    finite: bool = False
 
     @property
     def block(self) -> bytes:
