@@ -196,10 +196,23 @@ class KeptHistory:
         return 0
 
     def scrub(self, span: Span) -> None:
-        """Delete the excluded and the purged changes of a span from the tables."""
+        """Delete the excluded and the purged changes of a span from the tables.
+
+        A span that has expired, or that `replace` has done away with, is ignored.
+        """
+        if self._position(span) is None:
+            return
         changes = self._stored(span)
         if len(visible := list(self._visible(changes))) < len(changes):
             self._rewrite(span, visible)
+
+    def _position(self, span: Span) -> int | None:
+        """Return where in `_spans` a span is; None if there is no such span."""
+        at = bisect_left(self._spans, span[1], key=attrgetter("last"))
+        if at == len(self._spans):
+            return None
+        first = self._spans[at - 1].last + 1 if at else self._first
+        return at if (first, self._spans[at].last) == span else None
 
     def _rewrite(self, span: Span, changes: Sequence[Change]) -> None:
         """Replace the changes of a span by some of them, which become rows."""
@@ -207,7 +220,8 @@ class KeptHistory:
         with self._database.transaction(size) as connection:
             self._delete(connection, span)
             _write_rows(connection, span[1] - len(changes) + 1, changes)
-        at = bisect_left(self._spans, span[1], key=attrgetter("last"))
+        at = self._position(span)
+        assert at is not None
         self.size += size - self._spans[at].size
         self._spans[at].size = size
 

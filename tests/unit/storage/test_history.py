@@ -214,3 +214,16 @@ def test_excluded_and_purged_changes_are_hidden_at_once_and_then_scrubbed(
     assert revisions(KeptHistory(opened, Worker())) == [3, 4]
     kept.replace([changes])  # as from a snapshot
     assert revisions(KeptHistory(opened, Worker())) == [3, 4]
+
+
+def test_a_span_from_before_a_snapshot_is_not_scrubbed(opened: Database) -> None:
+    """A leader's snapshot and another purge may come between two steps of an erasure."""
+    kept = KeptHistory(opened, Worker())
+    write(kept, opened, *(change(index) for index in range(1, 6)))
+    (stale,) = kept.spans()
+    kept.replace([[change(6, key=b"/purged"), change(7, key=b"/other")]])
+    kept.purges = [Purge(b"/p", 7, 0, 0)]
+    kept.scrub(stale)
+    assert revisions(kept) == [7]
+    kept.scrub(kept.spans()[0])
+    assert revisions(KeptHistory(opened, Worker())) == [7]
