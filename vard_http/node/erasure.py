@@ -46,6 +46,8 @@ class Erasure:
         self._path = Path(node.settings.data_dir, ERASED_FILE)
         self.erased = 0
         self.error = ""
+        self._deleted = 0
+        """The last purge of which only the defragmentation was left to do."""
         with contextlib.suppress(OSError, ValueError):  # then the work is merely done again
             self.erased = int(self._path.read_bytes())
 
@@ -68,6 +70,18 @@ class Erasure:
 
     async def _erase(self, index: int) -> None:
         node, storage = self._node, self._node.storage
+        if self._deleted != index:
+            await self._delete_rows()
+            self._deleted = index
+        # Without room this is repeated for ever, and each attempt would cost an election.
+        await node.between_turns(storage.require_room_for_copy)
+        await self._wait_for_others()
+        await node.between_turns(storage.defragment)
+        await asyncio.to_thread(self._record, index)
+
+    async def _delete_rows(self) -> None:
+        """Delete every row of the database that may hold a purged value."""
+        node, storage = self._node, self._node.storage
         await self._wait_for_sweep()
         logged = await self._snapshot()
         while await node.between_turns(partial(storage.compact, logged)):
@@ -78,9 +92,6 @@ class Erasure:
             pass
         for span in await node.between_turns(storage.history.spans):
             await node.between_turns(partial(storage.history.scrub, span))
-        await self._wait_for_others()
-        await node.between_turns(storage.defragment)
-        await asyncio.to_thread(self._record, index)
 
     async def _wait_for_sweep(self) -> None:
         """Wait until the rows that earlier compactions have freed are deleted."""

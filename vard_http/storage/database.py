@@ -70,7 +70,10 @@ class Space(NamedTuple):
 
 
 def _size(path: Path) -> int:
-    return path.stat().st_size if path.exists() else 0
+    try:
+        return path.stat().st_size
+    except FileNotFoundError:  # another thread's `defragment` removes the WAL for a moment
+        return 0
 
 
 def _connect(path: Path) -> sqlite3.Connection:
@@ -140,6 +143,8 @@ class Database:
         self._failure: str | None = None
         self._undo: list[Callable[[], object]] = []
         self._wal_pages = 0
+        self._may_be_full = True
+        """Whether no checkpoint has succeeded since the start, or since a write found no room."""
         self._checkpoint_pages = random.choice(CHECKPOINT_PAGES)
         files.check_files(path)
         self._connection = _connect(path)
@@ -245,7 +250,10 @@ class Database:
 
     def _write_error(self, error: sqlite3.Error) -> StorageError:
         message = explain(error, self.path)
-        return StorageFull(message) if is_full(error) else self._fail(message)
+        if not is_full(error):
+            return self._fail(message)
+        self._may_be_full = True
+        return StorageFull(message)
 
     def _fail(self, message: str) -> StorageFailed:
         self._failure = message
@@ -276,14 +284,22 @@ class Database:
         StorageFull if the main file cannot grow; the WAL then keeps all its pages.
         """
         self._wal_pages = self._checkpoint_pages  # it stays due if it fails
+        if self._may_be_full:
+            # The WAL might take the mark, but not the transaction that clears it: whoever merged
+            # it then would leave a file that is refused. A merged WAL is reused from its start.
+            self._merge(mode)
         try:
             self._mark(files.IN_USE)
         except StorageFull:
-            # The WAL cannot grow by the mark. Once merged, it is overwritten from its start.
             self._merge(mode)
             self._mark(files.IN_USE)
-        frames = self._merge(mode)
+        try:
+            frames = self._merge(mode)
+        except StorageFull:
+            self._mark(files.AT_REST)
+            raise
         self._mark(files.AT_REST)
+        self._may_be_full = False
         self._wal_pages = 1  # the mark
         self._checkpoint_pages = random.choice(CHECKPOINT_PAGES)
         return frames
@@ -326,15 +342,22 @@ class Database:
         with suppress(StorageFull):
             self.checkpoint()
 
+    def require_room_for_copy(self) -> None:
+        """Raises StorageFull if the disk has no room for the copy that `defragment` makes."""
+        needed = _size(self.path) - self.space().pages
+        if (free := shutil.disk_usage(self.path.parent).free) < needed:
+            raise StorageFull(self._no_copy(f"it needs {needed} bytes, and {free} are free"))
+
+    def _no_copy(self, cause: object) -> str:
+        return f"no defragmented copy of {self.path} can be made: {cause}"
+
     def _copy(self) -> Path:
         """Write a durable copy of the database, ready to be opened without a write."""
         draft = _draft_path(self.path)
         try:
             _remove_draft(self.path)
             # A copy that cannot fit would fill the disk for everybody before it fails.
-            needed = _size(self.path) - self.space().pages
-            if (free := shutil.disk_usage(self.path.parent).free) < needed:
-                raise OSError(errno.ENOSPC, f"it needs {needed} bytes, and {free} are free")
+            self.require_room_for_copy()
             draft.touch(mode=0o600)
             # A plain VACUUM would build its copy in a temporary directory, or in memory.
             self._connection.execute("VACUUM INTO ?", (draft.absolute().as_uri(),))
@@ -346,7 +369,7 @@ class Database:
         except (OSError, sqlite3.Error) as error:
             full = error.errno == errno.ENOSPC if isinstance(error, OSError) else is_full(error)
             kind = StorageFull if full else StorageError
-            raise kind(f"no defragmented copy of {self.path} can be made: {error}") from error
+            raise kind(self._no_copy(error)) from error
         return draft
 
     def _mark(self, value: int) -> None:

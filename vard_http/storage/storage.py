@@ -118,6 +118,7 @@ class Storage:
         self.read_snapshot = self._snapshots.read
         self.release_snapshots = self._snapshots.release
         self.space, self.defragment = database.space, database.defragment
+        self.require_room_for_copy = database.require_room_for_copy
 
     @property
     def _snapshot_index(self) -> int:

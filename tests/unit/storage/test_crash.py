@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -17,7 +19,7 @@ import pytest
 from tests.unit.storage.builders import IDENTITY, entries, entry, meta, populate, read_all
 from tests.unit.storage.full_disk import FillableDisk
 from vard_http.raft.messages import Entry, HardState
-from vard_http.storage import Storage, StorageFailed, StorageFull, open_storage
+from vard_http.storage import Durable, Storage, StorageFailed, StorageFull, open_storage
 
 APPEND_FOREVER = """
 import sys
@@ -158,6 +160,54 @@ def test_a_close_without_room_for_its_mark_leaves_a_file_that_opens(
         storage.checkpoint()  # the file is marked as in use, and stays so
     storage.close()
     assert read_all(tmp_path / "data")[1] == before
+
+
+@pytest.mark.parametrize("commits_left", [0, 1, 2, 3, 100])
+def test_sqlite_may_merge_the_files_of_a_member_that_was_killed_on_a_full_disk(
+    storage: Storage, tmp_path: Path, commits_left: int
+) -> None:
+    """Any SQLite client does that when it closes the file, such as one that reads the history."""
+    populate(storage)
+    before = storage.recover()
+    disk = FillableDisk(storage, lambda: True)
+    disk.can_merge = False
+    with pytest.raises(StorageFull):
+        storage.append([entry(61, 3)], None)
+    commits = count()
+    disk.is_full = lambda: next(commits) >= commits_left
+    for _ in range(3):
+        with pytest.raises(StorageFull):
+            storage.checkpoint()
+    assert merged_by_sqlite(tmp_path).entries == before.entries
+
+
+def test_a_checkpoint_that_is_the_first_to_find_no_room_clears_its_mark(
+    storage: Storage, tmp_path: Path
+) -> None:
+    populate(storage)
+    before = storage.recover()
+    FillableDisk(storage).can_merge = False
+    with pytest.raises(StorageFull):
+        storage.checkpoint()
+    assert merged_by_sqlite(tmp_path).entries == before.entries
+
+
+def merged_by_sqlite(tmp_path: Path) -> Durable:
+    """What a copy of the open directory holds after another program has read it."""
+    copy = shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    with closing(sqlite3.connect(copy / "vard.db")) as connection:
+        connection.execute("SELECT count(*) FROM history").fetchall()
+    assert not (copy / "vard.db-wal").exists()
+    return read_all(copy)[1]
+
+
+def test_the_size_is_known_while_a_defragmentation_removes_the_write_ahead_log(
+    storage: Storage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    storage.close()
+    # Status and /metrics ask from another thread: the file may go right after it was seen.
+    monkeypatch.setattr(Path, "exists", lambda _: True)
+    assert storage.file_bytes == (tmp_path / "data" / "vard.db").stat().st_size
 
 
 def test_a_defragmentation_without_room_changes_nothing(
