@@ -238,7 +238,7 @@ class SyncError(ShimFault):
 
 
 class DiskFull(ShimFault):
-    deadly = True
+    """The member must stay up, and catch up without a restart once it can write again."""
 
     def settings(self, field: Field) -> tuple[str, Mapping[str, int]]:
         return "disk full", {"write_error": errno.ENOSPC}

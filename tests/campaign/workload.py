@@ -24,6 +24,7 @@ from vard_http.mvcc.errors import (
     UNAVAILABLE,
     UNKNOWN,
 )
+from vard_http.node import DiskFull
 
 KEYS: Final = 4
 OPERATIONS_A_KEY: Final = 60
@@ -104,6 +105,7 @@ class Client(ABC):
             return code, body, response
         if code != 300:
             self.site.history.odd_answers.append(f"{method} {target}: {response.status} {body}")
+        self._leave_full_member(response)
         return None
 
     async def call(self, path: str, **message: object) -> Any:
@@ -125,7 +127,13 @@ class Client(ABC):
             return {}
         if code not in UNDECIDED:
             self.site.history.odd_answers.append(f"{path} {message}: {response.status} {answer}")
+        self._leave_full_member(response)
         return None
+
+    def _leave_full_member(self, response: Response) -> None:
+        """It fails each request at once, and too many unknown outcomes cannot be checked."""
+        if DiskFull().cause in response.body:
+            self.move()
 
 
 class RegisterClient(Client):
