@@ -153,10 +153,26 @@ class Lessor:
             return
         compact_to = self._compaction_due()
         if compact_to or len(self._node.v3.store.leases):
-            self._confirm(term, partial(self._decide, term, compact_to))
+            began = term.clock.read(self._monotonic_ns())
+            self._timer = self._loop.call_later(CHECK_SECONDS, self._keep_clock_running, term)
+            self._confirm(term, partial(self._decide, term, began, compact_to))
         else:
             term.clock.advance(self._monotonic_ns())
             self._schedule_check()
+
+    def _keep_clock_running(self, term: _Term) -> None:
+        """Start more rounds while a check waits for its own.
+
+        Slow rounds then overlap and complete at short intervals, which tells them from a stall.
+        """
+
+        def confirmed(leads: bool) -> None:
+            if leads and self._node.has_settled:
+                term.clock.advance(self._monotonic_ns())
+
+        if self._current_term() is term:
+            self._timer = self._loop.call_later(CHECK_SECONDS, self._keep_clock_running, term)
+            self._confirm(term, confirmed)
 
     def _compaction_due(self) -> int:
         """Return the revision to compact to, or 0."""
@@ -166,13 +182,16 @@ class Lessor:
         due = self._retention.due(self._node.clock.monotonic(), revisions.revision)
         return due if due > max(0, revisions.compacted) else 0
 
-    def _decide(self, term: _Term, compact_to: int, leads: bool) -> None:
+    def _decide(self, term: _Term, began: int, compact_to: int, leads: bool) -> None:
+        """Finish the check whose round began at `began` on the lease clock."""
+        self._timer.cancel()
         self._schedule_check()
         if not leads:
             return
         # During a long apply the clock stops: followers apply it too, and relay renewals slowly.
         if self._node.has_settled:
-            cutoff = term.clock.advance(self._monotonic_ns())
+            # Keepalives that have arrived since the round began still wait for theirs.
+            cutoff = min(began, term.clock.advance(self._monotonic_ns()))
             leases = self._node.v3.store.leases
             for number in term.deadlines.due(cutoff):
                 self._expire(term, leases.find(number), cutoff)

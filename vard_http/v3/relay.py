@@ -1,6 +1,9 @@
 """Carries questions about leases to the leader, which may be this member, and retries them.
 
 Questions that arrive while a batch is under way form the next batch, and share its quorum round.
+If rounds are slow, batches overlap. A batch without an answer is sent again after an election
+timeout or a change of leader, and whichever answer comes first counts.
+
 Another member answers on its peer port, where members trust each other:
 
     POST /vard/leases   [[lease, whether to renew it, user], …]  ->  [answer, …]
@@ -10,11 +13,13 @@ before version 0.6.0 send no user, refuse one with 400, and know only answers in
 """
 
 import asyncio
+import itertools
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from ssl import SSLContext
-from typing import Final, NamedTuple
+from typing import Final
 
 import aiohttp
 import msgspec
@@ -28,12 +33,8 @@ from vard_http.v3.lessor import DENIED, UNDECIDED, Lessor, Question
 
 PATH: Final = b"/vard/leases"
 RETRY_SECONDS: Final = 0.1
-ATTEMPT_TIMEOUTS: Final = 3
-"""Election timeouts that one attempt may take while the leader stays the same.
-
-During a long apply each step of a request waits for a slice of it, on both members. An attempt
-that is given up too early may never get as far as the leader.
-"""
+OVERLAP_SECONDS: Final = 0.25
+"""The next batch waits at most this long for the answers to the one before."""
 MAX_BATCH_BYTES: Final = 128 << 10
 MAX_WAITING: Final = 100_000
 """Questions without an answer; more are refused."""
@@ -52,12 +53,14 @@ decode_questions: Final = msgspec.json.Decoder(list[Question]).decode
 _decode_answers: Final = msgspec.json.Decoder(list[int]).decode
 
 
-class _Asked(NamedTuple):
+@dataclass(slots=True)
+class _Asked:
     """A question that times out at `until`, in monotonic seconds."""
 
     question: Question
     done: Told
     until: float
+    finished: bool = False
 
 
 class Relay:
@@ -70,8 +73,11 @@ class Relay:
         self._queue: deque[_Asked] = deque()
         self._unanswered = 0
         self._task: asyncio.Task[None] | None = None
+        self._attempts: set[asyncio.Task[bool]] = set()
+        self._unrepeated: dict[int, Sequence[_Asked]] = {}
+        """The batches under way that were not queued again, by the number of their attempt."""
+        self._numbers = itertools.count()
         self._closed = False
-        self._attempt: asyncio.Timeout | None = None
         self._loop = asyncio.get_running_loop()
         node.leadership.observers.append(self._leader_changed)
 
@@ -97,6 +103,8 @@ class Relay:
         self._closed = True
         if self._task is not None:
             self._task.cancel()
+        for attempt in self._attempts:
+            attempt.cancel()
 
     def _start(self) -> None:
         if self._task is None and not self._closed:
@@ -104,50 +112,67 @@ class Relay:
 
     async def _run(self) -> None:
         try:
-            while self._queue:
-                batch = self._take_batch()
-                answers = await self._ask_leader(batch)
-                if answers is not None and len(answers) == len(batch):
-                    self._deliver(batch, answers)
-                else:
-                    self._queue = deque(self._time_out([*batch, *self._queue], errors.NO_LEADER))
+            while batch := self._take_batch():
+                attempt = self._loop.create_task(self._attempt(batch))
+                self._attempts.add(attempt)
+                attempt.add_done_callback(self._attempts.discard)
+                await asyncio.wait([attempt], timeout=OVERLAP_SECONDS)
+                if attempt.done() and not attempt.result():
                     await asyncio.sleep(RETRY_SECONDS)
         finally:
             self._task = None
 
+    async def _attempt(self, batch: Sequence[_Asked]) -> bool:
+        """Send a batch once, queue what needs asking again, and return whether it was answered."""
+        self._unrepeated[number := next(self._numbers)] = batch
+        timer = self._loop.call_later(self._node.settings.election_timeout, self._repeat, number)
+        answers = await self._ask_leader([asked.question for asked in batch])
+        timer.cancel()
+        if answers is None or len(answers) != len(batch):
+            self._repeat(number)
+            return False
+        repeated = self._unrepeated.pop(number, None) is None
+        undecided = self._deliver(batch, answers)
+        if undecided and not repeated:
+            # They wait aside, so that they delay no others.
+            self._loop.call_later(RETRY_SECONDS, self._ask_again, undecided, errors.TIMED_OUT)
+        return True
+
+    def _repeat(self, attempt: int) -> None:
+        """Queue the batch of an attempt again, at most once."""
+        if (batch := self._unrepeated.pop(attempt, None)) is not None:
+            self._ask_again(batch, errors.NO_LEADER)
+
+    def _leader_changed(self) -> None:
+        """Ask the new leader without waiting for the old one, which may be paused."""
+        for attempt in self._unrepeated:
+            self._loop.call_soon(self._repeat, attempt)
+
     def _take_batch(self) -> list[_Asked]:
         batch, size = [], 0
         while self._queue and size < MAX_BATCH_BYTES:
-            batch.append(asked := self._queue.popleft())
+            if (asked := self._queue.popleft()).finished:
+                continue
+            batch.append(asked)
             size += _QUESTION_BYTES + 2 * len(asked.question.user or b"")  # generous for base64
         return batch
 
-    async def _ask_leader(self, batch: Sequence[_Asked]) -> list[int] | None:
-        node, questions = self._node, [asked.question for asked in batch]
-        election_timeout = node.settings.election_timeout
-        left = max(batch[0].until - node.clock.monotonic(), election_timeout)
+    async def _ask_leader(self, questions: Sequence[Question]) -> list[int] | None:
+        node = self._node
         try:
-            async with asyncio.timeout(min(left, ATTEMPT_TIMEOUTS * election_timeout)) as attempt:
-                self._attempt = attempt
+            async with asyncio.timeout(node.settings.request_timeout):
                 if node.is_leader:
                     return await self._ask_lessor(questions)
                 return await self._ask_member(node.leader, questions)
         except TimeoutError:
             return None
-        finally:
-            self._attempt = None
-
-    def _leader_changed(self) -> None:
-        """Stop waiting for the old leader, which may be paused."""
-        if self._attempt is not None and not self._attempt.expired():
-            self._attempt.reschedule(self._loop.time())
 
     async def _ask_lessor(self, questions: Sequence[Question]) -> list[int] | None:
         answers: list[int] | None = await outcome_of(partial(self._lessor.answer, questions))
         return answers
 
-    def _deliver(self, batch: Sequence[_Asked], answers: Sequence[int]) -> None:
-        """Pass the answers on. Undecided questions wait aside, so that they delay no others."""
+    def _deliver(self, batch: Sequence[_Asked], answers: Sequence[int]) -> list[_Asked]:
+        """Pass the answers on, and return the undecided questions."""
         undecided = []
         for asked, seconds in zip(batch, answers, strict=True):
             if seconds == UNDECIDED:
@@ -157,25 +182,25 @@ class Relay:
                 self._finish(asked, status.error())
             else:
                 self._finish(asked, seconds)
-        if undecided:
-            self._loop.call_later(RETRY_SECONDS, self._ask_again, undecided)
+        return undecided
 
-    def _ask_again(self, undecided: Sequence[_Asked]) -> None:
-        self._queue.extend(self._time_out(undecided, errors.TIMED_OUT))
-        self._start()
-
-    def _time_out(self, waiting: Sequence[_Asked], status: errors.Status) -> list[_Asked]:
-        """Fail the questions that have waited too long, and return the others."""
+    def _ask_again(self, waiting: Sequence[_Asked], status: errors.Status) -> None:
+        """Queue questions again; those that have waited too long fail with `status`."""
+        if self._closed:
+            return
         now = self._node.clock.monotonic()
         for asked in waiting:
             if asked.until <= now:
-                # Later, because a callback may ask again while the queue is being replaced.
-                self._loop.call_soon(self._finish, asked, status.error())
-        return [asked for asked in waiting if asked.until > now]
+                self._finish(asked, status.error())
+            else:
+                self._queue.append(asked)
+        self._start()
 
     def _finish(self, asked: _Asked, outcome: int | StatusError) -> None:
-        self._unanswered -= 1
-        answer(asked.done, outcome)
+        if not asked.finished:
+            asked.finished = True
+            self._unanswered -= 1
+            answer(asked.done, outcome)
 
 
 class PeerClient:

@@ -202,6 +202,41 @@ async def test_a_pause_without_an_election_does_not_count_against_leases(tmp_pat
         assert 500 < remaining < 600
 
 
+async def hold_rounds(leader):
+    """From now on, collect the leader's quorum rounds for the test to confirm; wait for one."""
+    rounds = []
+    leader.node.confirm_quorum = rounds.append
+    await until(lambda: bool(rounds))
+    return rounds
+
+
+async def test_leases_age_at_full_speed_while_slow_rounds_keep_completing(tmp_path):
+    async with cluster(tmp_path, 1) as (_, leader):
+        await leader.grant(7, 600)
+        rounds = await hold_rounds(leader)
+        await until(lambda: len(rounds) >= 10)
+        del leader.node.confirm_quorum
+        for confirmed in rounds[:10]:
+            leader.clock.ahead += 0.4
+            confirmed(None)
+        (remaining,) = await leader.answer(Question(7, renew=False))
+        assert remaining <= 596
+
+
+async def test_a_keepalive_in_time_saves_a_lease_that_expires_during_its_round(tmp_path):
+    async with cluster(tmp_path, 1) as (_, leader):
+        await leader.grant(7, 600)
+        rounds = await hold_rounds(leader)
+        answers = leader.answer(RENEW)
+        del leader.node.confirm_quorum
+        leader.lessor._current_term().clock._time += 601 * 10**9
+        rounds[0](None)  # the periodic check's, which began before the keepalive arrived
+        assert not leader.node.proposals.pending
+        for confirmed in rounds[1:]:
+            confirmed(None)
+        assert await answers == [600]
+
+
 async def test_keepalives_are_answered_during_a_long_apply(tmp_path):
     async with cluster(tmp_path) as (_, leader, follower, _):
         await leader.grant(7, 60)

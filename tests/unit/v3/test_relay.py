@@ -10,6 +10,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer as HttpServer
 
+from tests.harness.patience import PATIENCE
 from tests.unit.node.support import until
 from vard_http.mvcc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS
 from vard_http.v3 import relay
@@ -19,9 +20,9 @@ from vard_http.v3.relay import PeerClient, Relay
 RENEW = Question(1, True, b"user")
 
 
-def follower(ask_member, election_timeout=0.02):
+def follower(ask_member, election_timeout=0.02, request_timeout=None):
     settings = SimpleNamespace(
-        request_timeout=7 * election_timeout, election_timeout=election_timeout
+        request_timeout=request_timeout or 7 * election_timeout, election_timeout=election_timeout
     )
     node = SimpleNamespace(clock=time, settings=settings, is_leader=False, leader=2)
     node.leadership = SimpleNamespace(observers=[])
@@ -116,3 +117,37 @@ async def test_a_leader_of_version_0_5_is_asked_without_users():
         client = PeerClient(SimpleNamespace(cluster=SimpleNamespace(members={2: leader})), None)
         assert await client.ask(2, [RENEW]) == [5]
         await client.close()
+
+
+async def test_of_two_attempts_the_first_answer_counts_once():
+    attempts, told = [], []
+
+    async def slow(_member, questions):
+        attempts.append(answers := asyncio.get_running_loop().create_future())
+        return await answers
+
+    asking = follower(slow, request_timeout=PATIENCE)
+    asking.ask(RENEW, told.append)
+    await until(lambda: len(attempts) >= 2)
+    first, second, *_ = attempts
+    first.set_result([5])
+    second.set_result([5])
+    await until(lambda: bool(told))
+    await asyncio.sleep(0.05)
+    assert told == [5]
+    asking.close()
+
+
+async def test_a_slow_batch_does_not_hold_back_the_next():
+    batches, told = [], []
+
+    async def leader(member, questions):
+        batches.append(questions)
+        return await silent(member, questions) if RENEW in questions else [9]
+
+    asking = follower(leader, election_timeout=3600)
+    asking.ask(RENEW, told.append)
+    await until(lambda: bool(batches))
+    asking.ask(Question(2, True, b"user"), told.append)
+    await until(lambda: told == [9])
+    asking.close()

@@ -23,7 +23,8 @@ def revoke_after_a_pause(patch: pytest.MonkeyPatch) -> None:
         if (term := self._current_term()) is None:
             self._schedule_check()
         else:
-            self._decide(term, self._compaction_due(), True)
+            now = term.clock.read(self._monotonic_ns())
+            self._decide(term, now, self._compaction_due(), True)
 
     def forward(self, command, done, valid=None):
         self.propose(command, done)
