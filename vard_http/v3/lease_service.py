@@ -16,8 +16,11 @@ from vard_http.v3.lessor import Lessor, Question
 from vard_http.v3.member import MemberHost
 from vard_http.v3.relay import Relay
 
-MAX_RENEWALS: Final = 512
-"""Renewals of one stream that are in progress at a time."""
+MAX_RENEWALS: Final = 4096
+"""Renewals of one stream that are in progress at a time.
+
+A client renews all its leases on one stream, so this is also how many it gets per quorum round.
+"""
 
 
 @dataclass(slots=True)
@@ -32,7 +35,8 @@ class KeepAlive:
     """A stream of keepalives; see calls.Receiver.
 
     Responses leave in the order of the requests. The stream stops taking requests while
-    MAX_RENEWALS are in progress, or the client does not read the responses.
+    MAX_RENEWALS are in progress, or the client does not read the responses. It starts none behind
+    a request that has failed or whose permission is in doubt, so refused clients cost little.
     """
 
     request = pb.LeaseKeepAliveRequest
@@ -45,6 +49,8 @@ class KeepAlive:
         self._not_started: deque[int] = deque()
         """Lease ids of requests that the transport had already read when it was paused."""
         self._in_progress: deque[_Renewal] = deque()
+        self._authorizing = False
+        self._failed = False
         self._half_closed = False
         self._advancing = False
 
@@ -71,9 +77,10 @@ class KeepAlive:
         call, in_progress = self._call, self._in_progress
         try:
             while not call.over:
-                if in_progress and (outcome := in_progress[0].outcome) is not None:
+                outcome = in_progress[0].outcome if in_progress else None
+                if outcome is not None and not call.busy:
                     self._respond(in_progress.popleft().lease, outcome)
-                elif self._not_started and len(in_progress) < MAX_RENEWALS and not call.busy:
+                elif self._not_started and self._may_start():
                     self._start(self._not_started.popleft())
                 elif self._half_closed and not (in_progress or self._not_started):
                     call.end()
@@ -83,12 +90,18 @@ class KeepAlive:
         finally:
             self._advancing = False
 
+    def _may_start(self) -> bool:
+        blocked = self._authorizing or self._failed or self._call.busy
+        return not blocked and len(self._in_progress) < MAX_RENEWALS
+
     def _start(self, lease: int) -> None:
+        self._authorizing = True
         self._in_progress.append(renewal := _Renewal(lease))
         request = pb.LeaseKeepAliveRequest(ID=lease)
         self._door.judge(self._call, request, partial(self._authorized, renewal))
 
     def _authorized(self, renewal: _Renewal, refusal: StatusError | None) -> None:
+        self._authorizing = False
         if refusal is not None:
             self._finished(renewal, refusal)
             return
@@ -98,9 +111,11 @@ class KeepAlive:
             self._finished(renewal, error)
         else:
             self._relay.ask(Question(renewal.lease, True, user), partial(self._finished, renewal))
+            self._advance()
 
     def _finished(self, renewal: _Renewal, outcome: int | StatusError) -> None:
         renewal.outcome = outcome
+        self._failed |= isinstance(outcome, StatusError)
         self._advance()
 
     def _respond(self, lease: int, outcome: int | StatusError) -> None:

@@ -102,6 +102,33 @@ async def test_responses_keep_the_order_of_requests_and_an_error_comes_last(stre
     assert (stream.answered(), stream.ended) == ([1, 2], True)
 
 
+async def test_thousands_of_leases_on_one_stream_share_a_quorum_round(stream):
+    stream.send(4000)
+    await stream.receive()
+    assert len(stream.asked) == 4000
+
+
+async def test_no_renewal_starts_behind_one_that_failed(stream):
+    stream.send(2)
+    await stream.receive()
+    stream.asked[1](NO_LEADER.error())
+    stream.send(100)
+    await stream.receive()
+    assert len(stream.asked) == 2
+
+
+async def test_renewals_wait_while_a_permission_is_in_doubt(stream):
+    member, catching_up = stream.client.member, []
+    member.store.access.enabled, member.read = True, catching_up.append
+    stream.send(100)
+    await stream.receive()
+    (caught_up,) = catching_up
+    member.store.access.enabled = False
+    caught_up(None)
+    await stream.receive()
+    assert len(stream.asked) == 100
+
+
 async def test_a_silent_leader_stops_the_client(stream):
     for _ in range(10):
         stream.send(50_000)
