@@ -2,7 +2,9 @@
 
 A member's own snapshot has all but what the machine keeps on disk by itself: the rows of the v3
 API. For a follower these are read as its chunks leave, all as they are when the first of them does.
-That is later than the snapshot: such a state passes over the entries that it has already.
+That is later than the snapshot: such a state passes over the entries that it has already. A
+transfer that starts over reads the rows of a later moment, so it has another number, by which the
+follower keeps the chunks of the two apart.
 
 | a chunk's number | comes from |
 | --- | --- |
@@ -17,6 +19,7 @@ PATIENCE_SECONDS loses its place.
 
 from collections import deque
 from collections.abc import Iterator
+from itertools import count
 from typing import Final
 
 import msgspec
@@ -37,6 +40,7 @@ class _Transfer(msgspec.Struct):
     `made` are the chunks of the machine from `next` on, `left` those that left last.
     """
 
+    number: int
     index: int
     moved: float
     end: int = 0
@@ -61,13 +65,14 @@ class Sending:
         self._storage = storage
         self._machine = machine
         self._transfers: dict[int, _Transfer] = {}
+        self._numbers = count(1)
 
     def chunk(
         self, to: int, meta: SnapshotMeta, number: int, now: float
     ) -> tuple[bytes, bool] | None:
         """A chunk, and whether it is the last; None if the follower has to begin anew."""
         if not number:
-            self._transfers[to] = _Transfer(meta.index, now)
+            self._transfers[to] = _Transfer(next(self._numbers), meta.index, now)
         transfer = self._transfers.get(to)
         stored = self._storage.snapshot_chunk_count(meta.index)
         if transfer is None or transfer.index != meta.index or stored is None:
@@ -91,6 +96,10 @@ class Sending:
         if back > len(transfer.left):
             return None
         return transfer.left[-back], back == 1 and transfer.next is None
+
+    def transfer_number(self, to: int) -> int:
+        """Return the number of the transfer from which `chunk` has just taken one for `to`."""
+        return self._transfers[to].number
 
     def _is_whole(self, last: bytes) -> bool:
         """Whether nothing follows on the last stored chunk."""

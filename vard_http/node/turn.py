@@ -147,11 +147,12 @@ class Execution:
         if type(message) is not InstallSnapshot:
             return message
         now = self._replica.clock.monotonic()
-        chunk = self._snapshotting.sending.chunk(to, message.meta, message.chunk, now)
+        sending = self._snapshotting.sending
+        chunk = sending.chunk(to, message.meta, message.chunk, now)
         if chunk is None:
             self._replica.raft.send_anew(to)
             return None
-        return self._replica.raft.filled(to, message, *chunk)
+        return self._replica.raft.filled(to, message, *chunk, sending.transfer_number(to))
 
     def install(self, meta: SnapshotMeta) -> None:
         self.behind.clear()

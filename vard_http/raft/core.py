@@ -175,12 +175,12 @@ class Raft:
             progress.become_snapshot(self.state.snapshot)
 
     def filled(
-        self, to: int, m: msg.InstallSnapshot, data: bytes, last: bool
+        self, to: int, m: msg.InstallSnapshot, data: bytes, last: bool, transfer: int = 0
     ) -> msg.InstallSnapshot:
         """The chunk that `m` asks for, as it leaves: how much is on its way to `to` is bounded."""
         if (progress := self.state.progress.get(to)) is not None:
             chunk_filled(progress, len(data), last)
-        return msg.InstallSnapshot(m.term, m.meta, m.chunk, data, last)
+        return msg.InstallSnapshot(m.term, m.meta, m.chunk, data, last, transfer)
 
     def step(self, source: int, message: AnyMessage) -> None:
         """Raft.v `handleMessage`: a message from another server."""

@@ -124,13 +124,18 @@ class CommitIndex(Message, frozen=True, tag="C"):
 
 
 class InstallSnapshot(Message, frozen=True, tag="S"):
-    """One chunk of a snapshot, numbered from 0 (thesis 5.3). The node fills in `data`."""
+    """One chunk of a snapshot, numbered from 0 (thesis 5.3). The node fills in `data`.
+
+    A node may put other data into the chunks each time that it begins to send one snapshot. It then
+    gives each `transfer` another number. Members before version 0.6.0 send none, and ignore it.
+    """
 
     term: Number
     meta: SnapshotMeta
     chunk: Number
     data: bytes
     last: bool
+    transfer: Number = 0
 
 
 class InstallSnapshotReply(Message, frozen=True, tag="s"):

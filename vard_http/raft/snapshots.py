@@ -56,10 +56,11 @@ def take_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
         state.send(leader, AppendEntriesReply(term, True, state.commit_index))
         return
     expected = 0
-    # Another leader may cut the same state into other chunks: only one term's belong together. The
-    # first one begins anew: a leader that knows nothing of the others could not go on from them.
-    if m.chunk and state.receiving is not None and state.receiving[:2] == (term, m.meta):
-        expected = state.receiving[2]
+    # Another leader, or another transfer, may have other chunks for the same snapshot: they must
+    # not mix. The first chunk starts over: its sender could not go on from those of another.
+    receiving = state.receiving
+    if m.chunk and receiving is not None and receiving[:3] == (term, m.meta, m.transfer):
+        expected = receiving[3]
     if m.chunk != expected:
         state.send(leader, InstallSnapshotReply(term, m.meta.index, expected))
         return
@@ -68,7 +69,7 @@ def take_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
         state.messages = [
             each for each in state.messages if not isinstance(each[1], InstallSnapshotReply)
         ]
-    state.receiving = (term, m.meta, expected + 1)
+    state.receiving = (term, m.meta, m.transfer, expected + 1)
     state.chunk = msg.Chunk(m.meta, m.chunk, m.data, m.last)
     if not m.last:
         state.send(leader, InstallSnapshotReply(term, m.meta.index, expected + 1))

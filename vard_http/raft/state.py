@@ -80,7 +80,8 @@ class State:
         self.votes_received: set[int] = set()
         self.progress: dict[int, Progress] = {}
         self.reads = Reads()
-        self.receiving: tuple[int, SnapshotMeta, int] | None = None
+        self.receiving: tuple[int, SnapshotMeta, int, int] | None = None
+        """Term, snapshot and transfer of the chunks so far, and the number of the next one."""
         self.transferee = NOBODY
         self.transfer_deadline = 0
 

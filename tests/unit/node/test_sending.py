@@ -112,3 +112,11 @@ def test_a_follower_that_is_gone_holds_nothing_back_for_long(tmp_path: Path) -> 
     sent.look(PATIENCE_SECONDS + 1)
     assert library.readers == 0
     assert sent.chunk(2, META, 1, PATIENCE_SECONDS + 1) is None
+
+
+def test_a_transfer_that_starts_over_has_another_number(tmp_path):
+    sent, numbers = Sending(stored(tmp_path, b"a"), Library([b"book 1"])), []
+    for number in (0, 1, 1, 0):
+        sent.chunk(2, META, number, 0.0)
+        numbers.append(sent.transfer_number(2))
+    assert numbers[0] == numbers[1] == numbers[2] != numbers[3]

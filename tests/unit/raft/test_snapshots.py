@@ -28,6 +28,15 @@ def chunk(number: int, *, term: int = 3, last: bool = False) -> InstallSnapshot:
 # The follower
 
 
+def test_chunks_of_two_transfers_of_one_snapshot_do_not_mix():
+    raft = server(term=3)
+    raft.step(2, InstallSnapshot(3, META, 0, b"early", False, transfer=1))
+    turn(raft)
+    raft.step(2, InstallSnapshot(3, META, 1, b"late", True, transfer=2))
+    (ready,) = turn(raft)
+    assert (ready.chunk, ready.messages) == (None, [(2, InstallSnapshotReply(3, 5, 0))])
+
+
 def test_chunks_are_taken_in_order_and_the_last_installs() -> None:
     raft = server(term=3)
     for number in (0, 1):
