@@ -6,14 +6,18 @@ that response is sent.
 """
 
 from collections.abc import Iterator
-from typing import Final, Protocol
+from typing import Final, Generic, Protocol, TypeVar
 
 from vard_http.etcdpb.protobuf import varint
 from vard_http.mvcc.deferred import BATCH_BYTES, BATCH_ROWS, Deferred, prefixed_size
+from vard_http.mvcc.interests import Interests
 from vard_http.mvcc.readers import Pause, Reader
 from vard_http.mvcc.revisions import Revisions
 from vard_http.mvcc.rows import Busy, Row
 from vard_http.mvcc.stamps import ABSENT, is_deletion, size_of
+
+_EVENTS_AT_ONCE: Final = 1000
+"""One slice measures about so many events, of all watchers together."""
 
 _DELETE_TYPE: Final = b"\x08\x01"
 """Event.type, field 1, with the value DELETE."""
@@ -65,8 +69,18 @@ def read_slice(revisions: Revisions, number: int, revision: int) -> list[Row]:
 class Interest(Protocol):
     """What a watcher wants."""
 
+    prev_kv: bool
+    fragment_bytes: int | None
+    """A larger response is divided; None if the watch allows no fragments."""
+
+    def wants(self, row: Row) -> bool:
+        """Tell whether a change of a key in its range is for the watcher now."""
+
     def matches(self, row: Row) -> bool:
         """Tell whether the watcher's range and filters let this change through."""
+
+
+W = TypeVar("W", bound=Interest)
 
 
 class DeferredEvents(Deferred):
@@ -103,3 +117,40 @@ class DeferredEvents(Deferred):
     def _encode(self, revisions: Revisions, row: Row) -> bytes:
         previous = revisions.previous(row) if self._with_previous else ABSENT
         return encode_event(row, None if is_deletion(previous) else revisions.kv(previous))
+
+
+class LargeRevision(Generic[W]):
+    """Measures, a slice at a time, what some watchers get of one large revision."""
+
+    def __init__(self, revisions: Revisions, watchers: Interests[W], first: Row) -> None:
+        self.watchers = watchers
+        self.revision = first.revision
+        self.reader = revisions.readers.open(first.revision - 1)
+        self.responses: dict[W, list[DeferredEvents]] = {}
+        """What each watcher gets: one response, or its fragments."""
+        self._revisions = revisions
+        self._number = first.number
+        self._has_previous = first.revision > revisions.compacted
+
+    def measure(self) -> bool:
+        """Go through the next rows; whether there were any. Raises Busy."""
+        rows = read_slice(self._revisions, self._number, self.revision)
+        events = 0
+        for row in rows:
+            for watcher in self.watchers.of(row.key):
+                if watcher.wants(row):
+                    self._add(watcher, row)
+                    events += 1
+            self._number = row.number + 1
+            if events >= _EVENTS_AT_ONCE:
+                break
+        return bool(rows)
+
+    def _add(self, watcher: W, row: Row) -> None:
+        with_previous = watcher.prev_kv and self._has_previous
+        size = event_size(row, self._revisions.previous(row) if with_previous else ABSENT)
+        responses = self.responses.setdefault(watcher, [])
+        limit = watcher.fragment_bytes
+        if not responses or (limit is not None and responses[-1].size + size > limit):
+            responses.append(DeferredEvents(watcher, row, with_previous=with_previous))
+        responses[-1].add(size)

@@ -22,13 +22,13 @@ from typing import Final, Protocol
 from vard_http.etcdpb import messages as pb
 from vard_http.etcdpb.messages import ResponseHeader, WatchResponse
 from vard_http.etcdpb.protobuf import encode
-from vard_http.mvcc.events import DeferredEvents, encode_event, event_size, read_slice
+from vard_http.mvcc.events import DeferredEvents, LargeRevision, encode_event
 from vard_http.mvcc.interests import Interests, has_place
 from vard_http.mvcc.keys import bounds
 from vard_http.mvcc.pending import PendingResponse
 from vard_http.mvcc.revisions import Revisions
 from vard_http.mvcc.rows import Row
-from vard_http.mvcc.stamps import ABSENT, size_of
+from vard_http.mvcc.stamps import size_of
 
 MAX_ROWS: Final = 1000
 MAX_BYTES: Final = 4 << 20
@@ -96,7 +96,7 @@ class RangeWatcher:
         self.start_revision = start_revision
         """As the client asked for it. Progress must not take the client back before it."""
         self.prev_kv = request.prev_kv
-        self.fragment = request.fragment
+        self.fragment_bytes = stream.max_response if request.fragment else None
         self.progress_notify = request.progress_notify
         self.quiet = True
         """Whether there was no event since the last look for `progress_notify`."""
@@ -122,43 +122,6 @@ class RangeWatcher:
         return not filtered and first <= key and (end is None or key < end)
 
 
-class _LargeRevision:
-    """Measures, a slice at a time, what some watchers get of one large revision."""
-
-    def __init__(self, revisions: Revisions, watchers: Interests[RangeWatcher], first: Row) -> None:
-        self.watchers = watchers
-        self.revision = first.revision
-        self.reader = revisions.readers.open(first.revision - 1)
-        self.responses: dict[RangeWatcher, list[DeferredEvents]] = {}
-        """What each watcher gets: one response, or its fragments."""
-        self._revisions = revisions
-        self._number = first.number
-        self._has_previous = first.revision > revisions.compacted
-
-    def measure(self) -> bool:
-        """Go through the next rows; whether there were any. Raises Busy."""
-        rows = read_slice(self._revisions, self._number, self.revision)
-        events = 0
-        for row in rows:
-            for watcher in self.watchers.of(row.key):
-                if watcher.wants(row):
-                    self._add(watcher, row)
-                    events += 1
-            self._number = row.number + 1
-            if events >= AT_ONCE:
-                break
-        return bool(rows)
-
-    def _add(self, watcher: RangeWatcher, row: Row) -> None:
-        with_previous = watcher.prev_kv and self._has_previous
-        size = event_size(row, self._revisions.previous(row) if with_previous else ABSENT)
-        responses = self.responses.setdefault(watcher, [])
-        limit = watcher.stream.max_response
-        if not responses or (watcher.fragment and responses[-1].size + size > limit):
-            responses.append(DeferredEvents(watcher, row, with_previous=with_previous))
-        responses[-1].add(size)
-
-
 class Hub:
     """All watchers of one member."""
 
@@ -166,7 +129,7 @@ class Hub:
         self.revisions = revisions
         self._in_step: Interests[RangeWatcher] = Interests()
         self._behind: dict[RangeWatcher, None] = {}
-        self._large: _LargeRevision | None = None
+        self._large: LargeRevision[RangeWatcher] | None = None
         self.held = 0
         """Bytes of all watches that are not cancelled."""
         self.events = 0
@@ -266,7 +229,7 @@ class Hub:
             return False
         rows = self._within_limits(self.revisions.since(start))
         if not rows and (first := next(self.revisions.since(start), None)) is not None:
-            self._large = _LargeRevision(self.revisions, ready, first)
+            self._large = LargeRevision(self.revisions, ready, first)
             return True
         told, end = self._events(ready, rows)
         refused = self._deliver(told)
@@ -296,7 +259,7 @@ class Hub:
                 self.add(watcher)
                 watcher.stream.tell_progress()
 
-    def _go_on_with(self, large: _LargeRevision) -> None:
+    def _go_on_with(self, large: LargeRevision[RangeWatcher]) -> None:
         """Measure a slice of a large revision; after the last, have its events sent."""
         if large.reader.is_open:
             if large.measure():
@@ -355,7 +318,7 @@ def _alike(
     groups: dict[tuple[object, ...], list[RangeWatcher]] = {}
     for watcher, events in told.items():
         # What comes in parts has to come to one watcher after the other.
-        alone = watcher if watcher.fragment else None
+        alone = watcher if watcher.fragment_bytes is not None else None
         groups.setdefault((watcher.stream, alone, *events), []).append(watcher)
     for watchers in groups.values():
         events = told[watchers[0]]
@@ -448,8 +411,8 @@ class WatchStream:
         self._hub.events += len(events) * len(watchers)
         header = ResponseHeader(revision=revision)
         numbers = [watcher.encoded_number for watcher in watchers]
-        if watchers[0].fragment:
-            *parts, events = _parts(events, self.max_response)
+        if (limit := watchers[0].fragment_bytes) is not None:
+            *parts, events = _parts(events, limit)
             for part in parts:
                 self.client.send(WatchResponse(header=header, fragment=True, events=part), numbers)
         self.client.send(WatchResponse(header=header, events=events), numbers)
