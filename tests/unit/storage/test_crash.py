@@ -134,6 +134,19 @@ def test_a_failed_sync_is_final(tmp_path: Path) -> None:
     assert recovered in (entries(1, 4), entries(1, 5)), "what was not acknowledged may be there"
 
 
+def test_a_write_that_fails_for_another_reason_is_final(storage: Storage, tmp_path: Path) -> None:
+    populate(storage)
+    before = storage.recover()
+    storage._database.query("PRAGMA query_only=ON")
+    with pytest.raises(StorageFailed, match="readonly"):
+        storage.append([Entry(61, 3, 0, b"")], None)
+    storage._database.query("PRAGMA query_only=OFF")
+    with pytest.raises(StorageFailed, match="readonly"):
+        storage.append([Entry(61, 3, 0, b"")], None)
+    storage.close()
+    assert read_all(tmp_path / "data")[1] == before
+
+
 def test_a_write_that_finds_no_room_can_be_repeated(storage: Storage, tmp_path: Path) -> None:
     populate(storage)
     before, large = storage.recover(), Entry(61, 3, 0, bytes(1_000_000))

@@ -15,7 +15,7 @@ STORAGE = (
     caught(storage.commit_at_the_next_write, unit(f"{LOG}::test_a_new_storage_recovers_empty")),
     caught(
         storage.go_on_after_a_failed_write,
-        unit("storage/test_crash.py::test_a_full_disk_is_final_and_said_so"),
+        unit("storage/test_crash.py::test_a_write_that_fails_for_another_reason_is_final"),
     ),
     caught(
         storage.lose_the_last_row,
