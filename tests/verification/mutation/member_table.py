@@ -113,7 +113,10 @@ NODE = (
         nodes("nodes-chaos", "output_correct", "state_machine_safety"),
         unit(f"{WAITING}::test_request_numbers_are_the_nodes_own"),
     ),
-    caught(node.answer_whoever_waits_longest, nodes("nodes", "answered_once", "output_correct")),
+    caught(
+        node.answer_whoever_waits_longest,
+        nodes("nodes", "answered_once", "output_correct", "vard_once"),
+    ),
     caught(
         node.propose_what_was_given_up,
         unit(f"{WAITING}::test_what_has_timed_out_is_not_proposed_later"),
