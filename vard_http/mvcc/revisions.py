@@ -30,6 +30,7 @@ from vard_http.mvcc.readers import Readers
 from vard_http.mvcc.rows import Busy, Row, Rows
 from vard_http.mvcc.stamps import (
     ABSENT,
+    DELETION,
     is_deletion,
     number_of,
     revision_of,
@@ -203,7 +204,7 @@ class Revisions:
             stamp = item.last
             if stamp >= bound:
                 stamp = item.before(bound)
-            if not is_deletion(stamp):
+            if not stamp & DELETION:
                 stamps.append(stamp)
         return stamps, items[-1].key + b"\0" if len(items) == most else None
 

@@ -20,7 +20,10 @@ NUMBER_SHIFT: Final = 33
 _NUMBER_MASK: Final = (1 << 63) - 1
 _SIZE_MASK: Final = (1 << 32) - 1
 
-ABSENT: Final = 1
+DELETION: Final = 1
+"""The bit of a deletion, for loops over all keys, in which a call would show."""
+
+ABSENT: Final = DELETION
 """The stamp of a key without a row: it reads as a deletion, and sorts before all others."""
 
 
@@ -47,7 +50,7 @@ def size_of(stamp: int) -> int:
 
 
 def is_deletion(stamp: int) -> int:
-    return stamp & 1
+    return stamp & DELETION
 
 
 def fitting(sizes: Sequence[int], max_bytes: int) -> int:
