@@ -14,8 +14,8 @@ from typing import Final, NamedTuple, TypeVar
 
 from vard_http.etcdpb import messages as pb
 from vard_http.etcdpb.protobuf import Message
-from vard_http.mvcc.deferred import Deferred
-from vard_http.mvcc.ranges import Selection
+from vard_http.mvcc.deferred import Deferred, DeferredValues
+from vard_http.mvcc.ranges import Selection, is_plain
 from vard_http.mvcc.readers import Pause, Reader
 from vard_http.mvcc.revisions import Revisions
 from vard_http.mvcc.stamps import start_of
@@ -56,7 +56,7 @@ class PendingResponse:
     # While the response is made.
 
     def add_range(self, request: pb.RangeRequest, bound: int, revision: int) -> pb.RangeResponse:
-        """Note a range, and return its response, which is empty but for `revision` in the header.
+        """Note a range, and return its response, which has `revision` in its header.
 
         A request for the newest revision sees the rows whose stamps are below `bound`.
         """
@@ -64,7 +64,12 @@ class PendingResponse:
             self._revision = min(self._revision, request.revision)
             bound = start_of(request.revision + 1)
         response = pb.RangeResponse(header=pb.ResponseHeader(revision=revision))
-        self._ranges.append(_Range(request, bound, response))
+        if not is_plain(request) or bound < self._revisions.end:
+            self._ranges.append(_Range(request, bound, response))
+        elif (item := self._revisions.living(request.key)) is not None:
+            # The fast path for one key as it is now: the index has its row at once.
+            response.count = 1
+            self.defer(response, "kvs", DeferredValues((item.last,)))
         return response
 
     def defer(self, message: Message, name: str, deferred: Deferred) -> None:
