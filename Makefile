@@ -91,7 +91,7 @@ test: lint tools
 PARTS := test-simulation test-reckoning test-clusters test-conformance test-unit
 test-simulation: PART := tests/simulation
 test-reckoning: PART := tests/verification
-test-clusters: PART := tests/campaign tests/cluster tests/known_bugs
+test-clusters: PART := tests/faults tests/cluster tests/known_bugs
 test-conformance: PART := tests/conformance
 test-unit: PART := tests/unit
 test-simulation test-reckoning: GIVING_WAY := nice -n 19
@@ -132,7 +132,7 @@ docs: $(VENV)/.docs
 
 patroni: $(VENV)/.dev
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || $(call debian,postgresql)
-	@$(BIN)/python -m tests.clients.patroni_failover $(FLAGS)
+	@$(BIN)/python -m tests.compat.patroni_failover $(FLAGS)
 
 kubernetes: $(VENV)/.dev
 	@$(BIN)/python -m tests.kubernetes $(FLAGS)
@@ -141,7 +141,7 @@ simulate: $(VENV)/.dev
 	@$(BIN)/python -m tests.simulation $(if $(SEEDS),--seeds $(SEEDS)) $(FLAGS)
 
 campaign: $(VENV)/.dev
-	@$(BIN)/python -m tests.campaign $(FLAGS)
+	@$(BIN)/python -m tests.faults $(FLAGS)
 
 fuzz: $(VENV)/.dev
 	@$(BIN)/python -m tests.fuzz $(FLAGS)

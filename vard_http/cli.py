@@ -11,18 +11,18 @@ import structlog
 import uvloop
 
 from vard_http import logs
+from vard_http.backup import command
 from vard_http.config import Config, ConfigError, InformationRequested, load
 from vard_http.config.setting import failed_verification
-from vard_http.govalues import quote
-from vard_http.machine import UnknownCommand
-from vard_http.node import StartError
+from vard_http.gocompat.govalues import quote
+from vard_http.net.tls import TlsError
+from vard_http.replica import StartError
 from vard_http.server import gateway, moving, process
 from vard_http.server.discovery import ClusterFull, DiscoveryError
 from vard_http.server.member import run_member
 from vard_http.server.proxy.forwarding import DIRECTORY, run_proxy
+from vard_http.statemachine import UnknownCommand
 from vard_http.storage import StorageError, StorageFailed, exists
-from vard_http.transfer import command
-from vard_http.wire.tls import TlsError
 
 log = structlog.get_logger("main")
 

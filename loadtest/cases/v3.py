@@ -20,7 +20,7 @@ from loadtest.client import must
 from loadtest.results import Cell
 from loadtest.servers import Cluster
 from loadtest.wrk import Figures
-from vard_http.etcdpb.messages import (
+from vard_http.v3.pb.messages import (
     Compare,
     CompareResult,
     CompareTarget,
@@ -29,7 +29,7 @@ from vard_http.etcdpb.messages import (
     RequestOp,
     TxnRequest,
 )
-from vard_http.etcdpb.protobuf import Message, encode
+from vard_http.v3.pb.protobuf import Message, encode
 
 KEYS: Final = 1000
 VALUE: Final = b"x" * 100

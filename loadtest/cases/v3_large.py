@@ -20,8 +20,8 @@ from loadtest.cases.large import SNAPSHOT_COUNT, restarts
 from loadtest.cases.v3 import ToolFailed, h2load
 from loadtest.probes import PauseProbe
 from loadtest.results import Cell
-from vard_http.etcdpb.messages import PutRequest, RangeRequest, RequestOp, TxnRequest
-from vard_http.etcdpb.protobuf import Message, encode
+from vard_http.v3.pb.messages import PutRequest, RangeRequest, RequestOp, TxnRequest
+from vard_http.v3.pb.protobuf import Message, encode
 
 MILLION: Final = 1_000_000
 LARGE_VALUE: Final = 64 << 10

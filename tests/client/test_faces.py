@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests.client.clients import Manner, opened
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server
+from tests.harness.timeouts import PATIENCE
 from vard_http.client import AsyncClient, Client, ClusterUnavailable, faces, v3
 
 IMPORTS = """

@@ -10,9 +10,9 @@ import pytest
 
 from tests.client.clients import Manner, opened
 from tests.client.cutting_proxy import CuttingProxy, cutting_proxy
-from tests.harness.patience import PATIENCE
 from tests.harness.ports import lease_port
 from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import PATIENCE
 from vard_http.client import AsyncClient, Client, ClusterUnavailable, OutcomeUnknown
 
 

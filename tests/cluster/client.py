@@ -11,8 +11,8 @@ from urllib.parse import urlencode, urlsplit
 import msgspec
 
 from tests.harness.http1 import MalformedResponse, Response
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import FORM, Connection, ConnectionEnded, Deadline, Incoming
 
 FAILURES = (OSError, ConnectionEnded, Deadline, MalformedResponse)

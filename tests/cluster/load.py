@@ -14,8 +14,8 @@ import msgspec
 from tests.cluster.client import FAILURES, leaves, wait_until
 from tests.cluster.roaming import Roamer, SyncingRoamer
 from tests.harness.http1 import Response
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import FORM, request_bytes
 
 LOCAL_PATIENCE = 0.5

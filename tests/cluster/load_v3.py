@@ -17,9 +17,9 @@ from tests.cluster.client import wait_until
 from tests.cluster.load import ROAMING_PATIENCE
 from tests.cluster.roaming import SYNC_EVERY
 from tests.conformance.v3golden import types_of
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server
-from vard_http.etcdpb.messages import (
+from tests.harness.timeouts import PATIENCE
+from vard_http.v3.pb.messages import (
     Event,
     KeyValue,
     LeaseGrantRequest,
@@ -30,7 +30,7 @@ from vard_http.etcdpb.messages import (
     WatchCreateRequest,
     WatchRequest,
 )
-from vard_http.etcdpb.protobuf import Message, decode, encode
+from vard_http.v3.pb.protobuf import Message, decode, encode
 
 PAUSE: Final = 0.02
 """Seconds between two things that a client does, so that members can start beside the load."""

@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from typing import Any
 from unittest.mock import patch
 
-from tests.unit.machine.invented import KIND, Lists
+from tests.unit.statemachine.invented import KIND, Lists
 from vard_http import cli
-from vard_http.api import Service
-from vard_http.api.request import Answer, Request, message
-from vard_http.machine import NotYetKnown, PartCommand, ServerMachine
-from vard_http.machine.parts import Part
-from vard_http.node import start
+from vard_http.replica import start
 from vard_http.server import member
+from vard_http.statemachine import NotYetKnown, PartCommand, ServerMachine
+from vard_http.statemachine.appliers import Part
+from vard_http.v2.api.request import Answer, Request, message
+from vard_http.v2.api.service import Service
 
 
 class ListsService(Service):

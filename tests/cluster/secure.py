@@ -11,11 +11,11 @@ from urllib.parse import urlencode
 
 import trustme
 
-from tests.harness.patience import PATIENCE
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import FORM
-from tests.unit.wire.tls.support import Pair, issue
+from tests.unit.net.tls.support import Pair, issue
 
 
 class Authority:

@@ -18,14 +18,14 @@ from typing import NamedTuple
 import grpc
 import pytest
 
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server, start_server
 from tests.harness.tables import tables
+from tests.harness.timeouts import PATIENCE
 from tests.harness.v3 import ask, log_in, put
-from vard_http.etcdpb import administration as admin
-from vard_http.etcdpb import messages as pb
-from vard_http.etcdpb.jsonpb import to_json
-from vard_http.etcdpb.protobuf import Message, encode
+from vard_http.v3.pb import administration as admin
+from vard_http.v3.pb import messages as pb
+from vard_http.v3.pb.jsonpb import to_json
+from vard_http.v3.pb.protobuf import Message, encode
 
 
 class For(enum.Enum):

@@ -27,9 +27,9 @@ from tests.cluster.client import (
 from tests.harness import v3
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.http1 import Response
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server
-from vard_http.node.quota import RESERVE_BYTES
+from tests.harness.timeouts import PATIENCE
+from vard_http.replica.quota import RESERVE_BYTES
 
 ROOM = 2 << 20
 """Bytes that a file of the member may have; with RLIMIT_FSIZE writing fails beyond them."""

@@ -10,9 +10,9 @@ from pathlib import Path
 import etcd
 import pytest
 
-from tests.clients.https import https_server
 from tests.cluster.client import events, get, value_of, wait_until, write
 from tests.cluster.secure import Authority
+from tests.compat.https import https_server
 from tests.harness import v3
 from tests.harness.gateway import PREFIX, Gateway, running_gateways
 from tests.harness.processes import Server

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.campaign.shim import MISSING, Shim, compiled
 from tests.cluster.client import value_of, write
+from tests.faults.shim import MISSING, Shim, compiled
 from tests.harness.processes import Server
 from tests.harness.v3 import get, put
 from tests.harness.wire import FORM, request_bytes

@@ -18,13 +18,13 @@ import pytest
 from tests.harness.processes import Server, start_server
 from tests.harness.rpc import Rpc
 from tests.ui.steps import ask_v3, put_v3
+from vard_http.backup.archive import back_up_node, read_backup
 from vard_http.client import Client
-from vard_http.etcdpb.messages import Headed, PutRequest
-from vard_http.machine import ServerMachine
-from vard_http.machine.history import History
-from vard_http.mvcc.part import V3
+from vard_http.statemachine import ServerMachine
+from vard_http.statemachine.key_history import History
 from vard_http.storage import Identity, open_storage
-from vard_http.transfer.backup import back_up_node, read_backup
+from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.pb.messages import Headed, PutRequest
 
 
 @pytest.fixture(scope="module")

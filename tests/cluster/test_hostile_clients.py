@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.client import get, put, value_of, wait_until, write
-from tests.harness.patience import with_load
 from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import with_load
 from tests.harness.wire import FORM, Connection, Incoming, open_watch, request_bytes
 
 MIB = 1 << 20

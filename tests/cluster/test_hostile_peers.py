@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.cluster.client import peer_port, value_of, wait_until, write
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import Connection, request_bytes
 
 HANDSHAKE_SECONDS = 5.0

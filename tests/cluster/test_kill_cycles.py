@@ -9,8 +9,8 @@ from collections.abc import Mapping
 import msgspec
 
 from tests.cluster.client import FAILURES, etcd_index, get, leaves, put
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import Connection
 
 CYCLES = 30

@@ -12,12 +12,12 @@ import pytest
 from tests.cluster.client import value_of, wait_until, write
 from tests.cluster.transfers import run, spawn, tree
 from tests.harness import v3
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import PATIENCE
+from vard_http.backup import TransferError
+from vard_http.backup.copying import ChangedPaths, Copying
 from vard_http.client import Client, OutcomeUnknown
 from vard_http.client.requests import Call
-from vard_http.transfer import TransferError
-from vard_http.transfer.copying import ChangedPaths, Copying
 
 pytestmark = pytest.mark.etcd
 

@@ -25,8 +25,8 @@ from tests.cluster.client import leaves, put
 from tests.cluster.test_moving import commands
 from tests.harness.gateway import running_gateways
 from tests.harness.http1 import Response
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import PATIENCE
 
 KEYS = int(os.environ.get("MOVED_KEYS", "200"))
 CLIENTS = 4

@@ -12,8 +12,8 @@ import pytest
 from tests.cluster.client import agree, get, put, value_of, wait_until, write
 from tests.harness.cluster import Cluster, leader_name, running_cluster
 from tests.harness.http1 import Response
-from tests.harness.patience import with_load
 from tests.harness.processes import Server
+from tests.harness.timeouts import with_load
 
 REQUEST_TIMEOUT = 6.0
 """Seconds: 5 and twice the election timeout (contract 11)."""

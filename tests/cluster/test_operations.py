@@ -17,9 +17,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.cluster.client import agree, get, wait_until, write
 from tests.cluster.secure import Authority, ask
 from tests.harness.cluster import running_cluster
-from tests.harness.patience import PATIENCE
 from tests.harness.ports import lease_port
 from tests.harness.processes import Kind, Server, start_server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import Connection
 
 WRITES = 20

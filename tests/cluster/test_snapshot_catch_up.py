@@ -11,8 +11,8 @@ from tests.cluster.load import fill, writing
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server
 from tests.harness.wire import open_watch
-from vard_http.node.snapshotting import CATCH_UP_ENTRIES
 from vard_http.raft import Settings
+from vard_http.replica.snapshotting import CATCH_UP_ENTRIES
 
 SNAPSHOT_COUNT = 500
 ENOUGH = CATCH_UP_ENTRIES + 2 * SNAPSHOT_COUNT

@@ -25,7 +25,7 @@ from tests.cluster.secure import (
 )
 from tests.harness.processes import Kind, Server, start_server
 from tests.harness.wire import Connection, request_bytes
-from vard_http.wire.tls.server import PERIOD_SECONDS
+from vard_http.net.tls.server import PERIOD_SECONDS
 
 
 def agree_on(servers: Sequence[Server], key: str, value: str) -> None:

@@ -35,9 +35,9 @@ from tests.cluster.transfers import (
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server, start_server
 from tests.harness.wire import FORM
-from tests.unit.transfer.support import files
-from vard_http.store import Node
-from vard_http.transfer.backup import read_backup
+from tests.unit.backup.support import files
+from vard_http.backup.archive import read_backup
+from vard_http.v2.store import Node
 
 
 @pytest.fixture

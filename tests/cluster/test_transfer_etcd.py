@@ -22,7 +22,7 @@ from tests.harness.gateway import running_gateways
 from tests.harness.processes import Server, start_server
 from tests.harness.v3 import add_users, ask, encoded, log_in, protect, put
 from tests.harness.v3 import get as get_v3
-from tests.unit.transfer.support import files
+from tests.unit.backup.support import files
 
 pytestmark = pytest.mark.etcd
 

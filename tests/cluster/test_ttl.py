@@ -9,8 +9,8 @@ import pytest
 
 from tests.cluster.client import agree, events, leaves, put, value_of, wait_until, write
 from tests.harness.cluster import Cluster, running_cluster
-from tests.harness.patience import with_load
 from tests.harness.processes import start_server
+from tests.harness.timeouts import with_load
 from tests.harness.wire import open_watch
 
 

@@ -13,8 +13,8 @@ import pytest
 
 from tests.cluster.client import value_of, wait_until
 from tests.cluster.secure import Authority
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Kind, Server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import FORM, request_bytes
 
 NAME = "localhost:1"

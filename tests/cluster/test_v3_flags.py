@@ -11,11 +11,11 @@ from typing import Any
 
 from tests.cluster.client import get, wait_until
 from tests.harness.cluster import running_cluster
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import start_server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.v3 import ask, encoded, put
-from vard_http.wire.frames import GOAWAY, PING, frame
-from vard_http.wire.http2 import PREFACE
+from vard_http.net.http2 import PREFACE
+from vard_http.net.http2_frames import GOAWAY, PING, frame
 
 KEY = encoded("k")
 

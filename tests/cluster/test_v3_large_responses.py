@@ -10,13 +10,13 @@ import grpc
 import orjson
 import pytest
 
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
-from vard_http.etcdpb import messages as pb
-from vard_http.etcdpb.jsonpb import to_json
-from vard_http.etcdpb.protobuf import decode, encode
-from vard_http.v3.compaction import MAX_HELD_BACK_SECONDS
+from tests.harness.timeouts import PATIENCE
+from vard_http.v3.pb import messages as pb
+from vard_http.v3.pb.jsonpb import to_json
+from vard_http.v3.pb.protobuf import decode, encode
+from vard_http.v3.services.compaction import MAX_HELD_BACK_SECONDS
 
 VALUE = bytes(range(250)) * 4000
 VALUES = 275

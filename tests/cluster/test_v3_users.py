@@ -14,8 +14,8 @@ import pytest
 from tests.cluster.secure import Authority, secure_server
 from tests.harness.cluster import running_cluster
 from tests.harness.v3 import ask, encoded, log_in, protect
-from vard_http.etcdpb.messages import PutRequest
-from vard_http.etcdpb.protobuf import encode
+from vard_http.v3.pb.messages import PutRequest
+from vard_http.v3.pb.protobuf import encode
 
 DENIED = "etcdserver: permission denied"
 

@@ -6,7 +6,7 @@ import random
 
 from tests.conformance import vocabulary as words
 from tests.conformance.draft import Parameter
-from tests.conformance.knowledge import Knowledge
+from tests.conformance.observed_state import Knowledge
 
 
 class Chooser:

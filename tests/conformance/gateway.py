@@ -12,13 +12,13 @@ from tests.cluster.client import get, wait_until
 from tests.conformance.golden import Mismatch, Scenario, Step, replay
 from tests.harness import v3
 from tests.harness.gateway import PREFIX, Gateway
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Kind, Server, start_server
 from tests.harness.readiness import is_ready
+from tests.harness.timeouts import PATIENCE
 from vard_http.config import load
-from vard_http.gateway import following, users
-from vard_http.gateway.layout import SYNC
 from vard_http.server.gateway import Behind, read_options, run_gateway
+from vard_http.v2.on_v3 import upstream, users
+from vard_http.v2.on_v3.layout import SYNC
 
 Asked = tuple[str, dict[str, Any]]
 
@@ -74,7 +74,7 @@ def replay_through_gateway(scenario: Scenario, kind: Kind) -> list[Mismatch]:
     with (
         start_server(kind, ["--enable-v2=false", "--bcrypt-cost=4"]) as etcd,
         Gateway([etcd.endpoint.client_url]) as gateway,
-        patch.multiple(following, PATIENCE=PATIENCE, PROBE_SECONDS=0.2),
+        patch.multiple(upstream, PATIENCE=PATIENCE, PROBE_SECONDS=0.2),
         patch.object(users, "FRESH_SECONDS", 0),
     ):
         for _ in range(2):

@@ -10,8 +10,8 @@ from tests.conformance.administration import administer
 from tests.conformance.chooser import Chooser
 from tests.conformance.draft import PREFIX, Draft, Parameter, target
 from tests.conformance.expiry import expire_step
-from tests.conformance.knowledge import Knowledge
 from tests.conformance.malformed import BROKEN, UNUSUAL
+from tests.conformance.observed_state import Knowledge
 from tests.conformance.steps import Alone, Ask, Broken, Expecting, OpenWatch, Step
 from tests.harness.wire import FORM, request_bytes
 

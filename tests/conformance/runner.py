@@ -13,8 +13,8 @@ from tests.conformance import vocabulary as words
 from tests.conformance.administration import comparable, counts, unequal
 from tests.conformance.expiry import GUARD
 from tests.conformance.generator import Generator
-from tests.conformance.knowledge import Knowledge
 from tests.conformance.normaliser import body_difference, raw_difference, response_difference
+from tests.conformance.observed_state import Knowledge
 from tests.conformance.side import Lost, Received, Side, WatchedBody
 from tests.conformance.steps import (
     Administer,

@@ -29,8 +29,8 @@ from tests.conformance.differential import seeds_of
 from tests.conformance.shrink import shrink
 from tests.conformance.v3generator import LEASES, PATHS, WATCH, Step, generate
 from tests.conformance.v3golden import TIMEOUT, Client, Stream, equal
-from tests.harness.patience import PATIENCE, with_load
 from tests.harness.processes import Kind, start_server
+from tests.harness.timeouts import PATIENCE, with_load
 
 Json = Any
 

@@ -23,9 +23,9 @@ from typing import Any, Final
 import grpc
 
 from tests.harness.processes import Kind, Server, start_server
-from vard_http.etcdpb import administration, messages
-from vard_http.etcdpb.jsonpb import from_json, read_value, to_json
-from vard_http.etcdpb.protobuf import Message, decode, encode
+from vard_http.v3.pb import administration, messages
+from vard_http.v3.pb.jsonpb import from_json, read_value, to_json
+from vard_http.v3.pb.protobuf import Message, decode, encode
 
 GOLDEN_FILE: Final = Path(__file__).parent / "data" / "etcd-v3-golden.jsonl"
 TIMEOUT: Final = 15.0

@@ -20,8 +20,8 @@ from rich.terminal_theme import MONOKAI
 from rich.text import Text
 
 from tests.harness.cluster import running_cluster
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import PATIENCE
 from vard_http.client import Client
 
 IMAGES: Final = Path(__file__).parents[2] / "docs" / "images"

@@ -11,8 +11,8 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server
+from tests.harness.timeouts import PATIENCE
 
 
 class Process:

@@ -13,8 +13,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.clients.etcdctl import Command, Etcdctl, Outcome, Watching
-from tests.clients.etcdctl_commands import (
+from tests.cluster.client import wait_until
+from tests.cluster.membership import UNGUARDED
+from tests.compat.etcdctl import Command, Etcdctl, Outcome, Watching
+from tests.compat.etcdctl_commands import (
     AUTH,
     KEYS,
     MEMBER,
@@ -24,12 +26,10 @@ from tests.clients.etcdctl_commands import (
     Step,
     ctl,
 )
-from tests.cluster.client import wait_until
-from tests.cluster.membership import UNGUARDED
 from tests.ctl.vardctl import Vardctl, VardctlProcess, comparable
 from tests.harness.cluster import running_cluster
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import start_server
+from tests.harness.timeouts import PATIENCE
 
 pytestmark = pytest.mark.etcd
 

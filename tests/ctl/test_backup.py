@@ -11,9 +11,9 @@ from tests.cluster.transfers import only
 from tests.ctl.inside import run, run_alone
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server, start_server
-from tests.unit.transfer.support import shown_tree, unpack
-from vard_http.transfer.backup import read_backup, read_member
-from vard_http.transfer.etcd import read_data_directory
+from tests.unit.backup.support import shown_tree, unpack
+from vard_http.backup.archive import read_backup, read_member
+from vard_http.backup.etcd import read_data_directory
 
 
 @pytest.fixture(scope="module")

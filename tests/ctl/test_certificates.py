@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.clients.etcdctl import Etcdctl, Outcome
-from tests.clients.etcdctl_commands import ctl
-from tests.clients.https import HttpsServer, https_server
-from tests.clients.test_etcdctl_tls import COMMANDS
 from tests.cluster.secure import Authority
+from tests.compat.etcdctl import Etcdctl, Outcome
+from tests.compat.etcdctl_commands import ctl
+from tests.compat.https import HttpsServer, https_server
+from tests.compat.test_etcdctl_tls import COMMANDS
 from tests.ctl.inside import run_alone
 from tests.ctl.vardctl import Vardctl
 

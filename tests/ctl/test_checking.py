@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.observe.observations import observed
-from tests.unit.observe.snapshots import told
+from tests.unit.health.observations import observed
+from tests.unit.health.snapshots import told
 from vard_http.ctl.status import lines
-from vard_http.observe.rules import Finding, Level, document, judge, worst
+from vard_http.health.rules import Finding, Level, document, judge, worst
 
 GOOD = Finding(Level.OK, "health", "all of 3 are healthy")
 POOR = Finding(Level.WARN, "quorum", "the next loss stops all writes", "Add members.")

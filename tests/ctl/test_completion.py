@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from click.shell_completion import BashComplete
 
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import PATIENCE
 from vard_http.client import Client
 from vard_http.ctl.main import vardctl
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.etcdctl_commands import ctl
-from tests.clients.test_etcdctl_dns import COMMANDS, finding, may_mount
+from tests.compat.etcdctl_commands import ctl
+from tests.compat.test_etcdctl_dns import COMMANDS, finding, may_mount
 from tests.ctl.vardctl import VardctlProcess
 
 

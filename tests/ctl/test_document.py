@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from vard_http.backup.tree import Tree, TreeEntry
 from vard_http.ctl.document import (
     Document,
     DocumentError,
@@ -16,7 +17,6 @@ from vard_http.ctl.document import (
     read_document,
     write_document,
 )
-from vard_http.transfer.tree import Tree, TreeEntry
 
 FORMS: list[Form] = ["json", "yaml"]
 

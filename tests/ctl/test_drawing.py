@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from vard_http.backup.tree import Tree, TreeEntry
 from vard_http.ctl.drawing import draw, shortened
-from vard_http.transfer.tree import Tree, TreeEntry
 
 TREE: Tree = {
     b"/app": TreeEntry(None, ttl=30),

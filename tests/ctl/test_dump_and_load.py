@@ -12,10 +12,10 @@ import pytest
 
 from tests.ctl.inside import run
 from tests.harness.processes import Server, start_server
+from vard_http.backup.tree import Tree, TreeEntry, moved
 from vard_http.client import Client
 from vard_http.ctl.document import read_document
 from vard_http.ctl.subtrees import read_subtree
-from vard_http.transfer.tree import Tree, TreeEntry, moved
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ import pytest
 import vard_http
 from tests.ctl.inside import run
 from tests.harness.processes import Server, start_server
-from vard_http import transfer
+from vard_http import backup
 from vard_http.client import Client
 from vard_http.ctl.console import console
 from vard_http.ctl.main import main
@@ -101,7 +101,7 @@ def test_names_of_members_are_escaped() -> None:
 
 def test_messages_of_backup_and_import_are_escaped() -> None:
     with contextlib.redirect_stderr(Screen()) as screen:
-        transfer.say(f"user {HOSTILE}")
+        backup.say(f"user {HOSTILE}")
     assert_escaped(screen.shown())
 
 
@@ -136,9 +136,9 @@ def test_no_command_prints_except_through_the_escaping_functions() -> None:
     direct = {"print", "click.echo", "click.secho", "Console", "sys.stdout.write"}
     files = {
         str(path.relative_to(root))
-        for package in ("ctl", "dev", "transfer")
+        for package in ("ctl", "dev", "backup")
         for path in (root / package).rglob("*.py")
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Call) and ast.unparse(node.func) in direct
     }
-    assert files == {"transfer/__init__.py"}, "which calls `escaped` itself"
+    assert files == {"backup/__init__.py"}, "which calls `escaped` itself"

@@ -10,6 +10,9 @@ from typing import Any, cast
 import pytest
 
 from tests.harness.stores import dump
+from vard_http.backup.archive import Head, write_archive
+from vard_http.backup.plan import WORKERS, Step, carry_out
+from vard_http.backup.tree import TreeEntry, doubtful, tree_of
 from vard_http.client import (
     ApiError,
     Client,
@@ -23,10 +26,7 @@ from vard_http.client import (
 )
 from vard_http.client.requests import Call
 from vard_http.ctl.subtrees import read_subtree
-from vard_http.store import Store
-from vard_http.transfer.backup import Head, write_archive
-from vard_http.transfer.plan import WORKERS, Step, carry_out
-from vard_http.transfer.tree import TreeEntry, doubtful, tree_of
+from vard_http.v2.store import Store
 
 SECOND = 1_000_000_000
 

@@ -14,7 +14,7 @@ import pytest
 
 from tests.ctl.inside import run, run_alone
 from tests.harness.cluster import Cluster, running_cluster
-from tests.unit.observe.snapshots import snapshot, told
+from tests.unit.health.snapshots import snapshot, told
 from vard_http.ctl.status import is_whole, table
 
 

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Sequence
 from dataclasses import replace
 
-from tests.clients.etcdctl import Command, Etcdctl, Outcome
+from tests.compat.etcdctl import Command, Etcdctl, Outcome
 from tests.ctl.inside import run_alone
 
 _HELP = re.compile(r"(NAME|Usage):")

@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.harness.patience import PATIENCE
+from tests.harness.timeouts import PATIENCE
 
 ROOT = Path(__file__).parents[2]
 SECONDS = 2 * PATIENCE

@@ -13,8 +13,9 @@ from tests.fuzz.commands_v3 import REQUESTS
 from tests.fuzz.mutations import CUTS, Edit, edited, edits, in_pieces, mutated
 from tests.fuzz.target import Target
 from tests.unit.v3.support import Client, LocalMember, head, message, methods_of
-from vard_http.etcdpb.jsonpb import to_json
-from vard_http.etcdpb.messages import (
+from vard_http.net.http2_frames import DATA, END_STREAM, FRAME_HEAD, frame
+from vard_http.v3.pb.jsonpb import to_json
+from vard_http.v3.pb.messages import (
     DeleteRangeRequest,
     LeaseKeepAliveRequest,
     PutRequest,
@@ -25,9 +26,8 @@ from vard_http.etcdpb.messages import (
     WatchProgressRequest,
     WatchRequest,
 )
-from vard_http.etcdpb.protobuf import Message
-from vard_http.v3 import gateway
-from vard_http.wire.frames import DATA, END_STREAM, FRAME_HEAD, frame
+from vard_http.v3.pb.protobuf import Message
+from vard_http.v3.rpc import json_gateway
 
 _key = st.sampled_from((b"", b"a", b"b", b"\xff"))
 _number = st.integers(-1, 5)
@@ -104,7 +104,7 @@ def check_connection(story: tuple[list[bytes], list[int]]) -> None:
 
 _PATHS = sorted(
     path
-    for path, name in gateway.PATHS.items()
+    for path, name in json_gateway.PATHS.items()
     if name.startswith(("etcdserverpb.KV/", "etcdserverpb.Lease/", "etcdserverpb.Watch/"))
 )
 """Those of the services that need no cluster."""
@@ -117,10 +117,10 @@ def check_gateway(asked: tuple[str, Message, list[Edit]]) -> None:
 
     async def ask() -> None:
         methods = methods_of(LocalMember())
-        method = methods[f"/{gateway.PATHS[path]}".encode()]
+        method = methods[f"/{json_gateway.PATHS[path]}".encode()]
         try:
             async with asyncio.timeout(0.02):
-                reply = await gateway.carry_out(method, {}, body, "")
+                reply = await json_gateway.carry_out(method, {}, body, "")
         except TimeoutError:
             return  # a stream that has nothing to tell
         if reply.lines is not None:

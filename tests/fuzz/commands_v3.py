@@ -10,9 +10,12 @@ from hypothesis import strategies as st
 
 from tests.fuzz.mutations import mutated
 from tests.fuzz.target import Target
-from tests.unit.mvcc.outcomes import finished
-from tests.unit.mvcc.rows import MemoryRows
-from vard_http.etcdpb.messages import (
+from tests.unit.v3.mvcc.outcomes import finished
+from tests.unit.v3.mvcc.rows import MemoryRows
+from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.commands import KIND, PUTS, SWAPS, encode_command, encode_puts
+from vard_http.v3.mvcc.store import MvccStore
+from vard_http.v3.pb.messages import (
     CompactionRequest,
     Compare,
     DeleteRangeRequest,
@@ -23,10 +26,7 @@ from vard_http.etcdpb.messages import (
     RequestOp,
     TxnRequest,
 )
-from vard_http.etcdpb.protobuf import Message, encode
-from vard_http.mvcc.commands import KIND, PUTS, SWAPS, encode_command, encode_puts
-from vard_http.mvcc.part import V3
-from vard_http.mvcc.store import MvccStore
+from vard_http.v3.pb.protobuf import Message, encode
 
 _key = st.sampled_from((b"a", b"b", b"ab", b"\0", b"\xff", b""))
 _end = st.sampled_from((b"", b"", b"c", b"\0", b"a"))
@@ -96,7 +96,7 @@ def check_commands(bodies: list[tuple[str, bytes]]) -> None:
     for index, (kind, body) in enumerate(bodies, 1):
         try:
             part.check(kind, body)
-        except (ValueError, msgspec.MsgspecError, RecursionError):  # as node/admission.py
+        except (ValueError, msgspec.MsgspecError, RecursionError):  # as replica/admission.py
             continue
         outcome = finished(part.apply(index, kind, body))
         assert outcome is not None

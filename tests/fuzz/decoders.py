@@ -17,13 +17,15 @@ from tests.fuzz.member import NOW
 from tests.fuzz.mutations import Edit, edited, edits, mutated
 from tests.fuzz.target import Target
 from tests.harness.stores import digest
+from tests.unit.backup.support import some_content
 from tests.unit.storage.builders import entries
-from tests.unit.transfer.support import some_content
-from vard_http.machine import ServerMachine
-from vard_http.machine.clients import ClientRequest
+from vard_http.backup import TransferError
+from vard_http.backup.archive import ArchiveReader, write_archive
+from vard_http.statemachine import ServerMachine
+from vard_http.statemachine.vard_sessions import ClientRequest
 from vard_http.storage.codec import decode_configuration, decode_entries
 from vard_http.storage.codec import encode as encode_entries
-from vard_http.store import (
+from vard_http.v2.store import (
     CommandError,
     CompareAndDelete,
     CompareAndSwap,
@@ -37,8 +39,6 @@ from vard_http.store import (
     Sync,
     Update,
 )
-from vard_http.transfer import TransferError
-from vard_http.transfer.backup import ArchiveReader, write_archive
 
 _path = st.sampled_from((b"/1", b"/1/a", b"/1/a/b", b"/", b"/0/x", b"/1/keys/3", b"/1/\xff", b"a"))
 _value = st.binary(max_size=5)

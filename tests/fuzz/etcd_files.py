@@ -15,19 +15,19 @@ from hypothesis import strategies as st
 from tests.fuzz.mutations import Edit, edited, edits, mutated
 from tests.fuzz.target import Target
 from tests.harness.stores import digest
-from tests.unit.mvcc.rows import MemoryRows
-from tests.unit.transfer.support import unpack
-from tests.unit.transfer.test_requests import put
-from tests.unit.transfer.test_wal import Writer, message
-from vard_http.etcdpb.protobuf import decode
-from vard_http.mvcc.part import V3
-from vard_http.store import Store
-from vard_http.transfer import TransferError
-from vard_http.transfer.etcd.directory import read_data_directory
-from vard_http.transfer.etcd.messages import EtcdSnapshot, Position, SnapshotFile, SnapshotMetadata
-from vard_http.transfer.etcd.requests import replay_log
-from vard_http.transfer.etcd.snapshot import restore_snapshot
-from vard_http.transfer.etcd.wal import read_wal, wal_files
+from tests.unit.backup.support import unpack
+from tests.unit.backup.test_requests import put
+from tests.unit.backup.test_wal import Writer, message
+from tests.unit.v3.mvcc.rows import MemoryRows
+from vard_http.backup import TransferError
+from vard_http.backup.etcd.directory import read_data_directory
+from vard_http.backup.etcd.messages import EtcdSnapshot, Position, SnapshotFile, SnapshotMetadata
+from vard_http.backup.etcd.requests import replay_log
+from vard_http.backup.etcd.snapshot import restore_snapshot
+from vard_http.backup.etcd.wal import read_wal, wal_files
+from vard_http.v2.store import Store
+from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.pb.protobuf import decode
 
 _ROOT = Path(tempfile.mkdtemp(prefix="vard-http-fuzz-"))
 atexit.register(shutil.rmtree, _ROOT, ignore_errors=True)

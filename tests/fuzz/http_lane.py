@@ -18,15 +18,15 @@ from tests.fuzz.member import NOW, Member, StoppedTime, service_of
 from tests.fuzz.mutations import in_pieces
 from tests.fuzz.target import Target
 from tests.harness.stores import digest
-from tests.unit.api.support import Line
-from vard_http.api import execution
-from vard_http.api.app import Application
-from vard_http.api.keys import wants_form
-from vard_http.api.request import Answer
-from vard_http.api.routes import Keys
-from vard_http.api.site import MemberSite
-from vard_http.wire import BrokenBody, Crowd, Http1Connection
-from vard_http.wire.connection import State
+from tests.unit.httpapi.support import Line
+from vard_http.httpapi.app import Application
+from vard_http.httpapi.handler import MemberSite
+from vard_http.httpapi.routes import Keys
+from vard_http.net import BrokenBody, Crowd, Http1Connection
+from vard_http.net.connection import State
+from vard_http.v2.api import execution
+from vard_http.v2.api.keys import wants_form
+from vard_http.v2.api.request import Answer
 
 MOST_WATCHES = 8
 """A stream has no requests behind it, and a client no more watches than requests."""

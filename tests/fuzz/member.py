@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import cast
 
-from vard_http.api.backend import MemberBackend
-from vard_http.api.service import Service
-from vard_http.machine import ServerMachine
-from vard_http.node import ServerReplica
-from vard_http.node.proposing import Done
-from vard_http.node.quota import Quota
-from vard_http.node.reads import ReadDone
-from vard_http.node.settings import ReplicaSettings
+from vard_http.net.render import DateClock
+from vard_http.replica import ServerReplica
+from vard_http.replica.proposals import Done
+from vard_http.replica.quota import Quota
+from vard_http.replica.reads import ReadDone
+from vard_http.replica.settings import ReplicaSettings
+from vard_http.statemachine import ServerMachine
 from vard_http.storage import Space
-from vard_http.store import Command
-from vard_http.wire.render import DateClock
+from vard_http.v2.api.backend import MemberBackend
+from vard_http.v2.api.service import Service
+from vard_http.v2.store import Command
 
 NOW = 1_700_000_000 * 1_000_000_000
 

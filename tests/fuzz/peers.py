@@ -11,7 +11,10 @@ from hypothesis import strategies as st
 
 from tests.fuzz.mutations import CUTS, TOKENS, edited, edits, in_pieces, mutated
 from tests.fuzz.target import Target
-from tests.unit.api.support import Line
+from tests.unit.httpapi.support import Line
+from vard_http.peer import Handshake, HandshakeRefused, PeerListener, Refusals, check
+from vard_http.peer.codec import FrameDecoder, FrameError, encode_frame
+from vard_http.peer.handshake import parse_answer, parse_request, request
 from vard_http.raft import CONFIGURATION, NORMAL, Change, ConfigurationData, encode_data
 from vard_http.raft.messages import (
     NOOP,
@@ -32,9 +35,6 @@ from vard_http.raft.messages import (
     SnapshotMeta,
     TimeoutNow,
 )
-from vard_http.transport import Handshake, HandshakeRefused, PeerListener, Refusals, check
-from vard_http.transport.codec import FrameDecoder, FrameError, encode_frame
-from vard_http.transport.handshake import parse_answer, parse_request, request
 
 CLUSTER, ME, PEER = 0xC1, 1, 2
 OVERHEAD = 64 << 10

@@ -8,7 +8,7 @@ from tests.cluster.client import put, wait_until
 from tests.cluster.test_hostile_clients import memory, received
 from tests.harness.processes import start_server
 from tests.harness.wire import Incoming, open_watch
-from vard_http.wire.memory import MAX_HELD
+from vard_http.net.memory import MAX_HELD
 
 SLOW_READERS = 150
 EVENTS = 120

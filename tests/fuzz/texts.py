@@ -8,8 +8,14 @@ from hypothesis import strategies as st
 
 from tests.fuzz.mutations import mutated
 from tests.fuzz.target import Target
-from vard_http.auth import read_role, read_user, read_user_change, write_role, write_user
-from vard_http.gojson import GoJsonError, read_peer_urls
+from vard_http.gocompat.gojson import GoJsonError, read_peer_urls
+from vard_http.v2.store.auth_store import (
+    read_role,
+    read_user,
+    read_user_change,
+    write_role,
+    write_user,
+)
 
 _TOKENS = (
     b'"',

@@ -13,12 +13,12 @@ from tests.fuzz.member import NOW, Member
 from tests.fuzz.mutations import mutated
 from tests.fuzz.target import Target
 from tests.unit.vard.support import ALICE, BOB, Caller, framed
-from vard_http.node import ServerReplica
-from vard_http.node.proposing import Done
-from vard_http.store import Command
+from vard_http.net import Crowd
+from vard_http.replica import ServerReplica
+from vard_http.replica.proposals import Done
+from vard_http.v2.store import Command
 from vard_http.vard import VardClients
 from vard_http.vard.codec import MAX_FRAME
-from vard_http.wire import Crowd
 
 _WORD: Final = st.sampled_from((b"a", b"a/b", b"/", b"-", b"x" * 300, b"value9", b"a_b"))
 _NUMBER: Final = st.sampled_from((b"0", b"1", b"2", b"007", b"9" * 30, b"-1", b""))

@@ -8,7 +8,6 @@ import time
 from collections.abc import Iterator, Sequence
 
 from tests.harness.http1 import MalformedResponse
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import (
     AddressInUse,
     Endpoint,
@@ -16,6 +15,7 @@ from tests.harness.processes import (
     Server,
     StartFailed,
 )
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import Connection, ConnectionEnded, Deadline
 
 

@@ -19,9 +19,9 @@ from pathlib import Path
 from types import TracebackType
 from typing import Literal
 
-from tests.harness.patience import PATIENCE
 from tests.harness.ports import PortLease, lease_port
 from tests.harness.readiness import is_ready
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import Connection
 
 Kind = Literal["etcd", "vard"]

@@ -2,8 +2,8 @@
 
 import grpc
 
-from tests.harness.patience import PATIENCE
-from vard_http.etcdpb.protobuf import decode, encode
+from tests.harness.timeouts import PATIENCE
+from vard_http.v3.pb.protobuf import decode, encode
 
 _OPTIONS = (("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from vard_http.store import Store, digest_in_slices, write_image
+from vard_http.v2.store import Store, digest_in_slices, write_image
 
 
 def dump(store: Store) -> Iterator[bytes]:

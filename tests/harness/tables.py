@@ -15,8 +15,8 @@ import sys
 import tempfile
 from typing import NamedTuple
 
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Endpoint
+from tests.harness.timeouts import PATIENCE
 
 
 class Tables(NamedTuple):
@@ -48,9 +48,9 @@ def tables() -> Tables:
 
 
 def _print_tables(service, v3) -> None:
-    from vard_http.api import keys
-    from vard_http.api.routes import ENDPOINTS
-    from vard_http.v3.gateway import PATHS
+    from vard_http.httpapi.routes import ENDPOINTS
+    from vard_http.v2.api import keys
+    from vard_http.v3.rpc.json_gateway import PATHS
 
     routes = {b"/v2/keys": keys.METHODS}
     routes |= {path: endpoint.methods for path, endpoint in ENDPOINTS.items()}

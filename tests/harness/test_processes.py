@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.harness.cluster import running_cluster
-from tests.harness.patience import PATIENCE
 from tests.harness.ports import lease_port
 from tests.harness.processes import EtcdMissing, Server, StartFailed, start_server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import FORM, Deadline
 
 ROOT = Path(__file__).parents[2]

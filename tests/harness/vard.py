@@ -9,7 +9,7 @@ import time
 import uuid
 from collections.abc import Sequence
 
-from tests.harness.patience import PATIENCE
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import ConnectionEnded
 
 

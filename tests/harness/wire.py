@@ -8,7 +8,7 @@ import time
 from collections.abc import Mapping
 
 from tests.harness.http1 import Head, MalformedResponse, Response, ResponseParser
-from tests.harness.patience import PATIENCE
+from tests.harness.timeouts import PATIENCE
 
 FORM = "application/x-www-form-urlencoded"
 

@@ -1,5 +1,5 @@
 from __future__ import annotations
 
-from tests.unit.node.conftest import trio
+from tests.unit.replica.conftest import trio
 
 __all__ = ["trio"]

@@ -10,9 +10,9 @@ from sqlite3 import Connection
 
 import pytest
 
+from vard_http.backup.archive import Content, read_member
 from vard_http.storage.database import Database
-from vard_http.store import Store
-from vard_http.transfer.backup import Content, read_member
+from vard_http.v2.store import Store
 
 
 class Crashes:

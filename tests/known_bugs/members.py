@@ -7,16 +7,16 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from tests.unit.node.support import (
+from tests.unit.replica.support import (
     make_node,
     new_storage,
     propose,
     put,
     settled,
 )
-from vard_http.node import ServerReplica
+from vard_http.replica import ServerReplica
 from vard_http.storage import exists, open_storage
-from vard_http.store import Event
+from vard_http.v2.store import Event
 
 
 async def ask(port: int, data: bytes) -> bytes:

@@ -10,17 +10,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.patience import PATIENCE
 from tests.harness.stores import digest, dump, load
+from tests.harness.timeouts import PATIENCE
 from tests.known_bugs.crashes import Crashes, after_restart
-from tests.unit.node.support import make_node, new_storage, propose, put, read, settled, until
 from tests.unit.raft.support import entries, leader, turn
-from tests.unit.store.support import NOW, SECOND, watch
-from vard_http.node import ServerReplica
+from tests.unit.replica.support import make_node, new_storage, propose, put, read, settled, until
+from tests.unit.v2.store.support import NOW, SECOND, watch
 from vard_http.raft import AppendEntries, AppendEntriesReply, Entry, HardState
+from vard_http.replica import ServerReplica
 from vard_http.storage import Storage
-from vard_http.store import CompareAndSwap, Create, Event, Store, StoreError, apply
-from vard_http.store.history import CAPACITY
+from vard_http.v2.store import CompareAndSwap, Create, Event, Store, StoreError, apply
+from vard_http.v2.store.event_history import CAPACITY
 
 
 def busy_store(events: int) -> Store:

@@ -6,8 +6,8 @@ import shutil
 from pathlib import Path
 
 from tests.known_bugs.cores import Cores
-from tests.unit.node.support import Network, make_node, new_storage, until
 from tests.unit.raft.support import entries, server, turn
+from tests.unit.replica.support import Network, make_node, new_storage, until
 from vard_http.raft import AnyMessage, AppendEntries, Configuration, HardState, Settings
 from vard_http.raft.messages import RequestVote, RequestVoteReply
 from vard_http.raft.state import Role

@@ -22,18 +22,18 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.fuzz.http_lane import drive
-from tests.harness.patience import PATIENCE
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import Crashes, after_restart, values
 from tests.known_bugs.members import GET, ask, single, write
-from tests.unit.api.support import listening, make_service, running_node
-from tests.unit.node.support import put, until
+from tests.unit.httpapi.support import listening, make_service, running_node
+from tests.unit.peer.test_members import Server
 from tests.unit.raft.support import THREE, leader, server, turn
-from tests.unit.transport.test_members import Server
+from tests.unit.replica.support import put, until
+from vard_http.peer.outbound import BUFFER_BYTES
 from vard_http.raft import NORMAL, AnyMessage, AppendEntries, Entry, Raft
 from vard_http.raft.progress import MAX_INFLIGHT
 from vard_http.storage import StorageError, open_storage
-from vard_http.transport.outbound import BUFFER_BYTES
 
 MIB = 1 << 20
 FRAME = 24 + 4096

@@ -12,8 +12,9 @@ from tests.fuzz.http_lane import drive
 from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import values
 from tests.known_bugs.members import GET, ask, single, write
-from tests.unit.api.support import listening, make_service, running_node
-from tests.unit.node.support import (
+from tests.unit.httpapi.support import listening, make_service, running_node
+from tests.unit.raft.support import entries, server, turn
+from tests.unit.replica.support import (
     CALM,
     Network,
     lead_by_first,
@@ -22,7 +23,6 @@ from tests.unit.node.support import (
     propose,
     until,
 )
-from tests.unit.raft.support import entries, server, turn
 from vard_http.raft import (
     NORMAL,
     AnyMessage,
@@ -36,7 +36,7 @@ from vard_http.raft import (
 )
 from vard_http.raft.messages import ReadIndex, RequestVote, RequestVoteReply
 from vard_http.storage import open_storage
-from vard_http.store import Event
+from vard_http.v2.store import Event
 
 
 async def test_vard_an_empty_snapshot_stops_the_node(tmp_path: Path) -> None:

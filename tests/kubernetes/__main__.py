@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
-from tests.clients.kubernetes import Refused, Storage
+from tests.compat.kubernetes import Refused, Storage
 from tests.harness.processes import StartFailed
 from tests.kubernetes import workload
 from tests.kubernetes.control_plane import WAIT_SECONDS, ControlPlane, Failure

@@ -17,7 +17,7 @@ from tests.harness.ports import lease_port
 from tests.harness.processes import Server, start_server
 from tests.packaging.distributions import ROOT
 from tests.packaging.examples import examples, lasting, run, same
-from vard_http.api.routes import ENDPOINTS
+from vard_http.httpapi.routes import ENDPOINTS
 
 DOCS = ROOT / "docs"
 PACKAGE = ROOT / "vard_http"

@@ -6,8 +6,8 @@ import os
 import subprocess
 from pathlib import Path
 
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import start_server
+from tests.harness.timeouts import PATIENCE
 
 ROOT = Path(__file__).parents[2]
 

@@ -8,7 +8,6 @@ from typing import Literal, Protocol
 
 from tests.simulation.disk import Disk, StoredSnapshot
 from tests.simulation.machine import Machine
-from vard_http.node.turn import carry_out, finish
 from vard_http.raft import (
     AnyMessage,
     Change,
@@ -23,6 +22,7 @@ from vard_http.raft import (
     SnapshotMeta,
 )
 from vard_http.raft.messages import Propose
+from vard_http.replica.ready import carry_out, finish
 
 CrashPoint = Literal["before write", "after write", "while sending", "after sending"]
 CRASH_POINTS: tuple[CrashPoint, ...] = (

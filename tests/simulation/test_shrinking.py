@@ -15,11 +15,11 @@ from tests.simulation.__main__ import seed_range
 from tests.simulation.run import SimulationFailed, play
 from tests.simulation.schedule import Action, Schedule, bits
 from tests.simulation.shrink import reduced, shrink
-from vard_http.node import ServerReplica
-from vard_http.node.reads import ReadDone
 from vard_http.raft import core, stepping
 from vard_http.raft.configuration import quorum_value
 from vard_http.raft.state import State
+from vard_http.replica import ServerReplica
+from vard_http.replica.reads import ReadDone
 
 TELL = "from tests.simulation.run import play; print(play('{}', 7, {}, whole=True).story)"
 

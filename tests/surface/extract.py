@@ -157,9 +157,9 @@ def subcommand(name: str) -> Iterator[str]:
 
 
 def commands() -> Iterator[str]:
+    from vard_http.backup.command import COMMANDS
     from vard_http.config.table import FLAG_SETTINGS, VARIABLE_SETTINGS
     from vard_http.ctl.main import vardctl
-    from vard_http.transfer.command import COMMANDS
 
     yield from (f"vard-http --{name}" for name in FLAG_SETTINGS)
     yield from (f"vard-http $ETCD_{one.variable_suffix}" for one in VARIABLE_SETTINGS.values())

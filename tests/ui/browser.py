@@ -12,7 +12,7 @@ from typing import Any, Final
 import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Locator, Page, expect, sync_playwright
 
-from tests.harness.patience import PATIENCE
+from tests.harness.timeouts import PATIENCE
 
 FLAGS: Final = (
     "--no-sandbox",

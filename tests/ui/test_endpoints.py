@@ -19,15 +19,15 @@ from tests.cluster.secure import Authority
 from tests.harness.http1 import Head
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server, start_server
-from tests.unit.api.support import listening, make_service, running_node
-from tests.unit.node.support import until
-from vard_http.api.service import Service
-from vard_http.node import ServerReplica
-from vard_http.observe.poll import Observer
-from vard_http.observe.snapshot import Observed
+from tests.unit.httpapi.support import listening, make_service, running_node
+from tests.unit.replica.support import until
+from vard_http.health.poll import Observer
+from vard_http.health.snapshot import Observed
+from vard_http.replica import ServerReplica
 from vard_http.ui import WebPage
 from vard_http.ui import events as events_module
 from vard_http.ui.page import FILES
+from vard_http.v2.api.service import Service
 
 GUARD = {"X-Vard-UI": "1"}
 

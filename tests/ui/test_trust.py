@@ -8,7 +8,7 @@ import pytest
 
 from tests.harness.processes import Server, start_server
 from tests.harness.wire import FORM
-from vard_http.machine import Member
+from vard_http.statemachine import Member
 from vard_http.ui.trust import Trust
 
 MEMBERS = (

@@ -11,22 +11,22 @@ from typing import Final
 
 import pytest
 
-from vard_http.api.diagnostics import read_level
-from vard_http.api.keys import parse, understand
-from vard_http.api.routes import find_endpoint, redirect
-from vard_http.api.urls import Form, UrlError, check_media_type, clean, split_target, without_port
-from vard_http.auth import read_basic, read_role, read_user_change
-from vard_http.etcdpb.administration import AuthRoleGrantPermissionRequest
-from vard_http.etcdpb.jsonpb import read_value
-from vard_http.etcdpb.messages import PutResponse
-from vard_http.etcdpb.protobuf import decode
-from vard_http.gojson import GoJsonError, read_peer_urls
-from vard_http.store import Event, Store, StoreError
-from vard_http.transport.handshake import HandshakeRefused
-from vard_http.transport.handshake import parse_request as parse_handshake
+from vard_http.gocompat.gojson import GoJsonError, read_peer_urls
+from vard_http.httpapi.diagnostics import read_level
+from vard_http.httpapi.routes import find_endpoint, redirect
+from vard_http.net.body import Body
+from vard_http.net.http1 import BadRequest, find_head, parse_head
+from vard_http.net.urls import Form, UrlError, check_media_type, clean, split_target, without_port
+from vard_http.peer.handshake import HandshakeRefused
+from vard_http.peer.handshake import parse_request as parse_handshake
+from vard_http.v2.api.keys import parse, understand
+from vard_http.v2.store import Event, Store, StoreError
+from vard_http.v2.store.auth_store import read_basic, read_role, read_user_change
+from vard_http.v3.pb.administration import AuthRoleGrantPermissionRequest
+from vard_http.v3.pb.jsonpb import read_value
+from vard_http.v3.pb.messages import PutResponse
+from vard_http.v3.pb.protobuf import decode
 from vard_http.vard.codec import FrameError, parse_request
-from vard_http.wire.body import Body
-from vard_http.wire.http1 import BadRequest, find_head, parse_head
 
 SIZE: Final = 1 << 14
 GROWTH: Final = 8

@@ -31,7 +31,7 @@ from vard_http.config.setting import (
 from vard_http.config.table import ETCD_SETTINGS, VARD_SETTINGS
 from vard_http.config.urls import is_ip
 from vard_http.config.validation import advice, may_be_proxy, validate
-from vard_http.govalues import parse_bool, parse_unsigned, quote
+from vard_http.gocompat.govalues import parse_bool, parse_unsigned, quote
 
 _DEFAULTS = Config()
 

@@ -9,7 +9,13 @@ from types import MappingProxyType
 from typing import Any, Final, Generic, TypeVar
 
 from vard_http.config.urls import host_and_port, parse_urls
-from vard_http.govalues import parse_bool, parse_duration, parse_signed, parse_unsigned, quote
+from vard_http.gocompat.govalues import (
+    parse_bool,
+    parse_duration,
+    parse_signed,
+    parse_unsigned,
+    quote,
+)
 
 T = TypeVar("T")
 

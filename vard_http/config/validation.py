@@ -6,7 +6,7 @@ from vard_http.config.model import Config, TlsSettings, tls_among_peers, tls_for
 from vard_http.config.setting import ConfigError, Given, failed_verification
 from vard_http.config.table import ETCD_SETTINGS
 from vard_http.config.urls import address_of, host_and_port, resolved, scheme_of, why_not_bound
-from vard_http.govalues import quote
+from vard_http.gocompat.govalues import quote
 
 MAX_ELECTION_TIMEOUT = 50_000
 """Milliseconds; etcd refuses longer election timeouts."""

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 import click
 
+from vard_http.backup.tree import path_of, readable, text_of
 from vard_http.client import ClientError, Response, accounts
 from vard_http.client.model import raise_refusal
 from vard_http.client.requests import Call
@@ -18,7 +19,6 @@ from vard_http.ctl.console import Exit, Failed, ask_password, say
 from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.options import go_command, only, own_command
 from vard_http.ctl.session import Session
-from vard_http.transfer.tree import path_of, readable, text_of
 
 _the_user = only("Please provide a username")
 _the_role = only("Please provide a role name")

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Any, Final
 
-from vard_http.observe import figures
+from vard_http.health import metrics
 
 _PERCENTILES: Final = (50, 90, 99, 99.9)
 
@@ -94,7 +94,7 @@ def as_text(report: Mapping[str, Any]) -> str:
     for kind, summary in summaries.items():
         counts = (f"{summary[name]:.0f}" for name in ("requests", "failed", "perSecond"))
         times = summary["latency"].values()
-        rows.append([kind, *counts, *(figures.seconds(one) if one else "-" for one in times)])
+        rows.append([kind, *counts, *(metrics.seconds(one) if one else "-" for one in times)])
     first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
     members = "1 member" if len(report["targets"]) == 1 else f"{len(report['targets'])} members"
     lines = [

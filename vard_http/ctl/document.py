@@ -6,7 +6,7 @@ from typing import Any, Final, Literal
 import msgspec
 import yaml
 
-from vard_http.transfer.tree import Tree, TreeEntry, clean, is_within, parents, readable
+from vard_http.backup.tree import Tree, TreeEntry, clean, is_within, parents, readable
 
 try:
     from yaml import CBaseLoader as _BaseLoader

@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 import click
 
+from vard_http.backup.tree import Tree, TreeEntry, counted, path_of, readable, text_of, tree_of
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.options import own_command
 from vard_http.ctl.session import Session
 from vard_http.terminal import Styled, write
-from vard_http.transfer.tree import Tree, TreeEntry, counted, path_of, readable, text_of, tree_of
 
 PIPE_WIDTH = 100
 _LEAST_VALUE = 10

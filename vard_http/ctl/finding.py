@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import click
 
+from vard_http.backup.tree import path_of, readable, text_of, tree_of
 from vard_http.client import ClientError, KeyNotFound
 from vard_http.client.v3 import V3Missing
 from vard_http.ctl.console import Exit, Failed, complain, failure_of, say
@@ -15,7 +16,6 @@ from vard_http.ctl.drawing import PIPE_WIDTH, shortened
 from vard_http.ctl.options import own_command
 from vard_http.ctl.session import Session
 from vard_http.terminal import Styled, write
-from vard_http.transfer.tree import path_of, readable, text_of, tree_of
 
 Keys = Iterator[tuple[bytes, bytes]]
 """Names with their values."""

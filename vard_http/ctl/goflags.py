@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 import click
 
 from vard_http.ctl.console import Failed, say
-from vard_http.govalues import parse_bool, parse_duration, parse_signed, quote
+from vard_http.gocompat.govalues import parse_bool, parse_duration, parse_signed, quote
 
 T = TypeVar("T")
 

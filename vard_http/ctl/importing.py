@@ -13,7 +13,7 @@ from vard_http.ctl.options import go_command
 from vard_http.ctl.session import Session
 
 if TYPE_CHECKING:
-    from vard_http.transfer.etcd.migration import MigratedKey
+    from vard_http.backup.etcd.migration import MigratedKey
 
 _SHORTEST_TTL_SECONDS: Final = 300
 """A key that would expire sooner gets this TTL, so that it outlives the import."""
@@ -38,8 +38,8 @@ def import_(session: Session, snap: str, hidden: Sequence[str], clients: int) ->
 
 
 def _read(file: Path, hidden: Sequence[str]) -> "list[MigratedKey]":
-    from vard_http.transfer import TransferError
-    from vard_http.transfer.etcd.migration import read_migration  # imports the whole server
+    from vard_http.backup import TransferError
+    from vard_http.backup.etcd.migration import read_migration  # imports the whole server
 
     try:
         return read_migration(file, hidden, time.time_ns())

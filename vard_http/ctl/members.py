@@ -10,7 +10,7 @@ from vard_http.ctl.console import Exit, Failed, complain, failed, interruptible,
 from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.options import go_command, only
 from vard_http.ctl.session import Session
-from vard_http.govalues import quote
+from vard_http.gocompat.govalues import quote
 
 _BETWEEN = 10.0
 """Seconds from one look to the next with --forever."""
@@ -147,9 +147,9 @@ def backup(
     made begins a new cluster of one member. It has the data of both APIs in one file, and no
     log apart from that.
     """
-    from vard_http.transfer import TransferError  # the server's code, which others do without
-    from vard_http.transfer.backup import back_up_node
-    from vard_http.transfer.new_cluster import copy_directory
+    from vard_http.backup import TransferError  # the server's code, which others do without
+    from vard_http.backup.archive import back_up_node
+    from vard_http.backup.new_cluster import copy_directory
 
     if backup_wal_dir:
         reason = "--backup-wal-dir is not for vard_http: it has nothing to put there"

@@ -11,11 +11,11 @@ from typing import Any, Final
 
 import click
 
+from vard_http.backup.tree import path_of, text_of
 from vard_http.ctl.completion import complete_key
 from vard_http.ctl.console import Exit, Failed, failed
 from vard_http.ctl.goflags import GO_DURATION, GO_INT, GoCommand
 from vard_http.ctl.session import Options, pass_session
-from vard_http.transfer.tree import path_of, text_of
 
 _TYPES: Final = {
     "number": GO_INT,

@@ -9,12 +9,12 @@ from typing import Any, Final
 
 import click
 
+from vard_http.backup.tree import readable
 from vard_http.client import Client, ClientError
 from vard_http.client.requests import Call, get_request, json_request
 from vard_http.ctl import values
 from vard_http.ctl.console import Exit, complain, failed, say
 from vard_http.ctl.session import Session, pass_session
-from vard_http.transfer.tree import readable
 
 _PATH: Final = "/vard/history/purge"
 _POLL_SECONDS: Final = 0.25

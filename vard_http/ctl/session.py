@@ -14,7 +14,7 @@ from vard_http.client import ApiError, Client, ClientError, ClusterUnavailable, 
 from vard_http.client.exchange import Operation
 from vard_http.client.requests import Call
 from vard_http.ctl.console import Exit, Failed, ask_password, complain, failed
-from vard_http.govalues import quote
+from vard_http.gocompat.govalues import quote
 
 DEFAULT_ENDPOINTS: Final = "http://127.0.0.1:2379,http://127.0.0.1:4001"
 

@@ -15,10 +15,10 @@ from vard_http.ctl.console import Exit, console, failed, interruptible, say
 from vard_http.ctl.goflags import GoCommand
 from vard_http.ctl.options import options, own_command
 from vard_http.ctl.session import Session, pass_session
-from vard_http.observe import figures
-from vard_http.observe.poll import Observer, Questions, observe
-from vard_http.observe.rules import Finding, Level, document, judge, worst
-from vard_http.observe.snapshot import Sample, Silence, Snapshot
+from vard_http.health import metrics
+from vard_http.health.poll import Observer, Questions, observe
+from vard_http.health.rules import Finding, Level, document, judge, worst
+from vard_http.health.snapshot import Sample, Silence, Snapshot
 
 T = TypeVar("T")
 
@@ -127,9 +127,9 @@ def table(snapshot: Snapshot) -> Text:
         return Text(snapshot.nobody, style=_STYLES[UNREACHABLE])
     cells = [
         (
-            *(row["name"] or figures.UNKNOWN, row["id"], row["role"]),
-            *(str(row[name] or figures.UNKNOWN) for name in ("term", "index", "version")),
-            *(figures.size(row["database"]), f"{row['url']}  {row['reason']}".strip()),
+            *(row["name"] or metrics.UNKNOWN, row["id"], row["role"]),
+            *(str(row[name] or metrics.UNKNOWN) for name in ("term", "index", "version")),
+            *(metrics.size(row["database"]), f"{row['url']}  {row['reason']}".strip()),
         )
         for row in rows(snapshot)
     ]

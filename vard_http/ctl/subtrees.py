@@ -11,6 +11,9 @@ from typing import BinaryIO, Final, Literal
 import click
 import msgspec
 
+from vard_http.backup import tree as trees
+from vard_http.backup.plan import Mode, Plan, Step, Tried, carry_out, make_plan
+from vard_http.backup.tree import Tree, TreeEntry, counted, path_of, readable, text_of
 from vard_http.client import ApiError, Client, InvalidAnswer, KeyNotFound, Response
 from vard_http.client.requests import Call, Request
 from vard_http.ctl.completion import complete_key
@@ -19,9 +22,6 @@ from vard_http.ctl.document import Document, DocumentError, Form, read_document,
 from vard_http.ctl.options import own_command
 from vard_http.ctl.session import Session
 from vard_http.files import replacing
-from vard_http.transfer import tree as trees
-from vard_http.transfer.plan import Mode, Plan, Step, Tried, carry_out, make_plan
-from vard_http.transfer.tree import Tree, TreeEntry, counted, path_of, readable, text_of
 
 Source = Literal["auto", "backup", "listing"]
 
@@ -74,8 +74,8 @@ def read_subtree(
 
 
 def _read_backup(client: Client, key: bytes, answer: Response) -> Subtree:
-    from vard_http.transfer import TransferError  # these two import the whole server
-    from vard_http.transfer.backup import read_nodes
+    from vard_http.backup import TransferError  # these two import the whole server
+    from vard_http.backup.archive import read_nodes
 
     try:
         head, nodes = read_nodes(answer.body, "the backup", key)

@@ -12,8 +12,8 @@ from vard_http.ctl import status
 from vard_http.ctl.console import Exit, console, failed, say
 from vard_http.ctl.options import go_command
 from vard_http.ctl.session import Session
-from vard_http.observe.poll import Observer, Questions
-from vard_http.observe.snapshot import Sample, Snapshot
+from vard_http.health.poll import Observer, Questions
+from vard_http.health.snapshot import Sample, Snapshot
 
 _SHORTEST_INTERVAL_SECONDS: Final = 0.1
 

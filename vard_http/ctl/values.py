@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 
 import click
 
+from vard_http.backup.tree import REPLACEMENT, counted, path_of, readable, text_of
 from vard_http.client import Client, CompareFailed, KeyNotFound, NodeExists, v3
 from vard_http.client import history as calls
 from vard_http.client.v3.keys import changed_at, commit, span
@@ -25,9 +26,8 @@ from vard_http.ctl.console import Exit, complain, failed, say
 from vard_http.ctl.drawing import shortened
 from vard_http.ctl.options import own_command
 from vard_http.ctl.session import Session
-from vard_http.govalues import parse_duration
+from vard_http.gocompat.govalues import parse_duration
 from vard_http.terminal import Styled, write
-from vard_http.transfer.tree import REPLACEMENT, counted, path_of, readable, text_of
 
 _CONFLICTS: Final = (CompareFailed, KeyNotFound, NodeExists, v3.Conflict)
 

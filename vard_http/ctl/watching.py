@@ -15,7 +15,7 @@ from vard_http.ctl.drawing import shortened
 from vard_http.ctl.keys import KeyEvent, Nothing, ask, show
 from vard_http.ctl.options import first_key, go_command
 from vard_http.ctl.session import Session
-from vard_http.govalues import quote
+from vard_http.gocompat.govalues import quote
 
 _LONGEST: Final = 2_000_000.0
 """Seconds that an event is waited for; poll(2) takes no more than some 24 days."""

@@ -17,7 +17,7 @@ from typing import Final
 
 from vard_http.dev.plan import Endpoint
 from vard_http.dev.view import Link, LinkMatrix
-from vard_http.transport.handshake import MAX_HEAD, HandshakeRefused, parse_request
+from vard_http.peer.handshake import MAX_HEAD, HandshakeRefused, parse_request
 
 _PIECE: Final = 1 << 16
 _STRANGER: Final = 0

@@ -23,7 +23,7 @@ from vard_http.dev.plan import MAX_NODES, PORTS_OF_A_NODE, Plan, PlanError, rese
 from vard_http.dev.view import ClusterView, Process
 from vard_http.dev.words import HELP, HINT, LEVELS, OF_NODES, NotUnderstood, chosen, words_of
 from vard_http.dev.writer import KEY, WRITES_PER_SECOND, Writer
-from vard_http.observe.figures import RaftStatus
+from vard_http.health.metrics import RaftStatus
 from vard_http.terminal import Styled, write
 
 COLOURS: Final = (

@@ -12,7 +12,7 @@ from itertools import product
 from typing import Final
 
 from vard_http.dev.plan import Endpoint, Plan
-from vard_http.observe.figures import RaftStatus
+from vard_http.health.metrics import RaftStatus
 
 _CAPNSLOG: Final = re.compile(r"\d{4}-\d\d-\d\d (\d\d:\d\d:\d\d\.\d{3})\d* ([A-Z]) \| (.*)")
 _ZAP: Final = re.compile(r'\{"level":"([a-z]+)"')

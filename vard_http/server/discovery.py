@@ -21,7 +21,7 @@ from vard_http.config import Config, check_bootstrap, member_id
 from vard_http.config.identity import format_id
 from vard_http.config.setting import CLUSTER
 from vard_http.config.urls import address_of, host_and_port, scheme_of
-from vard_http.govalues import quote
+from vard_http.gocompat.govalues import quote
 
 log = structlog.get_logger("discovery")
 

@@ -13,22 +13,23 @@ import msgspec
 import orjson
 import structlog
 
-from vard_http.api import ClientLimits, Service
-from vard_http.api.request import CONTENT_JSON, Answer, Request, not_found
-from vard_http.api.routes import Other, Route, route
-from vard_http.api.site import serve_clients
 from vard_http.client.endpoints import Endpoints
 from vard_http.client.v3 import AsyncClient
 from vard_http.config import Config
 from vard_http.config.identity import format_id, member_id
-from vard_http.gateway.backend import GatewayBackend
-from vard_http.gateway.following import Following
-from vard_http.gateway.users import UsersService
-from vard_http.machine import Cluster, Member
+from vard_http.httpapi.handler import serve_clients
+from vard_http.httpapi.routes import Other, Route, route
+from vard_http.net import Bound, Crowd, bind
+from vard_http.net.tls import Security, client_settings, peer_settings
 from vard_http.server.member import allow_many_connections
 from vard_http.server.process import keep_watchdog, notify, stop_signal, unless_stopped
-from vard_http.wire import Bound, Crowd, bind
-from vard_http.wire.tls import Security, client_settings, peer_settings
+from vard_http.statemachine import Cluster, Member
+from vard_http.v2.api.execution import ClientLimits
+from vard_http.v2.api.request import CONTENT_JSON, Answer, Request, not_found
+from vard_http.v2.api.service import Service
+from vard_http.v2.on_v3.backend import GatewayBackend
+from vard_http.v2.on_v3.upstream import Following
+from vard_http.v2.on_v3.users import UsersService
 
 log = structlog.get_logger("gateway")
 

@@ -12,34 +12,38 @@ from typing import Final
 
 import structlog
 
-from vard_http.api import ClientLimits, MemberBackend, PeerSite, Service, purge
-from vard_http.api.keys import MAX_FORM_BYTES
-from vard_http.api.site import monitoring_route, serve_clients
 from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import address_of, scheme_of
-from vard_http.node import ServerReplica, StartError, start_replica
-from vard_http.node.erasure import Erasure
-from vard_http.node.joining import MakeContext
-from vard_http.node.log_gap import close_log_gap
+from vard_http.httpapi import purge
+from vard_http.httpapi.handler import monitoring_route, serve_clients
+from vard_http.httpapi.peers import PeerSite
+from vard_http.net import Crowd, Http1Connection, Memory, bind, serve
+from vard_http.net.tls import Security, TlsSettings, client_settings, peer_settings
+from vard_http.net.tls.server import MAX_HANDSHAKES
+from vard_http.peer import PeerListener, Refusals
+from vard_http.replica import ServerReplica, StartError, start_replica
+from vard_http.replica.history_erasure import Erasure
+from vard_http.replica.join import MakeContext
+from vard_http.replica.log_gap import close_log_gap
 from vard_http.server.discovery import discovered
 from vard_http.server.process import keep_watchdog, notify, stop_signal, unless_stopped
 from vard_http.server.stalls import Stalls
 from vard_http.server.v2_data import V3Data, agree
 from vard_http.storage import exists
-from vard_http.transport import PeerListener, Refusals
 from vard_http.ui import WebPage
-from vard_http.v3.api import PREFIXES as V3_PREFIXES
-from vard_http.v3.api import SECOND, V3Api
-from vard_http.v3.hash_check import HashCheck, Triggers
-from vard_http.v3.peer_hashes import PATH as HASH
-from vard_http.v3.peer_hashes import PeerHashes
-from vard_http.v3.relay import PATH as LEASES
-from vard_http.v3.tokens import Signed, Tokens, make_tokens
+from vard_http.v2.api.backend import MemberBackend
+from vard_http.v2.api.execution import ClientLimits
+from vard_http.v2.api.keys import MAX_FORM_BYTES
+from vard_http.v2.api.service import Service
+from vard_http.v3.services.api import PREFIXES as V3_PREFIXES
+from vard_http.v3.services.api import SECOND, V3Api
+from vard_http.v3.services.hash_check import HashCheck, Triggers
+from vard_http.v3.services.lease_forwarding import PATH as LEASES
+from vard_http.v3.services.peer_hashes import PATH as HASH
+from vard_http.v3.services.peer_hashes import PeerHashes
+from vard_http.v3.services.tokens import Signed, Tokens, make_tokens
 from vard_http.vard import VardClients
-from vard_http.wire import Crowd, Http1Connection, Memory, bind, serve
-from vard_http.wire.tls import Security, TlsSettings, client_settings, peer_settings
-from vard_http.wire.tls.server import MAX_HANDSHAKES
 
 log = structlog.get_logger("server")
 

@@ -8,17 +8,17 @@ from functools import partial
 from tempfile import TemporaryDirectory
 from typing import Final
 
+from vard_http.backup.command import REQUEST_SECONDS, client_of, import_v2, login_of
+from vard_http.backup.plan import Plan, Step, Tried
+from vard_http.backup.tree import parents
 from vard_http.client import Client, ClientError, OutcomeUnknown, v3
 from vard_http.client.faces import wait_for
 from vard_http.config import load
-from vard_http.gateway.following import Following
-from vard_http.gateway.layout import Transaction
+from vard_http.net import Bound
 from vard_http.server.gateway import prefix_of, serve
-from vard_http.store import StoreError
-from vard_http.transfer.command import REQUEST_SECONDS, client_of, import_v2, login_of
-from vard_http.transfer.plan import Plan, Step, Tried
-from vard_http.transfer.tree import parents
-from vard_http.wire import Bound
+from vard_http.v2.on_v3.layout import Transaction
+from vard_http.v2.on_v3.upstream import Following
+from vard_http.v2.store import StoreError
 
 _AT_ONCE: Final = 40
 """Files in a transaction. etcd allows 128 conditions: two for each, one for each directory."""

@@ -15,7 +15,7 @@ from typing import Final
 import structlog
 from prometheus_client import Metric
 
-from vard_http.api.metrics import family
+from vard_http.httpapi.metrics import family
 
 log = structlog.get_logger("server")
 

@@ -7,18 +7,18 @@ from collections.abc import AsyncIterator
 from functools import partial
 from typing import Final, TypeVar
 
-from vard_http.api import MemberBackend
 from vard_http.client import ClientError
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request
-from vard_http.gateway.backend import GatewayBackend
-from vard_http.gateway.following import Following
-from vard_http.gateway.layout import USERS_ROOT
-from vard_http.gateway.users import UsersService
-from vard_http.node import ReplicaError, ServerReplica, StartError, outcome_of
-from vard_http.store import Command, Create, Delete, Directory, Node, Store, StoreError
-from vard_http.v3.api import V3Api
-from vard_http.wire.answers import Answer
+from vard_http.net.responses import Answer
+from vard_http.replica import ReplicaError, ServerReplica, StartError, outcome_of
+from vard_http.v2.api.backend import MemberBackend
+from vard_http.v2.on_v3.backend import GatewayBackend
+from vard_http.v2.on_v3.layout import USERS_ROOT
+from vard_http.v2.on_v3.upstream import Following
+from vard_http.v2.on_v3.users import UsersService
+from vard_http.v2.store import Command, Create, Delete, Directory, Node, Store, StoreError
+from vard_http.v3.services.api import V3Api
 
 T = TypeVar("T")
 

@@ -1,4 +1,4 @@
-"""What the v3 API's store keeps, in the tables `change` and `fact` (see mvcc/revisions.py).
+"""What the v3 API's store keeps, in the tables `change` and `fact` (see v3/mvcc/revisions.py).
 
 Rows and facts wait in memory until they are written with an append of the log, some hundred at a
 time: that costs no sync of its own. What is not written when a process dies is still in the log,
@@ -31,13 +31,13 @@ from zlib import crc32
 
 from msgspec import structs
 
-from vard_http.mvcc.history import Change, undone
-from vard_http.mvcc.rows import Busy, Fact, Row
-from vard_http.storage import packs
+from vard_http.storage import row_batches
 from vard_http.storage.database import PAGE_SIZE, Database
 from vard_http.storage.errors import StorageFull, damaged
-from vard_http.storage.history import KeptHistory
+from vard_http.storage.key_history import KeptHistory
 from vard_http.storage.worker import Worker
+from vard_http.v3.mvcc.key_history import Change, undone
+from vard_http.v3.mvcc.rows import Busy, Fact, Row
 
 WAITING_ROWS: Final = 512
 WAITING_BYTES: Final = 1 << 20
@@ -104,7 +104,7 @@ class KeptRevisions:
         self._measure()
 
     def _measure(self) -> None:
-        self.size, self._last = packs.measure(self._database)
+        self.size, self._last = row_batches.measure(self._database)
         self._pack: dict[int, Row] = {}
         """The last one that was read for a single row: neighbours are often asked for next."""
 
@@ -143,7 +143,7 @@ class KeptRevisions:
             return row
         self._claim()
         if number not in self._pack:
-            self._pack = {row.number: row for row in packs.read(self._database, number, 1)}
+            self._pack = {row.number: row for row in row_batches.read(self._database, number, 1)}
         return self._pack[number]
 
     def _claim(self) -> None:
@@ -197,8 +197,12 @@ class KeptRevisions:
     def _select(self, first: int, end: int, most: int) -> list[Row]:
         """Those from number `first` to before `end`, out of `most` packs."""
         if most > 1:
-            most = packs.count_within(self._database, first, most, _PAGE_BYTES)
-        return [row for row in packs.read(self._database, first, most) if first <= row.number < end]
+            most = row_batches.count_within(self._database, first, most, _PAGE_BYTES)
+        return [
+            row
+            for row in row_batches.read(self._database, first, most)
+            if first <= row.number < end
+        ]
 
     def _remember(self, kvs: Sequence[tuple[int, bytes]]) -> int:
         """Keep values by their numbers, which are not among the young ones; returns their bytes."""
@@ -232,10 +236,10 @@ class KeptRevisions:
         return found
 
     def cut(self, number: int) -> None:
-        if rows := packs.read(self._database, number, 1):
+        if rows := row_batches.read(self._database, number, 1):
             with self._database.transaction() as connection:
                 connection.execute("DELETE FROM change WHERE number >= ?", (number,))
-                packs.insert(connection, [row for row in rows if row.number < number])
+                row_batches.insert(connection, [row for row in rows if row.number < number])
             self._measure()
 
     def clear(self) -> None:
@@ -297,7 +301,7 @@ class KeptRevisions:
         self._deleting = {}
         few = len(self._rows) <= SLICE_ROWS and self._waiting_bytes <= SLICE_BYTES
         self._slice = list(self._rows.values() if few else self._next_slice())
-        packs.insert(connection, self._slice)
+        row_batches.insert(connection, self._slice)
         self._history.write(connection)
         if len(self._slice) < len(self._rows):
             return
@@ -320,7 +324,7 @@ class KeptRevisions:
         size, deadline = 0, monotonic() + DELETING_SECONDS
         for number, later in islice(self._dropped.items(), SLICE_ROWS):
             if number not in left:
-                opened.append(rows := packs.read(self._database, number, 1))
+                opened.append(rows := row_batches.read(self._database, number, 1))
                 connection.execute("DELETE FROM change WHERE number = ?", (rows[-1].number,))
                 left.update({row.number: row for row in rows})
             old = left.pop(number)
@@ -330,7 +334,9 @@ class KeptRevisions:
             size += len(old.kv)
             if size >= DELETING_BYTES or monotonic() >= deadline:
                 break
-        packs.insert(connection, *([row for row in rows if row.number in left] for rows in opened))
+        row_batches.insert(
+            connection, *([row for row in rows if row.number in left] for rows in opened)
+        )
         self._database.count(len(opened) * PAGE_SIZE)
         return changes
 

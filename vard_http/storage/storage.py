@@ -8,16 +8,16 @@ from pathlib import Path
 from queue import Empty, SimpleQueue
 from time import perf_counter
 
-from vard_http.mvcc.rows import Rows
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 from vard_http.storage.database import Database
 from vard_http.storage.durable import Durable, Identity, read_hard_state
 from vard_http.storage.errors import StorageError, damaged
-from vard_http.storage.history import KeptHistory
+from vard_http.storage.key_history import KeptHistory
 from vard_http.storage.log import LogTable
 from vard_http.storage.revisions import KeptRevisions
 from vard_http.storage.snapshots import Snapshot, Snapshots
 from vard_http.storage.worker import Worker
+from vard_http.v3.mvcc.rows import Rows
 
 CACHE_BYTES = 32 << 20
 """Of values of the v3 API."""

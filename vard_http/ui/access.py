@@ -8,10 +8,10 @@ from typing import Final
 
 import msgspec
 
-from vard_http.api import Service
-from vard_http.api.request import CONTENT_JSON, Answer, Request, message
-from vard_http.auth import GUEST, Role, allows
-from vard_http.store import StoreError, errors
+from vard_http.v2.api.request import CONTENT_JSON, Answer, Request, message
+from vard_http.v2.api.service import Service
+from vard_http.v2.store import StoreError, errors
+from vard_http.v2.store.auth_store import GUEST, Role, allows
 
 _ROOT: Final = b"/1"
 

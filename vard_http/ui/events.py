@@ -9,11 +9,11 @@ from typing import Final
 
 import msgspec
 
-from vard_http.api import Service
-from vard_http.api.request import Answer, Request, message
-from vard_http.api.urls import Form, uint64
-from vard_http.store import Event, Store
+from vard_http.net.urls import Form, uint64
 from vard_http.ui.access import View, fresh, inner, key_of, view_of
+from vard_http.v2.api.request import Answer, Request, message
+from vard_http.v2.api.service import Service
+from vard_http.v2.store import Event, Store
 
 WAIT_SECONDS: Final = 20.0
 GATHER_SECONDS: Final = 0.05

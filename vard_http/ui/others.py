@@ -16,17 +16,17 @@ from typing import Final
 import msgspec
 
 from vard_http import __version__
-from vard_http.api import Service
-from vard_http.api.request import Answer, Request, message
-from vard_http.api.routes import find_endpoint
 from vard_http.client import AsyncClient, ClientError, Response
 from vard_http.config.identity import format_id
-from vard_http.node import REQUEST_SECONDS
-from vard_http.observe.poll import CLUSTER_ID, Observer, Questions
-from vard_http.observe.rules import document, judge
+from vard_http.health.poll import CLUSTER_ID, Observer, Questions
+from vard_http.health.rules import document, judge
+from vard_http.httpapi.routes import find_endpoint
+from vard_http.net.tls import Security
 from vard_http.raft import NOBODY
+from vard_http.replica import REQUEST_SECONDS
 from vard_http.ui.access import fresh
-from vard_http.wire.tls import Security
+from vard_http.v2.api.request import Answer, Request, message
+from vard_http.v2.api.service import Service
 
 PATIENCE_SECONDS: Final = 2.0
 FRESH_SECONDS: Final = 0.9

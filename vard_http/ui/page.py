@@ -8,20 +8,28 @@ from typing import Final
 import msgspec
 import structlog
 
-from vard_http.api import Service
-from vard_http.api.authorization import require_administrator
-from vard_http.api.history import history
-from vard_http.api.keys import PREFIX as KEYS
-from vard_http.api.members import PREFIX as MEMBERS
-from vard_http.api.request import TOO_LARGE, Answer, Handler, Headers, Request, message, not_found
-from vard_http.api.routes import find_endpoint
 from vard_http.config.identity import format_id
+from vard_http.httpapi.key_history import history
+from vard_http.httpapi.routes import find_endpoint
+from vard_http.net.tls import Security
 from vard_http.ui.access import account, fresh
 from vard_http.ui.events import events
 from vard_http.ui.others import Others, SampledFigures
 from vard_http.ui.tree import search, tree
 from vard_http.ui.trust import GUARD_HEADER, Trust
-from vard_http.wire.tls import Security
+from vard_http.v2.api.admin_access import require_administrator
+from vard_http.v2.api.keys import PREFIX as KEYS
+from vard_http.v2.api.members import PREFIX as MEMBERS
+from vard_http.v2.api.request import (
+    TOO_LARGE,
+    Answer,
+    Handler,
+    Headers,
+    Request,
+    message,
+    not_found,
+)
+from vard_http.v2.api.service import Service
 
 _TYPES: Final = {
     ".html": b"text/html; charset=utf-8",

@@ -7,12 +7,12 @@ from typing import Final
 
 import msgspec
 
-from vard_http.api import Service
-from vard_http.api.request import Answer, Request, message
-from vard_http.api.urls import Form
-from vard_http.store import Directory, Node, StoreError, errors, json_string
-from vard_http.store.event import render_expiry
+from vard_http.net.urls import Form
 from vard_http.ui.access import View, fresh, inner, key_of, view_of
+from vard_http.v2.api.request import Answer, Request, message
+from vard_http.v2.api.service import Service
+from vard_http.v2.store import Directory, Node, StoreError, errors, json_string
+from vard_http.v2.store.event import render_expiry
 
 SHOWN_BYTES: Final = 160
 """Of a value in a list; the whole value is in /ui/v2/keys."""

@@ -8,10 +8,10 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
-from vard_http.api.request import Headers
-from vard_http.api.urls import without_port
 from vard_http.config.urls import is_ip
-from vard_http.machine import Member
+from vard_http.net.urls import without_port
+from vard_http.statemachine import Member
+from vard_http.v2.api.request import Headers
 
 GUARD_HEADER: Final = b"x-vard-ui"
 """No form can send it, and no script of another origin without our leave."""

@@ -9,7 +9,7 @@ from typing import Final, cast
 
 import msgspec
 
-from vard_http.machine.clients import MAX_VALUE, Operation, Output, Refusal
+from vard_http.statemachine.vard_sessions import MAX_VALUE, Operation, Output, Refusal
 
 MAX_FRAME: Final = MAX_VALUE
 """Bytes of a client's frame; vard passes a request on in one datagram, which holds no more."""

@@ -5,10 +5,10 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from vard_http.auth import GUEST, Accounts, allows
-from vard_http.machine.clients import ClientRequest
-from vard_http.node import NotLeader, ReplicaError, ServerReplica
 from vard_http.raft import NOBODY
+from vard_http.replica import NotLeader, ReplicaError, ServerReplica
+from vard_http.statemachine.vard_sessions import ClientRequest
+from vard_http.v2.store.auth_store import GUEST, Accounts, allows
 from vard_http.vard.codec import Request, error, not_leader, response
 
 Reply = Callable[[bytes | None], None]

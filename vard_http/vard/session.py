@@ -7,10 +7,10 @@ from typing import Final, cast
 
 import structlog
 
-from vard_http.node import ServerReplica
+from vard_http.net import Crowd
+from vard_http.replica import ServerReplica
 from vard_http.vard.codec import MAX_FRAME, FrameError, parse_client, parse_request, take_frame
 from vard_http.vard.requests import Requests
-from vard_http.wire import Crowd
 
 log = structlog.get_logger("vard")
 

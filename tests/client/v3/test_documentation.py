@@ -14,8 +14,8 @@ from typing import cast
 import pytest
 
 from tests.harness.cluster import Cluster, running_cluster
-from tests.harness.patience import with_load
 from tests.harness.processes import Kind, Server, etcd_release
+from tests.harness.timeouts import with_load
 from vard_http.client.v3 import Client
 
 PAGE = (Path(__file__).parents[3] / "docs" / "client-v3.md").read_text()

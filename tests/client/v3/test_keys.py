@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.harness.patience import PATIENCE
 from tests.harness.processes import Server
+from tests.harness.timeouts import PATIENCE
 from vard_http.client.v3 import Client, Conflict, KeyValue
 
 

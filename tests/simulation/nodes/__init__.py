@@ -1,4 +1,4 @@
-"""Deterministic simulation of whole nodes: vard_http/node with its store, in virtual time.
+"""Deterministic simulation of whole nodes: vard_http/replica with its store, in virtual time.
 
 `loop` is an event loop without sockets whose time the scheduler keeps, `disk` and `storage` keep
 what is durable, `wire` stands for the transport, `host` is one member's machine and the process on

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from tests.simulation.promises import require
-from vard_http.machine.clients import Output
+from vard_http.statemachine.vard_sessions import Output
 from vard_http.vard.codec import Request, error, not_leader, response
 
 if TYPE_CHECKING:

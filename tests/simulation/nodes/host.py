@@ -15,21 +15,21 @@ from tests.simulation.promises import require
 from tests.simulation.schedule import bits
 from tests.simulation.words import of_write
 from tests.unit.storage.in_memory import MemoryDatabase
-from vard_http.mvcc.part import V3
-from vard_http.node import ServerReplica
-from vard_http.node.settings import ReplicaSettings
-from vard_http.node.start import bootstrap_entries, resume
+from vard_http.net.memory import Memory
+from vard_http.peer import HandshakeRefused
+from vard_http.peer.outbound import GONE
 from vard_http.raft import AnyMessage, Configuration, Entry, HardState
+from vard_http.replica import ServerReplica
+from vard_http.replica.settings import ReplicaSettings
+from vard_http.replica.start import bootstrap_entries, resume
 from vard_http.storage import Identity, StorageFailed
 from vard_http.storage.revisions import KeptRevisions
 from vard_http.storage.worker import Worker
-from vard_http.transport import HandshakeRefused
-from vard_http.transport.outbound import GONE
-from vard_http.v3.lessor import Lessor, Question
-from vard_http.v3.member import MemberHost
-from vard_http.v3.relay import Relay
+from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.services.lease_forwarding import Relay
+from vard_http.v3.services.lessor import Lessor, Question
+from vard_http.v3.services.member import MemberHost
 from vard_http.vard.requests import Requests
-from vard_http.wire.memory import Memory
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World

@@ -48,7 +48,7 @@ class Owner(Protocol):
 
 
 class VirtualLoop(asyncio.AbstractEventLoop):
-    """What asyncio and a node need of a loop; also the node's clock (vard_http.node.Clock).
+    """What asyncio and a node need of a loop; also the node's clock (vard_http.replica.Clock).
 
     `busy_until` is when the callback that runs will have come to its end: later ones wait for it.
     Once it is `dead`, nothing runs any more.

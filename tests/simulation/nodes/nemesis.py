@@ -9,7 +9,7 @@ from tests.simulation.network import Conditions
 from tests.simulation.nodes.host import CRASH_POINTS, Host
 from tests.simulation.nodes.loop import SECOND
 from tests.simulation.promises import require
-from vard_http.node import MembershipError
+from vard_http.replica import MembershipError
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World

@@ -7,23 +7,23 @@ from collections.abc import Hashable, Sequence
 import msgspec
 
 from tests.simulation.promises import require
-from tests.unit.mvcc.outcomes import finished
-from tests.unit.mvcc.rows import MemoryRows
-from vard_http.etcdpb.messages import (
+from tests.unit.v3.mvcc.outcomes import finished
+from tests.unit.v3.mvcc.rows import MemoryRows
+from vard_http.raft import Entry
+from vard_http.statemachine import ServerMachine, replay
+from vard_http.v2.store import Event, digest_in_slices
+from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.commands import Outcome
+from vard_http.v3.mvcc.errors import StatusError
+from vard_http.v3.mvcc.events import encode_event
+from vard_http.v3.pb.messages import (
     PutResponse,
     RangeRequest,
     ResponseHeader,
     ResponseOp,
     TxnResponse,
 )
-from vard_http.etcdpb.protobuf import Message, encode
-from vard_http.machine import ServerMachine, replay
-from vard_http.mvcc.commands import Outcome
-from vard_http.mvcc.errors import StatusError
-from vard_http.mvcc.events import encode_event
-from vard_http.mvcc.part import V3
-from vard_http.raft import Entry
-from vard_http.store import Event, digest_in_slices
+from vard_http.v3.pb.protobuf import Message, encode
 
 USER_KEYS = b"/1/"
 EXPIRE = "expire"

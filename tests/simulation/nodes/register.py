@@ -6,7 +6,7 @@ from typing import Literal
 
 import msgspec
 
-from vard_http.store import (
+from vard_http.v2.store import (
     Command,
     CompareAndDelete,
     CompareAndSwap,

@@ -14,12 +14,12 @@ from typing import Protocol
 
 from tests.simulation.nodes.disk import Change, Disk, Image
 from tests.unit.storage.in_memory import MemoryDatabase
-from vard_http.mvcc.history import Span
 from vard_http.raft import Entry, HardState, SnapshotMeta
 from vard_http.storage import Durable, Identity, SnapshotWriter, Space, Storage, StorageFailed
-from vard_http.storage.history import KeptHistory
+from vard_http.storage.key_history import KeptHistory
 from vard_http.storage.revisions import KeptRevisions
 from vard_http.storage.worker import Ended, Job, Worker
+from vard_http.v3.mvcc.key_history import Span
 
 CHECKPOINT_WRITES = 40
 CACHE_BYTES = 2000

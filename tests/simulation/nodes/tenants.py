@@ -11,7 +11,8 @@ from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.loop import SECOND
 from tests.simulation.nodes.v3 import Heard, V3Clients
 from tests.simulation.promises import require
-from vard_http.etcdpb.messages import (
+from vard_http.v3.mvcc.errors import StatusError
+from vard_http.v3.pb.messages import (
     Compare,
     CompareTarget,
     LeaseGrantRequest,
@@ -20,9 +21,8 @@ from vard_http.etcdpb.messages import (
     RequestOp,
     TxnRequest,
 )
-from vard_http.etcdpb.protobuf import Message
-from vard_http.mvcc.errors import StatusError
-from vard_http.v3.lessor import Question
+from vard_http.v3.pb.protobuf import Message
+from vard_http.v3.services.lessor import Question
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World

@@ -10,18 +10,18 @@ import pytest
 
 from tests.simulation.run import SimulationFailed, play
 from tests.unit.storage.in_memory import discard_unwritten_rows_at_once
-from vard_http.machine.clients import ClientCache
-from vard_http.mvcc.watches import Hub
-from vard_http.node import ServerReplica
-from vard_http.node.loop import TurnLoop
-from vard_http.node.proposing import Pending, Proposals
-from vard_http.node.reads import ReadDone
-from vard_http.node.snapshotting import Snapshotting
-from vard_http.node.turn import Execution, Writer, Written
 from vard_http.raft import Entry, Ready
-from vard_http.store import Store
-from vard_http.store.ttl import TTLIndex
-from vard_http.store.watch import WatcherHub
+from vard_http.replica import ServerReplica
+from vard_http.replica.loop import TurnLoop
+from vard_http.replica.proposals import Pending, Proposals
+from vard_http.replica.reads import ReadDone
+from vard_http.replica.ready import Execution, Writer, Written
+from vard_http.replica.snapshotting import Snapshotting
+from vard_http.statemachine.vard_sessions import ClientCache
+from vard_http.v2.store import Store
+from vard_http.v2.store.ttl import TTLIndex
+from vard_http.v2.store.watch import WatcherHub
+from vard_http.v3.mvcc.watches import Hub
 from vard_http.vard.codec import not_leader, response
 from vard_http.vard.requests import Asked, Requests
 

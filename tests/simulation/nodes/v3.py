@@ -13,8 +13,12 @@ from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.oracle import outcome
 from tests.simulation.nodes.watchers import ROUND_TRIP, WatchingClient
 from tests.simulation.promises import require
-from tests.unit.mvcc.outcomes import finished
-from vard_http.etcdpb.messages import (
+from tests.unit.v3.mvcc.outcomes import finished
+from vard_http.replica import ServerReplica
+from vard_http.v3.mvcc.errors import UNAVAILABLE, UNKNOWN, StatusError
+from vard_http.v3.mvcc.pending import PendingResponse
+from vard_http.v3.mvcc.watches import WatchStream
+from vard_http.v3.pb.messages import (
     CompactionRequest,
     Compare,
     CompareTarget,
@@ -27,11 +31,7 @@ from vard_http.etcdpb.messages import (
     WatchRequest,
     WatchResponse,
 )
-from vard_http.etcdpb.protobuf import Message
-from vard_http.mvcc.errors import UNAVAILABLE, UNKNOWN, StatusError
-from vard_http.mvcc.pending import PendingResponse
-from vard_http.mvcc.watches import WatchStream
-from vard_http.node import ServerReplica
+from vard_http.v3.pb.protobuf import Message
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World

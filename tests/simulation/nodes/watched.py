@@ -15,9 +15,9 @@ from tests.verification import production
 from tests.verification.theorems.incremental import Checker
 from tests.verification.theorems.view import Configuration, Packet
 from tests.verification.watched import Watched, stored_index
-from vard_http.node import ServerReplica, start
-from vard_http.node.start import bootstrap_entries
 from vard_http.raft import AnyMessage, HardState, Recovered
+from vard_http.replica import ServerReplica, start
+from vard_http.replica.start import bootstrap_entries
 
 
 class WatchedWorld(World):

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 from tests.simulation.nodes.host import Process
 from tests.simulation.nodes.oracle import told
 from tests.simulation.promises import require
-from vard_http.node import ServerReplica
-from vard_http.store import Event, Watcher
+from vard_http.replica import ServerReplica
+from vard_http.v2.store import Event, Watcher
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any, cast
 import msgspec
 
 from tests.simulation.promises import require
+from vard_http.peer import Handshake, Transport
+from vard_http.peer.codec import FrameDecoder, encode_frame
+from vard_http.peer.outbound import BUFFER_BYTES, Peer
 from vard_http.raft import AnyMessage, Propose
-from vard_http.transport import Handshake, Transport
-from vard_http.transport.codec import FrameDecoder, encode_frame
-from vard_http.transport.outbound import BUFFER_BYTES, Peer
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.host import Process

@@ -27,10 +27,10 @@ from tests.simulation.promises import Stored, require
 from tests.simulation.schedule import Schedule, bits
 from tests.simulation.scheduler import Scheduler
 from tests.simulation.words import WHY, of_messages
-from vard_http.mvcc.part import V3
-from vard_http.node import ServerReplica
 from vard_http.raft import AnyMessage, HardState, Settings
 from vard_http.raft.messages import RequestVoteReply
+from vard_http.replica import ServerReplica
+from vard_http.v3.mvcc.apply import V3
 
 EPOCH: Final = 1_750_000_000 * 10**9
 MAX_DOWN: Final = 1_200 * MILLISECOND

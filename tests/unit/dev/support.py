@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from vard_http.dev.view import ClusterView, NodeView, Process
-from vard_http.observe.figures import RaftStatus
+from vard_http.health.metrics import RaftStatus
 
 IDS = ("a1", "b2", "c3")
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.patience import PATIENCE
+from tests.harness.timeouts import PATIENCE
 from vard_http.dev.links import Links
 from vard_http.dev.plan import Plan, reserve
 from vard_http.dev.view import LinkMatrix
-from vard_http.transport.handshake import Handshake, request
+from vard_http.peer.handshake import Handshake, request
 
 
 class Wire:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.patience import PATIENCE
+from tests.harness.timeouts import PATIENCE
 from vard_http.server.process import keep_watchdog, notify, watchdog_seconds
 
 

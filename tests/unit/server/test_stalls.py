@@ -6,7 +6,7 @@ import asyncio
 import time
 from types import FunctionType
 
-from tests.unit.node.support import until
+from tests.unit.replica.support import until
 from vard_http.server.stalls import BEAT_SECONDS, NO_CODE, Stalls
 
 HOUR = 3600

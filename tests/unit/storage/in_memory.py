@@ -6,8 +6,8 @@ import sqlite3
 from contextlib import contextmanager
 from pathlib import Path
 
-from vard_http.mvcc import part, store, watches
 from vard_http.storage import revisions, schema
+from vard_http.v3.mvcc import apply, store, watches
 
 
 @functools.cache
@@ -56,7 +56,7 @@ def use_tiny_slices(monkeypatch, chance):
     monkeypatch.setattr(revisions, "SLICE_BYTES", chance.choice((60, 1000)))
     monkeypatch.setattr(revisions, "DELETING_BYTES", chance.choice((60, 1000)))
     monkeypatch.setattr(revisions, "DELETING_SECONDS", math.inf)  # a seed must repeat exactly
-    monkeypatch.setattr(part, "SWEPT_ROWS", chance.choice((1, 3, 50)))
+    monkeypatch.setattr(apply, "SWEPT_ROWS", chance.choice((1, 3, 50)))
     monkeypatch.setattr(watches, "MAX_ROWS", chance.choice((1, 3, 1000)))
     monkeypatch.setattr(store, "DELETED_AT_ONCE", chance.choice((1, 2, 50)))
 

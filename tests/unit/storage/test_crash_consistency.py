@@ -15,12 +15,12 @@ from tests.unit.storage.in_memory import (
     discard_unwritten_rows_at_once,
     use_tiny_slices,
 )
-from vard_http.etcdpb import messages as pb
-from vard_http.mvcc.commands import KIND, encode_command
-from vard_http.mvcc.keyvalue import fields_of, key_of
-from vard_http.mvcc.part import V3
 from vard_http.storage.revisions import KeptRevisions
 from vard_http.storage.worker import Worker
+from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.commands import KIND, encode_command
+from vard_http.v3.mvcc.keyvalue import fields_of, key_of
+from vard_http.v3.pb import messages as pb
 
 KEYS = [b"a", b"b", b"c", b"d", b"e"]
 SEEDS = 40

@@ -9,18 +9,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.mvcc.rows import MemoryRows
-from vard_http.etcdpb.messages import DeleteRangeRequest, PutRequest
-from vard_http.mvcc.commands import KIND, encode_command
-from vard_http.mvcc.keyvalue import encode_end, encode_kv
-from vard_http.mvcc.part import V3
-from vard_http.mvcc.revisions import Revisions
-from vard_http.mvcc.rows import Busy, Row
+from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.storage import StorageError, database
 from vard_http.storage.database import Database
 from vard_http.storage.revisions import SLICE_ROWS, WAITING_ROWS, KeptRevisions
 from vard_http.storage.schema import MIGRATIONS
 from vard_http.storage.worker import Worker
+from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.commands import KIND, encode_command
+from vard_http.v3.mvcc.keyvalue import encode_end, encode_kv
+from vard_http.v3.mvcc.revisions import Revisions
+from vard_http.v3.mvcc.rows import Busy, Row
+from vard_http.v3.pb.messages import DeleteRangeRequest, PutRequest
 
 CACHE = 10_000
 

@@ -6,15 +6,15 @@ import random
 import time
 from typing import Any
 
-from tests.unit.node.support import CALM, Network, Settled, Wire
-from vard_http.etcdpb.messages import PutRequest
-from vard_http.etcdpb.protobuf import Message
-from vard_http.machine import PartCommand
-from vard_http.mvcc.commands import ABOUT_USERS, ACCESS, KIND, encode_command, encode_for
-from vard_http.node import ServerReplica, outcome_of
-from vard_http.node.settings import Clock
-from vard_http.node.start import resume
+from tests.unit.replica.support import CALM, Network, Settled, Wire
+from vard_http.replica import ServerReplica, outcome_of
+from vard_http.replica.settings import Clock
+from vard_http.replica.start import resume
+from vard_http.statemachine import PartCommand
 from vard_http.storage import Storage
+from vard_http.v3.mvcc.commands import ABOUT_USERS, ACCESS, KIND, encode_command, encode_for
+from vard_http.v3.pb.messages import PutRequest
+from vard_http.v3.pb.protobuf import Message
 
 
 def stored_node(

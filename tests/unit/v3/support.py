@@ -8,31 +8,31 @@ import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 
-from tests.unit.mvcc.rows import MemoryRows
-from vard_http.etcdpb import messages
-from vard_http.etcdpb.messages import ResponseHeader, StatusResponse
-from vard_http.etcdpb.protobuf import Message, encode
-from vard_http.mvcc.commands import KIND, encode_command
-from vard_http.mvcc.errors import StatusError
-from vard_http.mvcc.leases import Lease
-from vard_http.mvcc.part import V3
-from vard_http.mvcc.rows import Busy
-from vard_http.node import ServerReplica
-from vard_http.v3.calls import Methods
-from vard_http.v3.door import Door
-from vard_http.v3.grpc import GrpcLimits, Server
-from vard_http.v3.grpc_connection import Grpc
-from vard_http.v3.lease_service import LeaseService
-from vard_http.v3.lessor import Lessor, Question
-from vard_http.v3.member import MemberHost
-from vard_http.v3.relay import PeerClient, Relay
-from vard_http.v3.services import ServiceLimits, Services
-from vard_http.v3.slices import SliceScheduler
-from vard_http.wire.crowd import Crowd
-from vard_http.wire.frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
-from vard_http.wire.hpack import Encoder, Field
-from vard_http.wire.http2 import PREFACE
-from vard_http.wire.memory import Memory
+from tests.unit.v3.mvcc.rows import MemoryRows
+from vard_http.net.hpack import Encoder, Field
+from vard_http.net.http2 import PREFACE
+from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
+from vard_http.net.limits import Crowd
+from vard_http.net.memory import Memory
+from vard_http.replica import ServerReplica
+from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.commands import KIND, encode_command
+from vard_http.v3.mvcc.errors import StatusError
+from vard_http.v3.mvcc.leases import Lease
+from vard_http.v3.mvcc.rows import Busy
+from vard_http.v3.pb import messages
+from vard_http.v3.pb.messages import ResponseHeader, StatusResponse
+from vard_http.v3.pb.protobuf import Message, encode
+from vard_http.v3.rpc.calls import Methods
+from vard_http.v3.rpc.grpc import GrpcLimits, Server
+from vard_http.v3.rpc.grpc_connection import Grpc
+from vard_http.v3.rpc.slices import SliceScheduler
+from vard_http.v3.services.authorizer import Door
+from vard_http.v3.services.kv import ServiceLimits, Services
+from vard_http.v3.services.lease import LeaseService
+from vard_http.v3.services.lease_forwarding import PeerClient, Relay
+from vard_http.v3.services.lessor import Lessor, Question
+from vard_http.v3.services.member import MemberHost
 
 
 class LocalMember(MemberHost):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.unit.api.support import Line
+from tests.unit.httpapi.support import Line
 from vard_http.vard.codec import take_frame
 from vard_http.vard.session import Session, VardClients
 

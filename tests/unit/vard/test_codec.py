@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from vard_http.machine.clients import Output, Refusal
+from vard_http.statemachine.vard_sessions import Output, Refusal
 from vard_http.vard.codec import (
     MAX_FRAME,
     MAX_NUMBER,

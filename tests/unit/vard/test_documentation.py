@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.store.support import NOW
-from vard_http.machine import ServerMachine
-from vard_http.machine.clients import ClientRequest, Operation
+from tests.unit.v2.store.support import NOW
+from vard_http.statemachine import ServerMachine
+from vard_http.statemachine.vard_sessions import ClientRequest, Operation
 from vard_http.vard.codec import parse_client, parse_request, response
 
 PAGE = (Path(__file__).parents[3] / "docs/vard-protocol.md").read_text()

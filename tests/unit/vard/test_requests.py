@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from tests.harness.patience import PATIENCE
-from tests.unit.api.support import running_node
-from tests.unit.node.support import Network, make_node, new_storage, propose, put, settled, until
-from vard_http.node import ServerReplica
+from tests.harness.timeouts import PATIENCE
+from tests.unit.httpapi.support import running_node
+from tests.unit.replica.support import Network, make_node, new_storage, propose, put, settled, until
 from vard_http.raft import InstallSnapshot, Settings
+from vard_http.replica import ServerReplica
 from vard_http.storage import open_storage
-from vard_http.store import Set
+from vard_http.v2.store import Set
 from vard_http.vard.codec import Request
 from vard_http.vard.requests import Requests
 

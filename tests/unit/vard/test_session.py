@@ -9,14 +9,14 @@ import pytest
 import pytest_asyncio
 from structlog.testing import capture_logs
 
-from tests.unit.api.support import running_node
-from tests.unit.node.support import until
+from tests.unit.httpapi.support import running_node
+from tests.unit.replica.support import until
 from tests.unit.vard.support import ALICE, BOB, Caller, framed
-from vard_http.node import ServerReplica
+from vard_http.net import Crowd
+from vard_http.replica import ServerReplica
 from vard_http.vard import VardClients
 from vard_http.vard.codec import MAX_FRAME
 from vard_http.vard.session import BURST, MAX_WAITING
-from vard_http.wire import Crowd
 
 
 @pytest_asyncio.fixture
@@ -29,7 +29,7 @@ async def node() -> AsyncIterator[ServerReplica]:
 async def clients(
     node: ServerReplica, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[VardClients]:
-    monkeypatch.setattr("vard_http.wire.memory.LOOK_SECONDS", 0.02)
+    monkeypatch.setattr("vard_http.net.memory.LOOK_SECONDS", 0.02)
     clients = VardClients(node, Crowd(10), patience=0.2)
     yield clients
     clients.crowd.close()

@@ -23,7 +23,6 @@ from tests.verification.model.properties import (
     check_durable,
     check_said,
 )
-from vard_http.node.turn import carry_out
 from vard_http.raft import (
     NOBODY,
     AnyMessage,
@@ -42,6 +41,7 @@ from vard_http.raft import (
     SnapshotMeta,
 )
 from vard_http.raft.messages import NORMAL, RequestVote, RequestVoteReply
+from vard_http.replica.ready import carry_out
 
 Kind = Literal[
     "deliver",

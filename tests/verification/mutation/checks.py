@@ -12,8 +12,8 @@ from typing import Protocol
 import msgspec
 import pytest
 
-from tests.campaign import campaign
-from tests.campaign.checks import LONG_HOLDS
+from tests.faults import campaign
+from tests.faults.checks import LONG_HOLDS
 from tests.simulation.run import SimulationFailed, play
 from tests.verification.model.scopes import SCOPES
 from tests.verification.model.search import explore

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests.verification.mutation.builders import caught, core, model, unit
 from tests.verification.mutation.faults import (
     durability,
     elections,
@@ -10,7 +11,6 @@ from tests.verification.mutation.faults import (
     replication,
     snapshots,
 )
-from tests.verification.mutation.ways import caught, core, model, unit
 
 MEMBERSHIP = "raft/test_membership.py"
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from tests.verification.mutation.builders import campaign, caught, lease_faults, nodes, unit
 from tests.verification.mutation.faults import leases, node, storage, store
-from tests.verification.mutation.ways import campaign, caught, lease_faults, nodes, unit
 
 LOG = "storage/test_log.py"
 WAITING = "node/test_waiting.py"

@@ -14,8 +14,8 @@ import structlog
 
 from vard_http.config import Config
 from vard_http.files import replacing
-from vard_http.node.joining import RemoteMember
-from vard_http.wire.tls import Security
+from vard_http.net.tls import Security
+from vard_http.replica.join import RemoteMember
 
 log = structlog.get_logger("proxy")
 

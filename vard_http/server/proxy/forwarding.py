@@ -17,22 +17,22 @@ from multidict import CIMultiDict
 from prometheus_client.core import Metric
 from yarl import URL
 
-from vard_http.api.metrics import exposition, family
-from vard_http.api.request import TEXT, Answer, bare, message, method_not_allowed, not_found
-from vard_http.api.routes import BAD_ASTERISK, GENERAL_OPTIONS, redirect
-from vard_http.api.urls import UrlError, clean, escape_non_ascii, escape_path, split_target
 from vard_http.config import Config
-from vard_http.node import Histogram
-from vard_http.node.measures import REQUEST_SECONDS
+from vard_http.httpapi.metrics import exposition, family
+from vard_http.httpapi.routes import BAD_ASTERISK, GENERAL_OPTIONS, redirect
+from vard_http.net import BadRequest, BrokenBody, Cors, Crowd, Head, Http1Connection, Reply, Site
+from vard_http.net.http1 import all_fields
+from vard_http.net.listeners import bind, serve
+from vard_http.net.render import LAST_CHUNK, chunk
+from vard_http.net.responses import PHRASES, header_block, header_pairs
+from vard_http.net.tls import Security, client_settings, peer_settings
+from vard_http.net.urls import UrlError, clean, escape_non_ascii, escape_path, split_target
+from vard_http.replica import Histogram
+from vard_http.replica.metrics import REQUEST_SECONDS
 from vard_http.server.discovery import peer_urls_of
 from vard_http.server.process import keep_watchdog, notify, stop_signal, unless_stopped
 from vard_http.server.proxy.endpoints import Upstreams, read_peer_urls
-from vard_http.wire import BadRequest, BrokenBody, Cors, Crowd, Head, Http1Connection, Reply, Site
-from vard_http.wire.answers import PHRASES, header_block, header_pairs
-from vard_http.wire.http1 import all_fields
-from vard_http.wire.listening import bind, serve
-from vard_http.wire.render import LAST_CHUNK, chunk
-from vard_http.wire.tls import Security, client_settings, peer_settings
+from vard_http.v2.api.request import TEXT, Answer, bare, message, method_not_allowed, not_found
 
 log = structlog.get_logger("proxy")
 

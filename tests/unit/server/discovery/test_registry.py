@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from tests.harness.patience import PATIENCE
+from tests.harness.timeouts import PATIENCE
 from vard_http.server.discovery import ClusterFull, DiscoveryError, Registry
 
 READ = "quorum=false&recursive=false&sorted=false"

@@ -10,8 +10,8 @@ import aiohttp
 import pytest
 
 from vard_http.config import Config
+from vard_http.net.tls import Security, TlsSettings
 from vard_http.server.proxy.endpoints import Upstreams
-from vard_http.wire.tls import Security, TlsSettings
 
 Make = Callable[[int], Upstreams]
 

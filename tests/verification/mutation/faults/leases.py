@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.node.proposing import Proposals
-from vard_http.v3 import lessor
-from vard_http.v3.lessor import Lessor
-from vard_http.v3.unapplied import UnappliedLeaseChanges
+from vard_http.replica.proposals import Proposals
+from vard_http.v3.services import lessor
+from vard_http.v3.services.lessor import Lessor
+from vard_http.v3.services.unapplied import UnappliedLeaseChanges
 
 
 def age_leases_during_a_stall(patch: pytest.MonkeyPatch) -> None:

@@ -7,15 +7,15 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from vard_http.machine import ServerMachine, bookkeeping
-from vard_http.machine.server import Command
-from vard_http.node import turn
-from vard_http.node.loop import TurnLoop
-from vard_http.node.proposing import Pending, Proposals, Waiting
-from vard_http.node.reads import LinearizableReads, WaitingRead
-from vard_http.node.turn import Execution, Writer, Written
 from vard_http.raft import Change, InstallSnapshot, Proposal, Raft, Ready
-from vard_http.store import Store, StoreError, Sync
+from vard_http.replica import ready as turn
+from vard_http.replica.loop import TurnLoop
+from vard_http.replica.proposals import Pending, Proposals, Waiting
+from vard_http.replica.reads import LinearizableReads, WaitingRead
+from vard_http.replica.ready import Execution, Writer, Written
+from vard_http.statemachine import ServerMachine, members
+from vard_http.statemachine.machine import Command
+from vard_http.v2.store import Store, StoreError, Sync
 
 
 def answer_before_the_write(patch: pytest.MonkeyPatch) -> None:
@@ -83,13 +83,13 @@ def apply_a_refused_command_as_nothing(patch: pytest.MonkeyPatch) -> None:
 
 def count_a_change_of_members_twice(patch: pytest.MonkeyPatch) -> None:
     """A change of members is applied twice."""
-    original = bookkeeping.apply_change
+    original = members.apply_change
 
     def apply_change(store: Store, change: Change) -> None:
         original(store, change)
         original(store, change)
 
-    patch.setattr(bookkeeping, "apply_change", apply_change)
+    patch.setattr(members, "apply_change", apply_change)
 
 
 def read_before_it_is_applied(patch: pytest.MonkeyPatch) -> None:

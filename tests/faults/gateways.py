@@ -1,0 +1,176 @@
+"""Clients of v2 and of v3 on the same keys, while gateways and the members behind are killed.
+
+python -m tests.faults.gateways --behind etcd --seconds 60 --seed 1
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import random
+import sys
+import time
+from collections.abc import Sequence
+from typing import Final, get_args
+
+from tests.faults import checks, v3
+from tests.faults.campaign import leaves
+from tests.faults.checks import Verdict
+from tests.faults.history import History
+from tests.faults.http import NotSent, Unanswered, ask, parsed
+from tests.faults.locks import LOCK, LockClient
+from tests.faults.register import Answer, Request
+from tests.faults.watching import Watcher, kept_events
+from tests.faults.workload import Client, PromiseClient, RegisterClient, Site
+from tests.harness.gateway import PREFIX, Behind, v2_on_three
+from tests.harness.processes import Server
+from tests.harness.timeouts import PATIENCE
+
+DIRECTORIES: Final = ("registers", "kept", "queues", "locks")
+TTLS: Final = {"long": 1000, "short": 1}
+"""Seconds, of keys that are written before all faults."""
+
+
+class SameRegisters(v3.Registers):
+    """The registers of v2's clients, by v3."""
+
+    directory = "registers"
+
+    async def attempt(self, key: str, request: Request) -> Answer | None:
+        return await super().attempt(f"{PREFIX[1:]}/{key}", request)
+
+
+def run(behind: Behind, seconds: float, seed: int, pause: float = 0.02) -> list[Verdict]:
+    """What holds after so many seconds of kills; `pause` is that of Site."""
+    with v2_on_three(behind) as (cluster, gateways):
+        return asyncio.run(_battle(cluster.servers, gateways, seconds, seed, pause))
+
+
+async def _battle(
+    members: Sequence[Server],
+    gateways: Sequence[Server],
+    seconds: float,
+    seed: int,
+    pause: float,
+) -> list[Verdict]:
+    started, history, port = time.monotonic(), History(), gateways[0].port
+    of_v2 = Site({str(one.port): one.port for one in gateways}, history, started, pause)
+    of_v3 = Site({str(one.port): one.port for one in members}, history, started, pause)
+    for name, ttl in TTLS.items():
+        await ask(port, "PUT", f"/v2/keys/ttl/{name}", 30, {"value": name, "ttl": ttl})
+    since = await _index(port) + 1
+    watchers = [
+        Watcher(f"w{number}", of_v2, seed, directory, since, streaming=number == 1)
+        for directory in DIRECTORIES
+        for number in (1, 2)
+    ]
+    counts: dict[int, int] = {}
+    clients: list[Client] = [
+        *(RegisterClient(f"two{number}", of_v2, seed, counts) for number in range(3)),
+        *(SameRegisters(f"three{number}", of_v3, seed, counts) for number in range(3)),
+        *(PromiseClient(f"p{number}", of_v2, seed) for number in range(2)),
+        *(LockClient(f"l{number}", of_v2, seed) for number in range(2)),
+    ]
+    no_more_writes, no_more_watches = asyncio.Event(), asyncio.Event()
+    working = [asyncio.ensure_future(client.run(no_more_writes)) for client in clients]
+    watching = [asyncio.ensure_future(watcher.run(no_more_watches)) for watcher in watchers]
+    kills = await _kill((members, gateways), seconds, random.Random(seed))
+    for server in {*members, *gateways}:
+        await _serves(server)
+    no_more_writes.set()
+    await asyncio.gather(*working)
+    index = await _index(port)
+    kept = {name: await kept_events(port, name, index) for name in DIRECTORIES}
+    late = await _arrived(watchers, {name: events[-1].index for name, events in kept.items()})
+    no_more_watches.set()
+    await asyncio.gather(*watching)
+    final = [event for events in kept.values() for event in events]
+    acknowledged = {each.index: each.key for each in history.promises if each.index}
+    acknowledged |= {hold.fence: LOCK for hold in history.holds}
+    for record in history.records:
+        if (answer := record.operation.output) is not None and answer.index:
+            acknowledged[answer.index] = f"/{record.operation.key}"
+    locked = [event for event in final if event.key == LOCK]
+    gaps = [f"{each.watcher}: {each.gaps}" for each in history.watched if each.gaps]
+    return [
+        checks.registers_linearizable(history.records),
+        checks.promises_kept(history.promises, await leaves(port)),
+        checks.watches_complete(history.watched, final, acknowledged),
+        checks.nothing_else("every watcher arrives", late, "none is late"),
+        checks.nothing_else("no event is too old for who waits", gaps, "none"),
+        checks.lock_exclusive(history.holds, locked, clocks_agree=True),
+        checks.nothing_else("TTLs are kept", await _wrong_ttls(gateways, started), "on all"),
+        checks.nothing_else("no odd answers", history.odd_answers, f"in spite of {kills} kills"),
+    ]
+
+
+async def _kill(groups: Sequence[Sequence[Server]], seconds: float, chance: random.Random) -> int:
+    """Kill one process after the other, of each group in turn, and start it again; how many."""
+    until, turn = time.monotonic() + seconds, 0
+    while time.monotonic() < until:
+        await asyncio.sleep(0.5 + chance.random())
+        victim = chance.choice(groups[turn % len(groups)])
+        victim.kill()
+        await asyncio.sleep(chance.random())
+        victim.spawn()
+        await _serves(victim)
+        turn += 1
+    return turn
+
+
+async def _serves(server: Server) -> None:
+    """Wait until a server answers a linearizable read."""
+    async with asyncio.timeout(PATIENCE):
+        while True:
+            try:
+                if (await ask(server.port, "GET", "/health")).status == 200:
+                    return
+            except (NotSent, Unanswered):
+                pass
+            await asyncio.sleep(0.05)
+
+
+async def _arrived(watchers: Sequence[Watcher], last: dict[str, int]) -> list[str]:
+    """Which watchers do not get to the last event of their directory."""
+    deadline = time.monotonic() + PATIENCE
+    while late := [
+        f"{each.seen.watcher} stands at {each.seen.reached}"
+        for each in watchers
+        if each.seen.reached < last[each.seen.watcher.rpartition(" ")[2]]
+    ]:
+        if time.monotonic() > deadline:
+            break
+        await asyncio.sleep(0.1)
+    return late
+
+
+async def _index(port: int) -> int:
+    return int((await ask(port, "GET", "/v2/keys/?quorum=true", 30)).head.get("X-Etcd-Index") or 0)
+
+
+async def _wrong_ttls(gateways: Sequence[Server], started: float) -> list[str]:
+    wrong = []
+    for gateway in gateways:
+        answer = await ask(gateway.port, "GET", "/v2/keys/ttl?quorum=true", 30)
+        left = {node["key"]: node["ttl"] for node in parsed(answer)["node"]["nodes"]}
+        expected = TTLS["long"] - (time.monotonic() - started)
+        if left.keys() != {"/ttl/long"} or abs(left["/ttl/long"] - expected) > 3:
+            wrong.append(f"{left} instead of {expected:.0f} s")
+    return wrong
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.faults.gateways", description=__doc__)
+    parser.formatter_class = argparse.RawDescriptionHelpFormatter
+    parser.add_argument("--behind", default="etcd", choices=get_args(Behind))
+    parser.add_argument("--seconds", type=float, default=60.0, help="of kills")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
+    options = parser.parse_args()
+    print(f"{options.behind}, seed {options.seed}")
+    verdicts = run(options.behind, options.seconds, options.seed)
+    print(*(f"{each.outcome:>8}  {each.name}: {each.detail}" for each in verdicts), sep="\n")
+    return int(any(each.outcome != "holds" for each in verdicts))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

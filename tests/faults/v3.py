@@ -1,0 +1,203 @@
+"""The same clients on the v3 API, by its JSON gateway: registers and promises are written by
+transactions, a lock is held by a lease, and all of it is watched and compacted.
+
+A watcher tells of each revision as one event, whose value has all that the revision changed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from base64 import b64decode
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+from typing import Any, Final
+
+import grpc
+import msgspec
+
+from tests.faults.history import Event, Hold, Promise
+from tests.faults.http import ask, parsed
+from tests.faults.register import Answer, Kind, Request
+from tests.faults.watching import PATIENCE, Watcher
+from tests.faults.workload import Client, RegisterClient, Site
+from tests.harness.http1 import Response
+from tests.harness.v3 import encoded
+from vard_http.v3.pb.administration import HashKVRequest, HashKVResponse
+from vard_http.v3.pb.protobuf import decode, encode
+
+DIRECTORY: Final = "v3"
+LOCK: Final = "/v3/lock"
+TTL: Final = 2
+"""Seconds."""
+
+Json = dict[str, Any]
+
+
+def range_below(directory: str) -> Json:
+    """The keys that begin with `directory`, which ends with a slash."""
+    return {"key": encoded(directory), "range_end": encoded(directory[:-1] + "0")}
+
+
+def _put(key: str, value: str, **more: object) -> Json:
+    return {"request_put": {"key": encoded(key), "value": encoded(value), **more}}
+
+
+class Registers(RegisterClient):
+    """Each request is a transaction that compares, then reads or writes, or else reads."""
+
+    directory = "v3/registers"
+
+    async def attempt(self, key: str, request: Request) -> Answer | None:
+        name = {"key": encoded(f"/{key}")}
+        read = {"request_range": {**name, "serializable": not self.site.quorum_reads}}
+        if request.kind == "read":
+            chosen = read
+        elif request.value:
+            chosen = _put(f"/{key}", request.value, prev_kv=True)
+        else:
+            chosen = {"request_delete_range": {**name, "prev_kv": True}}
+        compare = [{**name, **condition} for condition in _conditions(request)]
+        answer = await self.call("kv/txn", compare=compare, success=[chosen], failure=[read])
+        return None if answer is None else _understand(request.kind, answer)
+
+
+def _conditions(request: Request) -> Iterator[Json]:
+    if request.kind == "create":
+        yield {"target": "CREATE", "create_revision": 0}
+    elif request.kind == "cas_index":
+        yield {"target": "MOD", "mod_revision": request.expected_index}
+    elif request.expected:
+        yield {"target": "VALUE", "value": encoded(request.expected)}
+
+
+def _understand(kind: Kind, answer: Json) -> Answer:
+    """The answer in the words of v2."""
+    ((body,),) = (response.values() for response in answer["responses"])
+    before = None
+    for kv in (*body.get("kvs", ()), *body.get("prev_kvs", ()), body.get("prev_kv")):
+        if kv is not None:
+            before = b64decode(kv["value"]).decode(), int(kv["mod_revision"])
+    if "succeeded" in answer and (before is not None or kind in ("put", "create")):
+        revision = int(answer["header"]["revision"])
+        return Answer(index=0 if kind == "read" else revision, before=before)
+    if before is None:
+        return Answer(100)
+    return Answer(105 if kind == "create" else 101, actual=str(before[kind == "cas_index"]))
+
+
+class Promises(Client):
+    """Writes two keys at once, which nobody writes again."""
+
+    _number = 0
+
+    async def work(self) -> None:
+        self._number += 1
+        keys = [f"/v3/kept/{self.name}/{self._number}{half}" for half in "ab"]
+        invoked, returned, revision = self.site.now(), None, 0
+        answer = await self.call("kv/txn", success=[_put(key, key) for key in keys])
+        if answer is not None:
+            returned, revision = self.site.now(), int(answer["header"]["revision"])
+        self.site.history.promises += [
+            Promise(key, key, invoked, returned, revision) for key in keys
+        ]
+
+
+async def below(port: int, directory: str, number: str) -> dict[str, tuple[str, int]]:
+    """All keys below a directory, with value and the `number` that is asked for."""
+    answer = parsed(await ask(port, "POST", "/v3/kv/range", 30, range_below(directory)))
+    return {
+        b64decode(kv["key"]).decode(): (b64decode(kv["value"]).decode(), int(kv[number]))
+        for kv in answer.get("kvs", ())
+    }
+
+
+async def last_revision(port: int) -> int:
+    """That of the last write."""
+    answer = await ask(port, "POST", "/v3/kv/range", 30, range_below("/v3/"))
+    return int(parsed(answer)["header"]["revision"])
+
+
+async def hash_kv(port: int) -> tuple[int, int]:
+    """Return a member's HashKV and compaction revision; the JSON gateway has no route for it."""
+
+    def call() -> HashKVResponse:
+        with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
+            method = channel.unary_unary("/etcdserverpb.Maintenance/HashKV")
+            return decode(HashKVResponse, method(encode(HashKVRequest()), timeout=60))
+
+    response = await asyncio.to_thread(call)
+    return response.hash, response.compact_revision
+
+
+class Locks(Client):
+    """Takes the lock with a lease, keeps that alive for a while, and revokes it or lets it end."""
+
+    async def work(self) -> None:
+        asked = self.site.now()
+        granted = await self.call("lease/grant", TTL=TTL)
+        if not granted:
+            return
+        lease, holds = granted["ID"], self.site.history.holds
+        free = {"key": encoded(LOCK), "target": "CREATE", "create_revision": 0}
+        taken = await self.call("kv/txn", compare=[free], success=[_put(LOCK, lease, lease=lease)])
+        if taken and "succeeded" in taken:
+            place, fence = len(holds), int(taken["header"]["revision"])
+            holds.append(Hold(lease, fence, self.site.now(), asked + TTL))
+            while self.chance.random() < 0.8:
+                await asyncio.sleep(self.chance.random() * 0.5)
+                asked = self.site.now()
+                kept = await self.call("lease/keepalive", ID=lease)
+                if not kept or "TTL" not in kept["result"]:
+                    break
+                holds[place] = msgspec.structs.replace(holds[place], expires=asked + TTL)
+            if self.chance.random() < 0.3:
+                return
+            holds[place] = msgspec.structs.replace(holds[place], released=self.site.now())
+        await self.call("lease/revoke", ID=lease)
+
+
+class Compactor(Client):
+    """Compacts what the first watcher has seen, so that at least one misses nothing.
+
+    Never at a deletion: watches from there on would miss it, as in etcd before 3.4.34.
+    """
+
+    async def work(self) -> None:
+        await asyncio.sleep(self.chance.random() * 3)
+        seen = reversed(self.site.history.watched[0].events)
+        revision = next((event.index for event in seen if event.action == "set"), 0)
+        await self.call("kv/compaction", revision=revision)
+
+
+class RevisionWatcher(Watcher):
+    """Watches everything, always on a stream."""
+
+    def __init__(self, name: str, site: Site, seed: int) -> None:
+        super().__init__(name, site, seed, DIRECTORY, 2, streaming=True)
+
+    async def listen(self) -> None:
+        wanted = range_below("/v3/") | {"start_revision": self.seen.reached + 1}
+        request = {"create_request": wanted}
+        async for line in self.connection.stream("/v3/watch", PATIENCE, request):
+            if isinstance(line, Response):
+                continue
+            result = json.loads(line).get("result", {})
+            for event in revisions(result.get("events", ())):
+                self.seen.events.append(event)
+                self.seen.reached = event.index
+            if compacted := int(result.get("compact_revision", 0)):
+                self.seen.gaps.append((self.seen.reached, compacted))
+                self.seen.reached = compacted - 1
+            if "header" not in result or "canceled" in result:
+                break
+        self.again()
+
+
+def revisions(events: Sequence[Json]) -> Iterator[Event]:
+    """One event for each revision."""
+    for revision, group in groupby(events, lambda event: int(event["kv"]["mod_revision"])):
+        changes = list(group)
+        action = "delete" if "type" in changes[0] else "set"
+        key = b64decode(changes[0]["kv"]["key"]).decode()
+        yield Event(revision, action, key, json.dumps(changes, sort_keys=True))

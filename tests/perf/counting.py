@@ -1,0 +1,177 @@
+"""Counts what one member does for a fixed script of requests."""
+
+from __future__ import annotations
+
+import json
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from types import FrameType
+from typing import Final, NamedTuple
+from unittest.mock import patch
+
+import hpack
+
+from tests.harness.wire import FORM, request_bytes
+from tests.unit.httpapi.support import Client, make_service, running_node, site_of
+from tests.unit.replica.support import until
+from tests.unit.v3.mvcc.test_swaps import swap
+from tests.unit.v3.support import Client as V3Client
+from tests.unit.v3.support import headers, message, server_of
+from vard_http.net import Site
+from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, WINDOW_UPDATE, frame
+from vard_http.raft import Settings
+from vard_http.replica import ServerReplica
+from vard_http.storage import Storage
+from vard_http.v3.pb.messages import Compare, PutRequest, RangeRequest
+from vard_http.v3.pb.protobuf import Message
+
+BUDGET: Final = Path(__file__).with_name("budget.json")
+REQUESTS: Final = 1280
+RARE_HEARTBEATS: Final = Settings(heartbeat_interval=1000, election_timeout=10_000)
+
+
+class Script(NamedTuple):
+    """`request` is sent on all of so many connections at once, round after round."""
+
+    connections: int
+    request: Callable[[int], bytes]
+
+
+def _put(number: int) -> bytes:
+    body = b"value=%0100d" % number
+    return request_bytes("PUT", f"/v2/keys/k{number}", {"Content-Type": FORM}, body)
+
+
+def _get(number: int) -> bytes:
+    return request_bytes("GET", f"/v2/keys/k{number}")
+
+
+def _quorum_get(number: int) -> bytes:
+    return request_bytes("GET", f"/v2/keys/k{number}?quorum=true")
+
+
+SCRIPTS: Final = {
+    "PUT, 1 connection": Script(1, _put),
+    "PUT, 64 connections": Script(64, _put),
+    "GET, 64 connections": Script(64, _get),
+    "GET quorum=true, 64 connections": Script(64, _quorum_get),
+}
+
+
+V3_SCRIPTS: Final[dict[str, tuple[str, Message]]] = {
+    "gRPC Put, 64 at once": ("Put", PutRequest(key=b"k", value=bytes(100))),
+    "gRPC Range, 64 at once": ("Range", RangeRequest(key=b"k", serializable=True)),
+    "gRPC Txn, 64 at once": ("Txn", swap(b"k", bytes(100), Compare(key=b"none"), reads=True)),
+}
+"""Each call has a deadline of its own."""
+
+
+class Counts(NamedTuple):
+    """Per request: calls of functions in Python and in C, and SQLite's statements."""
+
+    calls: float
+    statements: float
+
+
+async def count_all() -> dict[str, Counts]:
+    """The counts of every script, by its name."""
+    async with running_node(RARE_HEARTBEATS) as node, site_of(make_service(node)) as site:
+        counts = {name: await _count(node, site, script) for name, script in SCRIPTS.items()}
+        for name, script in V3_SCRIPTS.items():
+            async with server_of(node) as server:
+                counts[name] = await _count_v3(V3Client(server=server), *script)
+    return counts
+
+
+async def _count(node: ServerReplica, site: Site, script: Script) -> Counts:
+    clients = [Client(site) for _ in range(script.connections)]
+    # The first round fills the caches, as the first requests of a client do.
+    await _round(clients, script)
+    rounds = []
+    for _ in range(REQUESTS // script.connections):
+        with _counted_statements(node.storage) as sql, _calls() as calls:
+            await _round(clients, script)
+        rounds.append((calls[0] / script.connections, sql[0] / script.connections))
+    # The least: what time makes due in between depends on how busy the machine is.
+    return Counts(*(round(min(each), 3) for each in zip(*rounds, strict=True)))
+
+
+async def _count_v3(client: V3Client, method: str, request: Message) -> Counts:
+    encoder, body = hpack.Encoder(), message(request)
+    calls = []
+    for number in range(REQUESTS + 64):
+        timeout = (b"grpc-timeout", b"%du" % (5_000_000 - number))
+        block = encoder.encode([*headers(f"KV/{method}"), timeout])
+        stream = 2 * number + 1
+        calls.append(frame(HEADERS, END_HEADERS, stream, block))
+        calls.append(frame(DATA, END_STREAM, stream, body))
+    client.send(frame(WINDOW_UPDATE, 0, 0, (1 << 30).to_bytes(4, "big")))
+
+    async def ask(first: int) -> None:
+        client.send(*calls[2 * first : 2 * first + 128])
+        await until(lambda: client.grpc.http2.output.answers == first + 64)
+
+    await ask(0)
+    # On a busy machine the calls of a round would be cut into several turns.
+    with patch("vard_http.v3.rpc.grpc_connection.BURST_SECONDS", 60.0), _calls() as counted:
+        for first in range(64, REQUESTS + 64, 64):
+            await ask(first)
+    client.close()
+    return Counts(round(counted[0] / REQUESTS, 1), 0.0)
+
+
+async def _round(clients: list[Client], script: Script) -> None:
+    for number, client in enumerate(clients):
+        client.send(script.request(number))
+    await until(lambda: all(client.line.written for client in clients))
+    for client in clients:
+        assert client.line.take().startswith(b"HTTP/1.1 20")
+
+
+@contextmanager
+def _calls() -> Iterator[list[int]]:
+    """Count the calls that code of the package makes, callbacks into it included."""
+    counted = [0]
+
+    def note(frame: FrameType, event: str, argument: object) -> None:
+        if event in ("call", "c_call") and frame.f_globals.get("__name__", "").startswith("vard_"):
+            counted[0] += 1
+
+    sys.setprofile(note)
+    try:
+        yield counted
+    finally:
+        sys.setprofile(None)
+
+
+@contextmanager
+def _counted_statements(storage: Storage) -> Iterator[list[int]]:
+    """Only the storage's thread may set a trace: beside a statement, that would wait for ever."""
+    counted, trace = [0], storage._database._connection.set_trace_callback
+
+    def note(statement: str) -> None:
+        counted[0] += 1
+
+    def trace_by(callback: Callable[[str], None] | None) -> None:
+        done = threading.Event()
+        storage.worker.run(lambda: trace(callback), lambda _: done.set())
+        done.wait()
+
+    trace_by(note)
+    try:
+        yield counted
+    finally:
+        trace_by(None)
+
+
+def read_budget() -> dict[str, Counts]:
+    """What was recorded."""
+    return {name: Counts(*counts) for name, counts in json.loads(BUDGET.read_text()).items()}
+
+
+def record(counts: dict[str, Counts]) -> None:
+    """Make `counts` the budget."""
+    BUDGET.write_text(json.dumps(counts, indent=4) + "\n")

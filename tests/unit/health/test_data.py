@@ -1,0 +1,44 @@
+"""What `check` finds about the members' v3 data."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from tests.unit.health.observations import observed
+from tests.unit.health.snapshots import snapshot, told
+from vard_http.health import rules
+from vard_http.health.rules import Finding, Level
+
+
+def findings(**of_leader: Any) -> list[Finding]:
+    return list(
+        rules.data(replace(observed(), after=snapshot(told(1, **of_leader), told(2), told(3))))
+    )
+
+
+def test_nothing_is_said_before_a_comparison() -> None:
+    assert findings() == []
+
+
+def test_equal_members_are_counted() -> None:
+    (finding,) = findings(equal_members=2, compared_revision=77)
+    assert finding.level == Level.OK
+    assert "2 of 3 members equal at revision 77" in finding.text
+
+
+@pytest.mark.parametrize(
+    ("figures", "member", "advice"),
+    [
+        ({"corrupt": ("3a",)}, "n3", "`vardctl member add n3 http://n3:2380`"),
+        ({"corrupt": ("0",)}, "", "Choose the member to keep"),
+        ({"corrupt": ("9a",)}, "", "alarm disarm"),
+        ({"different_members": 2}, "", "Start or upgrade"),
+    ],
+)
+def test_a_difference_fails_with_advice(figures: dict[str, Any], member: str, advice: str) -> None:
+    (finding,) = findings(**figures)
+    assert (finding.level, finding.member) == (Level.FAIL, member)
+    assert advice in finding.advice

@@ -1,0 +1,81 @@
+"""What `check` finds about clocks, disks, room and open files."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.unit.health.observations import observed
+from tests.unit.health.snapshots import told
+from vard_http.health import rules
+from vard_http.health.rules import Level, worst
+from vard_http.health.snapshot import Offset
+
+OK, WARN, FAIL = Level.OK, Level.WARN, Level.FAIL
+GIB = 1 << 30
+
+
+def test_all_is_well() -> None:
+    chosen = (rules.clocks, rules.disk, rules.room, rules.files)
+    findings = [finding for rule in chosen for finding in rule(observed())]
+    assert [(one.level, one.check, one.text) for one in findings] == [
+        (OK, "clock", "n1 and n2 are 0ms apart, give or take 10ms"),
+        (OK, "disk", "99 % of fsyncs take 1ms on the slowest member, n3"),
+        (OK, "space", "no alarm; 1K stored, with room for more"),
+        (OK, "files", "at most 1% of the files allowed are open"),
+    ]
+    assert worst(findings) == OK
+
+
+@pytest.mark.parametrize(
+    ("ahead", "level"), [(0.4, OK), (0.505, OK), (0.52, WARN), (4.9, WARN), (5.1, FAIL), (-6, FAIL)]
+)
+def test_a_skew_counts_as_far_as_it_is_certain(ahead: float, level: Level) -> None:
+    offsets = {"1a": Offset(-0.005, 0.005), "2a": Offset(ahead - 0.005, ahead + 0.005)}
+    (finding,) = rules.clocks(observed(offsets=offsets))
+    assert finding.level == level
+    assert bool(finding.advice) == bool(level)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "level"), [(0.009, OK), (0.011, WARN), (0.11, FAIL), (None, OK)]
+)
+def test_slow_fsyncs_are_told(seconds: float | None, level: Level) -> None:
+    findings = list(rules.disk(observed(told(1, fsync_seconds=seconds))))
+    assert worst(findings) == level
+
+
+@pytest.mark.parametrize(
+    ("changes", "level"),
+    [
+        ({"quota": 0, "quota_used": GIB}, OK),
+        ({"quota": GIB, "quota_used": 0.79 * GIB}, OK),
+        ({"quota": GIB, "quota_used": 0.81 * GIB}, WARN),
+        ({"quota": GIB, "quota_used": 0.96 * GIB}, FAIL),
+        ({"no_space": True}, FAIL),
+        ({"no_space": None, "quota": None, "stored": None, "disk_free": None}, OK),
+        ({"stored": 0, "disk_free": 100 << 20}, WARN),
+        ({"stored": 0, "disk_free": 31 << 20}, FAIL),
+        ({"stored": GIB, "disk_free": 3 * GIB}, WARN),
+    ],
+)
+def test_room_runs_out(changes: dict[str, Any], level: Level) -> None:
+    findings = list(rules.room(observed(told(1), told(2, **changes))))
+    assert worst(findings) == level
+    assert [one.member for one in findings] == (["n2"] if level else [""])
+
+
+@pytest.mark.parametrize(
+    ("changes", "level"),
+    [
+        ({"open_files": 800}, OK),
+        ({"open_files": 900}, WARN),
+        ({"open_files": 1000}, FAIL),
+        ({"open_files": None}, OK),
+        ({"max_files": None}, OK),
+    ],
+)
+def test_files_run_out(changes: dict[str, Any], level: Level) -> None:
+    findings = list(rules.files(observed(told(1), told(2, **changes))))
+    assert worst(findings) == level

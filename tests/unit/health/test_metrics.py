@@ -1,0 +1,143 @@
+"""What members say, vard_http's and etcd's, becomes figures."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from vard_http.health.metrics import NOBODY, Exposition, Figures, RaftStatus, figures
+
+METRICS = """\
+# TYPE etcd_disk_wal_fsync_duration_seconds histogram
+etcd_disk_wal_fsync_duration_seconds_bucket{disk="a",le="0.001"} 4
+etcd_disk_wal_fsync_duration_seconds_bucket{disk="a",le="0.002"} 5
+etcd_disk_wal_fsync_duration_seconds_bucket{disk="a",le="+Inf"} 5
+etcd_disk_wal_fsync_duration_seconds_bucket{disk="b",le="0.001"} 2
+etcd_disk_wal_fsync_duration_seconds_bucket{disk="b",le="0.002"} 3
+etcd_disk_wal_fsync_duration_seconds_bucket{disk="b",le="+Inf"} 4
+etcd_disk_wal_fsync_duration_seconds_sum 0.05
+etcd_disk_wal_fsync_duration_seconds_count 9
+# TYPE etcd_network_active_peers gauge
+etcd_network_active_peers{Local="1a",Remote="2a"} 1
+etcd_network_active_peers{Local="1a",Remote="3a"} 0
+# TYPE etcd_server_version gauge
+etcd_server_version{server_version="3.4.23"} 1
+"""
+
+STATUS: dict[str, Any] = {
+    "id": "1a",
+    "term": 7,
+    "vote": "1a",
+    "commit": 44,
+    "lead": "1a",
+    "raftState": "StateLeader",
+    "applied": 43,
+    "progress": {
+        "1a": {"match": 44, "next": 45, "state": "StateReplicate"},
+        "2a": {"match": 40, "next": 41, "state": "StateProbe"},
+    },
+    "leadtransferee": "0",
+}
+
+
+def read(metrics: str = METRICS, **changes: Any) -> Figures:
+    status = RaftStatus.parse(json.dumps({"raft.status": STATUS | changes}))
+    assert status is not None
+    return figures(Exposition(metrics), status)
+
+
+def test_raft_is_as_its_status_says() -> None:
+    told = read()
+    assert (told.id, told.role, told.leader) == ("1a", "leader", "1a")
+    assert (told.term, told.commit, told.applied) == (7, 44, 43)
+    assert told.match == {"1a": 44, "2a": 40}
+
+
+@pytest.mark.parametrize(
+    ("state", "role"),
+    [
+        ("StateFollower", "follower"),
+        ("StateCandidate", "candidate"),
+        ("StatePreCandidate", "candidate"),
+        ("StateLeader", "leader"),
+    ],
+)
+def test_roles_have_one_word(state: str, role: str) -> None:
+    assert read(raftState=state).role == role
+
+
+def test_a_learner_is_one_whatever_its_state() -> None:
+    assert read(METRICS + "etcd_server_is_learner 1\n", raftState="StateFollower").role == "learner"
+
+
+def test_nobody_leads_during_an_election() -> None:
+    assert read(lead="0").leader == NOBODY
+
+
+@pytest.mark.parametrize(
+    ("counts", "slowest"),
+    [
+        ((100,), 0.00099),
+        ((0, 100), 0.00199),
+        ((98, 98, 98, 100), 0.006),
+        ((1, 1, 100), 0.004),
+        ((19,), None),
+        ((), None),
+    ],
+)
+def test_the_slowest_in_a_hundred_is_in_its_bucket(
+    counts: tuple[int, ...], slowest: float | None
+) -> None:
+    """Of the buckets up to 1, 2, 4 and 8 ms; what is summed over labels is one histogram."""
+    bounds = ("0.001", "0.002", "0.004", "0.008", "+Inf")
+    filled = [*counts, *[counts[-1]] * (len(bounds) - len(counts))] if counts else []
+    lines = [
+        f'h_bucket{{of="{half}",le="{bound}"}} {count / 2}\n'
+        for half in "ab"
+        for bound, count in zip(bounds, filled, strict=False)
+    ]
+    told = Exposition("# TYPE h histogram\n" + "".join(lines)).slowest("h")
+    assert told == (slowest and pytest.approx(slowest, rel=0.01))
+
+
+def test_peers_are_connected_or_not() -> None:
+    assert read().connected == {"2a": True, "3a": False}
+
+
+@pytest.mark.parametrize(
+    ("more", "version"),
+    [("", "etcd 3.4.23"), ('vard_build_info{version="0.1.0"} 1\n', "vard_http 0.1.0")],
+)
+def test_the_version_is_that_of_the_program(more: str, version: str) -> None:
+    assert read(METRICS + more).version == version
+
+
+def test_what_is_not_told_is_not_known() -> None:
+    told = read("")
+    assert (told.fsync_seconds, told.quota, told.version) == (None, None, "")
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("", "Expecting value"),
+        ("[]", "no JSON object"),
+        ('{"raft.status":', "Expecting value"),
+        ('{"raft.status":{"id":"1a"}}', "raft.status without 'term'"),
+    ],
+)
+def test_other_documents_are_refused(text: str, reason: str) -> None:
+    with pytest.raises(ValueError, match=reason):
+        RaftStatus.parse(text)
+
+
+@pytest.mark.parametrize("text", ["{}", '{"raft.status":{}}', '{"raft.status":null}'])
+def test_a_member_may_have_no_status_yet(text: str) -> None:
+    assert RaftStatus.parse(text) is None
+
+
+def test_metrics_that_are_none_are_refused() -> None:
+    with pytest.raises(ValueError, match="html"):
+        Exposition("<html>no metrics</html>")

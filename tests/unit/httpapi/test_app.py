@@ -1,0 +1,124 @@
+"""The aiohttp application behind the door, and behind aiohttp's own client and server."""
+
+from __future__ import annotations
+
+import asyncio
+from base64 import b64encode
+
+import orjson
+import pytest
+from pytest_aiohttp import AiohttpClient
+
+from tests.harness.timeouts import PATIENCE
+from tests.harness.wire import FORM, request_bytes
+from tests.unit.httpapi.support import Client, listening
+from tests.unit.replica.support import propose, put, until
+from vard_http.httpapi.app import make_app
+from vard_http.v2.api.keys import MAX_FORM_BYTES
+from vard_http.v2.api.service import Service
+from vard_http.v3.pb.administration import AuthUserAddRequest, AuthUserGrantRoleRequest
+
+KEY = "/v2/keys/k"
+JSON = {"Content-Type": "application/json"}
+
+
+async def test_the_application_answers_aiohttps_own_client(
+    service: Service, aiohttp_client: AiohttpClient
+) -> None:
+    client = await aiohttp_client(make_app(service))
+    assert (await client.put(KEY, data={"value": "1"})).status == 201
+    read = await client.get(KEY)
+    assert (await read.json())["node"]["value"] == "1"
+    assert read.headers["X-Etcd-Index"] == "4"
+    assert (await (await client.get("/health")).json(content_type=None)) == {"health": "true"}
+    assert (await client.get("/none")).status == 404
+    assert (await client.delete("/version")).headers["Allow"] == "GET"
+    backup = await client.get("/vard/backup")
+    assert backup.headers["Transfer-Encoding"] == "chunked"
+    assert len(await backup.read()) > 100
+
+
+async def test_requests_reach_an_endpoint_as_they_were_sent(client: Client) -> None:
+    body = b'{"user":"\xc3\xbc","password":"p"}'
+    client.send(request_bytes("PUT", "/v2/auth/users/ü?x=%zz", {"Origin": "http://a"}, body))
+    client.send(request_bytes("GET", "/v2/auth/users/%C3%BC"))
+    created, read = await client.answers("PUT", "GET")
+    assert (created.status, read.status) == (201, 200)
+    assert orjson.loads(read.body)["user"] == "ü"
+
+
+@pytest.mark.parametrize(
+    ("target", "size", "status"),
+    [("/v2/members", 64 << 10, 400), ("/v2/members", (64 << 10) + 1, 413), ("/version", 99, 405)],
+)
+async def test_a_body_may_be_as_long_as_its_endpoint_needs(
+    client: Client, target: str, size: int, status: int
+) -> None:
+    client.send(request_bytes("POST", target, JSON, b"x" * size))
+    (answer,) = await client.answers("POST")
+    assert answer.status == status
+
+
+async def test_the_largest_form_is_accepted(client: Client) -> None:
+    body = b"value=".ljust(MAX_FORM_BYTES, b"x")
+    client.send(request_bytes("PUT", KEY, {"Content-Type": FORM}, body))
+    (answer,) = await client.answers("PUT")
+    assert answer.status == 201
+
+
+async def test_a_bug_is_told_without_its_traceback(
+    client: Client, service: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service, "backend", "a secret")
+    client.send(request_bytes("GET", "/version"))
+    (answer,) = await client.answers("GET")
+    assert answer.status == 500
+    assert answer.head.get("Connection") == "close"
+    assert answer.body == b'{"message":"Internal Server Error"}'
+
+
+@pytest.mark.parametrize("query", ["", "&stream=true"])
+async def test_a_watch_goes_when_its_client_does(service: Service, query: str) -> None:
+    async with listening(service) as port:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(request_bytes("GET", KEY + "?wait=true" + query))
+        await reader.readuntil(b"\r\n\r\n")
+        assert service.store.watchers == 1
+        writer.transport.abort()
+        await until(lambda: service.store.watchers == 0)
+
+
+async def test_open_watches_are_cut_off_at_once_on_a_stop(service: Service) -> None:
+    async with asyncio.timeout(PATIENCE):
+        async with listening(service) as port:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(request_bytes("GET", KEY + "?wait=true"))
+            await reader.readuntil(b"\r\n\r\n")
+        await until(lambda: service.store.watchers == 0)
+        writer.close()
+
+
+async def test_a_client_that_reads_slowly_gets_all_of_a_backup(
+    client: Client, service: Service
+) -> None:
+    await propose(service.replica, put(b"x" * 100_000))
+    client.connection.pause_writing()
+    client.send(request_bytes("GET", "/vard/backup"))
+    client.connection.resume_writing()
+    (answer,) = await client.answers("GET")
+    assert len(answer.body) > 1000
+
+
+async def test_a_backup_is_for_root_of_v3_too(client: Client, service: Service) -> None:
+    access = service.replica.v3.store.access
+    for name in ("root", "u"):
+        password = (await service.guard.passwords.hash(b"secret")).decode()
+        access.carry_out(AuthUserAddRequest(name=name, hashedPassword=password))
+    access.carry_out(AuthUserGrantRoleRequest(user="root", role="root"))
+    expected = {"root:secret": 200, "root:x": 401, "u:secret": 401, "x:": 401, "": 401}
+    for credentials, status in expected.items():
+        authorization = b"Basic " + b64encode(credentials.encode())
+        headers = {"Authorization": authorization.decode()} if credentials else {}
+        client.send(request_bytes("GET", "/vard/backup", headers))
+        (answer,) = await client.answers("GET")
+        assert answer.status == status, credentials

@@ -1,0 +1,303 @@
+"""HTTP/2: the same conversation as the h2 package has, and an end to those that misbehave."""
+
+from __future__ import annotations
+
+import functools
+import random
+import time
+from collections.abc import Callable
+
+import h2.config
+import h2.connection
+import h2.events
+import h2.settings
+import hpack
+import pytest
+
+from vard_http.net import http2, http2_frames
+from vard_http.net.http2 import PREFACE, Connection, Ended, Http2Error, Opened, Received
+from vard_http.net.http2_frames import (
+    ACK,
+    COMPRESSION_ERROR,
+    CONTINUATION,
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    ENHANCE_YOUR_CALM,
+    FLOW_CONTROL_ERROR,
+    FRAME_SIZE_ERROR,
+    GOAWAY,
+    HEADERS,
+    PING,
+    PRIORITY,
+    PROTOCOL_ERROR,
+    PUSH_PROMISE,
+    RST_STREAM,
+    SETTINGS,
+    WINDOW_UPDATE,
+    frame,
+)
+
+HEAD = [(":method", "POST"), (":scheme", "http"), (":path", "/a"), (":authority", "b"), ("x", "y")]
+BLOCK = b"\x83\x86\x04\x02/a\x41\x01b"
+REQUEST = frame(HEADERS, END_HEADERS, 1, BLOCK)
+
+
+def h2_client(window: int = 65_535) -> h2.connection.H2Connection:
+    client = h2.connection.H2Connection(h2.config.H2Configuration(client_side=True))
+    client.local_settings = h2.settings.Settings(
+        client=True, initial_values={h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: window}
+    )
+    client.initiate_connection()
+    return client
+
+
+class Echo:
+    """A server that answers every request with its own body."""
+
+    def __init__(self) -> None:
+        self.http2 = Connection()
+        self._bodies: dict[int, bytearray] = {}
+
+    def receive(self, data: bytes) -> bytes:
+        for event in self.http2.receive(data):
+            if isinstance(event, Opened):
+                self._bodies[event.stream.id] = bytearray(event.body or b"")
+            elif isinstance(event, Received):
+                self._bodies[event.stream.id] += event.data
+            if isinstance(event, Ended) or (isinstance(event, Opened) and event.body is not None):
+                output = self.http2.output
+                output.send_headers(event.stream, (b":status", b"200"), (b"x", b"y"))
+                output.send_data(event.stream, bytes(self._bodies.pop(event.stream.id)))
+                output.send_headers(event.stream, (b"grpc-status", b"0"), last=True)
+        return self.http2.output.take()
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_bodies_of_any_size_pass_through_windows_of_any_size(seed: int) -> None:
+    chance = random.Random(seed)
+    client, server = h2_client(chance.choice((100, 65_535, 1 << 20))), Echo()
+    bodies = {}
+    for number in range(1, 2 * chance.randint(1, 8), 2):
+        client.send_headers(number, HEAD)
+        bodies[number] = chance.randbytes(chance.choice((0, 1, 5000, 16_384, 16_385, 70_000)))
+    unsent = dict(bodies)
+    answers = dict.fromkeys(bodies, b"")
+    ended = set()
+    for _ in range(100_000):
+        for number, body in list(unsent.items()):
+            room = min(client.local_flow_control_window(number), client.max_outbound_frame_size)
+            client.send_data(number, body[:room], end_stream=room >= len(body))
+            unsent[number] = body[room:]
+            if room >= len(body):
+                del unsent[number]
+        sent = client.data_to_send()
+        cut = chance.randint(0, len(sent))
+        received = server.receive(sent[:cut]) + server.receive(sent[cut:])
+        for event in client.receive_data(received):
+            if isinstance(event, h2.events.DataReceived):
+                answers[event.stream_id] += event.data
+                client.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
+            elif isinstance(event, h2.events.StreamEnded):
+                ended.add(event.stream_id)
+        if len(ended) == len(bodies):
+            break
+    assert answers == bodies
+    assert not server.http2.output.streams
+    assert not server.http2.output.unsent
+
+
+MISTAKES = {
+    "no preface": (b"GET / HTTP/1.1\r\n\r\n", PROTOCOL_ERROR),
+    "a large frame": (PREFACE + b"\x00\x40\x01" + bytes(6), FRAME_SIZE_ERROR),
+    "data on an idle stream": (PREFACE + frame(DATA, 0, 1, b"x"), PROTOCOL_ERROR),
+    "data on stream 0": (PREFACE + REQUEST + frame(DATA, 0, 0, b"x"), PROTOCOL_ERROR),
+    "an even stream": (PREFACE + frame(HEADERS, END_HEADERS, 2, BLOCK), PROTOCOL_ERROR),
+    "a push": (PREFACE + frame(PUSH_PROMISE, 0, 1, b""), PROTOCOL_ERROR),
+    "a reset of an idle stream": (PREFACE + frame(RST_STREAM, 0, 1, bytes(4)), PROTOCOL_ERROR),
+    "a short reset": (PREFACE + REQUEST + frame(RST_STREAM, 0, 1, b""), FRAME_SIZE_ERROR),
+    "a short ping": (PREFACE + frame(PING, 0, 0, b"x"), FRAME_SIZE_ERROR),
+    "odd settings": (PREFACE + frame(SETTINGS, 0, 0, b"x"), FRAME_SIZE_ERROR),
+    "a window update of 0": (PREFACE + frame(WINDOW_UPDATE, 0, 0, bytes(4)), PROTOCOL_ERROR),
+    "leave to push other than 0 or 1": (
+        PREFACE + frame(SETTINGS, 0, 0, b"\0\x02\0\0\0\x02"),
+        PROTOCOL_ERROR,
+    ),
+    "frames smaller than all must take": (
+        PREFACE + frame(SETTINGS, 0, 0, b"\0\x05\0\0\x3f\xff"),
+        PROTOCOL_ERROR,
+    ),
+    "a priority of no stream": (PREFACE + frame(PRIORITY, 0, 0, bytes(5)), PROTOCOL_ERROR),
+    "a short priority": (PREFACE + frame(PRIORITY, 0, 1, bytes(4)), PROTOCOL_ERROR),
+    "a stream's goodbye": (PREFACE + frame(GOAWAY, 0, 1, bytes(8)), PROTOCOL_ERROR),
+    "too large a window": (
+        PREFACE + frame(WINDOW_UPDATE, 0, 0, b"\x7f\xff\xff\xff"),
+        FLOW_CONTROL_ERROR,
+    ),
+    "an interrupted block": (
+        PREFACE + frame(HEADERS, 0, 1, BLOCK) + frame(PING, 0, 0, bytes(8)),
+        PROTOCOL_ERROR,
+    ),
+    "a continuation of nothing": (PREFACE + frame(CONTINUATION, 4, 1, b""), PROTOCOL_ERROR),
+    "an index beyond the table": (
+        PREFACE + frame(HEADERS, END_HEADERS, 1, b"\xff\x7f"),
+        COMPRESSION_ERROR,
+    ),
+}
+
+
+def goaway(output: bytes) -> int:
+    """The error code of the GOAWAY that `output` ends with."""
+    at = output.rindex(bytes((GOAWAY, 0, 0, 0, 0, 0)))
+    return int.from_bytes(output[at + 10 : at + 14], "big")
+
+
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_a_mistake_ends_the_connection_with_its_code(mistake: str) -> None:
+    data, code = MISTAKES[mistake]
+    connection = Connection()
+    with pytest.raises(Http2Error):
+        connection.receive(data)
+    assert goaway(connection.output.take()) == code
+
+
+def resets(number: int) -> bytes:
+    stream = 2 * number + 1
+    return frame(HEADERS, END_HEADERS, stream, BLOCK) + frame(RST_STREAM, 0, stream, bytes(4))
+
+
+ATTACKS: dict[str, tuple[bytes, Callable[[int], bytes], int]] = {
+    "rapid reset": (b"", resets, ENHANCE_YOUR_CALM),
+    "CONTINUATION flood": (
+        frame(HEADERS, 0, 1, b""),
+        lambda _: frame(CONTINUATION, 0, 1, b""),
+        ENHANCE_YOUR_CALM,
+    ),
+    "settings flood": (
+        REQUEST,
+        lambda n: frame(SETTINGS, 0, 0, b"\x00\x04" + (n % 2).to_bytes(4, "big")),
+        FLOW_CONTROL_ERROR,
+    ),
+}
+
+
+@pytest.mark.parametrize("attack", ATTACKS)
+def test_a_flood_is_sent_away(attack: str) -> None:
+    begin, more, code = ATTACKS[attack]
+    connection = Connection()
+    connection.receive(PREFACE + begin)
+    flood = b"".join(map(more, range(2000)))
+    with pytest.raises(Http2Error):
+        connection.receive(flood)
+    assert goaway(connection.output.take()) == code
+
+
+def test_more_streams_than_there_may_be_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(http2, "MAX_STREAMS", 3)
+    connection = Connection()
+    blocks = b"".join(frame(HEADERS, END_HEADERS, number, BLOCK) for number in (1, 3, 5, 7, 9))
+    assert len(connection.receive(PREFACE + blocks)) == 3
+    assert connection.output.take().count(frame(RST_STREAM, 0, 7, b"\0\0\0\x07")) == 1
+
+
+def test_a_client_that_ended_its_stream_may_send_no_more_on_it() -> None:
+    connection = Connection()
+    data = frame(DATA, END_STREAM, 1, b"x")
+    *_, last = connection.receive(PREFACE + REQUEST + data + data)
+    assert isinstance(last, http2.Aborted)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        [(b":path", b"/"), (b":path", b"/")],
+        [(b"a", b""), (b":path", b"/")],
+        [(b":path", b"/"), (b":status", b"200")],
+        [(b":path", b"/"), (b"Upper", b"")],
+        [(b":path", b"/"), (b"connection", b"close")],
+        [(b":path", b"/"), (b"", b"")],
+    ],
+)
+def test_malformed_heads_are_found(fields: list[tuple[bytes, bytes]]) -> None:
+    assert http2_frames.read_head(fields) is None
+
+
+def test_a_value_that_differs_in_each_request_is_told_apart_from_a_head_they_share() -> None:
+    chance, encoder = random.Random(1), hpack.Encoder()
+    connection = Connection(((), ()), b"until", functools.cache(http2_frames.read_head))
+    connection.receive(PREFACE)
+    heads = set()
+    for stream in range(1, 999, 2):
+        until = b"%d" % chance.randrange(1 << 40)
+        block = encoder.encode([*HEAD, (b"until", until), (b"token", b"secret")])
+        (event,) = connection.receive(frame(HEADERS, END_HEADERS, stream, block))
+        assert isinstance(event, Opened)
+        assert event.apart == until
+        heads.add(event.head)
+    (head,) = heads
+    assert head.fields == [(b"x", b"y"), (b"until", b""), (b"token", b"secret")]
+
+
+@pytest.mark.parametrize(("fields", "kept"), [(10, True), (500, False)])
+def test_a_short_block_that_expands_to_many_fields_is_not_cached(fields: int, kept: bool) -> None:
+    read = functools.cache(http2_frames.read_head)
+    heads = http2_frames.Heads(http2.MAX_BLOCK, b"", read)
+    head, _ = heads[b"\x83\x84" + b"\x90" * fields]  # POST /, then one byte for each field
+    assert head is not None
+    assert len(head.fields) == fields
+    assert len(heads) == read.cache_info().currsize == kept
+
+
+def test_settings_and_pings_are_acknowledged() -> None:
+    connection = Connection()
+    connection.output.take()
+    connection.receive(PREFACE + frame(SETTINGS, 0, 0, b"") + frame(PING, 0, 0, b"12345678"))
+    assert connection.output.take() == frame(SETTINGS, ACK, 0, b"")
+    assert connection.output.take(due=True) == frame(PING, ACK, 0, b"12345678")
+
+
+def test_any_bytes_end_in_an_error_or_in_nothing() -> None:
+    chance = random.Random(7)
+    for _ in range(3000):
+        connection = Connection()
+        data = PREFACE
+        for _ in range(chance.randint(1, 6)):
+            kind, flags = chance.randint(0, 10), chance.choice((0, 1, 4, 5, 8, 0x2D, 0xFF))
+            payload = chance.choice((BLOCK, bytes(4), bytes(8), chance.randbytes(12), b""))
+            data += frame(kind, flags, chance.choice((0, 1, 1, 3, 5)), payload)
+        try:
+            for event in connection.receive(data):
+                if isinstance(event, Ended):
+                    connection.output.send_headers(event.stream, (b":status", b"200"), last=True)
+        except Http2Error:
+            assert connection.output.take()
+
+
+def test_streams_that_the_client_has_the_server_reset_count_as_its_own_resets() -> None:
+    connection = Connection()
+    connection.receive(PREFACE)
+    too_wide = frame(WINDOW_UPDATE, 0, 1, b"\x7f\xff\xff\xff")
+    data = b"".join(
+        frame(HEADERS, END_HEADERS, number, BLOCK)
+        + too_wide[:5]
+        + number.to_bytes(4, "big")
+        + too_wide[9:]
+        for number in range(1, 2 * http2.MAX_RESETS + 5, 2)
+    )
+    with pytest.raises(Http2Error, match="too many resets"):
+        connection.receive(data)
+
+
+def test_an_answer_taken_bit_by_bit_is_not_copied_each_time() -> None:
+    connection = Connection()
+    connection.receive(PREFACE)
+    (opened, _) = connection.receive(frame(HEADERS, END_HEADERS | END_STREAM, 1, BLOCK))
+    size = 100 << 20
+    connection.output.send_data(opened.stream, bytes(size))
+    began = time.process_time()
+    credit = (1).to_bytes(4, "big")
+    for _ in range(2000):
+        connection.receive(frame(WINDOW_UPDATE, 0, 0, credit) + frame(WINDOW_UPDATE, 0, 1, credit))
+        connection.output.take()
+    assert time.process_time() - began < 2
+    assert size - 70_000 < connection.output.unsent < size

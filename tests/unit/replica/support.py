@@ -1,0 +1,205 @@
+"""Real nodes in one event loop: storage in temporary directories, messages without sockets."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from tests.harness.timeouts import PATIENCE
+from tests.unit.v3.mvcc.rows import MemoryRows
+from vard_http.peer import Transport
+from vard_http.raft import (
+    AnyMessage,
+    Configuration,
+    HardState,
+    Raft,
+    Recovered,
+    Settings,
+    SnapshotMeta,
+)
+from vard_http.raft.messages import TimeoutNow
+from vard_http.replica import ReplicaError, ServerReplica
+from vard_http.replica.replica import Replica
+from vard_http.replica.settings import Clock, ReplicaSettings
+from vard_http.replica.snapshotting import CATCH_UP_ENTRIES
+from vard_http.replica.start import bootstrap_entries
+from vard_http.statemachine import ServerMachine
+from vard_http.storage import Identity, Storage, open_storage
+from vard_http.v2.store import Command, Event, Set, StoreError
+from vard_http.v3.mvcc.apply import V3
+
+CLUSTER = 0xC1
+KEY = b"/1/k"
+Outcome = Event | StoreError | ReplicaError | None
+QUICK = Settings(heartbeat_interval=10, election_timeout=50)
+CALM = Settings(heartbeat_interval=10, election_timeout=500)
+"""A busy machine causes no elections: the first has to be asked for, see `lead_by_first`."""
+
+
+class Settled(ReplicaSettings, frozen=True):
+    """Node settings whose requests time out after `patience` seconds."""
+
+    patience: float = PATIENCE
+
+    @property
+    def request_timeout(self) -> float:
+        return self.patience
+
+
+class Adjustable:
+    """A clock that can be put forward; see Clock."""
+
+    ahead = 0.0
+
+    def monotonic(self) -> float:
+        return time.monotonic() + self.ahead
+
+    def time_ns(self) -> int:
+        return time.time_ns()
+
+
+class Network:
+    """Carries messages between nodes, at once and in order, but for those to or from `cut`."""
+
+    def __init__(self) -> None:
+        self.nodes: dict[int, Replica[Any]] = {}
+        self.cut: set[int] = set()
+        self.sent: list[tuple[int, int, AnyMessage]] = []
+
+    def reaches(self, source: int, target: int) -> bool:
+        return target in self.nodes and not self.cut & {source, target}
+
+    def carry(self, source: int, target: int, message: AnyMessage) -> None:
+        self.sent.append((source, target, message))
+        if self.reaches(source, target):
+            asyncio.get_running_loop().call_soon(self._arrive, source, target, message)
+
+    def _arrive(self, source: int, target: int, message: AnyMessage) -> None:
+        if self.reaches(source, target):
+            self.nodes[target].receive(source, message)
+
+
+class Wire(Transport):
+    """One node's end of a `Network`."""
+
+    def __init__(self, network: Network, me: int) -> None:
+        super().__init__(CLUSTER, me)
+        self.network = network
+        self.me = me
+        self.began = time.monotonic()
+
+    def set_peers(self, urls: Mapping[int, Sequence[str]], removed: Collection[int] = ()) -> None:
+        """Who the members are does not matter: the network knows them."""
+
+    def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> int:
+        for target, message in messages:
+            self.network.carry(self.me, target, message)
+        return 0
+
+    def active_since(self, node: int) -> float | None:
+        return self.began if self.network.reaches(self.me, node) else None
+
+    def has_room(self, node: int) -> bool:
+        return self.network.reaches(self.me, node)
+
+    async def close(self) -> None:
+        self.network.nodes.pop(self.me, None)
+
+
+def new_storage(directory: Path, me: int = 1, members: int = 1) -> Storage:
+    """The storage of a member of a cluster that has not started yet."""
+    storage = open_storage(directory, Identity(CLUSTER, me, f"node{me}"))
+    storage.recover()
+    urls = {id: (f"http://127.0.0.1:{2380 + id}",) for id in range(1, members + 1)}
+    entries = bootstrap_entries(urls)
+    storage.append(entries, HardState(term=1, vote=0, commit=len(entries)))
+    return storage
+
+
+def make_node(
+    storage: Storage,
+    network: Network | None = None,
+    *,
+    settings: Settings = QUICK,
+    patience: float = PATIENCE,
+    snapshot_count: int = 100_000,
+    catch_up_entries: int = CATCH_UP_ENTRIES,
+    clock: Clock = time,
+) -> ServerReplica:
+    """A node with what `storage` holds, not yet started."""
+    network = network or Network()
+    recovered = storage.recover()
+    machine = ServerMachine((V3(MemoryRows()),))
+    snapshot = SnapshotMeta(0, 0, Configuration(()))
+    if recovered.snapshot is not None:
+        snapshot = recovered.snapshot
+        machine.restore(storage.read_snapshot(snapshot))
+    me = storage.identity.node_id
+    node = ServerReplica(
+        Settled(
+            name=storage.identity.name,
+            client_urls=(f"http://127.0.0.1:{2378 + me}",),
+            snapshot_count=snapshot_count,
+            catch_up_entries=catch_up_entries,
+            election_timeout=settings.election_timeout / 1000,
+            patience=patience,
+        ),
+        Raft(
+            me,
+            Recovered(recovered.hard_state, snapshot, recovered.entries),
+            settings,
+            random.Random(me),
+            int(clock.monotonic() * 1000),
+        ),
+        storage,
+        machine,
+        Wire(network, me),
+        snapshot.index,
+        clock,
+    )
+    network.nodes[me] = node
+    return node
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    """Give the loop turns until `condition` holds. Raises TimeoutError."""
+    async with asyncio.timeout(PATIENCE):
+        while not condition():  # noqa: ASYNC110 - nodes send no word of what they come to
+            await asyncio.sleep(0.001)
+
+
+async def settled(*nodes: ServerReplica) -> None:
+    """Wait until all nodes have published themselves and know the cluster's version."""
+    async with asyncio.timeout(PATIENCE):
+        await asyncio.gather(*(node.presence.published for node in nodes))
+    await until(lambda: all(node.cluster.version is not None for node in nodes))
+
+
+async def lead_by_first(nodes: Sequence[ServerReplica]) -> None:
+    """Start a cluster of CALM nodes, and wait until it has settled."""
+    for node in nodes:
+        node.start()
+    nodes[0].receive(nodes[1].me, TimeoutNow(nodes[0].term))
+    await settled(*nodes)
+
+
+def put(value: bytes = b"v", key: bytes = KEY) -> Command:
+    return Set(time.time_ns(), key, value)
+
+
+def propose(node: ServerReplica, command: Command | None = None) -> asyncio.Future[Outcome]:
+    """A future of what the node answers."""
+    answered: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+    node.propose(command or put(), answered.set_result)
+    return answered
+
+
+def read(node: ServerReplica) -> asyncio.Future[ReplicaError | None]:
+    """A future of a linearizable read: None once the store may be read."""
+    answered: asyncio.Future[ReplicaError | None] = asyncio.get_running_loop().create_future()
+    node.read(answered.set_result)
+    return answered

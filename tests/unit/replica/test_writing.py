@@ -1,0 +1,46 @@
+"""Reads that need the storage, while writes take their time."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from types import SimpleNamespace
+from typing import cast
+
+from vard_http.replica.metrics import Metrics
+from vard_http.replica.ready import Writer
+from vard_http.storage import Storage
+from vard_http.storage.worker import Worker
+
+
+def test_a_read_that_waits_for_the_storage_comes_before_the_next_write() -> None:
+    asyncio.run(_write_twice())
+
+
+async def _write_twice() -> None:
+    worker = Worker()
+    writer = Writer(cast(Storage, SimpleNamespace(worker=worker)), Metrics())
+    order: list[str] = []
+    first, second = threading.Event(), threading.Event()
+    written, done = asyncio.Event(), asyncio.Event()
+
+    def write_again(error: BaseException | None) -> None:
+        assert error is None
+        order.append("written")
+        writer.run(lambda: _wait(second), lambda _: done.set())
+        written.set()
+
+    writer.run(lambda: _wait(first), write_again)
+    assert writer.busy
+    writer.when_free(lambda _: order.append("read"))
+    first.set()
+    await written.wait()
+    assert order == ["read", "written"]
+    assert writer.busy
+    second.set()
+    await done.wait()
+    worker.end()
+
+
+def _wait(event: threading.Event) -> None:
+    assert event.wait(10)

@@ -1,0 +1,309 @@
+"""Requests of vard's clients: VarD.v's handler on etcd's tree, and Raft.v's cache of outputs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from hashlib import sha256
+
+import msgspec
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from tests.unit.v2.store.support import NOW, SECOND, Heard
+from vard_http.statemachine import ServerMachine
+from vard_http.statemachine.vard_sessions import (
+    CACHE_BYTES,
+    CAPACITY,
+    MAX_VALUE,
+    ClientCache,
+    ClientEntry,
+    ClientRequest,
+    Operation,
+    Output,
+    Refusal,
+    is_word,
+)
+from vard_http.v2.store import DumpError, Node, Store, write_image
+
+ALICE, BOB = b"a" * 16, b"b" * 16
+
+REQUESTS = st.builds(
+    ClientRequest,
+    st.integers(NOW, NOW + 10 * SECOND),
+    st.sampled_from((b"1" * 16, b"2" * 16)),
+    st.integers(0, 3),
+    st.sampled_from(("get", "put", "del", "cas", "cad")),
+    st.sampled_from((b"a", b"b", b"/a//b", b"a/b/a", b"/")),
+    st.sampled_from((b"", b"x", b"y", b"-")),
+    st.none() | st.sampled_from((b"x", b"y")),
+)
+"""What two clients of vard's protocol ask, now and then twice."""
+
+
+def ask(
+    machine: ServerMachine,
+    operation: Operation,
+    key: bytes,
+    value: bytes = b"",
+    expected: bytes | None = None,
+    *,
+    number: int = 1,
+    client: bytes = ALICE,
+) -> Output:
+    """The saved output after a request."""
+    run(machine, [ClientRequest(NOW, client, number, operation, key, value, expected)])
+    last = machine.clients.last(client)
+    assert last is not None
+    return last.output
+
+
+def run(machine: ServerMachine, log: Sequence[ClientRequest]) -> None:
+    for index, request in enumerate(log, 1):
+        machine.apply(index, machine.decode(machine.encode(request)))
+
+
+def machine_with(*files: bytes, value: bytes = b"v") -> ServerMachine:
+    machine = ServerMachine()
+    for path in files:
+        machine.store.set(path, value, now=NOW)
+    return machine
+
+
+def copied(machine: ServerMachine) -> ServerMachine:
+    copy = ServerMachine()
+    copy.restore(machine.freeze())
+    return copy
+
+
+def value_of(store: Store, path: bytes) -> bytes | None:
+    node = store.peek(path)
+    return node.value if isinstance(node, Node) else None
+
+
+@pytest.mark.parametrize(
+    ("present", "operation", "value", "expected", "after"),
+    [
+        (None, "get", b"", None, None),
+        (b"x", "get", b"", None, b"x"),
+        (None, "put", b"y", None, b"y"),
+        (b"x", "put", b"y", None, b"y"),
+        (None, "del", b"", None, None),
+        (b"x", "del", b"", None, None),
+        (None, "cas", b"y", None, b"y"),
+        (b"x", "cas", b"y", None, b"x"),
+        (None, "cas", b"y", b"x", None),
+        (b"x", "cas", b"y", b"x", b"y"),
+        (b"x", "cas", b"y", b"z", b"x"),
+        (None, "cad", b"", b"x", None),
+        (b"x", "cad", b"", b"x", None),
+        (b"x", "cad", b"", b"z", b"x"),
+        (b"-", "cas", b"y", None, b"-"),
+        (b"-", "cad", b"", b"-", None),
+    ],
+)
+def test_a_request_does_what_vard_does(
+    present: bytes | None,
+    operation: Operation,
+    value: bytes,
+    expected: bytes | None,
+    after: bytes | None,
+) -> None:
+    machine = ServerMachine()
+    if present is not None:
+        machine.store.set(b"/1/k", present, now=NOW)
+    assert ask(machine, operation, b"k", value, expected) == Output(b"k", after, present)
+    assert value_of(machine.store, b"/1/k") == after
+
+
+@pytest.mark.parametrize(
+    ("key", "path"),
+    [
+        (b"k", b"/1/k"),
+        (b"/k", b"/1/k"),
+        (b"a/b", b"/1/a/b"),
+        (b"//a//b/", b"/1/a/b"),
+        (b"-", b"/1/-"),
+    ],
+)
+def test_a_key_is_the_file_of_that_name(key: bytes, path: bytes) -> None:
+    machine = ServerMachine()
+    assert ask(machine, "put", key, b"x") == Output(key, b"x", None)
+    assert value_of(machine.store, path) == b"x"
+
+
+@pytest.mark.parametrize(
+    ("operation", "value", "expected", "refusal"),
+    [
+        ("get", b"", None, Refusal.NONE),
+        ("del", b"", None, Refusal.NONE),
+        ("cad", b"", b"x", Refusal.NONE),
+        ("cas", b"y", b"x", Refusal.NONE),
+        ("put", b"y", None, Refusal.DIRECTORY),
+        ("cas", b"y", None, Refusal.DIRECTORY),
+    ],
+)
+@pytest.mark.parametrize("key", [b"d", b"/"])
+def test_a_directory_is_no_key_and_cannot_become_one(
+    key: bytes, operation: Operation, value: bytes, expected: bytes | None, refusal: Refusal
+) -> None:
+    machine = machine_with(b"/1/d/f")
+    before = machine.digest()
+    assert ask(machine, operation, key, value, expected) == Output(key, None, None, refusal)
+    machine.clients = ClientCache()
+    assert machine.digest() == before
+
+
+def test_there_is_no_key_below_a_key() -> None:
+    machine = machine_with(b"/1/f")
+    assert ask(machine, "get", b"f/g") == Output(b"f/g", None, None)
+    refused = ask(machine, "put", b"f/g", b"x", number=2)
+    assert refused == Output(b"f/g", None, None, Refusal.BELOW_A_KEY)
+
+
+@pytest.mark.parametrize("foreign", [b"", b"a b", b"a_b", b"\xff", b"--", b"x" * (MAX_VALUE + 1)])
+@pytest.mark.parametrize("operation", ["get", "put", "del", "cas", "cad"])
+def test_a_value_that_vard_cannot_tell_stays_as_it_is(operation: Operation, foreign: bytes) -> None:
+    machine = machine_with(b"/1/k", value=foreign)
+    output = ask(machine, operation, b"k", b"x", b"x")
+    assert output == Output(b"k", None, None, Refusal.FOREIGN_VALUE)
+    assert value_of(machine.store, b"/1/k") == foreign
+
+
+@pytest.mark.parametrize("word", [b"a", b"0/Z", b"-", b"x" * MAX_VALUE])
+def test_words_are_what_vards_alphabet_can_say(word: bytes) -> None:
+    assert is_word(word)
+
+
+def test_a_write_ends_a_ttl_and_is_told_to_watchers() -> None:
+    machine = ServerMachine()
+    store = machine.store
+    store.set(b"/1/k", b"x", expires=NOW + SECOND, now=NOW)
+    heard = Heard()
+    store.watch(b"/1/k", stream=True, deliver=heard)
+    ask(machine, "cas", b"k", b"y", b"x")
+    assert not store.has_ttl
+    assert heard.told == [("compareAndSwap", b"/1/k")]
+
+
+def test_a_request_is_carried_out_once_however_often_it_comes() -> None:
+    machine = ServerMachine()
+    first = ask(machine, "cas", b"k", b"x", None, number=5)
+    machine.store.set(b"/1/k", b"other", now=NOW)
+    index = machine.store.index
+    assert ask(machine, "cas", b"k", b"x", None, number=5) == first
+    assert ask(machine, "put", b"k", b"y", number=5) == first, "the number counts, not the request"
+    assert ask(machine, "del", b"k", number=4) == first, "an older one is passed over"
+    assert machine.store.index == index
+    assert ask(machine, "get", b"k", number=6).value == b"other"
+
+
+def test_each_client_has_numbers_of_its_own() -> None:
+    machine = ServerMachine()
+    assert ask(machine, "put", b"k", b"x", client=ALICE).old is None
+    assert ask(machine, "put", b"k", b"y", client=BOB).old == b"x"
+
+
+@settings(deadline=None)
+@given(st.lists(REQUESTS, max_size=20), st.data())
+def test_repeating_requests_that_were_carried_out_changes_nothing(
+    log: list[ClientRequest], data: st.DataObject
+) -> None:
+    once, often = ServerMachine(), ServerMachine()
+    for position, request in enumerate(log):
+        run(once, [request])
+        earlier = data.draw(st.lists(st.sampled_from(log[: position + 1]), max_size=3))
+        run(often, [request, *earlier])
+        assert often.store.index == once.store.index
+        assert often.clients.entries() == once.clients.entries()
+
+
+@settings(deadline=None)
+@given(st.lists(REQUESTS, max_size=20), st.lists(REQUESTS, max_size=20))
+def test_what_was_answered_survives_a_snapshot(
+    before: list[ClientRequest], after: list[ClientRequest]
+) -> None:
+    machine = ServerMachine()
+    run(machine, before)
+    restored = copied(machine)
+    assert restored.clients.entries() == machine.clients.entries()
+    run(machine, after)
+    run(restored, after)
+    assert restored.digest() == machine.digest()
+
+
+def test_a_snapshot_without_clients_is_as_it_was_before_there_were_any() -> None:
+    assert not [chunk for chunk in machine_with(b"/1/a").freeze() if b"clients" in chunk]
+
+
+def test_commands_and_snapshots_are_to_the_byte_those_of_version_0_1() -> None:
+    """Its data opens here, and a member of it understands what one of this version sends."""
+    operations: tuple[Operation, ...] = ("get", "put", "del", "cas", "cad")
+    log = [
+        ClientRequest(
+            NOW + n,
+            b"%016d" % (n % 30),
+            n,
+            operations[n % 5],
+            b"k%d" % (n % 50),
+            b"x" * (n % 400) if n % 5 in (1, 3) else b"",
+            b"x" if n % 5 == 4 else None,
+        )
+        for n in range(300)
+    ]
+    machine = ServerMachine()
+    run(machine, log)
+    commands = sha256(b"".join(map(machine.encode, log))).hexdigest()
+    assert commands == "af136171391c4042afe24b2c0e95b4691753892cae94417c3491500882b42849"
+    snapshot = sha256(b"".join(machine.freeze())).hexdigest()
+    assert snapshot == "257adc96750606d981fb89a4a6f2e2266fdaec223f8460b5385683254dd89637"
+    assert machine.digest() == "7bf16486d687608e642486ce91a7119407bdef7a57d0435a3d7d9ea85cb22d3d"
+
+
+def test_a_snapshot_of_many_clients_takes_several_chunks() -> None:
+    machine = ServerMachine()
+    for number in range(3000):
+        ask(machine, "put", b"k", b"x" * 100, client=b"%016d" % number)
+    assert sum(b"clients" in chunk for chunk in machine.freeze()) > 5
+    assert copied(machine).clients.entries() == machine.clients.entries()
+
+
+def test_a_snapshot_whose_clients_are_damaged_changes_nothing() -> None:
+    machine = machine_with(b"/1/a")
+    junk = ClientEntry(b"c", -1, Output(b"k", None, None, Refusal.NONE))
+    damaged = msgspec.structs.replace(machine.image(), clients=[junk])
+    before = machine.digest()
+    with pytest.raises(DumpError):
+        machine.restore(write_image(damaged))
+    assert machine.digest() == before
+
+
+def test_the_digest_looks_at_the_cache() -> None:
+    one, other = ServerMachine(), ServerMachine()
+    ask(one, "get", b"k")
+    ask(other, "get", b"k", number=2)
+    assert one.digest() != other.digest()
+
+
+def test_the_client_that_was_served_longest_ago_is_forgotten_first() -> None:
+    cache = ClientCache()
+    for number in range(CAPACITY):
+        cache.save(ClientEntry(b"%016d" % number, 0, Output(b"k", None, None)))
+    cache.save(ClientEntry(b"%016d" % 0, 1, Output(b"k", None, None)))
+    cache.save(ClientEntry(ALICE, 0, Output(b"k", None, None)))
+    assert len(cache) == CAPACITY
+    assert cache.last(b"%016d" % 1) is None
+    assert cache.last(b"%016d" % 0) is not None
+
+
+def test_large_outputs_push_others_out_but_never_the_last() -> None:
+    cache = ClientCache()
+    large = Output(b"k", b"x" * (CACHE_BYTES // 2), None)
+    for client in (ALICE, BOB, b"c" * 16):
+        cache.save(ClientEntry(client, 0, large))
+    assert [entry.client for entry in cache.entries()] == [b"c" * 16]
+    cache.save(ClientEntry(BOB, 0, Output(b"k", b"x" * CACHE_BYTES, b"x")))
+    assert [entry.client for entry in cache.entries()] == [BOB]
+    cache.save(ClientEntry(BOB, 1, Output(b"k", None, None)))
+    cache.save(ClientEntry(ALICE, 1, large))
+    assert len(cache) == 2

@@ -1,0 +1,259 @@
+"""v2 commands on v3 keys: what they do, and what a gateway shows, is what a v2 store has."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import count
+from typing import Any
+
+import msgspec
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from tests.unit.v2.store.support import NOW, SECOND, commands
+from tests.unit.v3.mvcc.outcomes import finished
+from tests.unit.v3.mvcc.rows import MemoryRows
+from vard_http.client.v3.messages import KeyValue, text
+from vard_http.v2.on_v3.layout import Transaction, lease_id
+from vard_http.v2.on_v3.mirror import FileInTheWay, KeyChange, TreeMirror, read_content
+from vard_http.v2.on_v3.planning import Planned
+from vard_http.v2.store import (
+    Command,
+    Create,
+    Delete,
+    Event,
+    Node,
+    QuorumGet,
+    Set,
+    Store,
+    StoreError,
+    Sync,
+    apply,
+)
+from vard_http.v2.store.tree import Directory
+from vard_http.v3.mvcc import store as v3_store
+from vard_http.v3.mvcc.store import MvccStore as V3Store
+from vard_http.v3.pb import messages
+from vard_http.v3.pb.jsonpb import from_json, read_value
+from vard_http.v3.pb.protobuf import decode
+
+PREFIX = b"/legacy"
+
+
+class Etcd:
+    """A v3 store, and what a watch of it tells."""
+
+    def __init__(self) -> None:
+        self.store = V3Store(MemoryRows())
+        self.numbers = count()
+
+    def run(self, message: Mapping[str, Any]) -> Sequence[KeyChange] | None:
+        """The changes that a transaction makes; None if its compares fail."""
+        request = from_json(messages.TxnRequest, read_value(json.dumps(message))[0])
+        if not finished(self.store.txn(request)).succeeded:
+            return None
+        return [_change(decode(messages.KeyValue, row.kv)) for row in self.store.changes]
+
+    def put(self, key: bytes, value: bytes = b"v") -> Sequence[KeyChange]:
+        """What a client of v3 does by itself."""
+        self.store.put(messages.PutRequest(key=PREFIX + key, value=value))
+        return [_change(decode(messages.KeyValue, row.kv)) for row in self.store.changes]
+
+    def delete(self, key: bytes) -> Sequence[KeyChange]:
+        self.store.delete_range(messages.DeleteRangeRequest(key=PREFIX + key))
+        return [_change(decode(messages.KeyValue, row.kv)) for row in self.store.changes]
+
+    def keys(self) -> Iterator[KeyValue]:
+        answer = finished(self.store.range(messages.RangeRequest(key=b"\0", range_end=b"\0")))
+        for kv in answer.kvs:
+            yield _change(decode(messages.KeyValue, kv)).kv
+
+    @property
+    def revision(self) -> int:
+        return self.store.revisions.current
+
+
+def _change(kv: messages.KeyValue) -> KeyChange:
+    key = kv.key.removeprefix(PREFIX)
+    shown = KeyValue(key, kv.value, kv.lease, kv.mod_revision, kv.create_revision)
+    return KeyChange(shown, deleted=not kv.version)
+
+
+class Gateway:
+    """A mirror that has seen all that happened when it was last asked to follow."""
+
+    def __init__(self, etcd: Etcd) -> None:
+        self.etcd = etcd
+        self.mirror = TreeMirror(PREFIX)
+        self.refill()
+
+    def refill(self) -> None:
+        self.mirror.fill(read_content(self.etcd.revision, self.etcd.keys()))
+
+    def plan(self, command: Command) -> Planned:
+        planned = apply(self.mirror, command)
+        assert isinstance(planned, Planned)
+        if isinstance(command, Create) and command.in_order:
+            self.mirror.name_in_order(planned)
+        if planned.mortal is not None:
+            lease = planned.mortal["lease"] = lease_id(planned.expires, next(self.etcd.numbers))
+            self.etcd.store.grant(messages.LeaseGrantRequest(ID=lease, TTL=60))
+        return planned
+
+    def run(self, planned: Planned, now: int) -> Event | None:
+        changes = self.etcd.run(planned.transaction.message())
+        assert changes is not None
+        return self.follow(changes, now)
+
+    def follow(self, changes: Sequence[KeyChange], now: int = NOW) -> Event | None:
+        return self.mirror.follow(self.etcd.revision, changes, now)
+
+
+def tree(store: Store, *, created: bool = True) -> dict[bytes, Node]:
+    """All nodes; without `created` that index is left out."""
+    found: dict[bytes, Node] = {}
+    waiting: list[tuple[bytes, Node | Directory]] = [(b"/1", store.root.children[b"1"])]
+    while waiting:
+        path, here = waiting.pop()
+        node = here.node if isinstance(here, Directory) else here
+        if not created:
+            node = msgspec.structs.replace(node, created=0)
+        found[path] = node
+        if isinstance(here, Directory):
+            waiting += [(b"%b/%b" % (path, name), child) for name, child in here.children.items()]
+    return found
+
+
+def _in_seconds(command: Command) -> Command:
+    """A lease's id tells milliseconds."""
+    expires = getattr(command, "expires", None)
+    if expires is None:
+        return command
+    return msgspec.structs.replace(command, expires=expires // SECOND * SECOND)
+
+
+_writes = commands.filter(
+    lambda command: not isinstance(command, QuorumGet) and not getattr(command, "in_order", False)
+).map(_in_seconds)
+
+
+@settings(deadline=None)
+@given(st.lists(_writes, max_size=25))
+def test_a_command_does_what_it_does_in_a_v2_store(written: list[Command]) -> None:
+    model, gateway = Store(), Gateway(Etcd())
+    model.index = gateway.mirror.index
+    for command in written:
+        if isinstance(command, Sync):
+            model.delete_expired(command.now)
+            for planned in gateway.mirror.due(command.now):
+                gateway.run(planned, command.now)
+        else:
+            assert outcome(gateway, command) == expected(model, command)
+        assert tree(gateway.mirror, created=False) == tree(model, created=False)
+    assert gateway.mirror.size == model.size
+    assert tree(Gateway(gateway.etcd).mirror) == tree(gateway.mirror)
+
+
+@settings(deadline=None)
+@given(st.lists(st.tuples(_writes, st.booleans()), max_size=25))
+def test_what_was_planned_on_old_keys_is_done_only_if_it_is_right_now(
+    written: list[tuple[Command, bool]],
+) -> None:
+    model, etcd = Store(), Etcd()
+    current, late = Gateway(etcd), Gateway(etcd)
+    model.index = current.mirror.index
+    missed: list[tuple[int, Sequence[KeyChange]]] = []
+    for command, catches_up in written:
+        if isinstance(command, Sync):
+            continue
+        if catches_up:
+            for revision, happened in missed:
+                late.mirror.follow(revision, happened, command.now)
+            missed = []
+        try:
+            changes = etcd.run(late.plan(command).transaction.message())
+        except StoreError:
+            continue
+        if changes is not None:
+            missed.append((etcd.revision, changes))
+            assert told(current.follow(changes, command.now)) == expected(model, command)
+    assert tree(current.mirror, created=False) == tree(model, created=False)
+
+
+_KEYS = (
+    b"/a",
+    b"/a/",
+    b"/a/b",
+    b"/a/b/",
+    b"/a/b/c",
+    b"/a-b",
+    b"/a//b",
+    b"/a/../b",
+    b"/b/c",
+    b"/",
+)
+
+
+_transactions = st.dictionaries(st.sampled_from(_KEYS), st.booleans(), min_size=1, max_size=4)
+
+
+@settings(deadline=None)
+@given(st.lists(_transactions, max_size=15))
+def test_whatever_clients_of_v3_do_all_gateways_show_the_same(
+    written: list[dict[bytes, bool]],
+) -> None:
+    gateway = Gateway(etcd := Etcd())
+    for keys in written:
+        transaction = Transaction(PREFIX)
+        for key, deleted in keys.items():
+            if deleted:
+                removal = {"request_delete_range": {"key": text(PREFIX + key)}}
+                transaction.success.append(removal)
+            else:
+                transaction.put(key, b"v")
+        if changes := etcd.run(transaction.message()):
+            try:
+                gateway.follow(changes)
+            except FileInTheWay:
+                gateway.refill()
+        assert shape(gateway.mirror) == shape(Gateway(etcd).mirror)
+
+
+def test_a_directory_is_removed_with_as_many_keys_as_a_transaction_may_have(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(v3_store, "MAX_KEYS", 50)
+    gateway = Gateway(Etcd())
+    for number in range(50):
+        gateway.run(gateway.plan(Set(NOW, b"/1/a/%d" % number, b"v")), NOW)
+    gateway.run(gateway.plan(Delete(NOW, b"/1/a", recursive=True)), NOW)
+    assert shape(gateway.mirror) == {b"/1": None}
+
+
+def shape(store: Store) -> dict[bytes, bytes | None]:
+    return {path: node.value for path, node in tree(store).items()}
+
+
+def outcome(gateway: Gateway, command: Command) -> object:
+    try:
+        return told(gateway.run(gateway.plan(command), command.now))
+    except StoreError as error:
+        return error.code, error.cause, error.index
+
+
+def expected(model: Store, command: Command) -> object:
+    try:
+        return told(apply(model, command))
+    except StoreError as error:
+        return error.code, error.cause, error.index
+
+
+def told(event: Event | None) -> object:
+    """What is the same in both: all but when a node was created."""
+    assert event is not None
+    nodes = [
+        node and (node.value, node.modified, node.expires) for node in (event.node, event.prev)
+    ]
+    return event.action, event.path, event.index, nodes, event.refresh

@@ -1,0 +1,63 @@
+"""Rows of the store of revisions, in memory."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from vard_http.v3.mvcc.rows import Fact, Row
+
+
+class MemoryRows:
+    pending_drops = 0
+
+    def __init__(self) -> None:
+        self._rows: dict[int, Row] = {}
+        self._facts: dict[str, Fact] = {}
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    @property
+    def size(self) -> int:
+        return sum(len(row.kv) for row in self._rows.values())
+
+    def add(self, rows: Sequence[Row]) -> None:
+        for row in rows:
+            assert row.number > next(reversed(self._rows), 0)
+            self._rows[row.number] = row
+
+    def kv(self, number: int) -> bytes:
+        return self._rows[number].kv
+
+    def row(self, number: int) -> Row:
+        return self._rows[number]
+
+    def first_of(self, revision: int) -> int:
+        rows = list(self._rows.values())
+        at = bisect_left(rows, revision, key=lambda row: row.revision)
+        return rows[at].number if at < len(rows) else max(self._rows, default=0) + 1
+
+    def read(self, number: int) -> Iterator[Row]:
+        yield from [row for row in self._rows.values() if row.number >= number]
+
+    def drop(self, numbers: Iterable[int]) -> None:
+        for number in numbers:
+            del self._rows[number]
+
+    def set(self, name: str, value: Fact) -> None:
+        self._facts[name] = value
+
+    def facts(self) -> Mapping[str, bytes]:
+        now = {name: fact() if callable(fact) else fact for name, fact in self._facts.items()}
+        return {name: value for name, value in now.items() if value is not None}
+
+    def cut(self, number: int) -> None:
+        self._rows = {key: row for key, row in self._rows.items() if key < number}
+
+    def clear(self) -> None:
+        self._rows.clear()
+        self._facts.clear()
+
+    def settle(self) -> None:
+        """Nothing waits."""

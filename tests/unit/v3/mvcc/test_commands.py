@@ -1,0 +1,49 @@
+"""Commands of the log, and what the rows say of who had them carried out."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.v3.mvcc.rows import MemoryRows
+from vard_http.v3.mvcc.commands import apply_command, encode_command, request_size
+from vard_http.v3.mvcc.errors import CORRUPT, NO_SPACE, Status, StatusError
+from vard_http.v3.mvcc.store import MvccStore
+from vard_http.v3.pb.messages import (
+    AlarmAction,
+    AlarmRequest,
+    AlarmType,
+    DeleteRangeRequest,
+    PutRequest,
+    PutResponse,
+)
+from vard_http.v3.pb.protobuf import Message, encode
+
+
+def test_a_change_is_kept_with_its_time_and_its_author() -> None:
+    store = MvccStore(MemoryRows())
+    put = PutRequest(key=b"a", value=b"1")
+    body = encode_command(put, 1_700_000_000 * 10**9, "10.0.0.7:4711")
+    assert request_size(body) == len(encode(put))
+    assert isinstance(apply_command(store, body), PutResponse)
+    (row,) = store.revisions.since(2)
+    assert (row.at, row.by) == (1_700_000_000 * 10**9, "10.0.0.7:4711")
+
+
+@pytest.mark.parametrize(
+    ("alarm", "refused", "error"),
+    [
+        (AlarmType.NOSPACE, PutRequest(key=b"a"), NO_SPACE),
+        (AlarmType.CORRUPT, DeleteRangeRequest(key=b"a"), CORRUPT),
+    ],
+)
+def test_an_alarm_counts_from_its_place_in_the_log_to_that_of_its_end(
+    alarm: AlarmType, refused: Message, error: Status
+) -> None:
+    """On all members, whatever they knew when they were asked."""
+    store = MvccStore(MemoryRows())
+    outcomes = []
+    for action in (AlarmAction.ACTIVATE, AlarmAction.DEACTIVATE):
+        apply_command(store, encode_command(AlarmRequest(action=action, alarm=alarm), 1, "me"))
+        outcomes.append(apply_command(store, encode_command(refused, 1, "me")))
+    assert outcomes[0].status == error
+    assert not isinstance(outcomes[1], StatusError)

@@ -1,0 +1,259 @@
+"""Ranges of many keys: others have to wait for them, so they are bounded or go in slices."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.v3.mvcc.outcomes import finished, steps_of
+from tests.unit.v3.mvcc.rows import MemoryRows
+from vard_http.v3.mvcc import ranges, readers, transactions
+from vard_http.v3.mvcc import store as store_module
+from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.commands import BOUNDED, KIND, encode_command, encode_for
+from vard_http.v3.mvcc.errors import (
+    REVISION_GONE,
+    TOO_MANY_KEYS,
+    TOO_MANY_REQUESTS,
+    TOO_MANY_VALUES,
+    StatusError,
+)
+from vard_http.v3.mvcc.rows import Busy
+from vard_http.v3.mvcc.store import MvccStore
+from vard_http.v3.pb.messages import (
+    CompactionRequest,
+    Compare,
+    CompareResult,
+    CompareTarget,
+    DeleteRangeRequest,
+    LeaseGrantRequest,
+    LeaseRevokeRequest,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    SortOrder,
+    SortTarget,
+    TxnRequest,
+)
+from vard_http.v3.pb.protobuf import Message
+
+ALL = b"\0"
+
+
+class UnreadRows(MemoryRows):
+    def kv(self, number: int) -> bytes:
+        raise AssertionError("a row was read")
+
+
+def store_of(keys: int, rows: MemoryRows) -> MvccStore:
+    store = MvccStore(rows)
+    for number in range(keys):
+        store.put(PutRequest(key=b"%04d" % number))
+    return store
+
+
+def within(request: TxnRequest) -> TxnRequest:
+    return TxnRequest(success=[RequestOp(request_txn=request)])
+
+
+ONE = Compare(key=ALL, range_end=ALL, target=CompareTarget.VERSION, version=1)
+READ = RequestOp(request_range=RangeRequest(key=ALL, range_end=ALL, limit=1))
+DELETE = RequestOp(request_delete_range=DeleteRangeRequest(key=ALL, range_end=ALL))
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        TxnRequest(compare=[ONE, ONE]),
+        within(TxnRequest(compare=[ONE, ONE])),
+        TxnRequest(success=[READ], failure=[DELETE]),
+        within(within(TxnRequest(compare=[ONE], success=[DELETE]))),
+    ],
+)
+def test_a_transaction_whose_ranges_have_too_many_keys_changes_nothing(
+    request_: TxnRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(store_module, "MAX_KEYS", 150)
+    store = store_of(100, MemoryRows())
+    with pytest.raises(StatusError) as refused:
+        store.txn(request_)
+    assert refused.value.status == TOO_MANY_KEYS
+    assert store.revisions.count(ALL, ALL) == 100
+
+
+@pytest.mark.parametrize(
+    "target", [CompareTarget.VERSION, CompareTarget.CREATE, CompareTarget.MOD, CompareTarget.LEASE]
+)
+def test_only_comparisons_of_values_read_rows(target: CompareTarget) -> None:
+    store = store_of(3, UnreadRows())
+    store.txn(TxnRequest(compare=[Compare(key=ALL, range_end=ALL, target=target, result=3)]))
+
+
+REQUESTS = [
+    RangeRequest(key=ALL, range_end=ALL, **more)
+    for more in (
+        {},
+        {"limit": 25},
+        {"limit": 25, "revision": 60},
+        {"count_only": True, "revision": 60},
+        {"keys_only": True, "revision": 60},
+        {"sort_target": SortTarget.VALUE, "sort_order": SortOrder.DESCEND, "limit": 35},
+        {"sort_target": SortTarget.VALUE, "sort_order": SortOrder.ASCEND},
+        {"sort_target": SortTarget.KEY, "sort_order": SortOrder.DESCEND, "limit": 35},
+        {"min_mod_revision": 20, "max_create_revision": 70, "limit": 15},
+    )
+]
+
+
+@pytest.mark.parametrize("request_", REQUESTS)
+def test_a_range_read_in_slices_is_that_of_its_beginning(
+    request_: RangeRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = MvccStore(MemoryRows())
+    for number in range(100):
+        store.put(PutRequest(key=b"%04d" % number, value=b"%d" % (number * 7 % 10)))
+    store.delete_range(DeleteRangeRequest(key=b"0010", range_end=b"0015"))
+    whole = finished(store.range(request_))
+    monkeypatch.setattr(ranges, "SLICE", 10)
+    pending, pauses = store.range(request_), 0
+    for pauses, _ in enumerate(steps_of(pending), 1):
+        store.put(PutRequest(key=b"%04d" % (pauses * 9), value=b"new"))
+        store.put(PutRequest(key=b"%04d+" % (pauses * 11)))
+        store.delete_range(DeleteRangeRequest(key=b"%04d" % (pauses * 9 + 1)))
+        store.compact(CompactionRequest(revision=store.revisions.revision))
+        store.revisions.sweep(1000)
+    assert pending.message == whole
+    assert pauses > 1
+
+
+def test_a_range_is_whole_across_a_put_a_compaction_and_a_deletion_in_slices(monkeypatch):
+    monkeypatch.setattr(ranges, "SLICE", 10)
+    monkeypatch.setattr(store_module, "DELETED_AT_ONCE", 5)
+    store = store_of(60, MemoryRows())
+    pending = store.range(RangeRequest(key=ALL, range_end=ALL))
+    steps = steps_of(pending)
+    next(steps)
+    store.compact(CompactionRequest(revision=store.put(PutRequest(key=b"z")).header.revision))
+    for _ in steps:
+        store.delete_range(DeleteRangeRequest(key=ALL, range_end=ALL))
+    assert len(pending.message.kvs) == pending.message.count == 60
+
+
+def test_a_read_that_was_ended_fails_with_a_status(monkeypatch):
+    monkeypatch.setattr(ranges, "SLICE", 10)
+    store = store_of(30, MemoryRows())
+    steps = steps_of(store.range(RangeRequest(key=ALL, range_end=ALL)))
+    next(steps)
+    store.revisions.readers.close_before(100)
+    with pytest.raises(StatusError) as refused:
+        next(steps)
+    assert refused.value.status == REVISION_GONE
+
+
+def test_reads_that_need_much_memory_are_refused_while_others_hold_it(monkeypatch):
+    monkeypatch.setattr(readers, "SMALL_BYTES", 1000)
+    monkeypatch.setattr(readers, "MAX_MEMORY_BYTES", 10_000)
+    store = MvccStore(MemoryRows())
+    for number in range(10):
+        store.put(PutRequest(key=b"%d" % number, value=bytes(5000)))
+    by_value = RangeRequest(key=ALL, range_end=ALL, sort_target=SortTarget.VALUE)
+    first = store.range(by_value)
+    first.open()
+    list(first.select())
+    with pytest.raises(StatusError) as refused:
+        finished(store.range(by_value))
+    assert refused.value.status == TOO_MANY_REQUESTS
+    assert finished(store.range(RangeRequest(key=ALL, range_end=ALL))).count == 10
+    first.close()
+    assert finished(store.range(by_value)).count == 10
+
+
+ALL_KEYS = RequestOp(request_range=RangeRequest(key=ALL, range_end=ALL))
+WITH_PREVIOUS = DeleteRangeRequest(key=ALL, range_end=ALL, prev_kv=True)
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        within(TxnRequest(success=[ALL_KEYS] * 100)),
+        TxnRequest(success=[RequestOp(request_delete_range=WITH_PREVIOUS)]),
+        WITH_PREVIOUS,
+        PutRequest(key=b"0001", prev_kv=True),
+    ],
+)
+def test_applying_an_entry_reads_no_value_for_its_response(request_):
+    part = V3(UnreadRows())
+    for number in range(80):
+        part.store.put(PutRequest(key=b"%04d" % number))
+    assert part.apply(1, KIND, encode_command(request_, 1, "")).message.header.revision >= 81
+
+
+def test_each_range_of_a_transaction_sees_the_operations_before_it_only():
+    store = store_of(3, MemoryRows())
+    put = RequestOp(request_put=PutRequest(key=b"new"))
+    delete = RequestOp(request_delete_range=DeleteRangeRequest(key=b"0", range_end=b"1"))
+    pending = store.txn(TxnRequest(success=[ALL_KEYS, put, ALL_KEYS, delete, ALL_KEYS]))
+    store.put(PutRequest(key=b"later"))
+    found = [one.response_range for one in finished(pending).responses[::2]]
+    assert [(one.count, len(one.kvs)) for one in found] == [(3, 3), (4, 4), (1, 1)]
+
+
+BY_VALUE = Compare(key=ALL, range_end=ALL, target=CompareTarget.VALUE, result=CompareResult.GREATER)
+COPIES = [RequestOp(request_put=PutRequest(key=b"%d" % n, ignore_value=True)) for n in range(4)]
+
+
+@pytest.mark.parametrize(
+    "request_", [within(TxnRequest(compare=[BY_VALUE])), within(TxnRequest(success=COPIES))]
+)
+def test_the_values_that_a_transaction_compares_or_copies_are_bounded(request_, monkeypatch):
+    monkeypatch.setattr(transactions, "MAX_VALUE_BYTES", 3500)
+    refusing, replaying = V3(UnreadRows()), V3(MemoryRows())
+    for part in (refusing, replaying):
+        for number in range(4):
+            part.store.put(PutRequest(key=b"%d" % number, value=bytes(1000)))
+    command = encode_command(request_, 1, "")
+    assert refusing.apply(1, BOUNDED, encode_for("", command)).status == TOO_MANY_VALUES
+    assert replaying.apply(1, KIND, command).succeeded, "the entries of 0.5 keep their meaning"
+
+
+def test_a_deletion_of_large_keys_goes_in_slices_of_bytes(monkeypatch):
+    monkeypatch.setattr(store_module, "DELETED_BYTES", 2500)
+    store = MvccStore(MemoryRows())
+    for number in range(6):
+        store.put(PutRequest(key=b"%d" % number * 1000))
+    outcomes = [store.delete_range(DeleteRangeRequest(key=ALL, range_end=ALL)) for _ in range(3)]
+    assert outcomes[:2] == [None, None]
+    assert outcomes[2].deleted == 6
+
+
+@pytest.mark.parametrize("by_lease", [False, True])
+def test_a_large_deletion_goes_in_slices_which_nobody_sees(
+    by_lease: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(store_module, "DELETED_AT_ONCE", 10)
+    monkeypatch.setattr(ranges, "SLICE", 7)
+    part = V3(MemoryRows())
+    store = part.store
+    store.grant(LeaseGrantRequest(ID=1, TTL=60))
+    for number in range(35):
+        store.put(PutRequest(key=b"%04d" % number, lease=1))
+    store.applied = 1
+    before, revision = "".join(part.digest()), store.revisions.revision
+    request: Message = DeleteRangeRequest(key=ALL, range_end=ALL, prev_kv=True)
+    if by_lease:
+        request = LeaseRevokeRequest(ID=1)
+    command = encode_command(request, 1, "")
+
+    slices = 0
+    while (outcome := part.apply(2, KIND, command)) is None:
+        slices += 1
+        assert "".join(part.digest()) == before
+        seen = finished(store.range(RangeRequest(key=ALL, range_end=ALL, limit=30)))
+        assert (seen.header.revision, seen.count, len(seen.kvs)) == (revision, 35, 30)
+        with pytest.raises(Busy):
+            store.read_only_txn(TxnRequest(success=[READ]))
+    assert slices == 3
+    assert store.revisions.revision == revision + 1
+    assert finished(store.range(RangeRequest(key=ALL, range_end=ALL))).count == 0
+    if not by_lease:
+        response = finished(outcome)
+        assert response.deleted == len(set(response.prev_kvs)) == 35

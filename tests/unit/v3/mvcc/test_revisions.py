@@ -1,0 +1,191 @@
+"""The store of revisions against a list of all states there ever were."""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+import random
+
+import pytest
+
+from tests.unit.v3.mvcc.outcomes import finished
+from tests.unit.v3.mvcc.rows import MemoryRows
+from vard_http.v3.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError
+from vard_http.v3.mvcc.keys import Item
+from vard_http.v3.mvcc.keyvalue import encode_end, encode_kv, fields_of, key_of
+from vard_http.v3.mvcc.pending import PendingResponse
+from vard_http.v3.mvcc.revisions import SWEPT_BYTES, Revisions
+from vard_http.v3.mvcc.stamps import ABSENT, stamp_of
+from vard_http.v3.pb.messages import KeyValue, RangeRequest
+from vard_http.v3.pb.protobuf import encode
+
+State = dict[bytes, tuple[int, int, int, bytes]]
+"""What each key is at a revision: created, modified, version, value."""
+
+KEYS = [b"%c%c" % (first, second) for first in b"abc" for second in b"\x00xyz\xff"]
+
+
+def write(revisions: Revisions, state: State, chance: random.Random) -> State:
+    """A random write; the state after it."""
+    state = dict(state)
+    new = revisions.revision + 1
+    for key in chance.sample(KEYS, chance.randint(1, 3)):
+        item = revisions.living(key)
+        if item is not None and chance.random() < 0.4:
+            revisions.delete([item])
+            del state[key]
+        elif chance.random() < 0.8:
+            value = b"%d" % chance.randint(0, 99)
+            created, _, version, _ = state.get(key, (new, 0, 0, b""))
+            revisions.put(key, value, 0)
+            state[key] = (created, new, version + 1, value)
+    revisions.commit()
+    return state
+
+
+def read(revisions: Revisions, revision: int) -> State:
+    revision = revision if revision > 0 else revisions.current
+    kvs = [revisions.kv(stamp) for stamp in revisions.some(b"", None, revision, 1 << 30)[0]]
+    counting = RangeRequest(key=b"\x00", range_end=b"\x00", revision=revision, count_only=True)
+    pending = PendingResponse(revisions, revision)
+    counted = finished(pending.around(pending.add_range(counting, revisions.end, revision)))
+    assert counted.count == len(kvs)
+    return {key_of(kv): fields_of(kv)[:4] for kv in kvs}
+
+
+def fingerprint(revisions: Revisions) -> str:
+    found = hashlib.sha256()
+    for _ in revisions.fingerprint(found):
+        pass
+    return found.hexdigest()
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_every_revision_stays_as_it_was_until_it_is_compacted(seed: int) -> None:
+    chance = random.Random(seed)
+    rows = MemoryRows()
+    revisions = Revisions(rows)
+    states: dict[int, State] = {1: {}}
+    for _ in range(150):
+        state = write(revisions, states[revisions.revision], chance)
+        states[revisions.revision] = state
+        if chance.random() < 0.05:
+            revisions.compact(chance.randint(revisions.compacted + 1, revisions.revision))
+        if chance.random() < 0.2:
+            revisions.sweep(chance.randint(1, 20))
+        if chance.random() < 0.05:
+            loaded = Revisions(rows)
+            list(loaded.load(*revisions.state()))
+            assert fingerprint(loaded) == fingerprint(revisions)
+            revisions = loaded
+        for revision in chance.sample(sorted(states), min(5, len(states))):
+            if revision >= revisions.compacted:
+                assert read(revisions, revision) == states[revision]
+    while revisions.sweep(1000):
+        pass
+    revisions.compact(revisions.revision)
+    while revisions.sweep(1000):
+        pass
+    deletions = [row for row in rows.read(0) if row.deleted]
+    assert all(row.revision == revisions.compacted for row in deletions), "watchers need these"
+    assert len(rows) - len(deletions) == len(states[revisions.revision])
+
+
+def test_forgetting_the_revisions_of_one_key_moves_each_a_bounded_number_of_times():
+    class Counting(list):
+        moved = 0
+
+        def __delitem__(self, where):
+            Counting.moved += len(self)
+            super().__delitem__(where)
+
+    stamps = [stamp_of(revision, revision) for revision in range(2, 2002)]
+    item = Item(b"k", stamps[-1], Counting(stamps[:-1]))
+    for old, new in itertools.pairwise(stamps):
+        older = item.older
+        assert item.forget(new) == [old]
+        assert (item.oldest, item.before(new)) == (new, ABSENT)
+        if item.older and item.older is not older:
+            Counting.moved += len(item.older)
+            item.older = Counting(item.older)
+    assert Counting.moved <= 2 * len(stamps)
+
+
+def test_a_sweep_reads_a_bounded_number_of_bytes():
+    rows = MemoryRows()
+    revisions = Revisions(rows)
+    for _ in range(20):
+        revisions.put(b"k", bytes(SWEPT_BYTES // 2), 0)
+        revisions.commit()
+    revisions.compact(revisions.revision)
+    assert revisions.sweep(500)
+    assert len(rows) == 19
+
+
+def test_a_sweep_keeps_what_an_open_reader_needs():
+    revisions = Revisions(rows := MemoryRows())
+    for value in (b"1", b"2", b"3"):
+        revisions.put(b"k", value, 0)
+        revisions.commit()
+    reader = revisions.readers.open(3)
+    revisions.compact(4)
+    assert not revisions.sweep(500)
+    assert [row.revision for row in rows.read(0)] == [3, 4]
+    reader.close()
+    assert not revisions.sweep(500)
+    assert [row.revision for row in rows.read(0)] == [4]
+
+
+def test_revisions_that_are_gone_or_to_come_are_refused() -> None:
+    revisions = Revisions(MemoryRows())
+    for value in (b"1", b"2", b"3"):
+        revisions.put(b"a", value, 0)
+        revisions.commit()
+    revisions.compact(3)
+    for revision, error in ((2, COMPACTED), (5, FUTURE_REVISION)):
+        with pytest.raises(StatusError) as refused:
+            revisions.check(revision)
+        assert refused.value.status == error
+    for revision in (-1, 0, 3, 4):
+        revisions.check(revision)
+
+
+def test_a_write_that_changes_nothing_makes_no_revision() -> None:
+    revisions = Revisions(MemoryRows())
+    assert revisions.commit() == []
+    assert revisions.revision == 1
+
+
+@pytest.mark.parametrize(
+    ("value", "lease"), [(b"", 0), (b"v", 0), (b"", -5), (b"v" * 300, 1 << 40)]
+)
+def test_a_key_value_is_encoded_as_the_codec_would(value: bytes, lease: int) -> None:
+    kv = encode_kv(b"k" * 200, 3, 1 << 33, 1, encode_end(value, lease))
+    message = KeyValue(
+        key=b"k" * 200, create_revision=3, mod_revision=1 << 33, version=1, value=value, lease=lease
+    )
+    assert kv == encode(message)
+    assert fields_of(kv)[:5] == (3, 1 << 33, 1, value, lease)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_of_one_key_all_changes_are_told_that_are_on_record(seed: int) -> None:
+    chance = random.Random(seed)
+    revisions = Revisions(MemoryRows())
+    states: dict[int, State] = {1: {}}
+    for _ in range(60):
+        state = write(revisions, states[revisions.revision], chance)
+        states[revisions.revision] = state
+    revisions.compact(chance.randint(2, revisions.revision))
+    for key in KEYS:
+        readable: list[tuple[int, object]] = []
+        for revision in range(2, revisions.revision + 1):
+            state = states[revision]
+            if state.get(key) != states[revision - 1].get(key):
+                readable.append((revision, state.get(key)))
+        for limit in (chance.randint(1, revisions.revision + 1), 1 << 62):
+            told = [
+                (row.revision, None if row.deleted else fields_of(row.kv)[:4])
+                for row in revisions.changes(key, limit)
+            ]
+            assert told == [one for one in reversed(readable) if one[0] < limit]

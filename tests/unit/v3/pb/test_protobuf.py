@@ -1,0 +1,190 @@
+"""The codec against the protobuf package, which reads the same declarations."""
+
+from __future__ import annotations
+
+import enum
+import random
+from typing import Any
+
+import pytest
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+
+from vard_http.v3.pb import administration, messages
+from vard_http.v3.pb.messages import Compare, PutRequest, RequestOp, TxnRequest, WatchCreateRequest
+from vard_http.v3.pb.protobuf import (
+    UINT32,
+    UINT64,
+    DecodeError,
+    Encoded,
+    Field,
+    Message,
+    decode,
+    encode,
+    fields,
+    is_message,
+    varint,
+)
+
+ALL = [
+    kind
+    for kind in (vars(messages) | vars(administration)).values()
+    if isinstance(kind, type) and issubclass(kind, Message) and kind is not Message
+]
+_TYPES = descriptor_pb2.FieldDescriptorProto
+"""Has the numbers of the types."""
+
+
+def _field(field: Field) -> tuple[int, str]:
+    kind = field.kind.kind if isinstance(field.kind, Encoded) else field.kind
+    if is_message(kind):
+        return _TYPES.TYPE_MESSAGE, f".test.{kind.__name__}"
+    if isinstance(kind, enum.EnumType):
+        return _TYPES.TYPE_INT32, ""
+    names = {
+        bytes: _TYPES.TYPE_BYTES,
+        str: _TYPES.TYPE_STRING,
+        int: _TYPES.TYPE_INT64,
+        bool: _TYPES.TYPE_BOOL,
+        UINT64: _TYPES.TYPE_UINT64,
+        UINT32: _TYPES.TYPE_UINT32,
+    }
+    return names[kind], ""
+
+
+def _judges() -> dict[str, Any]:
+    """The same messages as classes of the protobuf package."""
+    file = descriptor_pb2.FileDescriptorProto(name="test.proto", package="test", syntax="proto3")
+    for kind in ALL:
+        declared = file.message_type.add(name=kind.__name__)
+        if kind.ONEOF:
+            declared.oneof_decl.add(name="one")
+        for field in fields(kind):
+            number, name = _field(field)
+            added = declared.field.add(
+                name=field.name,
+                number=field.number,
+                type=number,
+                label=_TYPES.LABEL_REPEATED if field.repeated else _TYPES.LABEL_OPTIONAL,
+            )
+            if name:
+                added.type_name = name
+            if field.name in kind.ONEOF:
+                added.oneof_index = 0
+    pool = descriptor_pool.DescriptorPool()
+    pool.Add(file)
+    return {
+        kind.__name__: message_factory.GetMessageClass(
+            pool.FindMessageTypeByName(f"test.{kind.__name__}")
+        )
+        for kind in ALL
+    }
+
+
+JUDGES = _judges()
+
+
+def some(kind: type[Message], chance: random.Random, depth: int = 3) -> Message:
+    """A message with random content."""
+    chosen = [field for field in fields(kind) if chance.random() < 0.6]
+    ours = [field for field in chosen if field.name in kind.ONEOF]
+    chosen = [field for field in chosen if field not in ours[1:]]
+    values = {}
+    for field in chosen:
+        number = chance.randint(0, 3) if field.repeated else 1
+        made = [_value(field.kind, chance, depth) for _ in range(number)]
+        if None not in made:
+            values[field.name] = made if field.repeated else made[0]
+    return kind(**values)
+
+
+def _value(kind: Any, chance: random.Random, depth: int) -> Any:
+    if is_message(kind) or isinstance(kind, Encoded):
+        if not depth:
+            return None
+        if isinstance(kind, Encoded):
+            return encode(some(kind.kind, chance, depth - 1))
+        return some(kind, chance, depth - 1)
+    if kind is bytes:
+        return chance.randbytes(chance.choice((0, 1, 200)))
+    if kind is str:
+        return chance.choice(("", "a", "é€" * 50))
+    if kind is bool:
+        return chance.random() < 0.5
+    if isinstance(kind, enum.EnumType):
+        return chance.choice((0, 1, 9, -1))
+    number = chance.choice((0, 1, 127, 128, 1 << 20, 1 << 31, 1 << 62))
+    return number & 0xFFFFFFFF if kind == UINT32 else -number if kind is int else number
+
+
+@pytest.mark.parametrize("kind", ALL, ids=lambda kind: kind.__name__)
+def test_messages_are_encoded_and_decoded_as_protobuf_does(kind: type[Message]) -> None:
+    chance = random.Random(kind.__name__)
+    for _ in range(30):
+        message = some(kind, chance)
+        data = encode(message)
+        judge = JUDGES[kind.__name__]()
+        judge.ParseFromString(data)
+        again = judge.SerializeToString(deterministic=True)
+        assert encode(decode(kind, again)) == encode(decode(kind, data)) == data
+        assert len(again) == len(data)
+
+
+@pytest.mark.parametrize(
+    ("data", "reason"),
+    [
+        (b"\x0a", "unexpected EOF"),
+        (b"\x0a\x05ab", "unexpected EOF"),
+        (b"\x18", "unexpected EOF"),
+        (b"\x18" + b"\xff" * 11, "proto: integer overflow"),
+        (b"\x08\x01", "proto: wrong wireType = 0 for field Key"),
+        (b"\x0c", "proto: PutRequest: wiretype end group for non-group"),
+        (b"\x00\x00", "proto: PutRequest: illegal tag 0 (wire type 0)"),
+        (b"\x7e", "proto: illegal wireType 6"),
+        (b"\x7a\x05a", "unexpected EOF"),
+    ],
+)
+def test_what_is_no_message_is_refused_in_the_words_of_etcd(data: bytes, reason: str) -> None:
+    with pytest.raises(DecodeError) as refused:
+        decode(PutRequest, data)
+    assert str(refused.value) == reason
+
+
+def test_unknown_fields_are_passed_over() -> None:
+    unknown = b"\x78\x05" + b"\x7a\x01x" + b"\x7d1234" + b"\x79" + bytes(8) + b"\x7b\x08\x01\x7c"
+    assert decode(PutRequest, unknown + b"\x0a\x01k" + unknown).key == b"k"
+
+
+def test_of_a_oneof_the_last_member_counts() -> None:
+    data = encode(Compare(version=5)) + encode(Compare(value=b"v")) + encode(Compare(lease=7))
+    assert decode(Compare, data) == Compare(lease=7)
+
+
+def test_numbers_travel_together_or_apart() -> None:
+    assert decode(WatchCreateRequest, b"\x28\x01\x2a\x02\x00\x01").filters == [1, 0, 1]
+
+
+def test_messages_within_each_other_end_somewhere() -> None:
+    txn = b""
+    for _ in range(200):
+        operation = b"\x22" + varint(len(txn)) + txn
+        txn = b"\x12" + varint(len(operation)) + operation
+    with pytest.raises(DecodeError, match="too many messages"):
+        decode(TxnRequest, txn)
+
+
+@pytest.mark.parametrize(
+    "kind", [kind for kind in ALL if not kind.ONEOF], ids=lambda kind: kind.__name__
+)
+def test_a_message_in_several_parts_is_merged_as_protobuf_does(kind: type[Message]) -> None:
+    chance = random.Random(kind.__name__)
+    for _ in range(30):
+        data = b"".join(encode(some(kind, chance)) for _ in range(3))
+        ours = encode(decode(kind, data))
+        judge = JUDGES[kind.__name__]
+        assert judge.FromString(ours) == judge.FromString(data)
+
+
+def test_a_repeated_member_of_a_oneof_is_replaced_as_in_etcd() -> None:
+    """The protobuf package merges it; etcd 3.4.23 answers this with "key is not provided"."""
+    parts = [RequestOp(request_put=put) for put in (PutRequest(key=b"k"), PutRequest(value=b"v"))]
+    assert decode(RequestOp, b"".join(map(encode, parts))) == parts[1]

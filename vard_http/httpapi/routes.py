@@ -1,0 +1,165 @@
+"""Which path and method lead where (contract 1.1 to 1.4)."""
+
+import re
+from collections.abc import Mapping
+from html import escape
+from typing import Final
+
+import msgspec
+
+from vard_http.gocompat.govalues import quote
+from vard_http.httpapi import diagnostics
+from vard_http.httpapi.backup import backup
+from vard_http.httpapi.key_history import history
+from vard_http.httpapi.metrics import metrics
+from vard_http.net.urls import clean, escape_non_ascii, escape_path, split_target, without_port
+from vard_http.v2.api.auth import enable, roles, users
+from vard_http.v2.api.keys import MAX_FORM_BYTES
+from vard_http.v2.api.keys import METHODS as KEYS_METHODS
+from vard_http.v2.api.members import machines, members
+from vard_http.v2.api.request import (
+    Answer,
+    Handler,
+    bare,
+    method_not_allowed,
+    not_found,
+    plain_error,
+)
+from vard_http.v2.api.service import Service
+
+
+class Keys(msgspec.Struct, frozen=True):
+    """A request of /v2/keys; `path` is the whole decoded path."""
+
+    path: bytes
+    query: bytes
+
+
+class Other(msgspec.Struct, frozen=True):
+    """A request of any other endpoint, which takes a body of `max_body` bytes.
+
+    What is asked `often` is not worth the way through the application, which would ask the same
+    handler.
+    """
+
+    handler: Handler
+    path: bytes
+    query: bytes
+    max_body: int = MAX_FORM_BYTES
+    often: bool = False
+
+
+Route = Answer | Keys | Other
+
+_MISDIRECTED = b"""
+etcd received your request, but the Host header was unrecognized.
+
+To fix this, choose one of the following options:
+- Enable TLS, then any HTTPS request will be allowed.
+- Add the hostname you want to use to the whitelist in settings.
+  - e.g. etcd --host-whitelist %b
+
+This requirement has been added to help prevent "DNS Rebinding" attacks (CVE-2018-5702).
+"""
+
+_PLAIN_KEY = re.compile(rb"/v2/keys(?:/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)+")
+"""Targets of keys that are their own decoded and cleaned path."""
+
+GENERAL_OPTIONS: Final = Answer(200, ((b"Content-Length", b"0"),), cors=False)
+BAD_ASTERISK: Final = Answer(400, ((b"Connection", b"close"),), close=True)
+
+
+def route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:
+    """Where a request goes, or what it gets at once. Raises UrlError if the target is not one.
+
+    `host` is None on TLS, where no Host header is refused.
+    """
+    if host is not None and service.is_misdirected(host):
+        shown = quote(without_port(host).decode("utf-8", "replace")).encode()
+        return bare(plain_error(421, _MISDIRECTED % shown))
+    if service.v2 and method in KEYS_METHODS and _PLAIN_KEY.fullmatch(target):
+        return Keys(target, b"")
+    if target == b"*":
+        return GENERAL_OPTIONS if method == b"OPTIONS" else BAD_ASTERISK
+    if method == b"CONNECT" and not target.startswith(b"/"):
+        return not_found()
+    path, query = split_target(target)
+    mounted = None if path.startswith(b"//") else service.mounted(path)
+    if method == b"OPTIONS" and mounted is None:
+        return Answer(200, ())
+    cleaned = clean(path)
+    if cleaned != path:
+        return redirect(method, cleaned, query)
+    if mounted is not None:
+        handler, max_body, often = mounted
+        return Other(handler, path, query, max_body, often)
+    if service.v2 and (path == b"/v2/keys" or path.startswith(b"/v2/keys/")):
+        if method not in KEYS_METHODS:
+            return method_not_allowed(b",".join(KEYS_METHODS))
+        return Keys(path, query)
+    endpoint = find_endpoint(path, v2=service.v2)
+    if endpoint is None:
+        return not_found()
+    if endpoint.methods and method not in endpoint.methods:
+        return method_not_allowed(b",".join(endpoint.methods))
+    return Other(endpoint.handler, path, query, endpoint.max_body)
+
+
+def redirect(method: bytes, cleaned: bytes, query: bytes) -> Answer:
+    """To the same place under its cleaned path; for GET with a page that links to it."""
+    location = escape_path(cleaned) + (b"?" + query if query else b"")
+    headers = [(b"Location", escape_non_ascii(location))]
+    if method in (b"GET", b"HEAD"):
+        headers.insert(0, (b"Content-Type", b"text/html; charset=utf-8"))
+    link = escape(location.decode("latin-1")).replace("&quot;", "&#34;").replace("&#x27;", "&#39;")
+    page = f'<a href="{link}">Moved Permanently</a>.\n\n' if method == b"GET" else ""
+    return Answer(301, tuple(headers), page.encode("latin-1"))
+
+
+class Endpoint(msgspec.Struct, frozen=True):
+    """The methods are in the order in which a 405 lists them; without any the handler refuses.
+
+    `max_body` is in bytes; parsers in Python take their time, and others wait.
+    """
+
+    methods: tuple[bytes, ...]
+    handler: Handler
+    max_body: int = 64 << 10
+
+
+_GET: Final = (b"GET",)
+_ANY: Final = ()
+_MAX_AUTH: Final = 1 << 20
+_MEMBERS: Final = (b"GET", b"POST", b"DELETE", b"PUT")
+
+ENDPOINTS: Final[Mapping[bytes, Endpoint]] = {
+    b"/v2/members": Endpoint(_MEMBERS, members),
+    b"/v2/members/": Endpoint(_MEMBERS, members),
+    b"/v2/machines": Endpoint((b"GET", b"HEAD"), machines),
+    b"/v2/stats/self": Endpoint(_GET, diagnostics.stats_self),
+    b"/v2/stats/leader": Endpoint(_GET, diagnostics.stats_leader),
+    b"/v2/stats/store": Endpoint(_GET, diagnostics.stats_store),
+    b"/v2/auth/users": Endpoint(_ANY, users, _MAX_AUTH),
+    b"/v2/auth/users/": Endpoint(_ANY, users, _MAX_AUTH),
+    b"/v2/auth/roles": Endpoint(_ANY, roles, _MAX_AUTH),
+    b"/v2/auth/roles/": Endpoint(_ANY, roles, _MAX_AUTH),
+    b"/v2/auth/enable": Endpoint((b"GET", b"PUT", b"DELETE"), enable),
+    b"/version": Endpoint(_GET, diagnostics.version),
+    b"/health": Endpoint(_GET, diagnostics.health),
+    b"/metrics": Endpoint(_ANY, metrics),
+    b"/debug/vars": Endpoint(_GET, diagnostics.debug_vars),
+    b"/config/local/log": Endpoint((b"PUT",), diagnostics.config_log),
+    b"/vard/backup": Endpoint(_GET, backup),
+    b"/vard/history": Endpoint((b"POST",), history),
+}
+"""By path; one with a final slash stands for all that is below it too."""
+
+_TREES: Final = tuple(path for path in ENDPOINTS if path.endswith(b"/"))
+
+
+def find_endpoint(path: bytes, *, v2: bool) -> Endpoint | None:
+    """The endpoint at `path`, or the nearest above; without `v2` there are none below /v2."""
+    if not v2 and path.startswith(b"/v2/"):
+        return None
+    found = ENDPOINTS.get(path)
+    return found or next((ENDPOINTS[above] for above in _TREES if path.startswith(above)), None)

@@ -1,0 +1,64 @@
+"""Reading all of a member's state in slices, while the member keeps working.
+
+Snapshots, backups and hashes do that. A scan sees the moment at which it began, or fails.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from typing import Final, TypeVar
+
+from vard_http.httpapi.key_history import when_free
+from vard_http.replica import ServerReplica
+from vard_http.v3.mvcc.errors import UNAVAILABLE, Status
+from vard_http.v3.mvcc.store import MvccStore
+
+T = TypeVar("T")
+
+REPLACED: Final = Status(UNAVAILABLE, "the leader has replaced this member's data")
+
+DOWNLOAD_SECONDS: Final = 600.0
+DOWNLOAD_BYTES_PER_SECOND: Final = 1 << 20
+
+
+def download_seconds(size: int) -> float:
+    """Return how long a client may take for `size` bytes: compacted rows stay meanwhile."""
+    return DOWNLOAD_SECONDS + size / DOWNLOAD_BYTES_PER_SECOND
+
+
+@contextmanager
+def pinned(store: MvccStore) -> Iterator[MvccStore]:
+    """Keep all that is readable now. Earlier compactions go on; later ones wait for the exit."""
+    reader = store.revisions.readers.open(store.revisions.compacted)
+    reader.evictable = False
+    with closing(reader):
+        yield store
+
+
+def unless_replaced(node: ServerReplica, slices: Iterator[T]) -> Iterator[T]:
+    """Pass on `slices`, none of which is None, of the v3 store that `node` has now.
+
+    A step raises StatusError once a snapshot from the leader has replaced that store: the rows that
+    it would read then are those of the new one.
+    """
+    store = node.v3.store
+
+    def step() -> T | None:
+        if node.v3.store is not store:
+            raise REPLACED.error()
+        return next(slices, None)
+
+    return iter(step, None)
+
+
+async def scan(node: ServerReplica, slices: Iterator[T]) -> AsyncIterator[T]:
+    """Yield `unless_replaced(node, slices)`, taking each step when the storage is free.
+
+    A step runs before the storage's next write, so no stream of writes starves a scan, and a scan
+    does not poll a storage that is busy.
+    """
+    step = partial(next, unless_replaced(node, slices), None)
+    while (found := await when_free(node, step)) is not None:
+        yield found
+        await asyncio.sleep(0)

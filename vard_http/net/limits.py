@@ -1,0 +1,97 @@
+"""How many connections all clients together may have; memory.py bounds their bytes."""
+
+import asyncio
+from collections.abc import Callable, Iterator
+from typing import Final
+
+import structlog
+
+from vard_http.net.memory import Abortable, Memory
+
+log = structlog.get_logger("wire")
+
+OUTBOX: Final = 16
+
+
+class Successor(asyncio.Protocol, Abortable):
+    """A connection in another protocol, which takes the place of the one that it began as."""
+
+
+class Outbox:
+    """Small answers to several connections, which leave together.
+
+    A write between any two answers wakes a client each time and leaves the processor's caches cold.
+    They wait until there are OUTBOX of them, or until the event loop has seen to all that has come.
+    """
+
+    def __init__(self) -> None:
+        self._waiting: list[tuple[Callable[[bytes], None], bytes]] = []
+        self._last = 0
+
+    def takes(self, connection: int, write: Callable[[bytes], None], answer: bytes) -> bool:
+        """Have `write` called soon; but not if the last answer was for this connection, too."""
+        last, self._last, waiting = self._last, connection, self._waiting
+        if last == connection or not last:
+            return False
+        if not waiting:
+            asyncio.get_running_loop().call_soon(self._flush)
+        waiting.append((write, answer))
+        if len(waiting) == OUTBOX:
+            self._flush()
+        return True
+
+    def _flush(self) -> None:
+        waiting, self._waiting = self._waiting, []
+        for write, answer in waiting:
+            write(answer)
+
+
+class Crowd:
+    """The connections to some ports: at most `limit`, 0 for any number.
+
+    More are refused, or if it `renews`, the oldest ones go. Crowds may share their `memory`.
+    """
+
+    def __init__(
+        self, limit: int = 0, *, renews: bool = False, memory: Memory | None = None
+    ) -> None:
+        self.memory = memory or Memory()
+        self._limit = limit
+        self._renews = renews
+        self.outbox = Outbox()
+        self._here: dict[Abortable, None] = {}
+        self._full = False
+
+    def __iter__(self) -> Iterator[Abortable]:
+        return iter(list(self._here))
+
+    def enter(self, connection: Abortable) -> bool:
+        """Let a new connection in, if there is room."""
+        if self._limit and len(self._here) >= self._limit:
+            if not self._full:
+                self._full = True
+                then = "closing old ones" if self._renews else "refusing more"
+                log.warning(f"too many client connections: {then}", limit=self._limit)
+            if not self._renews:
+                return False
+            oldest = next(iter(self._here))
+            self.leave(oldest)
+            oldest.abort()
+        else:
+            self._full = False
+        self._here[connection] = None
+        return True
+
+    def replace(self, connection: Abortable, successor: Abortable) -> None:
+        """Give the place of a connection to another one, and the bytes it holds back."""
+        self.leave(connection)
+        self.memory.release(connection)
+        self._here[successor] = None
+
+    def leave(self, connection: Abortable) -> None:
+        """A connection is closed."""
+        self._here.pop(connection, None)
+
+    def close(self) -> None:
+        for connection in self:
+            connection.abort()

@@ -1,0 +1,233 @@
+"""The TLS of one side: its contexts, kept up to date, and whose certificates it accepts.
+
+The rules for names are those of Go's crypto/x509 and of etcd's pkg/transport.
+"""
+
+import asyncio
+import contextlib
+import ipaddress
+import os
+import socket
+import ssl
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+import structlog
+
+from vard_http.config import Config
+from vard_http.config.model import TlsSettings, tls_among_peers, tls_for_clients
+from vard_http.config.urls import address_of
+from vard_http.gocompat.govalues import quote
+from vard_http.net.tls import contexts
+from vard_http.net.tls.contexts import Context, HandshakeFailed, TlsError, read
+
+log = structlog.get_logger("tls")
+
+Certificate = Mapping[str, Any]
+"""As `ssl.SSLObject.getpeercert()` gives it; empty if there is none."""
+
+Version = tuple[int, int, int, int] | None
+
+
+class Security:
+    """Certificate and key are read again when they change; the CA file is not, as in etcd.
+
+    A pair that cannot be used, perhaps because only one of its files has been written so far, does
+    no harm: the one before it stays. Raises TlsError if the first one cannot be used.
+    """
+
+    def __init__(self, settings: TlsSettings) -> None:
+        self.settings = settings
+        if settings.allowed_cn and settings.allowed_hostname:
+            raise TlsError(
+                "AllowedCN and AllowedHostname are mutually exclusive"
+                f" (cn={quote(settings.allowed_cn)}, hostname={quote(settings.allowed_hostname)})"
+            )
+        self._versions = self._read_versions()
+        try:
+            ca_file = settings.trusted_ca_file
+            self._authorities = read(ca_file) if ca_file else b""
+            self._server, self._client = self._build()
+        except OSError as error:
+            raise TlsError(error.strerror) from error
+
+    def server_context(self) -> Context:
+        """For a connection that comes in now."""
+        self._follow_files()
+        return self._server
+
+    def client_context(self) -> Context:
+        """For a connection that is opened now."""
+        self._follow_files()
+        return self._client
+
+    def _follow_files(self) -> None:
+        versions = self._read_versions()
+        if versions == self._versions:
+            return
+        self._versions = versions
+        try:
+            self._server, self._client = self._build()
+        except (OSError, TlsError) as error:
+            log.warning(f"the certificate in use stays: {error.args[-1]}")
+        else:
+            log.info("certificate renewed", path=self.settings.cert_file)
+
+    def _read_versions(self) -> tuple[Version, Version]:
+        return version_of(self.settings.cert_file), version_of(self.settings.key_file)
+
+    def _build(self) -> tuple[Context, Context]:
+        settings, authorities = self.settings, self._authorities
+        return (
+            contexts.server_context(settings, authorities, self._check_caller),
+            contexts.client_context(settings, authorities, self._check_name),
+        )
+
+    def _check_caller(self, session: ssl.SSLObject) -> None:
+        self._check_name(session)
+        if not (path := self.settings.crl_file):
+            return
+        try:
+            serials, listed = presented_serials(session), _revocations(path, version_of(path))
+        except (OSError, ValueError) as error:
+            raise HandshakeFailed(f"no usable revocation list: {error.args[-1]}") from error
+        for serial in serials:  # as in etcd, whoever has issued it
+            if listed.get_revoked_certificate_by_serial_number(serial) is not None:
+                raise HandshakeFailed(f"certificate serial {serial:x} revoked")
+
+    def _check_name(self, session: ssl.SSLObject) -> None:
+        certificate = session.getpeercert() or {}
+        cn, hostname = self.settings.allowed_cn, self.settings.allowed_hostname
+        if cn and common_name(certificate) != cn:
+            raise HandshakeFailed(f"the certificate is that of {quote(common_name(certificate))}")
+        if hostname and not is_valid_for(certificate, hostname):
+            raise HandshakeFailed(f"the certificate is not valid for {quote(hostname)}")
+
+
+@lru_cache(maxsize=4)
+def _revocations(path: str, _: Version) -> Any:
+    """The list in a file, read once for each version of it. Raises OSError, ValueError."""
+    from cryptography import x509  # it takes 8 MB, and most members never need it
+
+    data = read(path)
+    is_pem = data.lstrip().startswith(b"-----BEGIN")
+    return x509.load_pem_x509_crl(data) if is_pem else x509.load_der_x509_crl(data)
+
+
+def presented_serials(session: ssl.SSLObject) -> list[int]:
+    """The serial numbers of all certificates that the other end has sent."""
+    from cryptography import x509
+
+    if hasattr(session, "get_unverified_chain"):
+        chain = session.get_unverified_chain()
+    else:
+        # Python 3.13 made public, as bytes, what the versions before it have on the inner object.
+        inner: Any = session._sslobj  # type: ignore[attr-defined]
+        sent = inner.get_unverified_chain() or []
+        chain = [ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in sent]
+    return [x509.load_der_x509_certificate(one).serial_number for one in chain]
+
+
+def version_of(path: str) -> Version:
+    """Another one once the file was written to or replaced; None while there is no such file."""
+    try:
+        found = os.stat(path)
+    except OSError:
+        return None
+    return found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
+
+
+def common_name(certificate: Certificate) -> str:
+    """The subject's CN, the last if there are several; empty without one."""
+    subject = dict(pair for part in certificate.get("subject", ()) for pair in part)
+    return str(subject.get("commonName", ""))
+
+
+def caller_names(transport: asyncio.BaseTransport) -> tuple[bytes, ...]:
+    """The CN of the verified certificate at the other end, if one with a name was shown there."""
+    name = common_name(transport.get_extra_info("peercert") or {})
+    return (name.encode(),) if name else ()
+
+
+def is_valid_for(certificate: Certificate, host: str) -> bool:
+    """Whether the certificate's alternative names include `host`, a name or an IP address."""
+    with contextlib.suppress(ValueError):
+        wanted = ipaddress.ip_address(host.strip("[]"))
+        return any(ipaddress.ip_address(own) == wanted for own in _names(certificate, "IP Address"))
+    name = host.lower().removesuffix(".")
+    return any(_matches(pattern.lower(), name) for pattern in _names(certificate, "DNS"))
+
+
+async def names_address(certificate: Certificate, address: str) -> bool:
+    """Whether a caller from IP `address` may show this certificate.
+
+    He may if the certificate names no host at all, the address itself, or a name that belongs to
+    the address: one it resolves to, or one that resolves to it.
+    """
+    names = list(_names(certificate, "DNS"))
+    if not names and not any(_names(certificate, "IP Address")):
+        return True
+    return is_valid_for(certificate, address) or await _belongs(address, names)
+
+
+def _names(certificate: Certificate, kind: str) -> Iterable[str]:
+    names = certificate.get("subjectAltName", ())
+    return (value.strip() for found, value in names if found == kind)
+
+
+def _matches(pattern: str, name: str) -> bool:
+    """A `*` stands for the whole first label, and for no other."""
+    pattern = pattern.removesuffix(".")
+    first, dot, rest = pattern.partition(".")
+    if first == "*" and dot:
+        label, _, others = name.partition(".")
+        return bool(label) and others == rest
+    return bool(name) and pattern == name
+
+
+async def _belongs(address: str, names: Iterable[str]) -> bool:
+    loop = asyncio.get_running_loop()
+    suffixes = [name[1:] for name in names if name.startswith("*.")]
+    plain = [name for name in names if not name.startswith("*.")]
+    with contextlib.suppress(OSError):
+        found, _ = await loop.getnameinfo((address, 0), socket.NI_NAMEREQD)
+        if found in plain or any(found.endswith(suffix) for suffix in suffixes):
+            return True
+    for name in plain:
+        with contextlib.suppress(OSError):
+            if any(one[4][0] == address for one in await loop.getaddrinfo(name, None)):
+                return True
+    return False
+
+
+def client_settings(config: Config) -> TlsSettings:
+    """For the listeners that clients use; makes a certificate if `auto-tls` asks for one.
+
+    Raises OSError if it cannot be written.
+    """
+    return _with_certificate(tls_for_clients(config), config, "client", config.listen_client_urls)
+
+
+def peer_settings(config: Config) -> TlsSettings:
+    """For both ends of the connections between peers, like `client_settings`."""
+    return _with_certificate(tls_among_peers(config), config, "peer", config.listen_peer_urls)
+
+
+def _with_certificate(
+    given: TlsSettings, config: Config, side: str, urls: Iterable[str]
+) -> TlsSettings:
+    """As in etcd, a certificate of our own making leaves nothing of the side's other settings."""
+    if not given.auto or given.cert_file or given.key_file:
+        return given
+    from vard_http.net.tls.self_signed import self_signed  # and with it `cryptography`
+
+    hosts = [address_of(url).rpartition(":")[0].strip("[]") for url in urls]
+    cert_file, key_file = self_signed(Path(config.data_dir, "fixtures", side), hosts)
+    return TlsSettings(
+        cert_file=str(cert_file),
+        key_file=str(key_file),
+        unverified=True,
+        cipher_suites=config.cipher_suites,
+    )

@@ -1,0 +1,17 @@
+"""A member at work; see `replica`."""
+
+from vard_http.replica.errors import DiskFull as DiskFull
+from vard_http.replica.errors import MemberConflict as MemberConflict
+from vard_http.replica.errors import MemberRemoved as MemberRemoved
+from vard_http.replica.errors import MembershipError as MembershipError
+from vard_http.replica.errors import MemberUnknown as MemberUnknown
+from vard_http.replica.errors import NotLeader as NotLeader
+from vard_http.replica.errors import ReplicaError as ReplicaError
+from vard_http.replica.errors import StartError as StartError
+from vard_http.replica.metrics import REQUEST_SECONDS as REQUEST_SECONDS
+from vard_http.replica.metrics import Histogram as Histogram
+from vard_http.replica.metrics import Latency as Latency
+from vard_http.replica.metrics import Rate as Rate
+from vard_http.replica.proposals import outcome_of as outcome_of
+from vard_http.replica.start import ServerReplica as ServerReplica
+from vard_http.replica.start import start_replica as start_replica

@@ -1,0 +1,84 @@
+"""The part that records which history of keys has been purged.
+
+Applying a purge hides the changes at once. It also drops v2's recent events, which hold old values
+too. Each member then removes the bytes from its own file (replica/history_erasure.py).
+
+The purges are in every snapshot, so one reaches a member that was down by the log or by a snapshot.
+"""
+
+from collections.abc import Iterable, Iterator
+from hashlib import sha256
+from typing import Final
+
+import msgspec
+
+from vard_http.statemachine.key_history import USERS
+from vard_http.v2.store import Store
+from vard_http.v2.store.event_history import EventHistory
+from vard_http.v3.mvcc.key_history import Changes, Purge
+
+KIND: Final = "history purge 0.6.0"
+
+MAX_PREFIX_BYTES: Final = 4096
+
+_MARKER: Final = b"/0/purged"
+"""A key of v2's bookkeeping; see `_drop_events`."""
+
+encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(Purge).decode
+_decode_share: Final = msgspec.msgpack.Decoder(tuple[int, list[Purge]]).decode
+
+
+class Purges:
+    """See machine.parts.Part. `index` is the log index of the last purge; 0 if there was none."""
+
+    is_kept = False
+    kinds = (KIND,)
+
+    def __init__(self, store: Store, changes: Changes) -> None:
+        self.index = 0
+        self._store = store
+        self._changes = changes
+
+    @property
+    def size(self) -> int:
+        return sum(map(len, self.freeze())) if self.index else 0
+
+    def check(self, kind: str, body: bytes) -> None:
+        """Raises ValueError for what is no purge."""
+        try:
+            purge = _decode(body)
+        except msgspec.DecodeError as error:
+            raise ValueError(f"not a purge: {error}") from error
+        if len(purge.prefix) > MAX_PREFIX_BYTES:
+            raise ValueError(f"the prefix is longer than {MAX_PREFIX_BYTES} bytes")
+
+    def apply(self, index: int, kind: str, body: bytes) -> int:
+        """Hide what the purge covers; the outcome is the index of its entry."""
+        purge = _decode(body)
+        others = [one for one in self._changes.purges if not purge.includes(one)]
+        self.index, self._changes.purges = index, (*others, purge)
+        self._drop_events(purge)
+        return index
+
+    def _drop_events(self, purge: Purge) -> None:
+        """Drop v2's events up to the last purged one: a watch from before it gets error 401."""
+        store, path = self._store, USERS[:-1] + purge.prefix
+        events = (event for event in store.history.since(0) if event.index <= purge.v2_index)
+        purged = [event.index for event in events if event.path.startswith(path)]
+        if purged:
+            # A snapshot knows where the events begin only by the first one, so one must remain.
+            store.set(_MARKER, b"", now=purge.at)
+            store.history = EventHistory(store.history.since(purged[-1] + 1))
+
+    def freeze(self) -> Iterator[bytes]:
+        """Nothing before the first purge, so that older versions can read the snapshot."""
+        return iter([encode((self.index, self._changes.purges))] if self.index else [])
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        self.index, self._changes.purges = 0, ()
+        for chunk in chunks:
+            self.index, self._changes.purges = _decode_share(chunk)
+
+    def digest(self) -> Iterator[str]:
+        yield "".join(sha256(chunk).hexdigest() for chunk in self.freeze())

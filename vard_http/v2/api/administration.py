@@ -1,0 +1,152 @@
+"""Changes of users and roles through the log, in the steps that etcd takes (contract 14)."""
+
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import structlog
+
+from vard_http.replica import ReplicaError, outcome_of
+from vard_http.v2.api.backend import Backend
+from vard_http.v2.api.passwords import Passwords
+from vard_http.v2.store import Command, Create, Delete, StoreError, Update, auth_store
+from vard_http.v2.store.auth_store import AuthError
+from vard_http.v2.store.errors import KEY_EXISTS, KEY_NOT_FOUND
+
+_USER: Final = auth_store.USERS + b"/"
+_ROLE: Final = auth_store.ROLES + b"/"
+
+log = structlog.get_logger("auth")
+
+
+class Administration:
+    """Users, roles and the switch.
+
+    All of it raises AuthError, and StoreError or ReplicaError if the cluster does not do its part.
+    """
+
+    def __init__(
+        self, backend: Backend, accounts: auth_store.Accounts, passwords: Passwords
+    ) -> None:
+        self._backend = backend
+        self._accounts = accounts
+        self._passwords = passwords
+        self._prepared = False
+
+    async def create_or_update_user(
+        self, change: auth_store.UserChange
+    ) -> tuple[auth_store.User, bool]:
+        """The user as it is now, and whether it is new."""
+        try:
+            await self._backend.caught_up()
+            known = self._accounts.user(change.name) is not None
+        except ReplicaError:
+            known = False  # the attempt to create it will fail, too, and say why
+        if known:
+            return await self.update_user(change), False
+        return await self.create_user(change), True
+
+    async def create_user(self, change: auth_store.UserChange) -> auth_store.User:
+        """Make a user with a password and perhaps roles."""
+        if not change.password:
+            raise AuthError(
+                400, b"auth: Cannot create user %b with an empty password" % change.name
+            )
+        password = await self._passwords.hash(change.password)
+        user = auth_store.with_root_role(auth_store.User(change.name, password, change.roles))
+        stored = auth_store.write_user(user)
+        if not await self._write(Create, _USER + user.name, stored, unless=KEY_EXISTS):
+            raise AuthError(409, b"auth: User %b already exists." % user.name)
+        log.info("created user", user=_shown(user.name))
+        return user
+
+    async def update_user(self, change: auth_store.UserChange) -> auth_store.User:
+        """Grant, revoke and give a new password."""
+        await self._backend.caught_up()
+        user = self._accounts.known_user(change.name)
+        password = await self._passwords.hash(change.password) if change.password else None
+        user = auth_store.changed_user(user, change, password)
+        await self._write(Update, _USER + user.name, auth_store.write_user(user))
+        log.info("updated user", user=_shown(user.name))
+        return user
+
+    async def delete_user(self, name: bytes) -> None:
+        """Remove a user; root only while auth is off."""
+        if self._accounts.enabled and name == auth_store.ROOT:
+            raise AuthError(403, b"auth: Cannot delete root user while auth is enabled.")
+        if not await self._write(Delete, _USER + name, unless=KEY_NOT_FOUND):
+            raise AuthError(404, b"auth: User %b does not exist" % name)
+        log.info("deleted user", user=_shown(name))
+
+    async def create_role(self, role: auth_store.Role) -> None:
+        _check_not_root(role.name)
+        stored = auth_store.write_role(role)
+        if not await self._write(Create, _ROLE + role.name, stored, unless=KEY_EXISTS):
+            raise AuthError(409, b"auth: Role %b already exists." % role.name)
+        log.info("created role", role=_shown(role.name))
+
+    async def update_role(self, change: auth_store.Role) -> auth_store.Role:
+        """Grant and revoke permissions."""
+        _check_not_root(change.name)
+        await self._backend.caught_up()
+        role = auth_store.changed_role(self._accounts.known_role(change.name), change)
+        await self._write(Update, _ROLE + role.name, auth_store.write_role(role))
+        log.info("updated role", role=_shown(role.name))
+        return role
+
+    async def delete_role(self, name: bytes) -> None:
+        """Remove a role; users keep its name."""
+        _check_not_root(name)
+        if not await self._write(Delete, _ROLE + name, unless=KEY_NOT_FOUND):
+            raise AuthError(404, b"auth: Role %b doesn't exist." % name)
+        log.info("deleted role", role=_shown(name))
+
+    async def enable(self) -> None:
+        """Switch auth on; the guest may do all, unless their role says otherwise."""
+        if self._accounts.enabled:
+            raise AuthError(409, b"auth: already enabled")
+        await self._backend.caught_up()
+        if self._accounts.user(auth_store.ROOT) is None:
+            raise AuthError(409, b"auth: No root user available, please create one")
+        if self._accounts.role(auth_store.GUEST) is None:
+            await self.create_role(auth_store.GUEST_ROLE)
+        await self._write(Update, auth_store.ENABLED, b"true")
+        log.info("enabled auth")
+
+    async def disable(self) -> None:
+        if not self._accounts.enabled:
+            raise AuthError(409, b"auth: already disabled")
+        await self._write(Update, auth_store.ENABLED, b"false")
+        log.info("disabled auth")
+
+    async def _write(self, kind: Callable[..., Command], *fields: bytes, unless: int = 0) -> bool:
+        """Have a command carried out; False if it is refused with the code `unless`.
+
+        As in etcd, the first write of a run makes the directories and the switch.
+        """
+        if not self._prepared:
+            now = time.time_ns()
+            for path in (auth_store.AUTH, auth_store.USERS, auth_store.ROLES):
+                await self._attempt(Create(now, path, b"", directory=True), KEY_EXISTS)
+            await self._attempt(Create(now, auth_store.ENABLED, b"false"), KEY_EXISTS)
+            self._prepared = True
+        return await self._attempt(kind(time.time_ns(), *fields), unless)
+
+    async def _attempt(self, command: Command, unless: int) -> bool:
+        try:
+            await outcome_of(partial(self._backend.do, command))
+        except StoreError as error:
+            if error.code != unless:
+                raise
+            return False
+        return True
+
+
+def _check_not_root(role: bytes) -> None:
+    if role == auth_store.ROOT:
+        raise AuthError(403, b"auth: Cannot modify role root: is root role.")
+
+
+def _shown(name: bytes) -> str:
+    return name.decode("utf-8", "replace")

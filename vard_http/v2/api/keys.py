@@ -1,0 +1,173 @@
+"""/v2/keys: from parameters to operations (contract 4 and 5.1)."""
+
+import contextlib
+from typing import Final, final
+
+import msgspec
+
+from vard_http.net import BrokenBody
+from vard_http.net.urls import FORM, Form, check_media_type
+from vard_http.v2 import store
+from vard_http.v2.store import Command, StoreError, errors
+
+PREFIX: Final = b"/v2/keys"
+METHODS: Final = (b"HEAD", b"GET", b"PUT", b"POST", b"DELETE")
+MAX_FORM_BYTES: Final = 10 << 20
+
+MAX_NAMES: Final = 1024
+"""In the path of a key that is written: each makes a directory, much larger than its name. In etcd
+there may be any number."""
+
+
+@final
+class Get(msgspec.Struct, frozen=True):
+    """Read a node, linearizably if `quorum`; `waits` if it would be a watch but for that."""
+
+    path: bytes
+    recursive: bool
+    sorted: bool
+    quorum: bool
+    waits: bool = False
+
+
+class Watch(msgspec.Struct, frozen=True):
+    """Wait for events from index `since` on; 0 is the next one."""
+
+    path: bytes
+    recursive: bool
+    stream: bool
+    since: int
+
+
+@final
+class Write(msgspec.Struct, frozen=True):
+    """A command to be replicated; `brief` is noValueOnSuccess.
+
+    `recursive` is the parameter, which only matters to permissions.
+    """
+
+    command: Command
+    brief: bool
+    recursive: bool = False
+
+
+Operation = Get | Watch | Write
+
+_READS: Final = (b"GET", b"HEAD")
+_AMPERSAND, _PERCENT, _SEMICOLON = b"&%;"
+_TOO_LARGE: Final = BrokenBody("http: POST too large")
+
+
+def wants_form(method: bytes, content_type: bytes) -> bool:
+    """Whether the body counts (contract 4.1); it is not even read otherwise."""
+    return method in (b"PUT", b"POST") and check_media_type(content_type)[0] == FORM
+
+
+class Asked(msgspec.Struct, frozen=True):
+    """What the head of a request says: `path` is all of its decoded path, `key` the store's.
+
+    `read` is the operation of a sound GET or HEAD, which means the same at any time. `bare` is a
+    PUT of a form without a query.
+    """
+
+    method: bytes
+    path: bytes
+    key: bytes
+    query: bytes
+    content_type: bytes
+    read: Operation | None
+    bare: bool
+
+
+def understand(method: bytes, path: bytes, query: bytes, content_type: bytes) -> Asked:
+    """What can be known without the body; `path` is decoded, cleaned, and below /v2/keys."""
+    key = b"/1" + path[len(PREFIX) :].rstrip(b"/")
+    read: Operation | None = None
+    if method in _READS and not query:
+        read = Get(key, False, False, False)
+    elif method in _READS:
+        with contextlib.suppress(StoreError):  # `parse` will say so
+            read = _operation(method, key, _form(method, query, b"", b""), 0)
+    bare = method == b"PUT" and not query and content_type == FORM and len(key) <= MAX_NAMES
+    return Asked(method, path, key, query, content_type, read, bare)
+
+
+def parse(
+    asked: Asked, body: bytes | BrokenBody, now: int, max_form_bytes: int = MAX_FORM_BYTES
+) -> Operation:
+    """The operation that a request asks for; `now` is nanoseconds since 1970.
+
+    Raises StoreError with index 0 for the first rule of contract 4.3 that is broken.
+    """
+    if type(body) is bytes:
+        if len(body) > max_form_bytes:
+            body = _TOO_LARGE
+        elif asked.bare and body[:6] == b"value=":
+            # The commonest write. Searches for a byte are many times faster than any pattern.
+            value = body[6:].replace(b"+", b" ")
+            if not (_AMPERSAND in value or _PERCENT in value or _SEMICOLON in value):
+                return Write(store.Set(now, asked.key, value), False)
+    method, key = asked.method, asked.key
+    if method not in _READS and key.count(b"/") > MAX_NAMES + 1:
+        raise StoreError(errors.INVALID_FIELD, b"the key has more than %d names" % MAX_NAMES, 0)
+    return _operation(method, key, _form(method, asked.query, asked.content_type, body), now)
+
+
+def _operation(method: bytes, path: bytes, form: Form, now: int) -> Operation:
+    prev_index = form.number(b"prevIndex")
+    since = form.number(b"waitIndex")
+    recursive = form.flag(b"recursive")
+    in_order = form.flag(b"sorted")
+    wait = form.flag(b"wait")
+    directory = form.flag(b"dir")
+    quorum = form.flag(b"quorum")
+    stream = form.flag(b"stream")
+    if wait and method != b"GET":
+        raise StoreError(errors.INVALID_FIELD, b'"wait" can only be used with GET requests', 0)
+    prev_value = form.values.get(b"prevValue")
+    if prev_value == b"":
+        raise StoreError(errors.PREV_VALUE_REQUIRED, b'"prevValue" cannot be empty', 0)
+    brief = form.flag(b"noValueOnSuccess")
+    expires = form.expires(now)
+    prev_exist = form.prev_exist()
+    refresh = form.refresh(expires)
+
+    if method in _READS:
+        if method == b"GET" and wait and not quorum:
+            return Watch(path, recursive, stream, since)
+        return Get(path, recursive, in_order, quorum and method == b"GET", wait)
+    value = form.values.get(b"value", b"")
+    command: Command
+    if method == b"POST":
+        command = store.Create(now, path, value, directory, True, expires)
+    elif method == b"DELETE":
+        if prev_index or prev_value:
+            command = store.CompareAndDelete(now, path, prev_value, prev_index)
+        else:
+            command = store.Delete(now, path, directory, recursive)
+    elif prev_exist is False:
+        command = store.Create(now, path, value, directory, False, expires)
+    elif prev_index or prev_value:
+        command = store.CompareAndSwap(now, path, value, prev_value, prev_index, expires, refresh)
+    elif prev_exist:
+        command = store.Update(now, path, value, expires, refresh)
+    else:
+        command = store.Set(now, path, value, directory, expires, refresh)
+    return Write(command, brief and method != b"DELETE", recursive)
+
+
+def _form(method: bytes, query: bytes, content_type: bytes, body: bytes | BrokenBody) -> Form:
+    """The parameters; of the body's only where it is a form that PUT or POST brought."""
+    text, error = b"", None
+    if method in (b"PUT", b"POST"):
+        media_type, error = check_media_type(content_type)
+        if media_type == FORM:
+            if isinstance(body, BrokenBody):
+                error = body.error
+            else:
+                text = body
+    form = Form(text, query)
+    error = error or form.error
+    if error:
+        raise StoreError(errors.INVALID_FORM, error.encode(), 0)
+    return form

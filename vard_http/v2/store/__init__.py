@@ -1,0 +1,32 @@
+"""etcd's v2 store as a pure, replicated state machine."""
+
+from vard_http.gocompat.encoding import json_string as json_string
+from vard_http.v2.store.command import Command as Command
+from vard_http.v2.store.command import CommandError as CommandError
+from vard_http.v2.store.command import CompareAndDelete as CompareAndDelete
+from vard_http.v2.store.command import CompareAndSwap as CompareAndSwap
+from vard_http.v2.store.command import Create as Create
+from vard_http.v2.store.command import Delete as Delete
+from vard_http.v2.store.command import QuorumGet as QuorumGet
+from vard_http.v2.store.command import Set as Set
+from vard_http.v2.store.command import Sync as Sync
+from vard_http.v2.store.command import Update as Update
+from vard_http.v2.store.command import added_bytes as added_bytes
+from vard_http.v2.store.command import apply as apply
+from vard_http.v2.store.command import decode as decode
+from vard_http.v2.store.command import encode as encode
+from vard_http.v2.store.errors import StoreError as StoreError
+from vard_http.v2.store.event import Event as Event
+from vard_http.v2.store.listing import Listing as Listing
+from vard_http.v2.store.snapshot import DumpError as DumpError
+from vard_http.v2.store.snapshot import Image as Image
+from vard_http.v2.store.snapshot import read_image as read_image
+from vard_http.v2.store.snapshot import write_image as write_image
+from vard_http.v2.store.stats import Stats as Stats
+from vard_http.v2.store.store import Store as Store
+from vard_http.v2.store.store import digest_in_slices as digest_in_slices
+from vard_http.v2.store.tree import NODE_BYTES as NODE_BYTES
+from vard_http.v2.store.tree import Directory as Directory
+from vard_http.v2.store.tree import Node as Node
+from vard_http.v2.store.ttl import expiration as expiration
+from vard_http.v2.store.watch import Watcher as Watcher

@@ -1,0 +1,76 @@
+"""Errors of the key space: codes, HTTP statuses and bodies (contract 7.1)."""
+
+from typing import Final
+
+from vard_http.gocompat.encoding import json_string, public_path
+
+KEY_NOT_FOUND: Final = 100
+COMPARE_FAILED: Final = 101
+NOT_A_FILE: Final = 102
+NOT_A_DIRECTORY: Final = 104
+KEY_EXISTS: Final = 105
+ROOT_READ_ONLY: Final = 107
+DIRECTORY_NOT_EMPTY: Final = 108
+UNAUTHORIZED: Final = 110
+PREV_VALUE_REQUIRED: Final = 201
+TTL_NOT_A_NUMBER: Final = 202
+INDEX_NOT_A_NUMBER: Final = 203
+INVALID_FIELD: Final = 209
+INVALID_FORM: Final = 210
+REFRESH_VALUE: Final = 211
+REFRESH_TTL_REQUIRED: Final = 212
+RAFT_INTERNAL: Final = 300
+EVENT_INDEX_CLEARED: Final = 401
+
+_TABLE: Final[dict[int, tuple[int, str]]] = {
+    KEY_NOT_FOUND: (404, "Key not found"),
+    COMPARE_FAILED: (412, "Compare failed"),
+    NOT_A_FILE: (403, "Not a file"),
+    NOT_A_DIRECTORY: (400, "Not a directory"),
+    KEY_EXISTS: (412, "Key already exists"),
+    ROOT_READ_ONLY: (400, "Root is read only"),
+    DIRECTORY_NOT_EMPTY: (403, "Directory not empty"),
+    UNAUTHORIZED: (401, "The request requires user authentication"),
+    PREV_VALUE_REQUIRED: (400, "PrevValue is Required in POST form"),
+    TTL_NOT_A_NUMBER: (400, "The given TTL in POST form is not a number"),
+    INDEX_NOT_A_NUMBER: (400, "The given index in POST form is not a number"),
+    INVALID_FIELD: (400, "Invalid field"),
+    INVALID_FORM: (400, "Invalid POST form"),
+    REFRESH_VALUE: (400, "Value provided on refresh"),
+    REFRESH_TTL_REQUIRED: (400, "A TTL must be provided on refresh"),
+    RAFT_INTERNAL: (500, "Raft Internal Error"),
+    EVENT_INDEX_CLEARED: (400, "The event in requested index is outdated and cleared"),
+}
+"""The HTTP status and the fixed text of each code that this server gives."""
+
+
+class StoreError(Exception):
+    """A refusal with an etcd error code.
+
+    `cause` is raw bytes with the store's own path in it (`/1/foo`); the body shows the user's
+    (`/foo`). `index` is the etcd index at that moment, 0 for errors found before the store.
+    """
+
+    def __init__(self, code: int, cause: bytes = b"", index: int = 0) -> None:
+        super().__init__(code, cause, index)
+        self.code = code
+        self.cause = cause
+        self.index = index
+
+    def __str__(self) -> str:
+        return f"{self.code}: {self.message} ({self.cause!r}) [{self.index}]"
+
+    @property
+    def message(self) -> str:
+        return _TABLE[self.code][1]
+
+    @property
+    def status(self) -> int:
+        return _TABLE[self.code][0]
+
+    def to_json(self) -> bytes:
+        """The exact body, newline included; an empty cause is left out."""
+        public = public_path(self.cause)
+        cause = b'"cause":%b,' % json_string(public) if public else b""
+        fields = self.code, self.message.encode(), cause, self.index
+        return b'{"errorCode":%d,"message":"%b",%b"index":%d}\n' % fields

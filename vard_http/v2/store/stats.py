@@ -1,0 +1,59 @@
+"""The counters of /v2/stats/store (contract 12.1)."""
+
+from typing import Final
+
+import msgspec
+
+from vard_http.v2.store import errors, event
+
+_UNREACHABLE: Final = frozenset({errors.KEY_NOT_FOUND, errors.NOT_A_DIRECTORY})
+
+_COUNTERS: Final = {
+    event.GET: ("gets", None),
+    event.SET: ("sets", None),
+    event.CREATE: ("create", None),
+    event.UPDATE: ("update", _UNREACHABLE),
+    event.DELETE: ("delete", _UNREACHABLE | {errors.NOT_A_FILE, errors.DIRECTORY_NOT_EMPTY}),
+    event.COMPARE_AND_SWAP: (
+        "compare_and_swap",
+        _UNREACHABLE | {errors.COMPARE_FAILED, errors.NOT_A_FILE},
+    ),
+    event.COMPARE_AND_DELETE: ("compare_and_delete", _UNREACHABLE),
+}
+"""How the counters of each action begin, and the errors that count as failures (None: all).
+
+The others count as successes, because etcd counts by an error variable that they do not set.
+"""
+
+
+class Stats(msgspec.Struct, rename="camel"):
+    """Counters in the order in which they are shown."""
+
+    gets_success: int = 0
+    gets_fail: int = 0
+    sets_success: int = 0
+    sets_fail: int = 0
+    delete_success: int = 0
+    delete_fail: int = 0
+    update_success: int = 0
+    update_fail: int = 0
+    create_success: int = 0
+    create_fail: int = 0
+    compare_and_swap_success: int = 0
+    compare_and_swap_fail: int = 0
+    compare_and_delete_success: int = 0
+    compare_and_delete_fail: int = 0
+    expire_count: int = 0
+    watchers: int = 0
+
+    def refused(self, action: str, code: int) -> None:
+        """Count an operation that was refused with the error `code`."""
+        begin, failures = _COUNTERS[action]
+        name = f"{begin}_{'fail' if failures is None or code in failures else 'success'}"
+        setattr(self, name, getattr(self, name) + 1)
+        if action == event.CREATE and code == errors.NOT_A_DIRECTORY:
+            self.sets_fail += 1  # etcd meets a file on the way in a function that it shares
+
+    def to_json(self) -> bytes:
+        """The body of /v2/stats/store (no newline)."""
+        return msgspec.json.encode(self)

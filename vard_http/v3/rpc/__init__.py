@@ -1,0 +1,1 @@
+"""This package carries v3 calls over gRPC and over the JSON gateway."""

@@ -1,0 +1,51 @@
+"""From a response whose values are still in the store (v3/mvcc/pending.py) to its client."""
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Final
+
+from vard_http.v3.mvcc.pending import PendingResponse
+from vard_http.v3.mvcc.readers import Pause
+from vard_http.v3.rpc.calls import Call, status_of
+from vard_http.v3.rpc.slices import SliceScheduler
+from vard_http.v3.rpc.streaming import LargeResponse
+
+SMALL_BYTES: Final = 64 << 10
+SMALL_COUNT: Final = 128
+"""A response with no more bytes of values, and no more values, is sent in one piece."""
+
+
+def respond(call: Call, pending: PendingResponse, slices: SliceScheduler) -> None:
+    """Answer `call`. The first slice runs at once, and is all that most responses need."""
+    pending.open()
+    _step(call, pending, slices, _steps(call, pending, slices))
+
+
+def _step(
+    call: Call, pending: PendingResponse, slices: SliceScheduler, steps: Iterator[Pause]
+) -> None:
+    if call.over:
+        pending.close()
+        return
+    try:
+        pause = next(steps, None)
+    except Exception as error:
+        pending.close()
+        call.end(status_of(error))
+        return
+    if pause is not None:
+        slices.schedule(partial(_step, call, pending, slices, steps), pause)
+
+
+def _steps(call: Call, pending: PendingResponse, slices: SliceScheduler) -> Iterator[Pause]:
+    yield from pending.select()
+    if pending.size <= SMALL_BYTES and pending.count <= SMALL_COUNT:
+        # Small responses add up, too: none is read for a client that is behind with reading.
+        reading = pending.read()
+        while not call.busy:
+            if (pause := next(reading, None)) is None:
+                pending.close()
+                call.answer(pending.message)
+                return
+            yield pause
+    call.send_large(LargeResponse(pending, slices), last=True)
