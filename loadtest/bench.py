@@ -46,16 +46,16 @@ class Client:
 
     def get(self, key: str) -> None:
         """Reads a key that may be missing. Raises RequestFailed."""
-        self._ask("GET", f"/v2/keys/{key}?quorum=true", None, (200, 404))
+        self._request("GET", f"/v2/keys/{key}?quorum=true", None, (200, 404))
 
     def put(self, key: str, value: str) -> None:
         """Raises RequestFailed."""
-        self._ask("PUT", f"/v2/keys/{key}", f"value={value}", (200, 201))
+        self._request("PUT", f"/v2/keys/{key}", f"value={value}", (200, 201))
 
     def close(self) -> None:
         self._connection.close()
 
-    def _ask(self, method: str, target: str, body: str | None, wanted: Sequence[int]) -> None:
+    def _request(self, method: str, target: str, body: str | None, wanted: Sequence[int]) -> None:
         try:
             self._connection.request(method, target, body, FORM if body is not None else {})
             answer = self._connection.getresponse()
@@ -78,7 +78,7 @@ class Load:
     debug: bool = False
     samples: list[Sample] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
-    _cut: threading.Event = field(default_factory=threading.Event)
+    _interrupted: threading.Event = field(default_factory=threading.Event)
 
     def run(self) -> float:
         """Runs until enough answers are there or somebody interrupts; how many seconds it took."""
@@ -93,7 +93,7 @@ class Load:
                 thread.start()
             self._wait(threads)
         except KeyboardInterrupt:
-            self._cut.set()
+            self._interrupted.set()
             self._wait(threads)
             print("Interrupted", file=sys.stderr)
         return time.time() - started
@@ -112,7 +112,7 @@ class Load:
         client = Client(*self.leader)
         done = 0
         try:
-            while len(self.samples) < self.requests and not self._cut.is_set():
+            while len(self.samples) < self.requests and not self._interrupted.is_set():
                 done += 1
                 self.samples.append(self._request(client, number, choose, done))
                 if self.debug:

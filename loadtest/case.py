@@ -13,7 +13,7 @@ from typing import Literal
 
 from loadtest import procfs, wrk
 from loadtest.probes import FsyncProbe
-from loadtest.results import MOST_STOLEN, STOLEN, Cell
+from loadtest.results import MAX_STOLEN_SHARE, STOLEN, Cell
 from loadtest.servers import Cluster, Member, Side
 
 Axis = Literal["connections", "value bytes", "keys", "members"]
@@ -62,7 +62,7 @@ class Bench:
     seconds: int
     scale: float = 1.0
     data: Path | None = None
-    tell: Callable[[str], None] = field(default=lambda text: None)
+    show_progress: Callable[[str], None] = field(default=lambda text: None)
     attempts: int = 1
 
     def scaled(self, number: int) -> int:
@@ -87,10 +87,16 @@ class Bench:
         """Writes each key once, telling how far it is."""
 
         def tell(loaded: int) -> None:
-            self.tell(f"{loaded:,} of {keys:,} keys")
+            self.show_progress(f"{loaded:,} of {keys:,} keys")
 
         wrk.load(
-            member.port, directory, keys, size, per_directory, connections=connections, tell=tell
+            member.port,
+            directory,
+            keys,
+            size,
+            per_directory,
+            connections=connections,
+            on_progress=tell,
         )
 
     def saturate(
@@ -111,7 +117,7 @@ class Bench:
         )  # fmt: skip
         return self.measure(row, cluster, load)
 
-    def measure(self, row: str, cluster: Cluster, load: Callable[[], wrk.Figures]) -> Cell:
+    def measure(self, row: str, cluster: Cluster, load: Callable[[], wrk.LoadResult]) -> Cell:
         """What `load` measures and what it costs members, as a cell of good answers a second.
 
         It is repeated, up to `attempts` times in all, until the machine was quiet meanwhile. The
@@ -119,21 +125,21 @@ class Bench:
         """
         taken = []
         for _ in range(self.attempts):
-            with self.watched(cluster) as spent:
+            with self.track_usage(cluster) as spent:
                 taken.append((spent, load()))
-            if spent.stolen <= MOST_STOLEN:
+            if spent.stolen <= MAX_STOLEN_SHARE:
                 break
         spent, figures = min(taken, key=lambda attempt: attempt[0].stolen)
         cell = self.cell(row, figures.rate)
         cell.requests, cell.errors = figures.requests, figures.errors
         cell.p50_ms, cell.p99_ms = figures.p50_ms, figures.p99_ms
-        spent.into(cell, figures.requests)
+        spent.record_in(cell, figures.requests)
         return cell
 
     @contextmanager
-    def watched(self, cluster: Cluster) -> Iterator[Spent]:
+    def track_usage(self, cluster: Cluster) -> Iterator[ResourceUsage]:
         """Measures processor time and the disk's latency during the `with`."""
-        spent = Spent(os.getloadavg()[0])
+        spent = ResourceUsage(os.getloadavg()[0])
         before = [procfs.cpu_seconds(member.pid) for member in cluster.members]
         began, stolen = time.monotonic(), procfs.stolen_seconds()
         with FsyncProbe(cluster.directory) as probe:
@@ -145,7 +151,7 @@ class Bench:
 
 
 @dataclass
-class Spent:
+class ResourceUsage:
     """What a measurement cost: processor seconds of each member, the disk's p50 and p99 in ms."""
 
     load: float
@@ -154,7 +160,7 @@ class Spent:
     stolen: float = 0.0
     """The share of a virtual machine's time that its host has kept from it."""
 
-    def into(self, cell: Cell, requests: int) -> None:
+    def record_in(self, cell: Cell, requests: int) -> None:
         """Notes it in a cell of so many requests."""
         cell.load = self.load
         cell.extra[STOLEN] = round(100 * self.stolen, 1)

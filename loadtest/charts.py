@@ -15,7 +15,7 @@ from matplotlib import pyplot
 from loadtest.case import Row
 from loadtest.cases import rows
 from loadtest.figures import ratio
-from loadtest.report import both
+from loadtest.report import summaries_to_compare
 from loadtest.results import Results, Summary
 from loadtest.servers import SIDES, Side
 
@@ -62,7 +62,7 @@ def _ratios(results: Results, out: Path) -> list[Path]:
 
 
 def _times_as_good(results: Results, row: Row) -> float | None:
-    ours, theirs = both(results, row)
+    ours, theirs = summaries_to_compare(results, row)
     if ours is None or theirs is None:
         return None
     return ratio(ours.value, theirs.value) if row.higher else ratio(theirs.value, ours.value)

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     status: int
     body: bytes
 
@@ -30,24 +30,24 @@ def request(
     headers: dict[str, str] | None = None,
     timeout: float = 10.0,
     host: str = "127.0.0.1",
-) -> Answer:
+) -> Response:
     """Asks host:port on a new connection. Raises RequestFailed without an answer."""
     with closing(HTTPConnection(host, port, timeout=timeout)) as connection:
         try:
             connection.request(method, target, body, headers or {})
             response = connection.getresponse()
-            return Answer(response.status, response.read())
+            return Response(response.status, response.read())
         except (OSError, HTTPException) as error:
             raise RequestFailed(f"{method} {target} at port {port}: {error!r}") from error
 
 
-def must(
+def request_ok(
     port: int,
     method: str,
     target: str,
     body: str | None = None,
     headers: dict[str, str] | None = None,
-) -> Answer:
+) -> Response:
     """As `request`; raises RequestFailed for a status of 300 or more, too."""
     answer = request(port, method, target, body, headers)
     if answer.status >= 300:

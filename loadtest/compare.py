@@ -89,7 +89,12 @@ def _measure(steps: Sequence[Step], results: Results, options: argparse.Namespac
         for step in todo:
             progress.begin(str(step))
             bench = Bench(
-                step.side, step.round, options.duration, options.scale, options.data, progress.tell
+                step.side,
+                step.round,
+                options.duration,
+                options.scale,
+                options.data,
+                progress.update,
             )
             bench.attempts = options.attempts
             _take(step, bench, results, progress)

@@ -34,7 +34,7 @@ text {{ fill: #e8eaf0 }} .paper {{ fill: #1e2129 }} .quiet {{ fill: #a3a9b8 }}
 """
 
 
-def figures(page: str, row: str) -> tuple[int, int]:
+def read_throughput(page: str, row: str) -> tuple[int, int]:
     """Those of vard_http and of etcd, from the first table that has the row."""
     found = re.search(rf"^\| {re.escape(row)} \|\D*([\d,]+)[^|]*\| ([\d,]+)", page, re.MULTILINE)
     assert found is not None, f"no row {row}"
@@ -44,7 +44,7 @@ def figures(page: str, row: str) -> tuple[int, int]:
 
 def draw(page: str) -> str:
     """Two bars for each of BARS, with how many times as much ours is."""
-    told = [(api, what, *figures(page, row)) for api, what, row in BARS]
+    told = [(api, what, *read_throughput(page, row)) for api, what, row in BARS]
     longest = max(max(ours, theirs) for _, _, ours, theirs in told)
     caption = "requests a second, three members, 64 clients"
     title = "; ".join(

@@ -78,25 +78,25 @@ class PauseProbe(_Probe):
         self._request = f"{head}Content-Length: {len(body)}\r\n\r\n{body}".encode()
         self.longest_ms = 0.0
         self.late_ms = 0.0
-        self.answers = 0
+        self.responses = 0
         self.broken = False
 
     def _run(self) -> None:
         try:
             with socket.create_connection(("127.0.0.1", self._port), timeout=60) as connection:
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                self._ask(connection)
+                self._probe(connection)
         except OSError:
             self.broken = True
 
-    def _ask(self, connection: socket.socket) -> None:
+    def _probe(self, connection: socket.socket) -> None:
         while not self._stop.is_set():
             started = time.perf_counter()
             connection.sendall(self._request)
             if not connection.recv(65536):
                 raise ConnectionResetError
             answered = time.perf_counter()
-            self.answers += 1
+            self.responses += 1
             self.longest_ms = max(self.longest_ms, (answered - started) * 1000)
             due = max(started + 0.001, answered)
             time.sleep(due - answered)

@@ -30,7 +30,7 @@ class Progress:
         self._told = time.monotonic()
         self._rewrite("")
 
-    def tell(self, text: str) -> None:
+    def update(self, text: str) -> None:
         """Something about the step under way."""
         if self._stream.isatty():
             self._rewrite(text)

@@ -41,7 +41,7 @@ _COLUMNS = (
 )
 
 
-class NoPlace(ValueError):
+class MarkersMissing(ValueError):
     """The page has no pair of markers for the tables."""
 
 
@@ -73,7 +73,7 @@ def markdown(results: Results, *, short: bool = False) -> str:
             shown = [[line[at] for at in _SHORT] if short else line for line in table]
             title = title.format(results.machine.get("other etcd", "").replace(" Version:", ""))
             parts += [f"\n### {title}\n", *(f"| {' | '.join(line)} |" for line in shown)]
-    if slower := _not_as_wanted(results):
+    if slower := _missed_targets(results):
         parts.append("\nNot as wanted: " + "; ".join(slower) + ".")
     for gap in results.missing:
         last = (gap.why.splitlines() or ["no reason given"])[-1]
@@ -81,7 +81,9 @@ def markdown(results: Results, *, short: bool = False) -> str:
     return "\n".join([*parts, "", *_preamble(results)]).lstrip() + "\n"
 
 
-def both(results: Results, row: Row, side: Side = "etcd") -> tuple[Summary | None, Summary | None]:
+def summaries_to_compare(
+    results: Results, row: Row, side: Side = "etcd"
+) -> tuple[Summary | None, Summary | None]:
     """Our figures, and what they are compared with: etcd's, or another row of our own."""
     ours = results.summary(row.of or row.name, "vard")
     if row.versus is not None:
@@ -89,7 +91,7 @@ def both(results: Results, row: Row, side: Side = "etcd") -> tuple[Summary | Non
     return ours, results.summary(row.name, side)
 
 
-def as_wanted(row: Row, ours: Summary | None, theirs: Summary | None) -> bool | None:
+def meets_target(row: Row, ours: Summary | None, theirs: Summary | None) -> bool | None:
     """Whether a row is within its limit, or as good beside etcd's as wanted; None if open."""
     if ours is None or row.versus is not None:
         return None
@@ -117,7 +119,7 @@ def between_markers(page: str, text: str) -> str:
     before, found, rest = page.partition(BEGIN)
     _, end, after = rest.partition(END)
     if not found or not end:
-        raise NoPlace(f"the page needs the lines {BEGIN} and {END}")
+        raise MarkersMissing(f"the page needs the lines {BEGIN} and {END}")
     return f"{before}{BEGIN}\n\n{text}\n{END}{after}"
 
 
@@ -144,14 +146,14 @@ def _preamble(results: Results) -> Iterator[str]:
 
 def _lines(results: Results, chosen: Sequence[Row], side: Side) -> Iterator[list[str]]:
     for row in chosen:
-        ours, theirs = both(results, row, side)
+        ours, theirs = summaries_to_compare(results, row, side)
         shown = {"etcd": ours or theirs, "other": theirs, "vard": row.versus and ours}
         if shown[side]:
             yield _line(row, ours, theirs)
 
 
 def _line(row: Row, ours: Summary | None, theirs: Summary | None) -> list[str]:
-    good = {True: "yes", False: "**no**", None: ""}[as_wanted(row, ours, theirs)]
+    good = {True: "yes", False: "**no**", None: ""}[meets_target(row, ours, theirs)]
     limit = f" (≤ {row.limit:g})" if row.limit is not None else ""
     if row.times != 1:
         bound = f"≥ {row.times:g}" if row.higher else f"≤ {1 / row.times:g}"
@@ -170,7 +172,7 @@ def _get(summary: Summary | None, name: str) -> float | None:
     return value
 
 
-def _not_as_wanted(results: Results) -> list[str]:
+def _missed_targets(results: Results) -> list[str]:
     main_rows = (row for row in rows() if row.at is None)
     other = results.machine.get("other etcd", "the other etcd").replace(" Version:", "")
     sides: dict[Side, str] = {"etcd": "", "other": f" (beside {other})"}
@@ -179,7 +181,7 @@ def _not_as_wanted(results: Results) -> list[str]:
         for row in main_rows
         for side, suffix in sides.items()
         if side == "etcd" or results.summary(row.name, side) is not None
-        if as_wanted(row, *both(results, row, side)) is False
+        if meets_target(row, *summaries_to_compare(results, row, side)) is False
     ]
 
 

@@ -19,7 +19,7 @@ from loadtest.figures import median
 from loadtest.servers import OTHER_ETCD, Side
 
 STOLEN = "% stolen"
-MOST_STOLEN = 0.03
+MAX_STOLEN_SHARE = 0.03
 """A virtual machine is not quiet while its host keeps a larger share of its time from it."""
 
 
@@ -85,7 +85,7 @@ class Results(msgspec.Struct, kw_only=True):
         cells = [cell for cell in self.cells if (cell.row, cell.side) == (row, side)]
         if not cells:
             return None
-        most = max(100 * MOST_STOLEN, min(cell.extra.get(STOLEN, 0) for cell in cells))
+        most = max(100 * MAX_STOLEN_SHARE, min(cell.extra.get(STOLEN, 0) for cell in cells))
         return summarise([cell for cell in cells if cell.extra.get(STOLEN, 0) <= most])
 
 

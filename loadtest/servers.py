@@ -90,7 +90,7 @@ class Member:
         except RequestFailed:
             return False
 
-    def settled(self, members: int) -> bool:
+    def knows_all_members(self, members: int) -> bool:
         """Whether it is healthy and knows the client addresses of all members."""
         if not self.healthy():
             return False
@@ -149,7 +149,7 @@ class Cluster:
         try:
             self.start()
             for member in self.members:
-                member.wait(partial(member.settled, len(self.members)), START_SECONDS)
+                member.wait(partial(member.knows_all_members, len(self.members)), START_SECONDS)
             self.leader()
         except BaseException:
             self.close()

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 _BATCH = 250
-_REFUSALS = (b"HTTP/1.1 4", b"HTTP/1.1 5")
+_ERROR_STATUS_LINES = (b"HTTP/1.1 4", b"HTTP/1.1 5")
 _RESET_ON_CLOSE = b"\1\0\0\0\0\0\0\0"  # struct linger: on, 0 s; leaves no TIME_WAIT behind
 
 
@@ -32,13 +32,13 @@ class Watchers:
         for first in range(0, count, _BATCH):
             batch = dict(self._connect() for _ in range(min(_BATCH, count - first)))
             self._sockets |= batch
-            for _ in self._told(batch, b"\r\n\r\n", seconds):
+            for _ in self._wait_for_marker(batch, b"\r\n\r\n", seconds):
                 pass
 
     def events(self, seconds: float = 60.0) -> list[float]:
         """Waits for one event at each; the times (perf_counter) at which they had it, in order."""
         times = []
-        for number in self._told(self._sockets, b'"action"', seconds):
+        for number in self._wait_for_marker(self._sockets, b'"action"', seconds):
             times.append(time.perf_counter())
             self._epoll.unregister(number)  # what follows is the end of the answer
         return times
@@ -57,7 +57,7 @@ class Watchers:
         self._epoll.register(connection.fileno(), select.EPOLLIN)
         return connection.fileno(), connection
 
-    def _told(
+    def _wait_for_marker(
         self, connections: dict[int, socket.socket], mark: bytes, seconds: float
     ) -> Iterator[int]:
         """Yields each connection's number once `mark` is among the bytes it received."""
@@ -71,7 +71,7 @@ class Watchers:
                     raise WatchFailed("a watcher heard something before the event")
                 received = connections[number].recv(4096)
                 waiting[number] += received
-                if not received or received.startswith(_REFUSALS):
+                if not received or received.startswith(_ERROR_STATUS_LINES):
                     raise WatchFailed(f"cut off after {waiting[number][:200]!r}")
                 if mark in waiting[number]:
                     del waiting[number]
@@ -79,7 +79,7 @@ class Watchers:
 
 
 @contextmanager
-def watching(port: int, path: str, count: int) -> Iterator[Watchers]:
+def open_watchers(port: int, path: str, count: int) -> Iterator[Watchers]:
     """`count` open watchers. Raises WatchFailed if they cannot be."""
     hard = raise_file_limit()
     if hard != resource.RLIM_INFINITY and hard < count + 100:

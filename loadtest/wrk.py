@@ -18,12 +18,12 @@ STALL_SECONDS = 180.0
 _UNITS = {"us": 0.001, "ms": 1.0, "s": 1000.0, "m": 60_000.0, "h": 3_600_000.0}
 _TOTAL = re.compile(r"^\s*(\d+) requests in ([\d.]+)(us|ms|s|m|h),", re.MULTILINE)
 _PERCENTILE = re.compile(r"^\s+(50|99)%\s+([\d.]+)(us|ms|s|m|h)\s*$", re.MULTILINE)
-_REFUSED = re.compile(r"Non-2xx or 3xx responses: (\d+)")
+_ERROR_RESPONSES = re.compile(r"Non-2xx or 3xx responses: (\d+)")
 _SOCKET_ERRORS = re.compile(r"Socket errors: connect (\d+), read (\d+), write (\d+), timeout (\d+)")
 _FINISHED = re.compile(r"finished \d+ errors (\d+)")
 
 
-class Figures(NamedTuple):
+class LoadResult(NamedTuple):
     """What one run of wrk measured; `errors` are answers of 400 and more and broken sockets."""
 
     requests: int
@@ -42,7 +42,7 @@ class WrkFailed(RuntimeError):
     """wrk is missing, ended badly or printed something else; carries its output."""
 
 
-def parse(output: str) -> Figures:
+def parse(output: str) -> LoadResult:
     """Reads the text that `wrk --latency` prints. Raises WrkFailed."""
     total = _TOTAL.search(output)
     percentiles = {
@@ -50,12 +50,12 @@ def parse(output: str) -> Figures:
     }
     if total is None or percentiles.keys() != {"50", "99"}:
         raise WrkFailed(output)
-    refused = _REFUSED.search(output)
+    refused = _ERROR_RESPONSES.search(output)
     broken = _SOCKET_ERRORS.search(output)
     errors = int(refused[1]) if refused else 0
     errors += sum(int(count) for count in broken.groups()) if broken else 0
     seconds = float(total[2]) * _UNITS[total[3]] / 1000
-    return Figures(int(total[1]), seconds, percentiles["50"], percentiles["99"], errors)
+    return LoadResult(int(total[1]), seconds, percentiles["50"], percentiles["99"], errors)
 
 
 def run(
@@ -66,7 +66,7 @@ def run(
     connections: int,
     seconds: int,
     headers: Sequence[str] = (),
-) -> Figures:
+) -> LoadResult:
     """Saturates 127.0.0.1:port from one thread. Raises WrkFailed."""
     options = [f"-c{connections}", f"-d{seconds}s", "--latency", "--timeout", "10s"]
     with _started(port, script, arguments, [*options, *_fields(headers)]) as process:
@@ -84,9 +84,9 @@ def load(
     per_directory: int = 0,
     *,
     connections: int = LOAD_CONNECTIONS,
-    tell: Callable[[int], None] = lambda loaded: None,
+    on_progress: Callable[[int], None] = lambda loaded: None,
 ) -> None:
-    """Writes each of `keys` keys of `size` bytes; `tell` hears how many, every 10,000.
+    """Writes each of `keys` keys of `size` bytes; `on_progress` hears how many, every 10,000.
 
     Raises WrkFailed if any answer was an error, or if nothing was told for STALL_SECONDS.
     """
@@ -99,7 +99,7 @@ def load(
         for line in _lines(process):
             seen.append(line)
             if line.startswith("loaded "):
-                tell(int(line.split()[1]))
+                on_progress(int(line.split()[1]))
             if finished := _FINISHED.match(line):
                 process.send_signal(signal.SIGINT)
                 if finished[1] != "0":

@@ -13,14 +13,14 @@ import uvloop
 from vard_http import logs
 from vard_http.backup import command
 from vard_http.config import Config, ConfigError, InformationRequested, load
-from vard_http.config.setting import failed_verification
+from vard_http.config.setting import verification_error
 from vard_http.gocompat.govalues import quote
 from vard_http.net.tls import TlsError
 from vard_http.replica import StartError
 from vard_http.server import gateway, moving, process
 from vard_http.server.discovery import ClusterFull, DiscoveryError
 from vard_http.server.member import run_member
-from vard_http.server.proxy.forwarding import DIRECTORY, run_proxy
+from vard_http.server.proxy.forwarding import PROXY_DIRECTORY, run_proxy
 from vard_http.statemachine import UnknownCommand
 from vard_http.storage import StorageError, StorageFailed, exists
 
@@ -57,7 +57,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         logs.configure(config)
     except OSError as error:
         path, reason = error.filename, (error.strerror or str(error)).lower()
-        unopened = failed_verification(f"open sink {quote(path)}: open {path}: {reason}")
+        unopened = verification_error(f"open sink {quote(path)}: open {path}: {reason}")
         print(unopened, file=sys.stderr)
         return 1
     for warning in config.warnings:
@@ -73,7 +73,7 @@ def _run(role: Coroutine[Any, Any, signal.Signals | None]) -> int:
     except _REASONS as error:
         log.critical(str(error))
         return 1
-    return process.die_by(received) if received is not None else 0
+    return process.exit_by_signal(received) if received is not None else 0
 
 
 async def _member_or_proxy(config: Config) -> signal.Signals | None:
@@ -82,7 +82,7 @@ async def _member_or_proxy(config: Config) -> signal.Signals | None:
     Raises what `run_member` and `run_proxy` do, and StartError for a directory that is both.
     """
     data_dir = Path(config.data_dir)
-    member, proxy = exists(data_dir), (data_dir / DIRECTORY).exists()
+    member, proxy = exists(data_dir), (data_dir / PROXY_DIRECTORY).exists()
     if member and proxy:
         raise StartError("invalid datadir. Both member and proxy directories exist.")
     if member and config.proxy != "off":

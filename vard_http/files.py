@@ -18,7 +18,7 @@ def fsync_directory(directory: Path) -> None:
 
 
 @contextlib.contextmanager
-def replacing(path: Path) -> Iterator[BinaryIO]:
+def atomic_write(path: Path) -> Iterator[BinaryIO]:
     """A file for its owner only, which takes the place of `path` at the end of the block.
 
     If anything is raised, `path` stays as it was. Raises OSError.

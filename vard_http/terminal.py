@@ -24,7 +24,7 @@ class Styled(NamedTuple):
     dim: bool = False
 
 
-def escaped(text: str) -> str:
+def escape_controls(text: str) -> str:
     r"""Return `text` with what could control a terminal written as `\x1b` or `\u009b`."""
     return _UNSAFE.sub(_escape, text)
 
@@ -48,8 +48,8 @@ def write(*parts: str | Styled, end: str = "\n", err: bool = False) -> None:
 
 def _for_terminal(part: str | Styled) -> str:
     if isinstance(part, str):
-        return escaped(part)
+        return escape_controls(part)
     text, colour, bold, dim = part
     if not (colour or bold or dim):
-        return escaped(text)
-    return click.style(escaped(text), fg=colour, bold=bold or None, dim=dim or None)
+        return escape_controls(text)
+    return click.style(escape_controls(text), fg=colour, bold=bold or None, dim=dim or None)

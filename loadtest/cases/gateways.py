@@ -6,15 +6,15 @@ import sys
 from collections.abc import Callable
 
 from loadtest.case import Bench, Case, Row
-from loadtest.cases.saturation import BYTES, KEYS
+from loadtest.cases.saturation import DEFAULT_VALUE_BYTES, KEYS
 from loadtest.results import Cell
 from loadtest.servers import START_SECONDS, Cluster, Member
 
 PREFIX = "/legacy"
 
 LOADS: dict[str, tuple[str, tuple[str, tuple[object, ...], int]]] = {
-    "put-1": ("PUT, 1 connection", ("put.lua", (KEYS, BYTES), 1)),
-    "put-64": ("PUT, 64 connections", ("put.lua", (KEYS, BYTES), 64)),
+    "put-1": ("PUT, 1 connection", ("put.lua", (KEYS, DEFAULT_VALUE_BYTES), 1)),
+    "put-64": ("PUT, 64 connections", ("put.lua", (KEYS, DEFAULT_VALUE_BYTES), 64)),
     "get-64": ("GET, 64 connections", ("get.lua", (KEYS,), 64)),
     "get-quorum-64": (
         "GET quorum=true, 64 connections",
@@ -62,7 +62,7 @@ def same_keys(bench: Bench) -> list[Cell]:
 
 
 def _measured(bench: Bench, cluster: Cluster, asked: Member, name: str) -> list[Cell]:
-    bench.load(asked, "bench", KEYS, BYTES)
+    bench.load(asked, "bench", KEYS, DEFAULT_VALUE_BYTES)
     return [
         bench.saturate(
             f"{name}-{load}", cluster, script, *arguments, connections=connections, member=asked

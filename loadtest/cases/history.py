@@ -3,7 +3,7 @@
 from functools import partial
 
 from loadtest.case import Bench, Case, Row
-from loadtest.cases.saturation import BYTES, KEYS, put
+from loadtest.cases.saturation import DEFAULT_VALUE_BYTES, KEYS, put
 from loadtest.cases.v3 import h2load
 from loadtest.results import Cell
 
@@ -16,7 +16,7 @@ def with_and_without(bench: Bench) -> list[Cell]:
     cells = []
     for name, flags in _FLAGS.items():
         with bench.cluster(flags=flags) as cluster:
-            bench.load(cluster.leader(), "bench", KEYS, BYTES)
+            bench.load(cluster.leader(), "bench", KEYS, DEFAULT_VALUE_BYTES)
             puts = partial(h2load, cluster.leader().port, "put", 64, f"-D{bench.seconds}")
             cells.append(bench.measure(f"history-{name}-v3", cluster, puts))
             cells.append(put(64)(bench, cluster, f"history-{name}-v2"))

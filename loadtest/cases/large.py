@@ -7,12 +7,12 @@ import time
 
 from loadtest import procfs
 from loadtest.case import Bench, Case, Row
-from loadtest.client import FORM, must
+from loadtest.client import FORM, request_ok
 from loadtest.figures import median, percentile
 from loadtest.probes import PauseProbe
 from loadtest.results import Cell
 from loadtest.servers import Cluster, Member
-from loadtest.watchers import watching
+from loadtest.watchers import open_watchers
 
 WATCHERS = 10_000
 MILLION = 1_000_000
@@ -27,13 +27,13 @@ def watchers(bench: Bench) -> list[Cell]:
     count = bench.scaled(WATCHERS)
     with bench.cluster() as cluster:
         leader = cluster.leader()
-        must(leader.port, "PUT", "/v2/keys/watched", "value=0", FORM)
+        request_ok(leader.port, "PUT", "/v2/keys/watched", "value=0", FORM)
         before = procfs.resident_mib(leader.pid)
-        bench.tell(f"opening {count:,} watchers")
-        with watching(leader.port, "/v2/keys/watched", count) as clients:
+        bench.show_progress(f"opening {count:,} watchers")
+        with open_watchers(leader.port, "/v2/keys/watched", count) as clients:
             grown = procfs.resident_mib(leader.pid) - before
             with (
-                bench.watched(cluster) as spent,
+                bench.track_usage(cluster) as spent,
                 socket.create_connection(("127.0.0.1", leader.port)) as writer,
             ):
                 started = _send_put(writer)
@@ -41,7 +41,7 @@ def watchers(bench: Bench) -> list[Cell]:
         waits = [(at - started) * 1000 for at in times]
         told = bench.cell("watchers-time", waits[-1])
         told.p50_ms, told.p99_ms = percentile(waits, 50), percentile(waits, 99)
-        spent.into(told, count)
+        spent.record_in(told, count)
         memory = bench.cell("watchers-memory", grown)
         memory.extra = {"KiB a watcher": grown * 1024 / count}
         return [told, memory]
@@ -66,14 +66,14 @@ def million(bench: Bench) -> list[Cell]:
     with bench.cluster() as cluster:
         leader = cluster.leader()
         floor = _longest_pause(bench, cluster, bench.scaled(SNAPSHOT_COUNT) // 2)
-        with bench.watched(cluster) as spent:
+        with bench.track_usage(cluster) as spent:
             started = time.monotonic()
             bench.load(leader, "load", keys, 100, 1000)
             took = time.monotonic() - started
         peaks = {f"{m.name} MiB": procfs.peak_mib(m.pid) for m in cluster.members}
         memory = bench.cell("million-memory", max(peaks.values()))
         memory.extra = {**peaks, "load s": took}
-        spent.into(memory, keys)
+        spent.record_in(memory, keys)
         pause = _longest_pause(bench, cluster, bench.scaled(SNAPSHOT_COUNT * 11 // 10))
         pause.extra["same, before the million ms"] = floor.value
         return [memory, pause, *restarts(bench, cluster, "million")]
@@ -86,23 +86,23 @@ def _longest_pause(bench: Bench, cluster: Cluster, writes: int) -> Cell:
     """
     leader = cluster.leader()
     path = "/v2/keys/load/probe"
-    must(leader.port, "PUT", path, "value=x", FORM)
-    bench.tell(f"looking for pauses during {writes:,} writes")
+    request_ok(leader.port, "PUT", path, "value=x", FORM)
+    bench.show_progress(f"looking for pauses during {writes:,} writes")
     with PauseProbe(leader.port, path) as probe:
         bench.load(leader, "load", writes, 100, 1000, connections=16)
     if probe.broken:
         raise ConnectionError("the probe's connection broke: its server stood still or ended")
     cell = bench.cell("million-pause", probe.longest_ms)
-    cell.extra = {"probe woken late ms": probe.late_ms, "probes": float(probe.answers)}
+    cell.extra = {"probe woken late ms": probe.late_ms, "probes": float(probe.responses)}
     return cell
 
 
 def restarts(bench: Bench, cluster: Cluster, rows: str) -> list[Cell]:
     """kill -9 of a follower, then of all members, and the time until /health is true."""
     follower = cluster.follower()
-    bench.tell("restarting a follower")
+    bench.show_progress("restarting a follower")
     one = _restart(cluster, [follower])
-    bench.tell("restarting all members")
+    bench.show_progress("restarting all members")
     return [
         bench.cell(f"{rows}-restart", one),
         bench.cell(f"{rows}-restart-all", _restart(cluster, cluster.members)),
@@ -125,16 +125,16 @@ def listing(bench: Bench) -> list[Cell]:
         leader = cluster.leader()
         bench.load(leader, "list", bench.scaled(LISTED), 16)
         waits: list[float] = []
-        with bench.watched(cluster) as spent:
+        with bench.track_usage(cluster) as spent:
             until = time.monotonic() + bench.seconds
             while time.monotonic() < until or len(waits) < 3:
-                bench.tell(f"listing, {len(waits)} times so far")
+                bench.show_progress(f"listing, {len(waits)} times so far")
                 started = time.perf_counter()
-                must(leader.port, "GET", "/v2/keys/list?sorted=true")
+                request_ok(leader.port, "GET", "/v2/keys/list?sorted=true")
                 waits.append((time.perf_counter() - started) * 1000)
         cell = bench.cell("list-sorted", median(waits))
         cell.p50_ms, cell.p99_ms, cell.requests = cell.value, max(waits), len(waits)
-        spent.into(cell, len(waits))
+        spent.record_in(cell, len(waits))
         return [cell]
 
 
@@ -143,7 +143,7 @@ def idle(bench: Bench) -> list[Cell]:
     with bench.cluster() as cluster:
         time.sleep(3)
         seconds = max(bench.scaled(IDLE_SECONDS), bench.seconds)
-        bench.tell(f"waiting {seconds} s")
+        bench.show_progress(f"waiting {seconds} s")
         before = sum(procfs.cpu_seconds(member.pid) for member in cluster.members)
         started = time.monotonic()
         time.sleep(seconds)

@@ -29,15 +29,15 @@ def mix(bench: Bench) -> list[Cell]:
         raise LocustMissing("locust is not installed: pip install -e '.[loadtest]'")
     seconds = max(bench.seconds, MIN_SECONDS)
     with bench.cluster() as cluster, tempfile.TemporaryDirectory() as directory:
-        bench.tell(f"{USERS} users for {seconds} s")
-        with bench.watched(cluster) as spent:
+        bench.show_progress(f"{USERS} users for {seconds} s")
+        with bench.track_usage(cluster) as spent:
             _locust(cluster.leader().port, seconds, Path(directory) / "mix")
         total = aggregated((Path(directory) / "mix_stats.csv").read_text())
     cell = bench.cell("locust-mix", float(total["99%"]))
     cell.p50_ms, cell.p99_ms = float(total["50%"]), float(total["99%"])
     cell.requests, cell.errors = int(total["Request Count"]), int(total["Failure Count"])
     cell.extra = {"requests/s": float(total["Requests/s"])}
-    spent.into(cell, cell.requests)
+    spent.record_in(cell, cell.requests)
     return [cell]
 
 

@@ -7,12 +7,12 @@ import json
 from collections.abc import Callable
 
 from loadtest.case import Bench, Case, Row
-from loadtest.client import must
+from loadtest.client import request_ok
 from loadtest.results import Cell
 from loadtest.servers import Cluster
 
 KEYS = 1000
-BYTES = 100
+DEFAULT_VALUE_BYTES = 100
 _ROOT_PASSWORD = "benchmark"
 
 Measure = Callable[[Bench, Cluster, str], Cell]
@@ -30,13 +30,13 @@ def simple(
 
     def run(bench: Bench) -> list[Cell]:
         with bench.cluster(members) as cluster:
-            bench.load(cluster.leader(), "bench", KEYS, BYTES)
+            bench.load(cluster.leader(), "bench", KEYS, DEFAULT_VALUE_BYTES)
             return [measure(bench, cluster, name)]
 
     return Case(name, (Row(name, title, times=times, p99=p99),), run)
 
 
-def put(connections: int, size: int = BYTES) -> Measure:
+def put(connections: int, size: int = DEFAULT_VALUE_BYTES) -> Measure:
     """PUTs of `size` bytes through the leader."""
 
     def measure(bench: Bench, cluster: Cluster, row: str) -> Cell:
@@ -57,13 +57,15 @@ def quorum_get(bench: Bench, cluster: Cluster, row: str) -> Cell:
 
 def half_and_half(bench: Bench, cluster: Cluster, row: str) -> Cell:
     """Half GET with quorum=true, half PUT: what vard's own bench asks for."""
-    return bench.saturate(row, cluster, "mix.lua", KEYS, BYTES, connections=64)
+    return bench.saturate(row, cluster, "mix.lua", KEYS, DEFAULT_VALUE_BYTES, connections=64)
 
 
 def put_through_follower(bench: Bench, cluster: Cluster, row: str) -> Cell:
     """PUTs to a member that has to pass them on."""
     follower = cluster.follower()
-    return bench.saturate(row, cluster, "put.lua", KEYS, BYTES, connections=64, member=follower)
+    return bench.saturate(
+        row, cluster, "put.lua", KEYS, DEFAULT_VALUE_BYTES, connections=64, member=follower
+    )
 
 
 def put_in_directories(bench: Bench, cluster: Cluster, row: str) -> Cell:
@@ -74,12 +76,18 @@ def put_in_directories(bench: Bench, cluster: Cluster, row: str) -> Cell:
 def put_with_auth(bench: Bench) -> list[Cell]:
     """The same PUTs before and after auth is switched on, with 16 connections."""
     with bench.cluster() as cluster:
-        bench.load(cluster.leader(), "bench", KEYS, BYTES)
+        bench.load(cluster.leader(), "bench", KEYS, DEFAULT_VALUE_BYTES)
         open_to_all = put(16)(bench, cluster, "put-16")
         header = _switch_auth_on(cluster)
         _prove_password(cluster, header)
         guarded = bench.saturate(
-            "put-auth-16", cluster, "put.lua", KEYS, BYTES, connections=16, headers=[header]
+            "put-auth-16",
+            cluster,
+            "put.lua",
+            KEYS,
+            DEFAULT_VALUE_BYTES,
+            connections=16,
+            headers=[header],
         )
         return [open_to_all, guarded]
 
@@ -87,8 +95,8 @@ def put_with_auth(bench: Bench) -> list[Cell]:
 def _switch_auth_on(cluster: Cluster) -> str:
     port = cluster.leader().port
     user = {"user": "root", "password": _ROOT_PASSWORD}
-    must(port, "PUT", "/v2/auth/users/root", json.dumps(user))
-    must(port, "PUT", "/v2/auth/enable")
+    request_ok(port, "PUT", "/v2/auth/users/root", json.dumps(user))
+    request_ok(port, "PUT", "/v2/auth/enable")
     credentials = base64.b64encode(f"root:{_ROOT_PASSWORD}".encode()).decode()
     return f"Authorization: Basic {credentials}"
 
@@ -98,7 +106,7 @@ def _prove_password(cluster: Cluster, header: str) -> None:
     it makes up those that it would have sent meanwhile."""
     port = cluster.leader().port
     name, _, value = header.partition(": ")
-    must(port, "GET", "/v2/keys/bench/k0", headers={name: value})
+    request_ok(port, "GET", "/v2/keys/bench/k0", headers={name: value})
 
 
 CASES = (

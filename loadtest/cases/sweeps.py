@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from loadtest.case import Axis, Bench, Case, Row
-from loadtest.cases.saturation import BYTES, KEYS
+from loadtest.cases.saturation import DEFAULT_VALUE_BYTES, KEYS
 from loadtest.results import Cell
 
 CONNECTIONS = (1, 4, 16, 64, 256)
@@ -17,7 +17,7 @@ def point(
     at: int,
     *,
     connections: int = 64,
-    size: int = BYTES,
+    size: int = DEFAULT_VALUE_BYTES,
     keys: int = KEYS,
     members: int = 3,
 ) -> Case:

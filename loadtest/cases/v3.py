@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Final
 
 from loadtest.case import Bench, Case, Row
-from loadtest.client import must
+from loadtest.client import request_ok
 from loadtest.results import Cell
 from loadtest.servers import Cluster
-from loadtest.wrk import Figures
+from loadtest.wrk import LoadResult
 from vard_http.v3.pb.messages import (
     Compare,
     CompareResult,
@@ -44,7 +44,7 @@ _H2LOAD: Final = re.compile(
     r"^requests: .* (?P<done>\d+) done, (?P<good>\d+) succeeded.* \((?P<bytes>\d+)\) data",
     re.MULTILINE | re.DOTALL,
 )
-_LEAST_BYTES: Final = 20
+_MIN_RESPONSE_BYTES: Final = 20
 """An answer has at least that many; an error has none."""
 
 
@@ -79,36 +79,36 @@ _MEASUREMENTS: Final = (
 """Operation, requests at once, title, and by how much we are to be better; 0: see `_by_tool`."""
 
 
-def h2load(port: int, operation: str, at_once: int, until: str) -> Figures:
+def h2load(port: int, operation: str, concurrency: int, until: str) -> LoadResult:
     """`until` is when to end: -D and seconds, or -n and a number of requests.
 
     Raises ToolFailed also if answers had no message, but an error in gRPC's trailers.
     """
     method, request = _REQUESTS[operation]
     message = encode(request)
-    connections = min(at_once, CONNECTIONS)
+    connections = min(concurrency, CONNECTIONS)
     with tempfile.NamedTemporaryFile() as body:
         body.write(b"\0" + len(message).to_bytes(4, "big") + message)
         body.flush()
-        options = [f"-c{connections}", f"-m{at_once // connections}", until]
+        options = [f"-c{connections}", f"-m{concurrency // connections}", until]
         headers = ["-H", "content-type: application/grpc", "-H", "te: trailers"]
         url = f"http://127.0.0.1:{port}/etcdserverpb.KV/{method}"
         printed = _run(["h2load", *options, *headers, "-d", body.name, url])
     return read_h2load(printed)
 
 
-def _h2load(port: int, operation: str, at_once: int, seconds: int) -> Figures:
+def _h2load(port: int, operation: str, at_once: int, seconds: int) -> LoadResult:
     return h2load(port, operation, at_once, f"-D{seconds}")
 
 
-def read_h2load(printed: str) -> Figures:
+def read_h2load(printed: str) -> LoadResult:
     """What h2load prints; it tells no percentiles. Raises ToolFailed."""
     found = _H2LOAD.search(printed)
-    if found is None or int(found["bytes"]) < _LEAST_BYTES * int(found["good"]):
+    if found is None or int(found["bytes"]) < _MIN_RESPONSE_BYTES * int(found["good"]):
         raise ToolFailed(printed)
     done = int(found["done"])
     seconds = float(found["seconds"]) / (1000 if found["unit"] == "ms" else 1)
-    return Figures(done, seconds, None, None, done - int(found["good"]))
+    return LoadResult(done, seconds, None, None, done - int(found["good"]))
 
 
 @cache
@@ -121,9 +121,9 @@ def _go_program() -> Path:
     return program
 
 
-def _clientv3(port: int, operation: str, at_once: int, seconds: int) -> Figures:
+def _clientv3(port: int, operation: str, at_once: int, seconds: int) -> LoadResult:
     command = [str(_go_program()), f"127.0.0.1:{port}", operation, str(at_once), str(seconds)]
-    return Figures(**json.loads(_run(command)))
+    return LoadResult(**json.loads(_run(command)))
 
 
 def _run(
@@ -147,7 +147,7 @@ def _write_keys(cluster: Cluster) -> None:
     port = cluster.leader().port
     for first in range(0, KEYS, 100):
         puts = [{"request_put": body} for body in _json_puts()[first : first + 100]]
-        must(port, "POST", "/v3/kv/txn", json.dumps({"success": puts}))
+        request_ok(port, "POST", "/v3/kv/txn", json.dumps({"success": puts}))
 
 
 def _json_puts() -> list[dict[str, str]]:
@@ -160,7 +160,10 @@ def _json_keys() -> list[str]:
 
 
 def _by_tool(
-    tool: str, ask: Callable[[int, str, int, int], Figures], puts: float, p99: float | None = None
+    tool: str,
+    ask: Callable[[int, str, int, int], LoadResult],
+    puts: float,
+    p99: float | None = None,
 ) -> Case:
     """All measurements with one load generator, on the same members.
 
@@ -181,7 +184,7 @@ def _by_tool(
             _write_keys(cluster)
             port, cells = cluster.leader().port, []
             for row, load in rows.items():
-                bench.tell(row.title)
+                bench.show_progress(row.title)
                 cells.append(
                     bench.measure(row.name, cluster, partial(ask, port, *load, bench.seconds))
                 )

@@ -28,10 +28,10 @@ LARGE_VALUE: Final = 64 << 10
 LARGE_KEYS: Final = (4 << 30) // LARGE_VALUE
 QUOTA: Final = ("--quota-backend-bytes", str(8 << 30))
 
-_OPERATIONS: Final = 100
+_MAX_TXN_OPERATIONS: Final = 100
 _BATCH_BYTES: Final = 1 << 20
-_AT_ONCE: Final = 16
-_SECONDS: Final = 60.0
+_MAX_IN_FLIGHT: Final = 16
+_TIMEOUT_SECONDS: Final = 60.0
 _ATTEMPTS: Final = 4
 """A disk under such load may take longer for a write than a member waits."""
 
@@ -41,26 +41,26 @@ class Client:
 
     def __init__(self, port: int) -> None:
         self._channel = grpc.insecure_channel(f"127.0.0.1:{port}")
-        self._asked: deque[tuple[str, Message, Any]] = deque()
+        self._in_flight: deque[tuple[str, Message, Any]] = deque()
 
-    def ask(self, method: str, request: Message) -> None:
+    def send(self, method: str, request: Message) -> None:
         """Raises ToolFailed if a request before this one was refused."""
-        if len(self._asked) == _AT_ONCE:
-            self._answer()
-        self._asked.append((method, request, self._begin(method, request)))
+        if len(self._in_flight) == _MAX_IN_FLIGHT:
+            self._wait_for_oldest()
+        self._in_flight.append((method, request, self._begin(method, request)))
 
     def _begin(self, method: str, request: Message) -> Any:
         call = self._channel.unary_unary(f"/etcdserverpb.KV/{method}")
-        return call.future(encode(request), timeout=_SECONDS, wait_for_ready=True)
+        return call.future(encode(request), timeout=_TIMEOUT_SECONDS, wait_for_ready=True)
 
     def finish(self) -> None:
         """Wait for all answers, and close."""
-        while self._asked:
-            self._answer()
+        while self._in_flight:
+            self._wait_for_oldest()
         self._channel.close()
 
-    def _answer(self) -> None:
-        method, request, call = self._asked.popleft()
+    def _wait_for_oldest(self) -> None:
+        method, request, call = self._in_flight.popleft()
         for more in reversed(range(_ATTEMPTS)):
             try:
                 call.result()
@@ -77,7 +77,7 @@ def _key(number: int) -> bytes:
 
 def _puts(keys: int, size: int) -> Iterator[TxnRequest]:
     """All keys, scattered, with values that cannot be compressed."""
-    most = max(1, min(_OPERATIONS, _BATCH_BYTES // size))
+    most = max(1, min(_MAX_TXN_OPERATIONS, _BATCH_BYTES // size))
     step = 7_368_787  # a prime: every key comes once
     for first in range(0, keys, most):
         numbers = [number * step % keys for number in range(first, min(keys, first + most))]
@@ -88,9 +88,9 @@ def _puts(keys: int, size: int) -> Iterator[TxnRequest]:
 def _load(bench: Bench, port: int, keys: int, size: int) -> None:
     client, written = Client(port), 0
     for request in _puts(keys, size):
-        client.ask("Txn", request)
+        client.send("Txn", request)
         written += len(request.success)
-        bench.tell(f"{written:,} of {keys:,} keys")
+        bench.show_progress(f"{written:,} of {keys:,} keys")
     client.finish()
 
 
@@ -99,21 +99,21 @@ def million(bench: Bench) -> list[Cell]:
     keys = bench.scaled(MILLION)
     with bench.cluster() as cluster:
         leader = cluster.leader()
-        with bench.watched(cluster) as spent:
+        with bench.track_usage(cluster) as spent:
             _load(bench, leader.port, keys, 100)
         memory = bench.cell(
             "v3-million-memory", max(procfs.peak_mib(m.pid) for m in cluster.members)
         )
-        spent.into(memory, keys)
+        spent.record_in(memory, keys)
         writes = bench.scaled(SNAPSHOT_COUNT * 11 // 10)
-        bench.tell(f"looking for pauses during {writes:,} writes")
+        bench.show_progress(f"looking for pauses during {writes:,} writes")
         asked = {"key": base64.b64encode(_key(0)).decode(), "serializable": True}
         with PauseProbe(leader.port, "/v3/kv/range", json.dumps(asked)) as probe:
             h2load(leader.port, "put", 16, f"-n{writes}")
         if probe.broken:
             raise ToolFailed("the probe's connection broke: its server stood still or ended")
         pause = bench.cell("v3-million-pause", probe.longest_ms)
-        pause.extra = {"probe woken late ms": probe.late_ms, "probes": float(probe.answers)}
+        pause.extra = {"probe woken late ms": probe.late_ms, "probes": float(probe.responses)}
         return [memory, pause, *restarts(bench, cluster, "v3-million")]
 
 
@@ -122,17 +122,17 @@ def database(bench: Bench) -> list[Cell]:
     keys = bench.scaled(LARGE_KEYS)
     with bench.cluster(1, QUOTA) as cluster:
         (member,) = cluster.members
-        with bench.watched(cluster) as spent:
+        with bench.track_usage(cluster) as spent:
             _load(bench, member.port, keys, LARGE_VALUE)
             client, chance, read = Client(member.port), random.Random(1), 0
             until = time.monotonic() + bench.seconds
             while time.monotonic() < until:
-                client.ask("Range", RangeRequest(key=_key(chance.randrange(keys))))
+                client.send("Range", RangeRequest(key=_key(chance.randrange(keys))))
                 read += 1
             client.finish()
         cell = bench.cell("v3-4gib-memory", procfs.peak_mib(member.pid))
         cell.extra = {"MiB on disk": _mebibytes(str(member.data)), "keys read": float(read)}
-        spent.into(cell, keys + read)
+        spent.record_in(cell, keys + read)
         return [cell]
 
 

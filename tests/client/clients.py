@@ -10,10 +10,10 @@ from typing import Any, Literal, cast
 
 from vard_http.client import AsyncClient, Client, v3
 
-Manner = Literal["blocking", "asynchronous"]
+ClientKind = Literal["blocking", "asynchronous"]
 
 
-class _Awaited:
+class _SyncAdapter:
     """An asynchronous object whose coroutines are run to their end when they are called."""
 
     def __init__(self, inner: Any, runner: asyncio.Runner) -> None:
@@ -46,14 +46,16 @@ class _Awaited:
             if inspect.iscoroutine(result):
                 return self._runner.run(result)
             if inspect.isgenerator(result):
-                return (_Awaited(each, self._runner) for each in result)
-            return _Awaited(result, self._runner) if hasattr(result, "__aenter__") else result
+                return (_SyncAdapter(each, self._runner) for each in result)
+            return _SyncAdapter(result, self._runner) if hasattr(result, "__aenter__") else result
 
         return call
 
 
 @contextlib.contextmanager
-def opened(manner: Manner, endpoints: str | Sequence[str] = (), **options: Any) -> Iterator[Client]:
+def open_client(
+    manner: ClientKind, endpoints: str | Sequence[str] = (), **options: Any
+) -> Iterator[Client]:
     """A client of either kind; the asynchronous one is used as if it blocked."""
     kinds = {"blocking": Client, "asynchronous": AsyncClient}
     with _entered(kinds[manner](endpoints, **options)) as client:
@@ -61,8 +63,8 @@ def opened(manner: Manner, endpoints: str | Sequence[str] = (), **options: Any) 
 
 
 @contextlib.contextmanager
-def opened_v3(
-    manner: Manner, endpoints: str | Sequence[str], **options: Any
+def open_v3_client(
+    manner: ClientKind, endpoints: str | Sequence[str], **options: Any
 ) -> Iterator[v3.Client]:
     """The same for the v3 API."""
     kinds = {"blocking": v3.Client, "asynchronous": v3.AsyncClient}
@@ -76,5 +78,5 @@ def _entered(client: Any) -> Iterator[Any]:
         with client:
             yield client
         return
-    with asyncio.Runner() as runner, _Awaited(client, runner) as awaited:
+    with asyncio.Runner() as runner, _SyncAdapter(client, runner) as awaited:
         yield awaited

@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from tests.client.clients import Manner, opened
+from tests.client.clients import ClientKind, open_client
 from tests.harness.processes import Kind, Server, start_server
 from vard_http.client import Client
 
@@ -22,14 +22,14 @@ def server(request: pytest.FixtureRequest) -> Iterator[Server]:
 
 
 @pytest.fixture(params=["blocking", "asynchronous"])
-def manner(request: pytest.FixtureRequest) -> Manner:
-    return cast(Manner, request.param)
+def manner(request: pytest.FixtureRequest) -> ClientKind:
+    return cast(ClientKind, request.param)
 
 
 @pytest.fixture
-def client(server: Server, manner: Manner) -> Iterator[Client]:
+def client(server: Server, manner: ClientKind) -> Iterator[Client]:
     """A client on a store that is empty again afterwards."""
-    with opened(manner, server.endpoint.client_url) as client:
+    with open_client(manner, server.endpoint.client_url) as client:
         yield client
         for node in client.get("/").node.nodes:
             client.delete(node.key, recursive=True)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
-from tests.client.steps import CUT, REFUSED, answer, drive, error, form
+from tests.client.steps import REFUSED, RESET, drive, error, form, make_response
 from vard_http.client.exchange import Attempt, Failure, Listen, Open, Operation, Outcome
 from vard_http.client.model import Response
 
@@ -41,13 +41,13 @@ class QueueServer:
     keys: dict[str, Key] = field(default_factory=dict)
     deleted: dict[str, int] = field(default_factory=dict)
     lose: list[str] = field(default_factory=list)
-    swallow: list[str] = field(default_factory=list)
-    swallowed: list[Attempt] = field(default_factory=list)
+    delay: list[str] = field(default_factory=list)
+    delayed: list[Attempt] = field(default_factory=list)
     down: bool = False
     hangs: bool = False
     full: bool = False
     log: list[str] = field(default_factory=list)
-    agenda: list[tuple[float, Callable[[], object]]] = field(default_factory=list)
+    scheduled: list[tuple[float, Callable[[], object]]] = field(default_factory=list)
     _polled: str | None = None
 
     def run(self, operation: Operation[Any]) -> Any:
@@ -55,24 +55,24 @@ class QueueServer:
         return drive(operation, self.respond, self.sleep)
 
     def at(self, time: float, do: Callable[[], object]) -> None:
-        self.agenda.append((time, do))
+        self.scheduled.append((time, do))
 
     def sleep(self, seconds: float) -> None:
         end = self.now + seconds
-        for time, do in sorted(self.agenda, key=lambda entry: entry[0]):
+        for time, do in sorted(self.scheduled, key=lambda entry: entry[0]):
             if time <= end:
                 self.now = max(self.now, time)
-                self.agenda.remove((time, do))
+                self.scheduled.remove((time, do))
                 do()
         self.now = end
         for key in [each for each in self.keys.values() if each.expires <= self.now]:
             self.delete(key.key)
 
-    def late(self) -> None:
+    def execute_delayed(self) -> None:
         """Carries out what was swallowed."""
-        for attempt in self.swallowed:
-            self.carry_out(attempt)
-        self.swallowed.clear()
+        for attempt in self.delayed:
+            self.execute(attempt)
+        self.delayed.clear()
 
     def join(self, value: str = "other o", ttl: float = 1000.0, key: str = "") -> str:
         """A place of somebody else."""
@@ -95,22 +95,22 @@ class QueueServer:
             return self.poll(self._polled, step.seconds)
         if self.hangs:
             self.sleep(5.0 if step.timeout is None else step.timeout)
-            return CUT
+            return RESET
         method = "POST" if b"prevExist=false" in (step.request.body or b"") else step.request.method
         self.log.append(method)
         if self.full and method in ("POST", "PUT"):
             return error(300, 500, "etcdserver: mvcc: database space exceeded")
-        if method in self.swallow:
-            self.swallow.remove(method)
-            self.swallowed.append(step)
-            return CUT
-        outcome = self.carry_out(step)
+        if method in self.delay:
+            self.delay.remove(method)
+            self.delayed.append(step)
+            return RESET
+        outcome = self.execute(step)
         if method in self.lose:
             self.lose.remove(method)
-            return CUT
+            return RESET
         return outcome
 
-    def carry_out(self, attempt: Attempt) -> Response | Failure | Open:
+    def execute(self, attempt: Attempt) -> Response | Failure | Open:
         request = attempt.request
         parts = urlsplit(request.target)
         key = parts.path.removeprefix("/v2/keys")
@@ -119,13 +119,13 @@ class QueueServer:
             if key in self.keys:
                 return error(105, 412, key, self.index)
             made = self.keys[self.join(given["value"], int(given["ttl"]), key)]
-            return answer(201, {"action": "create", "node": made.node()}, self.index)
+            return make_response(201, {"action": "create", "node": made.node()}, self.index)
         if parts.path == "/v2/members/leader":
-            return answer(200, {})
+            return make_response(200, {})
         if parts.path == DIRECTORY:
             nodes = [each.node() for each in reversed(self.keys.values())]
             listing = {"key": key, "dir": True, "nodes": nodes}
-            return answer(200, {"action": "get", "node": listing}, self.index)
+            return make_response(200, {"action": "get", "node": listing}, self.index)
         if "wait" in parse_qs(parts.query):
             self._polled = key
             return self.poll(key, request.hold or 0.0)
@@ -137,13 +137,13 @@ class QueueServer:
         else:
             self.index += 1
             node.expires = self.now + int(given["ttl"])
-        return answer(200, {"action": request.method, "node": node.node()}, self.index)
+        return make_response(200, {"action": request.method, "node": node.node()}, self.index)
 
     def poll(self, key: str, seconds: float) -> Response | Open:
         end = self.now + seconds
         while key not in self.deleted and self.now < end:
             self.sleep(min(0.1, end - self.now))
         if key not in self.deleted:
-            return Open(answer(200, None, self.index))
+            return Open(make_response(200, None, self.index))
         event = {"key": key, "modifiedIndex": self.deleted[key], "createdIndex": 1}
-        return answer(200, {"action": "delete", "node": event}, self.index)
+        return make_response(200, {"action": "delete", "node": event}, self.index)

@@ -22,10 +22,10 @@ from vard_http.client.model import Response
 T = TypeVar("T")
 
 REFUSED = Failure("connection refused", sent=False)
-CUT = Failure("connection reset", sent=True)
+RESET = Failure("connection reset", sent=True)
 
 
-def answer(status: int, body: object = None, index: int = 0, **headers: str) -> Response:
+def make_response(status: int, body: object = None, index: int = 0, **headers: str) -> Response:
     """An answer of the server; `body` is what its JSON says, None for an empty one."""
     raw = b"" if body is None else json.dumps(body).encode()
     fields = {"x-etcd-index": str(index), "content-length": str(len(raw))}
@@ -36,18 +36,18 @@ def answer(status: int, body: object = None, index: int = 0, **headers: str) -> 
 def event(index: int, key: str = "/k", action: str = "set", **more: Any) -> Response:
     """An event at `index`, as a long poll gives it."""
     node = {"key": key, "value": "v", "modifiedIndex": index, "createdIndex": index, **more}
-    return answer(200, {"action": action, "node": node}, index - 1)
+    return make_response(200, {"action": action, "node": node}, index - 1)
 
 
 def error(code: int, status: int = 400, cause: str = "", index: int = 0) -> Response:
-    return answer(
+    return make_response(
         status, {"errorCode": code, "message": "m", "cause": cause, "index": index}, index
     )
 
 
-def began(index: int, **headers: str) -> Open:
+def open_long_poll(index: int, **headers: str) -> Open:
     """A long poll that waits since `index`."""
-    return Open(answer(200, None, index, **headers))
+    return Open(make_response(200, None, index, **headers))
 
 
 def play(operation: Operation[T], *outcomes: Outcome) -> tuple[T, list[Step]]:
@@ -84,7 +84,7 @@ def drive(
         return result
 
 
-def asked(steps: list[Step]) -> list[str]:
+def attempted_endpoints(steps: list[Step]) -> list[str]:
     """The endpoints that were asked, in order."""
     return [step.endpoint for step in steps if isinstance(step, Attempt)]
 

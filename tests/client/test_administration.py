@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.client.clients import Manner, opened
+from tests.client.clients import ClientKind, open_client
 from tests.harness.processes import Server
 from vard_http.client import ApiError, Client, Role, Unauthorized, User
 
@@ -68,7 +68,7 @@ def test_users(client: Client) -> None:
     assert User("u") not in client.users()
 
 
-def test_passwords_and_rights(client: Client, manner: Manner, server: Server) -> None:
+def test_passwords_and_rights(client: Client, manner: ClientKind, server: Server) -> None:
     url = server.endpoint.client_url
     client.add_user("root", "secret")
     client.add_role("r", read=["/*"], write=["/mine/*"])
@@ -77,16 +77,16 @@ def test_passwords_and_rights(client: Client, manner: Manner, server: Server) ->
     assert client.auth_enabled()
     with pytest.raises(ApiError, match="Insufficient credentials"):
         client.disable_auth()
-    with opened(manner, url, username="u", password="p:w") as user:
+    with open_client(manner, url, username="u", password="p:w") as user:
         user.set("mine/a", "1")
         with pytest.raises(Unauthorized):
             user.set("other", "1")
-    with opened(manner, url, username="u", password="wrong") as stranger:
+    with open_client(manner, url, username="u", password="wrong") as stranger:
         with pytest.raises(Unauthorized):
             next(stranger.watch("mine/a"))
         with pytest.raises(Unauthorized):
             stranger.lock("mine/l", ttl=5).acquire()
-    with opened(manner, url, username="root", password="secret") as root:
+    with open_client(manner, url, username="root", password="secret") as root:
         root.remove_user("u")
         root.remove_role("r")
         root.disable_auth()

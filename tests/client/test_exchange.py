@@ -4,7 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from tests.client.steps import CUT, REFUSED, answer, asked, error, event, play, targets
+from tests.client.steps import (
+    REFUSED,
+    RESET,
+    attempted_endpoints,
+    error,
+    event,
+    make_response,
+    play,
+    targets,
+)
 from vard_http.client import (
     ClusterUnavailable,
     CompareFailed,
@@ -29,12 +38,12 @@ FULL = error(300, 500, "etcdserver: mvcc: database space exceeded")
 @pytest.mark.parametrize(
     ("outcome", "read", "write"),
     [
-        (answer(200, {}), Decision.DONE, Decision.DONE),
+        (make_response(200, {}), Decision.DONE, Decision.DONE),
         (error(100, 404), Decision.DONE, Decision.DONE),
         (error(101, 412), Decision.DONE, Decision.DONE),
         (error(110, 401), Decision.DONE, Decision.DONE),
         (REFUSED, Decision.NEXT, Decision.NEXT),
-        (CUT, Decision.NEXT, Decision.UNKNOWN),
+        (RESET, Decision.NEXT, Decision.UNKNOWN),
         (Failure("timed out", sent=True), Decision.NEXT, Decision.UNKNOWN),
         (TIMED_OUT, Decision.NEXT, Decision.UNKNOWN),
         (error(300, 500, "etcdserver: server stopped"), Decision.NEXT, Decision.UNKNOWN),
@@ -42,9 +51,9 @@ FULL = error(300, 500, "etcdserver: mvcc: database space exceeded")
         (error(300, 500, "etcdserver: too many requests"), Decision.DONE, Decision.DONE),
         (Response(502, {}, b"bad gateway"), Decision.NEXT, Decision.UNKNOWN),
         (Response(503, {}, b""), Decision.NEXT, Decision.UNKNOWN),
-        (answer(307, None, location=B), Decision.FOLLOW, Decision.FOLLOW),
-        (answer(301, None, location="/v2/keys/a"), Decision.FOLLOW, Decision.FOLLOW),
-        (answer(301), Decision.DONE, Decision.DONE),
+        (make_response(307, None, location=B), Decision.FOLLOW, Decision.FOLLOW),
+        (make_response(301, None, location="/v2/keys/a"), Decision.FOLLOW, Decision.FOLLOW),
+        (make_response(301), Decision.DONE, Decision.DONE),
     ],
     ids=str,
 )
@@ -56,14 +65,14 @@ def test_what_follows_for_reads_and_for_writes(
 
 
 def test_an_answer_that_is_meant_is_final_whatever_its_status() -> None:
-    assert decide(answer(503), repeatable=True, final=True) is Decision.DONE
+    assert decide(make_response(503), repeatable=True, final=True) is Decision.DONE
 
 
 def test_a_read_goes_from_one_endpoint_to_the_next() -> None:
     endpoints = Endpoints([A, B, C])
-    result, steps = play(exchange(keys.get("k"), endpoints), CUT, TIMED_OUT, event(7))
+    result, steps = play(exchange(keys.get("k"), endpoints), RESET, TIMED_OUT, event(7))
     assert result.node.modified_index == 7
-    assert asked(steps) == [A, B, C]
+    assert attempted_endpoints(steps) == [A, B, C]
     assert endpoints.order() == (C, A, B)
 
 
@@ -77,10 +86,10 @@ def test_a_read_that_nobody_answers_names_every_reason() -> None:
 
 def test_a_write_is_sent_again_where_it_surely_did_not_happen() -> None:
     _, steps = play(exchange(keys.set("k", "v"), Endpoints([A, B])), REFUSED, event(7))
-    assert asked(steps) == [A, B]
+    assert attempted_endpoints(steps) == [A, B]
 
 
-@pytest.mark.parametrize("outcome", [CUT, TIMED_OUT, Response(502, {}, b"")], ids=str)
+@pytest.mark.parametrize("outcome", [RESET, TIMED_OUT, Response(502, {}, b"")], ids=str)
 @pytest.mark.parametrize(
     "call",
     [keys.set("k", "v"), keys.set("k", "v", prev_index=3), keys.delete("k")],
@@ -102,7 +111,7 @@ def test_a_write_refused_for_a_full_disk_is_an_error_of_its_own() -> None:
 
 def test_a_change_of_members_that_got_no_answer_is_not_sent_again() -> None:
     with pytest.raises(OutcomeUnknown):
-        play(exchange(cluster.add_member(["http://x:1"]), Endpoints([A, B])), CUT)
+        play(exchange(cluster.add_member(["http://x:1"]), Endpoints([A, B])), RESET)
 
 
 def test_a_refusal_ends_the_search() -> None:
@@ -117,12 +126,12 @@ def test_one_endpoint_only_is_asked_if_one_is_named() -> None:
 
 def test_a_named_endpoint_is_not_preferred_afterwards() -> None:
     endpoints = Endpoints([A, B, C])
-    play(exchange(cluster.health(f"{B}/"), endpoints), answer(200, {"health": "true"}))
+    play(exchange(cluster.health(f"{B}/"), endpoints), make_response(200, {"health": "true"}))
     assert endpoints.order() == (A, B, C)
 
 
 def test_a_redirect_is_followed_with_the_same_request() -> None:
-    moved = answer(307, None, location=f"{B}/v2/keys/k?x=1")
+    moved = make_response(307, None, location=f"{B}/v2/keys/k?x=1")
     _, steps = play(exchange(keys.set("k", "v"), Endpoints([A, B])), moved, event(7))
     first, second = steps
     assert isinstance(first, Attempt)
@@ -136,14 +145,14 @@ def test_a_redirect_is_followed_with_the_same_request() -> None:
     [("/v2/keys/k", True), (f"{B}/k", True), ("http://elsewhere:1/k", False), ("//a:2/k", False)],
 )
 def test_passwords_go_to_endpoints_only(location: str, trusted: bool) -> None:
-    moved = answer(301, None, location=location)
+    moved = make_response(301, None, location=location)
     _, steps = play(exchange(keys.get("k"), Endpoints([A, B])), moved, event(7))
     assert isinstance(steps[1], Attempt)
     assert steps[1].trusted is trusted
 
 
 def test_a_circle_of_redirects_ends() -> None:
-    moved = answer(301, None, location="/v2/keys/k")
+    moved = make_response(301, None, location="/v2/keys/k")
     with pytest.raises(ClusterUnavailable, match="redirects"):
         play(exchange(keys.get("k"), Endpoints([A])), *[moved] * 5)
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.client.clients import Manner, opened
+from tests.client.clients import ClientKind, open_client
 from tests.harness.processes import Server
 from tests.harness.timeouts import PATIENCE
 from vard_http.client import AsyncClient, Client, ClusterUnavailable, faces, v3
@@ -108,10 +108,10 @@ def test_a_signal_that_the_thread_of_the_loop_gets_interrupts_a_call() -> None:
     assert slept == []
 
 
-def test_changes_of_connections_are_told(server: Server, manner: Manner) -> None:
+def test_changes_of_connections_are_told(server: Server, manner: ClientKind) -> None:
     told: list[tuple[str, bool]] = []
     url = server.endpoint.client_url
-    with opened(manner, url, on_connection=lambda *change: told.append(change)) as client:
+    with open_client(manner, url, on_connection=lambda *change: told.append(change)) as client:
         client.version()
         client.version()
     assert told == [(url, True)]
@@ -129,7 +129,9 @@ def test_changes_of_connections_are_told(server: Server, manner: Manner) -> None
         answering = threading.Thread(target=answer_once)
         answering.start()
         told.clear()
-        with opened(manner, dying, on_connection=lambda *change: told.append(change)) as client:
+        with open_client(
+            manner, dying, on_connection=lambda *change: told.append(change)
+        ) as client:
             client.request("GET", "/")
             answering.join()
             for _ in range(2):

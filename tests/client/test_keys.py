@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.client.clients import Manner, opened
+from tests.client.clients import ClientKind, open_client
 from vard_http.client import (
     Client,
     ClusterUnavailable,
@@ -169,11 +169,11 @@ def test_a_number_is_stored_as_its_text(client: Client, value: Any, text: str) -
     assert client.create_in_order("/queue", value).node.value == text
 
 
-def test_a_call_takes_a_timeout_of_its_own(manner: Manner) -> None:
+def test_a_call_takes_a_timeout_of_its_own(manner: ClientKind) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
         with (
-            opened(manner, url, timeout=3600) as client,
+            open_client(manner, url, timeout=3600) as client,
             pytest.raises(ClusterUnavailable, match="timed out"),
         ):
             client.call(keys.get("/a"), timeout=0.05)

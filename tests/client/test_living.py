@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.client.steps import answer, error, play
+from tests.client.steps import error, make_response, play
 from vard_http.client import Client, KeyNotFound, Result
 from vard_http.client.endpoints import Endpoints
-from vard_http.client.space import Space
+from vard_http.client.space import KeyApi
 
 
 def test_a_kept_key_is_there_while_it_is_kept(client: Client) -> None:
@@ -49,7 +49,7 @@ def test_a_mirror_follows_files_and_directories(client: Client) -> None:
 
 
 def test_after_lost_events_a_mirror_is_told_to_read_anew() -> None:
-    space = Space(Endpoints("http://a:1"))
-    now = answer(200, {"action": "get", "node": {"key": "/config", "dir": True}}, 5000)
+    space = KeyApi(Endpoints("http://a:1"))
+    now = make_response(200, {"action": "get", "node": {"key": "/config", "dir": True}}, 5000)
     changed, _ = play(space.change(space.watch("/config/", 7)), error(401), now)
     assert changed is None

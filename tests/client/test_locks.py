@@ -10,7 +10,7 @@ import threading
 
 import pytest
 
-from tests.client.clients import Manner, opened
+from tests.client.clients import ClientKind, open_client
 from tests.harness.processes import Server
 from tests.harness.timeouts import PATIENCE
 from vard_http.client import AsyncClient, Client, Leader
@@ -26,10 +26,10 @@ with Client(sys.argv[1]) as client, client.lock("killed", ttl=2) as lock:
 
 def test_the_next_holds_after_the_holder_was_killed(server: Server) -> None:
     url = server.endpoint.client_url
-    manner: Manner = "blocking" if server.kind == "vard" else "asynchronous"
+    manner: ClientKind = "blocking" if server.kind == "vard" else "asynchronous"
     command = [sys.executable, "-c", HOLDER, url]
     with (
-        opened(manner, url) as client,
+        open_client(manner, url) as client,
         subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as holder,
     ):
         assert holder.stdout is not None

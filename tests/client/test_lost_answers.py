@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.client.clients import Manner, opened
+from tests.client.clients import ClientKind, open_client
 from tests.client.cutting_proxy import CuttingProxy, cutting_proxy
 from tests.harness.ports import lease_port
 from tests.harness.processes import Server, start_server
@@ -44,12 +44,12 @@ WRITES: dict[str, Callable[[Client], object]] = {
 def test_a_write_without_an_answer_is_sent_once(
     vard: Server,
     proxy: CuttingProxy,
-    manner: Manner,
+    manner: ClientKind,
     write: Callable[[Client], object],
     kept: bool,
 ) -> None:
     direct = vard.endpoint.client_url
-    with opened(manner, direct) as other, opened(manner, [proxy.url, direct]) as client:
+    with open_client(manner, direct) as other, open_client(manner, [proxy.url, direct]) as client:
         before = other.set("k", "1").etcd_index
         if kept:
             client.get("k")
@@ -63,10 +63,10 @@ def test_a_write_without_an_answer_is_sent_once(
 
 
 def test_a_read_without_an_answer_is_asked_elsewhere(
-    vard: Server, proxy: CuttingProxy, manner: Manner
+    vard: Server, proxy: CuttingProxy, manner: ClientKind
 ) -> None:
     proxy.cutting = True
-    with opened(manner, [proxy.url, vard.endpoint.client_url]) as client:
+    with open_client(manner, [proxy.url, vard.endpoint.client_url]) as client:
         assert client.get("/").node.dir
     assert set(proxy.seen) == {"GET"}
 
@@ -120,23 +120,25 @@ async def test_nor_is_one_that_the_event_loop_had_no_time_to_see_closed(
     assert proxy.seen == ["PUT"] * 3
 
 
-def test_a_write_goes_elsewhere_when_nobody_listens(vard: Server, manner: Manner) -> None:
+def test_a_write_goes_elsewhere_when_nobody_listens(vard: Server, manner: ClientKind) -> None:
     lease = lease_port()
     dead = f"http://127.0.0.1:{lease.port}"
-    with opened(
+    with open_client(
         manner, [dead, "http://no-such-host.invalid:1", vard.endpoint.client_url]
     ) as client:
         assert client.set("k", "1").node.value == "1"
-    with opened(manner, dead) as client, pytest.raises(ClusterUnavailable) as failed:
+    with open_client(manner, dead) as client, pytest.raises(ClusterUnavailable) as failed:
         client.set("k", "1")
     assert not isinstance(failed.value, OutcomeUnknown)
     lease.release()
 
 
-def test_silence_leaves_a_write_unknown_and_a_read_to_others(vard: Server, manner: Manner) -> None:
+def test_silence_leaves_a_write_unknown_and_a_read_to_others(
+    vard: Server, manner: ClientKind
+) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         mute = f"http://127.0.0.1:{silent.getsockname()[1]}"
-        with opened(manner, mute, timeout=0.2) as client, pytest.raises(OutcomeUnknown):
+        with open_client(manner, mute, timeout=0.2) as client, pytest.raises(OutcomeUnknown):
             client.set("k", "1")
-        with opened(manner, [mute, vard.endpoint.client_url], timeout=0.2) as client:
+        with open_client(manner, [mute, vard.endpoint.client_url], timeout=0.2) as client:
             assert client.get("/").node.dir

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.client.clients import Manner, opened
+from tests.client.clients import ClientKind, open_client
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server
 from vard_http.client import Client, ClusterUnavailable, Item, OutcomeUnknown, Result, watching
@@ -59,7 +59,7 @@ def take(watch: Iterator[Item], count: int) -> list[str]:
 
 
 def test_no_event_is_lost_or_told_twice_when_members_are_killed(
-    cluster: Cluster, manner: Manner
+    cluster: Cluster, manner: ClientKind
 ) -> None:
     """The watched member is killed while it leads, and the next one after it."""
     directory = f"/killed-{manner}"
@@ -67,7 +67,7 @@ def test_no_event_is_lost_or_told_twice_when_members_are_killed(
     members = [leader, *cluster.followers()]
     writer = Writer(urls(*members[1:], leader), directory)
     with (
-        opened(manner, urls(*members)) as client,
+        open_client(manner, urls(*members)) as client,
         client.watch(directory, recursive=True) as watch,
     ):
         writer.start()
@@ -90,7 +90,7 @@ def test_no_event_is_lost_or_told_twice_when_members_are_killed(
 def test_a_member_that_hangs_does_not_keep_events_back(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(watching, "CHECK_SECONDS", 0.3)
+    monkeypatch.setattr(watching, "LEADER_CHECK_INTERVAL_SECONDS", 0.3)
     cluster.leader()
     follower, other = cluster.followers()
     with (
@@ -112,6 +112,6 @@ def test_a_member_that_hangs_does_not_keep_events_back(
     assert item.node == second
 
 
-def test_endpoints_are_learnt_from_one_member(cluster: Cluster, manner: Manner) -> None:
-    with opened(manner, urls(cluster.servers[0])) as client:
+def test_endpoints_are_learnt_from_one_member(cluster: Cluster, manner: ClientKind) -> None:
+    with open_client(manner, urls(cluster.servers[0])) as client:
         assert set(client.sync()) == set(client.endpoints) == set(urls(*cluster.servers))

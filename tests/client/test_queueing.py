@@ -8,8 +8,8 @@ from tests.client.queue_server import QueueServer
 from vard_http.client import ClusterUnavailable, NotHeld
 from vard_http.client.endpoints import Endpoints
 from vard_http.client.exchange import Attempt
-from vard_http.client.queueing import Place, Queue
-from vard_http.client.space import Space
+from vard_http.client.queueing import Queue, QueueEntry
+from vard_http.client.space import KeyApi
 
 TTL = 6
 
@@ -19,9 +19,9 @@ def server() -> QueueServer:
     return QueueServer()
 
 
-def place(server: QueueServer, endpoints: str = "http://a:1") -> Place:
-    queue = Queue(Space(Endpoints(endpoints)), "/_locks/l/")
-    return Place(queue, "me", TTL, timeout=5.0, clock=lambda: server.now)
+def place(server: QueueServer, endpoints: str = "http://a:1") -> QueueEntry:
+    queue = Queue(KeyApi(Endpoints(endpoints)), "/_locks/l/")
+    return QueueEntry(queue, "me", TTL, timeout=5.0, clock=lambda: server.now)
 
 
 def test_the_first_to_come_holds(server: QueueServer) -> None:
@@ -73,7 +73,7 @@ def test_a_post_whose_answer_was_lost_is_found_in_the_queue(server: QueueServer)
 
 
 def test_a_post_that_never_arrived_is_made_again(server: QueueServer) -> None:
-    server.swallow = ["POST"]
+    server.delay = ["POST"]
     assert server.run(place(server).enter())
     assert (server.log.count("POST"), len(server.keys)) == (2, 1)
 
@@ -81,8 +81,8 @@ def test_a_post_that_never_arrived_is_made_again(server: QueueServer) -> None:
 def test_a_post_that_arrives_late_does_not_make_a_second_place(server: QueueServer) -> None:
     """It comes while we wait; the next look at the queue deletes what is behind our place."""
     other = server.join()
-    server.swallow = ["POST"]
-    server.at(server.now + 3, server.late)
+    server.delay = ["POST"]
+    server.at(server.now + 3, server.execute_delayed)
     server.at(server.now + 4, lambda: server.delete(other))
     mine = place(server)
     assert server.run(mine.enter())
@@ -90,20 +90,20 @@ def test_a_post_that_arrives_late_does_not_make_a_second_place(server: QueueServ
 
 
 def test_a_post_that_arrives_after_all_changes_nothing(server: QueueServer) -> None:
-    server.swallow = ["POST"]
+    server.delay = ["POST"]
     mine = place(server)
     assert server.run(mine.enter())
-    server.late()
+    server.execute_delayed()
     assert len(server.keys) == 1
     server.run(mine.leave())
     assert not server.keys
 
 
 def test_an_orphan_blocks_others_for_its_ttl_at_most(server: QueueServer) -> None:
-    server.swallow = ["POST"]
+    server.delay = ["POST"]
     gone = place(server)
     server.run(gone.enter())
-    server.late()
+    server.execute_delayed()
     started = server.now
     assert server.run(place(server).enter())
     assert server.now - started <= TTL + 1
@@ -228,7 +228,7 @@ def test_what_is_not_held_has_no_index(server: QueueServer) -> None:
 @pytest.mark.parametrize("ttl", [0, -1])
 def test_a_lock_needs_a_ttl(ttl: int) -> None:
     with pytest.raises(ValueError, match="ttl"):
-        Place(Queue(Space(Endpoints("http://a:1")), "/_locks/l/"), "", ttl, timeout=5.0)
+        QueueEntry(Queue(KeyApi(Endpoints("http://a:1")), "/_locks/l/"), "", ttl, timeout=5.0)
 
 
 def test_who_is_interrupted_while_leaving_tries_once_more(server: QueueServer) -> None:

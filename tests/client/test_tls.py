@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.client.clients import Manner, opened
+from tests.client.clients import ClientKind, open_client
 from tests.cluster.secure import Authority, SecureServer, secure_server
 from vard_http.client import ClusterUnavailable, OutcomeUnknown, Result, Tls
 
@@ -28,11 +28,11 @@ def secure(authority: Authority) -> Iterator[SecureServer]:
 
 
 def test_both_sides_show_certificates(
-    authority: Authority, secure: SecureServer, manner: Manner
+    authority: Authority, secure: SecureServer, manner: ClientKind
 ) -> None:
     mine = authority.issue(f"client-{manner}")
     tls = Tls(ca=authority.ca_file, cert=mine.cert_file, key=mine.key_file)
-    with opened(manner, f"https://127.0.0.1:{secure.tls_port}", tls=tls) as client:
+    with open_client(manner, f"https://127.0.0.1:{secure.tls_port}", tls=tls) as client:
         first = client.set("k", "1").etcd_index
         with client.watch("k", after_index=first) as watch:
             client.set("k", "2")
@@ -42,10 +42,10 @@ def test_both_sides_show_certificates(
 
 
 def test_a_server_of_another_authority_is_not_written_to(
-    secure: SecureServer, manner: Manner
+    secure: SecureServer, manner: ClientKind
 ) -> None:
     with (
-        opened(manner, f"https://127.0.0.1:{secure.tls_port}", tls=Tls()) as client,
+        open_client(manner, f"https://127.0.0.1:{secure.tls_port}", tls=Tls()) as client,
         pytest.raises(ClusterUnavailable, match="certificate") as refused,
     ):
         client.set("k", "1")
@@ -53,11 +53,11 @@ def test_a_server_of_another_authority_is_not_written_to(
 
 
 def test_a_server_need_not_be_checked(
-    authority: Authority, secure: SecureServer, manner: Manner
+    authority: Authority, secure: SecureServer, manner: ClientKind
 ) -> None:
     mine = authority.issue(f"careless-{manner}")
     tls = Tls(cert=mine.cert_file, key=mine.key_file, verify=False)
-    with opened(manner, f"https://127.0.0.1:{secure.tls_port}", tls=tls) as client:
+    with open_client(manner, f"https://127.0.0.1:{secure.tls_port}", tls=tls) as client:
         assert client.health().healthy
 
 

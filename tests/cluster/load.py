@@ -201,7 +201,7 @@ def _running(load: Load) -> Iterator[Load]:
 
 
 def fill(server: Server, directory: str, count: int, *, at_once: int = 50) -> None:
-    """Have `count` keys 0, 1, … written below `directory`, with `at_once` of them under way."""
+    """Have `count` keys 0, 1, … written below `directory`, with `run_now` of them under way."""
     body = b"value=x"
     connections = [server.connect() for _ in range(at_once)]
     for number, connection in enumerate(connections):

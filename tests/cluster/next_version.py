@@ -15,9 +15,9 @@ from tests.unit.statemachine.invented import KIND, Lists
 from vard_http import cli
 from vard_http.replica import start
 from vard_http.server import member
-from vard_http.statemachine import NotYetKnown, PartCommand, ServerMachine
-from vard_http.statemachine.appliers import Part
-from vard_http.v2.api.request import Answer, Request, message
+from vard_http.statemachine import ApplierCommand, ServerMachine, UnsupportedByCluster
+from vard_http.statemachine.appliers import Applier
+from vard_http.v2.api.request import Request, Response, message_response
 from vard_http.v2.api.service import Service
 
 
@@ -29,21 +29,21 @@ class ListsService(Service):
         self.mount(b"/lists", _lists)
 
 
-def _machine(parts: Sequence[Part]) -> ServerMachine:
+def _machine(parts: Sequence[Applier]) -> ServerMachine:
     return ServerMachine((*parts, Lists()))
 
 
-async def _lists(service: Service, request: Request) -> Answer:
+async def _lists(service: Service, request: Request) -> Response:
     replica = service.replica
     if request.method == b"PUT":
         applied: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         try:
-            replica.propose(PartCommand(KIND, request.body), applied.set_result)
-        except NotYetKnown as error:
-            return message(409, str(error))
-        return message(200, str(await applied))
-    (lists,) = (part for part in replica.machine.parts if isinstance(part, Lists))
-    return message(200, b" ".join(lists.items))
+            replica.propose(ApplierCommand(KIND, request.body), applied.set_result)
+        except UnsupportedByCluster as error:
+            return message_response(409, str(error))
+        return message_response(200, str(await applied))
+    (lists,) = (part for part in replica.machine.appliers if isinstance(part, Lists))
+    return message_response(200, b" ".join(lists.items))
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server
 from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import FORM
-from tests.unit.net.tls.support import Pair, issue
+from tests.unit.net.tls.support import CertificateFiles, issue
 
 
 class Authority:
@@ -28,21 +28,21 @@ class Authority:
         self.ca_file = str(self._directory / "ca.pem")
         self.ca.cert_pem.write_to_path(self.ca_file)
 
-    def issue(self, name: str, *hosts: str, expired: bool = False) -> Pair:
+    def issue(self, name: str, *hosts: str, expired: bool = False) -> CertificateFiles:
         """A certificate with `name` as its common name."""
         return issue(self.ca, self._directory, name, *hosts, expired=expired)
 
-    def client(self, pair: Pair | None = None) -> ssl.SSLContext:
+    def client(self, pair: CertificateFiles | None = None) -> ssl.SSLContext:
         """For a client that trusts this CA and shows the certificate of `pair`."""
         context = ssl.create_default_context(cafile=self.ca_file)
         if pair is not None:
             context.load_cert_chain(pair.cert_file, pair.key_file)
         return context
 
-    def client_flags(self, pair: Pair) -> list[str]:
+    def client_flags(self, pair: CertificateFiles) -> list[str]:
         return [f"--cert-file={pair.cert_file}", f"--key-file={pair.key_file}"]
 
-    def peer_flags(self, pair: Pair) -> list[str]:
+    def peer_flags(self, pair: CertificateFiles) -> list[str]:
         """For peers that show each other certificates of this CA."""
         return [
             f"--peer-cert-file={pair.cert_file}",

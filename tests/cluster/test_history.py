@@ -17,13 +17,13 @@ import pytest
 
 from tests.harness.processes import Server, start_server
 from tests.harness.rpc import Rpc
-from tests.ui.steps import ask_v3, put_v3
-from vard_http.backup.archive import back_up_node, read_backup
+from tests.ui.steps import call_v3, put_v3
+from vard_http.backup.archive import back_up_member, read_backup
 from vard_http.client import Client
 from vard_http.statemachine import ServerMachine
-from vard_http.statemachine.key_history import History
+from vard_http.statemachine.key_history import HistoryApplier
 from vard_http.storage import Identity, open_storage
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.pb.messages import Headed, PutRequest
 
 
@@ -114,7 +114,7 @@ def test_a_directory_is_told_as_it_was(server: Server, client: Client) -> None:
 def test_a_compaction_of_v3_takes_nothing_from_the_past(server: Server) -> None:
     for value in (b"1", b"2"):
         put_v3(server, b"v3", value)
-    ask_v3(server, "kv/deleterange", {"key": b"v3"})
+    call_v3(server, "kv/deleterange", {"key": b"v3"})
     put_v3(server, b"v3", b"3")
     told = ask(server, b"v3", 3)["changes"]
     expected = [("put", b"3"), ("delete", None), ("put", b"2"), ("put", b"1")]
@@ -122,7 +122,7 @@ def test_a_compaction_of_v3_takes_nothing_from_the_past(server: Server) -> None:
     first, newest = told[-1]["revision"], told[0]["revision"]
     was = [then(server, b"v3", 3, then=first + one) for one in range(4)]
     assert was == [{b"v3": b"1"}, {b"v3": b"2"}, {b"v3": None}, {}]
-    ask_v3(server, "kv/compaction", {"revision": newest, "physical": True})
+    call_v3(server, "kv/compaction", {"revision": newest, "physical": True})
     put_v3(server, b"v3", b"4")
     assert past(server, b"v3", 3) == [("put", b"4"), *expected]
     assert [then(server, b"v3", 3, then=first + one) for one in range(3)] == was[:3]
@@ -143,13 +143,13 @@ def test_a_backup_has_it_though_others_write(
     with ThreadPoolExecutor() as pool:
         writing = [pool.submit(write) for _ in range(4)]
         try:
-            back_up_node(client, tmp_path / "backup", lambda _: None)
+            back_up_member(client, tmp_path / "backup", lambda _: None)
         finally:
             written.set()
         for each in writing:
             each.result()
     with closing(open_storage(tmp_path / "data", Identity(1, 1, "n"))) as storage:
-        machine = ServerMachine((V3(storage.revisions), History(storage.history)))
+        machine = ServerMachine((V3Applier(storage.revisions), HistoryApplier(storage.history)))
         machine.restore(read_backup(tmp_path / "backup").chunks())
         kept = storage.history
         keys = {change.key for span in kept.spans() for change in kept.read(span)}

@@ -15,7 +15,7 @@ from tests.harness import v3
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import PATIENCE
 from vard_http.backup import TransferError
-from vard_http.backup.copying import ChangedPaths, Copying
+from vard_http.backup.copying import ChangedPaths, V2Copier
 from vard_http.client import Client, OutcomeUnknown
 from vard_http.client.requests import Call
 
@@ -88,15 +88,15 @@ def test_a_key_is_still_followed_after_a_change_of_it_has_timed_out(old: Server)
     with start_server("etcd") as new:
         target = TimingOut(new.endpoint.client_url, timeout=PATIENCE)
         source = Client(old.endpoint.client_url, timeout=PATIENCE)
-        copying = Copying(source, target, (), lambda *_: None)
+        copying = V2Copier(source, target, (), lambda *_: None)
         write(old, "k", "first")
-        copying.bring({b"/"})
+        copying.copy_paths({b"/"})
         for target.arrives, last in ((True, "second"), (False, "third")):
             write(old, "k", "times out")
             with pytest.raises(TransferError):
-                copying.bring({b"/k"})
+                copying.copy_paths({b"/k"})
             write(old, "k", last)
-            copying.bring({b"/k"})
+            copying.copy_paths({b"/k"})
             assert value_of(new, "k") == last
 
 

@@ -25,7 +25,7 @@ from tests.cluster.secure import (
 )
 from tests.harness.processes import Kind, Server, start_server
 from tests.harness.wire import Connection, request_bytes
-from vard_http.net.tls.server import PERIOD_SECONDS
+from vard_http.net.tls.server import REJECTION_LOG_PERIOD_SECONDS
 
 
 def agree_on(servers: Sequence[Server], key: str, value: str) -> None:
@@ -244,7 +244,7 @@ def test_a_peer_of_a_stranger_is_refused_and_the_others_go_on(
         write(first, "a", "1")
         agree_on([first, second], "a", "1")
         third.kill()
-        periods = 1 + (time.monotonic() - started) // PERIOD_SECONDS
+        periods = 1 + (time.monotonic() - started) // REJECTION_LOG_PERIOD_SECONDS
         text = 'W | tls: rejected connection from "127.0.0.1:'
         for server in (first, second):
             # The stranger gives up the handshake, or its certificate is refused, or both in turn.

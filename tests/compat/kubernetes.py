@@ -11,7 +11,7 @@ from base64 import b64decode
 from collections.abc import Iterator
 from typing import Any, Final
 
-from tests.conformance.v3golden import TIMEOUT, Client, Stream
+from tests.conformance.v3golden import TIMEOUT_SECONDS, Client, Stream
 from tests.harness.processes import Server
 from tests.harness.v3 import encoded
 
@@ -45,7 +45,7 @@ def _text(data: str) -> str:
 class Storage:
     """One apiserver's way to the store."""
 
-    def __init__(self, server: Server, timeout: float = TIMEOUT) -> None:
+    def __init__(self, server: Server, timeout: float = TIMEOUT_SECONDS) -> None:
         """`timeout` is the seconds that each request may take."""
         self.client = Client(server)
         self._timeout = timeout

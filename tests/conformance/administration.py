@@ -11,13 +11,13 @@ from typing import Any
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.conformance.comparison import shape
-from tests.conformance.steps import Administer
+from tests.conformance.steps import AdminRequest
 from tests.harness.http1 import Response
 
 OWN_ID, OWN_PEER_URL = "{own-id}", "{own-peer-url}"
 """Stand for what is different on each side, in requests and answers."""
 
-READ = (
+READ_TARGETS = (
     *("/v2/members", "/v2/members/", "/v2/members/leader", "/v2/members/none", "/v2/machines"),
     *("/v2/stats/self", "/v2/stats/leader", "/v2/stats/store", "/v2/stats", "/v2/stats/store/"),
     *("/v2/auth/enable", "/v2/auth/users", "/v2/auth/users/", "/v2/auth/users/u", "/v2/auth"),
@@ -34,7 +34,7 @@ READ = (
     ),
     f"/v2/members/{OWN_ID}",
 )
-COUNTERS = ("/v2/stats/store", "/metrics", "/v2/stats/store", "/v2/stats/self")
+COUNTER_TARGETS = ("/v2/stats/store", "/metrics", "/v2/stats/store", "/v2/stats/self")
 METHODS = ("HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "TRACE", "get", "M-SEARCH", "!#~")
 ORIGINS = (None, None, None, "http://a:1")
 TYPES = ("application/json", "application/json; charset=utf-8", "text/plain", "APPLICATION/JSON")
@@ -93,30 +93,32 @@ _COUNTED = ("etcd_http_received", "etcd_http_failed", "etcd_debugging_store_", "
 _SUCCESSES = "etcd_http_successful_duration_seconds_count"
 
 
-def administer(category: str, choice: random.Random) -> Administer:
+def random_admin_request(category: str, choice: random.Random) -> AdminRequest:
     """A request of one of the endpoints."""
     draw = choice.random()
     if draw < 0.3:
-        return Administer(category, "GET", choice.choice(COUNTERS))
+        return AdminRequest(category, "GET", choice.choice(COUNTER_TARGETS))
     if draw < 0.65:
         method = "GET" if choice.random() < 0.75 else choice.choice(METHODS)
-        return Administer(category, method, choice.choice(READ), _origin(choice))
+        return AdminRequest(category, method, choice.choice(READ_TARGETS), _origin(choice))
     if draw < 0.8:
         method = choice.choice(("POST", "PUT", "PUT", "DELETE"))
         # With a URL of its own a member would really be added, and the quorum lost.
         body = choice.choice(MEMBER_BODIES).encode()
         headers = {"Content-Type": choice.choice(TYPES), **_origin(choice)}
-        return Administer(
+        return AdminRequest(
             category, method, "/v2/members" + choice.choice(MEMBER_PATHS), headers, body
         )
     if draw < 0.93:
         kind, name, bodies = choice.choice(AUTH)
         method = choice.choice(("PUT", "PUT", "PUT", "DELETE"))
         target = f"/v2/auth/{kind}/{name}"
-        return Administer(category, method, target, _origin(choice), choice.choice(bodies).encode())
+        return AdminRequest(
+            category, method, target, _origin(choice), choice.choice(bodies).encode()
+        )
     level = json.dumps({"Level": choice.choice(LEVELS)})
     text = choice.choice((level, level, "{", '{"level":"i"} x'))
-    return Administer(category, "PUT", "/config/local/log", _origin(choice), text.encode())
+    return AdminRequest(category, "PUT", "/config/local/log", _origin(choice), text.encode())
 
 
 def _origin(choice: random.Random) -> Mapping[str, str]:
@@ -124,12 +126,12 @@ def _origin(choice: random.Random) -> Mapping[str, str]:
     return {"Origin": origin} if origin else {}
 
 
-def counts(step: Administer) -> bool:
+def reports_watcher_count(step: AdminRequest) -> bool:
     """Whether the answer counts watchers, who come and go in their own time."""
     return step.target in ("/v2/stats/store", "/metrics")
 
 
-def comparable(step: Administer, answer: Response, own: Mapping[bytes, bytes]) -> tuple[Any, ...]:
+def comparable(step: AdminRequest, answer: Response, own: Mapping[bytes, bytes]) -> tuple[Any, ...]:
     """All of an answer that must be equal; `own` are texts of one side with their placeholders."""
     head = answer.head
     first = (head.version, head.status, head.reason)
@@ -148,7 +150,7 @@ def comparable(step: Administer, answer: Response, own: Mapping[bytes, bytes]) -
     return *first, fields, measured, body
 
 
-def unequal(one: tuple[Any, ...], other: tuple[Any, ...]) -> str:
+def describe_mismatch(one: tuple[Any, ...], other: tuple[Any, ...]) -> str:
     """In a few words what differs; of counters, which."""
     if len(one) != len(other):
         return "answers differ"

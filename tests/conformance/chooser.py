@@ -6,15 +6,15 @@ import random
 
 from tests.conformance import vocabulary as words
 from tests.conformance.draft import Parameter
-from tests.conformance.observed_state import Knowledge
+from tests.conformance.observed_state import ObservedState
 
 
 class Chooser:
     """Draws from `random`, guided by what is known of the servers."""
 
-    def __init__(self, choice: random.Random, knowledge: Knowledge) -> None:
+    def __init__(self, choice: random.Random, knowledge: ObservedState) -> None:
         self.random = choice
-        self.knowledge = knowledge
+        self.observed = knowledge
 
     def key(self, existing: float = 0.45, files: bool | None = None) -> bytes:
         """A key as written in the target.
@@ -22,7 +22,7 @@ class Chooser:
         `existing` is the share of those that exist; of these, most are files if `files` is true,
         directories if it is false.
         """
-        known = list(self.knowledge.nodes)
+        known = list(self.observed.nodes)
         if known and self.random.random() < existing:
             return self.random.choice(self._of_kind(files) or known)
         draw = self.random.random()
@@ -31,22 +31,22 @@ class Chooser:
         if known and draw < 0.14:
             return self.random.choice(known).rpartition(b"/")[0]
         if known and draw < 0.35:
-            return self._clear_of_files(self.random.choice(known) + b"/" + self.name())
+            return self._avoid_file_ancestors(self.random.choice(known) + b"/" + self.name())
         depth = self.random.choices((1, 2, 3, 4), (4, 4, 2, 1))[0]
-        return self._clear_of_files(b"".join(b"/" + self.name() for _ in range(depth)))
+        return self._avoid_file_ancestors(b"".join(b"/" + self.name() for _ in range(depth)))
 
     def _of_kind(self, files: bool | None) -> list[bytes]:
         if files is None or self.random.random() < 0.2:
             return []
-        nodes = self.knowledge.nodes.items()
+        nodes = self.observed.nodes.items()
         return [key for key, node in nodes if (node.value is not None) == files]
 
-    def _clear_of_files(self, key: bytes) -> bytes:
+    def _avoid_file_ancestors(self, key: bytes) -> bytes:
         """The key, or mostly the file that stands in its way."""
         parts = key.split(b"/")
         for end in range(2, len(parts)):
             above = b"/".join(parts[:end])
-            node = self.knowledge.nodes.get(above)
+            node = self.observed.nodes.get(above)
             if node is not None and node.value is not None and self.random.random() < 0.8:
                 return above
         return key
@@ -95,20 +95,20 @@ class Chooser:
         return parameters
 
     def _previous_value(self, key: bytes) -> bytes:
-        known = self.knowledge.nodes.get(key)
+        known = self.observed.nodes.get(key)
         if known is not None and known.value and self.random.random() < 0.7:
             return known.value
         return self.value() or b"x"
 
     def _previous_index(self, key: bytes) -> bytes:
-        known = self.knowledge.nodes.get(key)
+        known = self.observed.nodes.get(key)
         if known is not None and self.random.random() < 0.7:
             return b"%d" % known.modified_index
-        wrong = (0, 1, self.knowledge.index, self.knowledge.index + 1, 2**64 - 1)
+        wrong = (0, 1, self.observed.index, self.observed.index + 1, 2**64 - 1)
         return b"%d" % self.random.choice(wrong)
 
     def wait_index(self) -> int:
-        now = self.knowledge.index
+        now = self.observed.index
         oldest = max(now - 999, 1)
         near = max(now - self.random.randrange(30), 0)
         choices = (near, 0, now, now + 1, now + 3, now + 10**6, 2**64 - 1, oldest, oldest - 1, 1)

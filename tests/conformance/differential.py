@@ -12,7 +12,7 @@ import argparse
 import sys
 from collections.abc import Iterator, Sequence
 
-from tests.conformance.runner import Difference, Runner, story
+from tests.conformance.runner import Difference, Runner, format_difference
 from tests.conformance.shrink import shrink
 from tests.conformance.side import Side
 from tests.conformance.steps import Step
@@ -37,7 +37,7 @@ def compare(
             _close(runner)
 
 
-def _replay_afresh(found: Difference, left: Kind, right: Kind) -> Difference:
+def _shrink_on_fresh_servers(found: Difference, left: Kind, right: Kind) -> Difference:
     """The difference with as few steps as can be found."""
 
     def replay(steps: Sequence[Step]) -> Difference | None:
@@ -65,14 +65,14 @@ def _close(runner: Runner) -> None:
     runner.right.close()
 
 
-def seeds_of(text: str) -> range:
+def parse_seeds(text: str) -> range:
     first, _, last = text.partition(":")
     return range(int(first), int(last or int(first) + 1))
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.conformance.differential")
-    parser.add_argument("--seeds", type=seeds_of, default=range(20), help="A:B, or one seed")
+    parser.add_argument("--seeds", type=parse_seeds, default=range(20), help="A:B, or one seed")
     parser.add_argument("--steps", type=int, default=100)
     parser.add_argument("--left", choices=("etcd", "vard"), default="etcd")
     parser.add_argument("--right", choices=("etcd", "vard"), default="vard")
@@ -85,9 +85,13 @@ def main() -> int:
         if difference is not None:
             found += 1
             if options.shrink:
-                difference = _replay_afresh(difference, options.left, options.right)
+                difference = _shrink_on_fresh_servers(difference, options.left, options.right)
             before = 40 if options.shrink else 6
-            print(story(difference, (options.left, options.right), before), end="\n\n", flush=True)
+            print(
+                format_difference(difference, (options.left, options.right), before),
+                end="\n\n",
+                flush=True,
+            )
     seeds = options.seeds
     print(f"seeds {seeds.start}:{seeds.stop} x {options.steps} steps: {found} differences")
     return 1 if found else 0

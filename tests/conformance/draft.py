@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, field
 
-from tests.conformance.steps import Ask
+from tests.conformance.steps import SingleRequest
 from tests.conformance.vocabulary import percent_encoded
 from tests.harness.wire import FORM, request_bytes
 
@@ -15,7 +15,7 @@ Parameter = tuple[bytes, bytes]
 
 
 @dataclass
-class Draft:
+class RequestDraft:
     """A key request. `raw_form` is a body as it is, `form` one that still has to be encoded.
 
     `cut` asks for a chunked body, cut in two there.
@@ -28,9 +28,9 @@ class Draft:
     form: list[Parameter] | None = None
     content_type: str = FORM
     raw_form: bytes | None = None
-    cut: float | None = None
+    chunk_split: float | None = None
 
-    def spread(self, parameters: list[Parameter], choice: random.Random) -> Draft:
+    def spread(self, parameters: list[Parameter], choice: random.Random) -> RequestDraft:
         """Puts the parameters of a write, shuffled, into query and form."""
         choice.shuffle(parameters)
         everywhere = choice.choices(("form", "query", "both"), (5, 2, 2))[0]
@@ -38,19 +38,19 @@ class Draft:
         for parameter in parameters:
             into_form = everywhere == "form" or (everywhere == "both" and choice.random() < 0.5)
             (self.form if into_form else self.query).append(parameter)
-        self.cut = choice.random() if choice.random() < 0.04 else None
+        self.chunk_split = choice.random() if choice.random() < 0.04 else None
         return self
 
-    def ask(self) -> Ask:
+    def to_step(self) -> SingleRequest:
         body = self.raw_form
         if body is None and self.form is not None:
             body = encode(self.form)
         headers = {"Content-Type": self.content_type} if body is not None else {}
-        if body is not None and self.cut is not None:
+        if body is not None and self.chunk_split is not None:
             headers["Transfer-Encoding"] = "chunked"
-            body = _chunks(body, self.cut)
+            body = _chunks(body, self.chunk_split)
         data = request_bytes(self.method, target(self.key, self.query), headers, body)
-        return Ask(self.category, data, self.method, self.key.rstrip(b"/"))
+        return SingleRequest(self.category, data, self.method, self.key.rstrip(b"/"))
 
 
 def encode(parameters: list[Parameter]) -> bytes:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tests.conformance.chooser import Chooser
-from tests.conformance.draft import PREFIX, Draft, Parameter
-from tests.conformance.steps import Ask, Expire
+from tests.conformance.draft import PREFIX, Parameter, RequestDraft
+from tests.conformance.steps import Expire, SingleRequest
 
-GUARD = b"zguard"
+SENTINEL_KEY = b"zguard"
 """A key in whose name no other key's begins: watches of history match names by their beginning."""
 
 
@@ -19,10 +19,10 @@ def expire_step(category: str, choose: Chooser) -> Expire:
     value, exist = (b"value", choose.value()), (b"prevExist", b"true")
     wrapped, minus_one = (b"ttl", b"9223372036"), (b"ttl", b"18446744073709551615")
 
-    def put(*parameters: Parameter, below: bytes = b"", method: str = "PUT") -> Ask:
-        return Draft(category, method, key + below, form=list(parameters)).ask()
+    def put(*parameters: Parameter, below: bytes = b"", method: str = "PUT") -> SingleRequest:
+        return RequestDraft(category, method, key + below, form=list(parameters)).to_step()
 
-    recipes: tuple[tuple[bytes, list[Ask]], ...] = (
+    recipes: tuple[tuple[bytes, list[SingleRequest]], ...] = (
         (b"1", [put(value, now)]),
         (b"1", [put(value, now, method="POST")]),
         (b"1", [put(value), put(value, now, exist)]),
@@ -39,6 +39,6 @@ def expire_step(category: str, choose: Chooser) -> Expire:
     )
     guard_ttl, asks = choose.random.choice(recipes)
     form = [(b"value", b""), (b"ttl", guard_ttl)]
-    guard = Draft(category, "PUT", b"/" + GUARD, form=form).ask()
+    guard = RequestDraft(category, "PUT", b"/" + SENTINEL_KEY, form=form).to_step()
     guard = replace(guard, key=None)
-    return Expire(category, guard, PREFIX + b"/" + GUARD, tuple(asks))
+    return Expire(category, guard, PREFIX + b"/" + SENTINEL_KEY, tuple(asks))

@@ -16,11 +16,11 @@ from tests.harness.processes import Kind, Server, start_server
 from tests.harness.readiness import is_ready
 from tests.harness.timeouts import PATIENCE
 from vard_http.config import load
-from vard_http.server.gateway import Behind, read_options, run_gateway
+from vard_http.server.gateway import UpstreamConfig, read_options, run_gateway
 from vard_http.v2.on_v3 import upstream, users
-from vard_http.v2.on_v3.layout import SYNC
+from vard_http.v2.on_v3.layout import SYNC_KEY
 
-Asked = tuple[str, dict[str, Any]]
+V3Call = tuple[str, dict[str, Any]]
 
 
 def _keys(pattern: str) -> dict[str, str]:
@@ -29,22 +29,22 @@ def _keys(pattern: str) -> dict[str, str]:
     return {"key": v3.encoded(key), "range_end": v3.encoded(end)}
 
 
-def _grant(role: str, kind: str, pattern: str) -> Asked:
+def _grant(role: str, kind: str, pattern: str) -> V3Call:
     return "role/grant", {"name": role, "perm": {"permType": kind, **_keys(pattern)}}
 
 
-def _user(name: str, password: str, *roles: str) -> list[Asked]:
+def _user(name: str, password: str, *roles: str) -> list[V3Call]:
     grants = [("user/grant", {"user": name, "role": role}) for role in roles]
     return [("user/add", {"name": name, "password": password}), *grants]
 
 
-_ENABLE: Final[Sequence[Asked]] = [
+_ENABLE: Final[Sequence[V3Call]] = [
     ("role/add", {"name": "guest"}),
     _grant("guest", "READWRITE", "/*"),
     ("enable", {}),
 ]
 
-BY_V3: Final[Mapping[str, Mapping[int, Sequence[Asked]]]] = {
+V3_AUTH_CALLS: Final[Mapping[str, Mapping[int, Sequence[V3Call]]]] = {
     "auth-enable": {7: _user("root", "rp", "root"), 8: _ENABLE, 29: [("disable", {})]},
     "auth-permissions": {
         1: [
@@ -75,34 +75,34 @@ def replay_through_gateway(scenario: Scenario, kind: Kind) -> list[Mismatch]:
         start_server(kind, ["--enable-v2=false", "--bcrypt-cost=4"]) as etcd,
         Gateway([etcd.endpoint.client_url]) as gateway,
         patch.multiple(upstream, PATIENCE=PATIENCE, PROBE_SECONDS=0.2),
-        patch.object(users, "FRESH_SECONDS", 0),
+        patch.object(users, "IDENTITY_CACHE_SECONDS", 0),
     ):
         for _ in range(2):
-            v3.put(etcd, PREFIX + SYNC.decode(), "")
+            v3.put(etcd, PREFIX + SYNC_KEY.decode(), "")
         behind, flags = read_options(gateway.command()[4:])
         serving = run_gateway(
-            load(flags, {}), Behind(behind.endpoints, behind.prefix, "root", "rp")
+            load(flags, {}), UpstreamConfig(behind.endpoints, behind.prefix, "root", "rp")
         )
-        after = partial(_do_by_v3, scenario, etcd, gateway)
+        after = partial(_apply_v3_auth_calls, scenario, etcd, gateway)
         replaying = partial(replay, scenario, gateway, created=False, after=after)
-        return asyncio.run(_beside(serving, gateway, replaying))
+        return asyncio.run(_run_while_serving(serving, gateway, replaying))
 
 
-def _do_by_v3(scenario: Scenario, etcd: Server, gateway: Server, step: Step) -> None:
+def _apply_v3_auth_calls(scenario: Scenario, etcd: Server, gateway: Server, step: Step) -> None:
     """Also moves the index on as far as the step has in etcd, where users are keys."""
-    if step.step not in BY_V3.get(scenario.name, ()):
+    if step.step not in V3_AUTH_CALLS.get(scenario.name, ()):
         return
 
     def root() -> str:
         return str(v3.ask(etcd, "auth/authenticate", name="root", password="rp").get("token", ""))
 
-    for path, message in BY_V3[scenario.name][step.step]:
+    for path, message in V3_AUTH_CALLS[scenario.name][step.step]:
         answer = v3.ask(etcd, f"auth/{path}", token=root(), **message)
         assert "error" not in answer, answer
     later = next(each for each in scenario.steps[step.step :] if _index(each))
     token, index = root(), _index(later) - (later.request.method == "PUT")
     for _ in range(int(answer["header"]["revision"]), index):
-        v3.put(etcd, PREFIX + SYNC.decode(), "", token=token)
+        v3.put(etcd, PREFIX + SYNC_KEY.decode(), "", token=token)
     assert get(gateway, "/health").status == 200
     switch = b"true" if token else b"false"
     wait_until(lambda: switch in get(gateway, "/v2/auth/enable").body, "noticing the users")
@@ -112,7 +112,7 @@ def _index(step: Step) -> int:
     return int(step.response.headers.get("X-Etcd-Index", 0))
 
 
-async def _beside(
+async def _run_while_serving(
     serving: Coroutine[Any, Any, object], gateway: Server, work: Callable[[], list[Mismatch]]
 ) -> list[Mismatch]:
     task = asyncio.ensure_future(serving)

@@ -6,20 +6,29 @@ import random
 from collections.abc import Callable
 
 from tests.conformance import vocabulary as words
-from tests.conformance.administration import administer
+from tests.conformance.administration import random_admin_request
 from tests.conformance.chooser import Chooser
-from tests.conformance.draft import PREFIX, Draft, Parameter, target
+from tests.conformance.draft import PREFIX, Parameter, RequestDraft, target
 from tests.conformance.expiry import expire_step
 from tests.conformance.malformed import BROKEN, UNUSUAL
-from tests.conformance.observed_state import Knowledge
-from tests.conformance.steps import Alone, Ask, Broken, Expecting, OpenWatch, Step
+from tests.conformance.observed_state import ObservedState
+from tests.conformance.steps import (
+    ExpectContinue,
+    MalformedRequest,
+    OpenWatch,
+    OwnConnection,
+    SingleRequest,
+    Step,
+)
 from tests.harness.wire import FORM, request_bytes
 
 
 class Generator:
     """Draws steps with fixed weights. `knowledge` is updated by the runner."""
 
-    def __init__(self, seed: int, knowledge: Knowledge, skip: frozenset[str] = frozenset()) -> None:
+    def __init__(
+        self, seed: int, knowledge: ObservedState, skip: frozenset[str] = frozenset()
+    ) -> None:
         self.random = random.Random(seed)
         self.choose = Chooser(self.random, knowledge)
         table: list[tuple[int, str, Callable[[str], Step]]] = [
@@ -47,7 +56,7 @@ class Generator:
             (20, "broken", self._broken),
             (8, "expect", self._expect),
             (10, "pipeline", self._pipeline),
-            (45, "admin", lambda name: administer(name, self.random)),
+            (45, "admin", lambda name: random_admin_request(name, self.random)),
             (7, "expire", lambda name: expire_step(name, self.choose)),
         ]
         self._makers = [(name, make) for _, name, make in table if name not in skip]
@@ -62,8 +71,8 @@ class Generator:
     def _write(
         self, category: str, method: str, parameters: list[Parameter], files: bool | None = None
     ) -> Step:
-        draft = Draft(category, method, self.choose.key(files=files))
-        return draft.spread(parameters, self.random).ask()
+        draft = RequestDraft(category, method, self.choose.key(files=files))
+        return draft.spread(parameters, self.random).to_step()
 
     def _set(self, category: str) -> Step:
         value = [(b"value", self.choose.value())] if self.random.random() < 0.93 else []
@@ -85,17 +94,17 @@ class Generator:
         if self.random.random() < 0.8:
             parameters.append((b"value", self.choose.value()))
         parameters += self.choose.boolean(b"dir", 0.1)
-        draft = Draft(category, "PUT", self.choose.key(existing=0.75, files=True))
-        return draft.spread(parameters, self.random).ask()
+        draft = RequestDraft(category, "PUT", self.choose.key(existing=0.75, files=True))
+        return draft.spread(parameters, self.random).to_step()
 
     def _compare_and_swap(self, category: str) -> Step:
-        draft = Draft(category, "PUT", self.choose.key(existing=0.75, files=True))
+        draft = RequestDraft(category, "PUT", self.choose.key(existing=0.75, files=True))
         parameters = [*self.choose.comparisons(draft.key), *self.choose.common()]
         parameters += [(b"value", self.choose.value())] if self.random.random() < 0.9 else []
         parameters += self.choose.boolean(b"prevExist", 0.15, 0.03) + self.choose.boolean(
             b"dir", 0.05
         )
-        return draft.spread(parameters, self.random).ask()
+        return draft.spread(parameters, self.random).to_step()
 
     def _make_directory(self, category: str) -> Step:
         parameters = [(b"dir", self.random.choice(words.TRUE_WORDS)), *self.choose.common()]
@@ -115,7 +124,7 @@ class Generator:
         return self._write(category, "POST", parameters, files=False)
 
     def _refresh(self, category: str) -> Step:
-        draft = Draft(category, "PUT", self.choose.key(existing=0.75, files=True))
+        draft = RequestDraft(category, "PUT", self.choose.key(existing=0.75, files=True))
         parameters = [(b"refresh", self.random.choice(words.TRUE_WORDS))]
         if self.random.random() < 0.9:
             parameters.append((b"ttl", self.random.choice(words.LONG_TTLS)))
@@ -124,17 +133,17 @@ class Generator:
         parameters += self.choose.boolean(b"prevExist", 0.35) + self.choose.boolean(b"dir", 0.05)
         if self.random.random() < 0.2:
             parameters += self.choose.comparisons(draft.key)
-        return draft.spread(parameters, self.random).ask()
+        return draft.spread(parameters, self.random).to_step()
 
     def _get(self, category: str) -> Step:
-        draft = Draft(category, "GET", self.choose.key(existing=0.7))
+        draft = RequestDraft(category, "GET", self.choose.key(existing=0.7))
         draft.query = self._reading()
-        return draft.ask()
+        return draft.to_step()
 
     def _head(self, category: str) -> Step:
-        draft = Draft(category, "HEAD", self.choose.key(existing=0.7))
+        draft = RequestDraft(category, "HEAD", self.choose.key(existing=0.7))
         draft.query = self._reading()
-        return draft.ask()
+        return draft.to_step()
 
     def _reading(self) -> list[Parameter]:
         parameters = self.choose.boolean(b"recursive", 0.4) + self.choose.boolean(b"sorted", 0.4)
@@ -147,21 +156,21 @@ class Generator:
         return parameters
 
     def _delete(self, category: str) -> Step:
-        draft = Draft(category, "DELETE", self.choose.key(existing=0.7))
+        draft = RequestDraft(category, "DELETE", self.choose.key(existing=0.7))
         if self.random.random() < 0.1:
             draft.raw_form = self.random.choice((b"prevValue=nope", *words.BAD_FORMS))
-        return draft.ask()
+        return draft.to_step()
 
     def _delete_directory(self, category: str) -> Step:
-        draft = Draft(category, "DELETE", self.choose.key(existing=0.7, files=False))
+        draft = RequestDraft(category, "DELETE", self.choose.key(existing=0.7, files=False))
         draft.query = self.choose.boolean(b"recursive", 0.6) + self.choose.boolean(b"dir", 0.6)
-        return draft.ask()
+        return draft.to_step()
 
     def _compare_and_delete(self, category: str) -> Step:
-        draft = Draft(category, "DELETE", self.choose.key(existing=0.7, files=True))
+        draft = RequestDraft(category, "DELETE", self.choose.key(existing=0.7, files=True))
         draft.query = self.choose.comparisons(draft.key) + self.choose.boolean(b"recursive", 0.1)
         draft.query += self.choose.boolean(b"dir", 0.1) + self.choose.boolean(b"prevExist", 0.05)
-        return draft.ask()
+        return draft.to_step()
 
     # Watches.
 
@@ -178,9 +187,9 @@ class Generator:
 
     # Requests that are wrong, or right in an unusual way.
 
-    def _any_draft(self, category: str) -> Draft:
+    def _any_draft(self, category: str) -> RequestDraft:
         method = self.random.choices(("PUT", "POST", "GET", "DELETE", "HEAD"), (5, 2, 3, 2, 1))[0]
-        draft = Draft(category, method, self.choose.key())
+        draft = RequestDraft(category, method, self.choose.key())
         if method in ("PUT", "POST"):
             draft.form = [(b"value", self.choose.value())]
         return draft
@@ -194,7 +203,7 @@ class Generator:
             (draft.form if into_form and draft.form is not None else draft.query).append(bad)
         if not any(name == b"wait" for name, _ in draft.query):
             draft.query += self.choose.boolean(b"wait", 0.1) if draft.method != "GET" else []
-        return draft.ask()
+        return draft.to_step()
 
     def _bad_form(self, category: str) -> Step:
         draft = self._any_draft(category)
@@ -202,14 +211,14 @@ class Generator:
         draft.raw_form = self.random.choice((*words.BAD_FORMS, *words.ODD_FORMS))
         if self.random.random() < 0.2:
             draft.query.append((b"prevIndex", b"x"))
-        return draft.ask()
+        return draft.to_step()
 
     def _content_type(self, category: str) -> Step:
         draft = self._any_draft(category)
         draft.content_type = self.random.choice(words.CONTENT_TYPES)
         if draft.form is not None and self.random.random() < 0.3:
             draft.query.append((b"value", b"query"))
-        return draft.ask()
+        return draft.to_step()
 
     def _duplicates(self, category: str) -> Step:
         draft = self._any_draft(category)
@@ -229,40 +238,42 @@ class Generator:
         places = [draft.query] if draft.form is None else [draft.query, draft.form]
         self.random.choice(places).insert(0, first)
         self.random.choice(places).append(second)
-        return draft.ask()
+        return draft.to_step()
 
     def _large(self, category: str) -> Step:
         size = self.random.choice((1000, 1900, 2047, 2048, 3000, 5000, 70_000))
         unit = self.random.choice((b"x", b"<", "ü".encode(), b"\xff"))
-        draft = Draft(category, "PUT", self.choose.key(files=True))
+        draft = RequestDraft(category, "PUT", self.choose.key(files=True))
         draft.form = [(b"value", unit * (size // len(unit)))]
-        draft.cut = self.random.random() if self.random.random() < 0.2 else None
-        return draft.ask()
+        draft.chunk_split = self.random.random() if self.random.random() < 0.2 else None
+        return draft.to_step()
 
     def _odd_target(self, category: str) -> Step:
         odd = self.random.choice(words.ODD_TARGETS)
         method = self.random.choice(("GET", "GET", "HEAD", "PUT", "POST", "DELETE", "OPTIONS"))
-        return Ask(category, request_bytes(method, odd), method)
+        return SingleRequest(category, request_bytes(method, odd), method)
 
     def _odd_method(self, category: str) -> Step:
         method = self.random.choice(words.METHODS)
         odd = self.random.choice((self._plain_target(), PREFIX, b"/nope", b"/v2/keys//a"))
         body = self.random.choice((None, b"value=1"))
-        return Ask(category, request_bytes(method, odd, {"Content-Type": FORM}, body), method)
+        return SingleRequest(
+            category, request_bytes(method, odd, {"Content-Type": FORM}, body), method
+        )
 
     # Connections of their own.
 
     def _unusual(self, category: str) -> Step:
         data, methods = self.random.choice(UNUSUAL)
         before = self._before()
-        return Alone(category, before + data, ("GET",) * bool(before) + methods)
+        return OwnConnection(category, before + data, ("GET",) * bool(before) + methods)
 
     def _broken(self, category: str) -> Step:
-        return Broken(category, self._before() + self.random.choice(BROKEN))
+        return MalformedRequest(category, self._before() + self.random.choice(BROKEN))
 
     def _before(self) -> bytes:
         """Often a request of another endpoint, which is answered first on the same connection."""
-        elsewhere = self.random.choice((b"", b"", *words.ELSEWHERE))
+        elsewhere = self.random.choice((b"", b"", *words.OTHER_ENDPOINTS))
         return request_bytes("GET", elsewhere) if elsewhere else b""
 
     def _expect(self, category: str) -> Step:
@@ -270,29 +281,31 @@ class Generator:
         headers = {"Content-Type": FORM, "Expect": "100-continue", "Content-Length": str(len(body))}
         method = self.random.choice(("PUT", "PUT", "POST", "PATCH", "DELETE"))
         head = request_bytes(method, self._plain_target(), headers, b"")
-        return Expecting(category, head, body, method)
+        return ExpectContinue(category, head, body, method)
 
     def _pipeline(self, category: str) -> Step:
         makers = (
             *(self._set, self._get, self._post, self._delete),
-            *(self._absent, self._odd_target, self._elsewhere),
+            *(self._absent, self._odd_target, self._other_endpoint),
         )
         steps = [self.random.choice(makers)(category) for _ in range(self.random.randint(2, 5))]
         # The length that HEAD announces may follow the digits of a time that it does not show.
         asks = [
             self._absent(category) if step.method == "HEAD" else step
             for step in steps
-            if isinstance(step, Ask)
+            if isinstance(step, SingleRequest)
         ]
-        return Alone(
+        return OwnConnection(
             category, b"".join(ask.data for ask in asks), tuple(ask.method for ask in asks)
         )
 
-    def _elsewhere(self, category: str) -> Ask:
-        return Ask(category, request_bytes("GET", self.random.choice(words.ELSEWHERE)), "GET")
+    def _other_endpoint(self, category: str) -> SingleRequest:
+        return SingleRequest(
+            category, request_bytes("GET", self.random.choice(words.OTHER_ENDPOINTS)), "GET"
+        )
 
-    def _absent(self, category: str) -> Ask:
-        return Ask(category, request_bytes("HEAD", PREFIX + b"/absent"), "HEAD")
+    def _absent(self, category: str) -> SingleRequest:
+        return SingleRequest(category, request_bytes("HEAD", PREFIX + b"/absent"), "HEAD")
 
     def _plain_target(self) -> bytes:
         return target(self.choose.key(), [])

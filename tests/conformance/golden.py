@@ -27,8 +27,8 @@ from tests.harness.wire import (
 GOLDEN_FILE = Path(__file__).parent / "data" / "etcd-v2-golden.jsonl"
 
 # How long a watch may take to deliver what it should, and is observed for delivering more.
-WATCH_TIMEOUT = 3.0
-WATCH_QUIET = 0.05
+WATCH_TIMEOUT_SECONDS = 3.0
+WATCH_QUIET_SECONDS = 0.05
 
 
 _CREATED = re.compile(r',"createdIndex":\d+')
@@ -49,7 +49,7 @@ class Request(msgspec.Struct, frozen=True):
     body_gen: BodyGen | None = None
 
 
-class Recorded(msgspec.Struct, frozen=True):
+class RecordedResponse(msgspec.Struct, frozen=True):
     status: int
     headers: dict[str, str]
     body: str
@@ -61,7 +61,7 @@ class Step(msgspec.Struct, frozen=True, rename={"is_async": "async"}, forbid_unk
     scenario: str
     step: int
     request: Request
-    response: Recorded
+    response: RecordedResponse
     start_index: int | None = None
     flags: tuple[str, ...] = ()
     note: str = ""
@@ -227,12 +227,12 @@ class _Replay:
                 return f"  finished: expected {watch.step.finished}, got {watch.incoming.finished}"
             return self._difference(watch.step, watch.incoming.body, "bytes")
 
-        deadline = time.monotonic() + WATCH_TIMEOUT
+        deadline = time.monotonic() + WATCH_TIMEOUT_SECONDS
         while difference() is not None and time.monotonic() < deadline:
             watch.incoming.pump(0.02)
             if watch.incoming.finished:
                 break
-        while watch.incoming.pump(WATCH_QUIET):
+        while watch.incoming.pump(WATCH_QUIET_SECONDS):
             pass
         return difference()
 

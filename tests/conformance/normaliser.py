@@ -12,7 +12,7 @@ from tests.conformance.comparison import EXPIRATION
 from tests.harness.http1 import Framing, Response
 
 # Both servers take the time from the same clock, a few milliseconds apart.
-TIME_TOLERANCE = 3.0
+TIME_TOLERANCE_SECONDS = 3.0
 
 _TTL = re.compile(rb'"ttl":(-?\d+)')
 _MASKED_VALUES = {
@@ -32,7 +32,7 @@ _TIME_SLACK = 64
 
 
 @dataclass(frozen=True)
-class Timed:
+class MaskedTimes:
     """The times that were masked in a body, in order."""
 
     expirations: tuple[float, ...]
@@ -135,11 +135,11 @@ def _near_limit(left: Response, right: Response) -> bool:
     return _has_times(left) and all(abs(size - _CHUNKED_FROM) < _TIME_SLACK for size in sizes)
 
 
-def _mask_times(body: bytes) -> tuple[bytes, Timed]:
+def _mask_times(body: bytes) -> tuple[bytes, MaskedTimes]:
     expirations = tuple(_seconds(match.group(1).decode()) for match in EXPIRATION.finditer(body))
     ttls = tuple(int(match.group(1)) for match in _TTL.finditer(body))
     body = EXPIRATION.sub(b'"expiration":"<expiration>"', body)
-    return _TTL.sub(b'"ttl":<ttl>', body), Timed(expirations, ttls)
+    return _TTL.sub(b'"ttl":<ttl>', body), MaskedTimes(expirations, ttls)
 
 
 def _seconds(text: str) -> float:
@@ -147,10 +147,10 @@ def _seconds(text: str) -> float:
     return datetime.fromisoformat(whole + "+00:00").timestamp() + float(f"0.{fraction or 0}")
 
 
-def _close(left: Timed, right: Timed) -> bool:
+def _close(left: MaskedTimes, right: MaskedTimes) -> bool:
     def near(one: tuple[float, ...], other: tuple[float, ...]) -> bool:
         return len(one) == len(other) and all(
-            abs(a - b) <= TIME_TOLERANCE for a, b in zip(one, other, strict=True)
+            abs(a - b) <= TIME_TOLERANCE_SECONDS for a, b in zip(one, other, strict=True)
         )
 
     return near(left.expirations, right.expirations) and near(left.ttls, right.ttls)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass, field
 
-from tests.conformance.steps import Ask
+from tests.conformance.steps import SingleRequest
 from tests.harness.http1 import Response
 
 
 @dataclass(frozen=True)
-class Known:
+class ObservedNode:
     """A node as last seen. `value` is None for a directory."""
 
     value: bytes | None
@@ -18,13 +18,13 @@ class Known:
 
 
 @dataclass
-class Knowledge:
+class ObservedState:
     """Nodes by key as written in the request target, and the highest etcd index seen."""
 
-    nodes: dict[bytes, Known] = field(default_factory=dict)
+    nodes: dict[bytes, ObservedNode] = field(default_factory=dict)
     index: int = 0
 
-    def observe(self, ask: Ask, answer: Response) -> None:
+    def observe(self, ask: SingleRequest, answer: Response) -> None:
         self.index = max(self.index, int(answer.head.get("X-Etcd-Index") or 0))
         if ask.key is None or ask.method == "HEAD":
             return
@@ -33,7 +33,7 @@ class Knowledge:
         elif answer.status in (200, 201):
             self._learn(ask, answer.body)
 
-    def _learn(self, ask: Ask, body: bytes) -> None:
+    def _learn(self, ask: SingleRequest, body: bytes) -> None:
         assert ask.key is not None
         try:
             event = json.loads(body)
@@ -49,7 +49,7 @@ class Knowledge:
         if ask.method == "POST":
             key += b"/" + node["key"].rpartition("/")[2].encode()
         value = None if node.get("dir") else str(node.get("value", "")).encode()
-        self.nodes[key] = Known(value, int(node["modifiedIndex"]))
+        self.nodes[key] = ObservedNode(value, int(node["modifiedIndex"]))
 
     def _forget(self, key: bytes) -> None:
         below = key + b"/"

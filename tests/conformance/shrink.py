@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeVar
 
 
-class Found(Protocol):
+class Failure(Protocol):
     """A difference: what it is, at which step, and all steps up to this one."""
 
     @property
@@ -19,7 +19,7 @@ class Found(Protocol):
     def done(self) -> Sequence[Any]: ...
 
 
-F = TypeVar("F", bound=Found)
+F = TypeVar("F", bound=Failure)
 
 
 def shrink(found: F, replay: Callable[[Sequence[Any]], F | None]) -> F:
@@ -34,7 +34,7 @@ def shrink(found: F, replay: Callable[[Sequence[Any]], F | None]) -> F:
         while end > 0:
             start = max(end - size, 0)
             fewer = replay([*found.done[:start], *found.done[end:]])
-            if fewer is not None and _alike(fewer, found):
+            if fewer is not None and _same_kind(fewer, found):
                 found = fewer
             end = min(start, len(found.done))
         if size == 1:
@@ -42,5 +42,5 @@ def shrink(found: F, replay: Callable[[Sequence[Any]], F | None]) -> F:
         size = max(size // 2, 1)
 
 
-def _alike(one: Found, other: Found) -> bool:
+def _same_kind(one: Failure, other: Failure) -> bool:
     return one.what == other.what and one.step.category == other.step.category

@@ -5,19 +5,26 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from tests.conformance.administration import OWN_ID, OWN_PEER_URL
-from tests.conformance.steps import Administer, Alone, Ask, Broken, Expecting, OpenWatch
+from tests.conformance.steps import (
+    AdminRequest,
+    ExpectContinue,
+    MalformedRequest,
+    OpenWatch,
+    OwnConnection,
+    SingleRequest,
+)
 from tests.harness.http1 import Head, MalformedResponse, Response
 from tests.harness.processes import Server
 from tests.harness.wire import Connection, ConnectionEnded, Deadline, Incoming, request_bytes
 
 # How long a server is given to answer or close before it counts as waiting for more.
-_QUIET = 0.2
+_QUIET_SECONDS = 0.2
 
 _PROBE = request_bytes("GET", b"/v2/keys/probe?sorted=true")
 
 
 @dataclass(frozen=True)
-class Lost:
+class NoResponse:
     """No complete answer: `why` is closed, silent or malformed."""
 
     why: str
@@ -32,7 +39,7 @@ class WatchedBody:
     ended: bool
 
 
-Received = Response | Lost
+Received = Response | NoResponse
 
 
 class Side:
@@ -55,25 +62,25 @@ class Side:
         self._connection.close()
         self.server.close()
 
-    def ask(self, ask: Ask) -> Received:
+    def exchange(self, ask: SingleRequest) -> Received:
         """One request on the shared connection, which is renewed if the server gave it up."""
-        return self._exchange(ask.data, ask.method)
+        return self._send(ask.data, ask.method)
 
-    def _exchange(self, data: bytes, method: str) -> Received:
+    def _send(self, data: bytes, method: str) -> Received:
         self._connection.send(data)
         received = _read(self._connection, method)
-        if isinstance(received, Lost) or received.head.get("Connection") == "close":
+        if isinstance(received, NoResponse) or received.head.get("Connection") == "close":
             self._connection.close()
             self._connection = self.server.connect()
         return received
 
-    def administer(self, step: Administer) -> Received:
+    def administer(self, step: AdminRequest) -> Received:
         """One request on the shared connection, with this side's own ids and URLs."""
         target, body = step.target.encode(), step.body
         for text, placeholder in self.own.items():
             target = target.replace(placeholder, text)
             body = body.replace(placeholder, text) if body is not None else None
-        return self._exchange(request_bytes(step.method, target, step.headers, body), step.method)
+        return self._send(request_bytes(step.method, target, step.headers, body), step.method)
 
     def wait_for(self, target: bytes) -> Received:
         """The answer to a GET on a connection of its own."""
@@ -81,22 +88,22 @@ class Side:
             connection.send(request_bytes("GET", target))
             return _read(connection, "GET")
 
-    def alone(self, step: Alone) -> tuple[Received, ...]:
+    def send_on_new_connection(self, step: OwnConnection) -> tuple[Received, ...]:
         """The answers, then that to a probe."""
         with self.server.connect() as connection:
             connection.send(step.data)
             return _read_all(connection, step.methods)
 
-    def expecting(self, step: Expecting) -> tuple[Received, ...]:
+    def send_with_expect(self, step: ExpectContinue) -> tuple[Received, ...]:
         """The answer, its body sent only if the server asked for it, then that to a probe."""
         with self.server.connect() as connection:
             connection.send(step.head)
             incoming = Incoming(connection, step.method)
             while not incoming.parser.interim and incoming.parser.head is None:
                 if not incoming.pump(connection.timeout):
-                    return (Lost("silent"),)
+                    return (NoResponse("silent"),)
                 if incoming.parser.at_eof:
-                    return (Lost("closed"),)
+                    return (NoResponse("closed"),)
             if incoming.parser.interim:
                 connection.send(step.body)
             try:
@@ -105,7 +112,7 @@ class Side:
                 return (_lost(error),)
             return (answer, _probe(connection))
 
-    def broken(self, step: Broken) -> bytes:
+    def send_malformed(self, step: MalformedRequest) -> bytes:
         """All that comes back until the server closes.
 
         A server that waits for more is told after a while that nothing will come. Not at once:
@@ -113,7 +120,7 @@ class Side:
         """
         with self.server.connect() as connection:
             connection.send(step.data)
-            received = connection.read_until_quiet(_QUIET)
+            received = connection.read_until_quiet(_QUIET_SECONDS)
             if connection.closed_by_server:
                 return received
             connection.half_close()
@@ -159,7 +166,7 @@ def _read_all(connection: Connection, methods: tuple[str, ...]) -> tuple[Receive
     received: list[Received] = []
     for method in methods:
         received.append(_read(connection, method))
-        if isinstance(received[-1], Lost):
+        if isinstance(received[-1], NoResponse):
             return tuple(received)
     return (*received, _probe(connection))
 
@@ -169,6 +176,6 @@ def _probe(connection: Connection) -> Received:
     return _read(connection, "GET")
 
 
-def _lost(error: Exception) -> Lost:
+def _lost(error: Exception) -> NoResponse:
     why = {ConnectionEnded: "closed", Deadline: "silent"}.get(type(error), "malformed")
-    return Lost(why, str(error))
+    return NoResponse(why, str(error))

@@ -9,7 +9,7 @@ from tests.harness.wire import request_bytes
 
 
 @dataclass(frozen=True)
-class Ask:
+class SingleRequest:
     """One request on the connection that a seed keeps open.
 
     `key` is the key as written in the target (empty for the root, None if it is no key request).
@@ -22,7 +22,7 @@ class Ask:
 
 
 @dataclass(frozen=True)
-class Alone:
+class OwnConnection:
     """Bytes on a connection of their own; one answer is read for each of `methods`.
 
     Afterwards a plain GET on the same connection shows whether the server keeps it open.
@@ -34,7 +34,7 @@ class Alone:
 
 
 @dataclass(frozen=True)
-class Expecting:
+class ExpectContinue:
     """A request whose body is held back until the server asks for it with 100 Continue."""
 
     category: str
@@ -44,7 +44,7 @@ class Expecting:
 
 
 @dataclass(frozen=True)
-class Broken:
+class MalformedRequest:
     """Bytes that are no proper request; all that comes back is compared, byte for byte."""
 
     category: str
@@ -67,13 +67,13 @@ class Expire:
     """
 
     category: str
-    guard: Ask
-    guard_target: bytes
-    asks: tuple[Ask, ...] = field(default=())
+    sentinel: SingleRequest
+    sentinel_target: bytes
+    requests: tuple[SingleRequest, ...] = field(default=())
 
 
 @dataclass(frozen=True)
-class Administer:
+class AdminRequest:
     """A request that is no key request, on the connection that a seed keeps open.
 
     It may hold placeholders (`administration.py`) for what is different on each side.
@@ -86,17 +86,25 @@ class Administer:
     body: bytes | None = None
 
 
-Step = Ask | Alone | Expecting | Broken | OpenWatch | Expire | Administer
+Step = (
+    SingleRequest
+    | OwnConnection
+    | ExpectContinue
+    | MalformedRequest
+    | OpenWatch
+    | Expire
+    | AdminRequest
+)
 
 
-def sent(step: Step) -> bytes:
+def bytes_sent(step: Step) -> bytes:
     """All the bytes of the step, for people to read."""
     match step:
-        case Expecting(head=head, body=body):
+        case ExpectContinue(head=head, body=body):
             return head + body
-        case Expire(guard=guard, asks=asks):
+        case Expire(sentinel=guard, requests=asks):
             return b"".join(ask.data for ask in (guard, *asks))
-        case Administer():
+        case AdminRequest():
             return request_bytes(step.method, step.target, step.headers, step.body)
         case _:
             return step.data

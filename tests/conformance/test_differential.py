@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.conformance.differential import compare
-from tests.conformance.runner import story
+from tests.conformance.runner import format_difference
 from tests.harness.processes import Kind
 
 STEPS = 100
@@ -24,4 +24,4 @@ def test_etcd_answers_like_etcd() -> None:
 
 def _assert_equal(seeds: range, left: Kind, right: Kind) -> None:
     found = [each for each in compare(seeds, STEPS, left, right) if each is not None]
-    assert not found, "\n\n".join(story(each, (left, right)) for each in found)
+    assert not found, "\n\n".join(format_difference(each, (left, right)) for each in found)

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 import pytest
 
 from tests.cluster.client import wait_until
-from tests.conformance.runner import Runner, story
+from tests.conformance.runner import Runner, format_difference
 from tests.conformance.side import Side
-from tests.conformance.steps import Ask, Broken, Step
+from tests.conformance.steps import MalformedRequest, SingleRequest, Step
 from tests.harness.processes import Server
 from tests.harness.wire import FORM, ConnectionEnded, request_bytes
 
@@ -26,19 +26,19 @@ class Case:
     steps: tuple[Step, ...]
 
 
-def ask(method: str, target: str, **headers: str) -> Ask:
+def ask(method: str, target: str, **headers: str) -> SingleRequest:
     named = {name.replace("_", "-").title(): value for name, value in headers.items()}
-    return Ask("flag", request_bytes(method, target, named), method)
+    return SingleRequest("flag", request_bytes(method, target, named), method)
 
 
-def put(form: str) -> Ask:
+def put(form: str) -> SingleRequest:
     data = request_bytes("PUT", "/v2/keys/k", {"Content-Type": FORM}, form.encode())
-    return Ask("flag", data, "PUT")
+    return SingleRequest("flag", data, "PUT")
 
 
-def old_style(target: str) -> Broken:
+def old_style(target: str) -> MalformedRequest:
     """HTTP/1.0 without a Host."""
-    return Broken("flag", f"GET {target} HTTP/1.0\r\n\r\n".encode())
+    return MalformedRequest("flag", f"GET {target} HTTP/1.0\r\n\r\n".encode())
 
 
 TARGETS = ("/v2/keys/none", "/version", "/nope", "/v2/keys//a", "/v2/stats/self/")
@@ -131,4 +131,4 @@ def test_vard_answers_like_etcd(name: str) -> None:
     with both(case.flags) as pair:
         for step in case.steps:
             difference = pair.replay_one(step)
-            assert difference is None, story(difference, ("etcd", "vard"))
+            assert difference is None, format_difference(difference, ("etcd", "vard"))

@@ -8,9 +8,9 @@ import pytest
 
 from tests.conformance import vocabulary as words
 from tests.conformance.malformed import BROKEN, UNUSUAL
-from tests.conformance.runner import Runner, story
+from tests.conformance.runner import Runner, format_difference
 from tests.conformance.side import Side
-from tests.conformance.steps import Alone, Ask, Broken, Step
+from tests.conformance.steps import MalformedRequest, OwnConnection, SingleRequest, Step
 from tests.harness.processes import start_server
 from tests.harness.wire import FORM, request_bytes
 
@@ -19,26 +19,28 @@ pytestmark = pytest.mark.etcd
 _METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "OPTIONS")
 
 
-def _form(body: bytes, content_type: str = FORM, method: str = "PUT") -> Ask:
+def _form(body: bytes, content_type: str = FORM, method: str = "PUT") -> SingleRequest:
     data = request_bytes(method, "/v2/keys/raw", {"Content-Type": content_type}, body)
-    return Ask("form", data, method)
+    return SingleRequest("form", data, method)
 
 
-def _parameter(name: bytes, value: bytes, method: str) -> Ask:
+def _parameter(name: bytes, value: bytes, method: str) -> SingleRequest:
     target = b"/v2/keys/raw?" + name + b"=" + words.percent_encoded(value)
-    return Ask("parameter", request_bytes(method, target), method)
+    return SingleRequest("parameter", request_bytes(method, target), method)
 
 
 STEPS: tuple[Step, ...] = (
-    *(Alone("unusual", data, methods) for data, methods in UNUSUAL),
-    *(Broken("broken", data) for data in BROKEN),
+    *(OwnConnection("unusual", data, methods) for data, methods in UNUSUAL),
+    *(MalformedRequest("broken", data) for data in BROKEN),
     *(
-        Ask("odd-target", request_bytes(method, target), method)
+        SingleRequest("odd-target", request_bytes(method, target), method)
         for target in words.ODD_TARGETS
         for method in _METHODS
     ),
     *(
-        Ask("odd-method", request_bytes(method, target, {"Content-Type": FORM}, b"value=1"), method)
+        SingleRequest(
+            "odd-method", request_bytes(method, target, {"Content-Type": FORM}, b"value=1"), method
+        )
         for method in words.METHODS
         for target in ("/v2/keys/raw", "/v2/keys", "/v2/keys//a", "/nope")
     ),
@@ -63,4 +65,4 @@ def pair() -> Iterator[Runner]:
 @pytest.mark.parametrize("step", STEPS, ids=lambda step: step.category)
 def test_vard_answers_like_etcd(pair: Runner, step: Step) -> None:
     difference = pair.replay_one(step)
-    assert difference is None, story(difference, ("etcd", "vard"))
+    assert difference is None, format_difference(difference, ("etcd", "vard"))

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from tests.conformance.runner import Difference
 from tests.conformance.shrink import shrink
-from tests.conformance.steps import Ask, Step
+from tests.conformance.steps import SingleRequest, Step
 
-STEPS = tuple(Ask("set", b"step %d" % number, "PUT") for number in range(40))
+STEPS = tuple(SingleRequest("set", b"step %d" % number, "PUT") for number in range(40))
 
 
 def _replay(steps: Sequence[Step]) -> Difference | None:

@@ -18,9 +18,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from typing import Any, Final
 
-from tests.conformance.differential import seeds_of
+from tests.conformance.differential import parse_seeds
 from tests.conformance.v3differential import _IDENTITY
-from tests.conformance.v3golden import TIMEOUT, Client, Stream, equal
+from tests.conformance.v3golden import TIMEOUT_SECONDS, Client, Stream, equal
 from tests.harness.processes import Kind, start_server
 
 Json = Any
@@ -39,7 +39,7 @@ WATCH: Final = "etcdserverpb.Watch/Watch"
 LEASES: Final = ("7", "8")
 _NUMBERS: Final = re.compile(r'("(?:TTL|dbSize|dbSizeInUse|raft\w+)": )"\d+"')
 _MEMBER: Final = re.compile(r'"(?:ID|member_id)": "(\d{10,})"')
-_OVER: Final = (16, "etcdserver: revision of auth store is old")
+_STALE_TOKEN: Final = (16, "etcdserver: revision of auth store is old")
 """A code and a text after which a user has to log in again."""
 
 
@@ -47,7 +47,7 @@ def _base64(data: bytes) -> str:
     return b64encode(data).decode()
 
 
-class Draw:
+class StepGenerator:
     """Requests with the name of who sends them; "" is nobody."""
 
     def __init__(self, seed: int) -> None:
@@ -73,7 +73,7 @@ class Draw:
                 yield ("root", *self._administer())
             elif draw < 0.45:
                 # Of these etcd 3.4.23 lets nobody do more than a user, as 3.4.42 does not.
-                yield (self._pick(USERS), *self._see())
+                yield (self._pick(USERS), *self._inspect_or_lease())
             else:
                 yield (self._pick((*USERS[1:], "u", "u", "")), *self._use())
 
@@ -127,7 +127,7 @@ class Draw:
             )
         )
 
-    def _see(self) -> tuple[str, Json]:
+    def _inspect_or_lease(self) -> tuple[str, Json]:
         return self._pick(
             (
                 (f"{CLUSTER}MemberList", {}),
@@ -188,7 +188,7 @@ class Side:
         self._members: list[str] = []
         """Their ids as they came up; in requests and answers a member is its place here."""
 
-    def ask(self, user: str, method: str, message: Json) -> Json:
+    def call(self, user: str, method: str, message: Json) -> Json:
         if user and not self._tokens.get(user):
             login = {"name": user, "password": user}
             answer = self._client.grpc({"method": f"{AUTH}Authenticate", "message": login})
@@ -202,7 +202,7 @@ class Side:
         metadata = {"token": self._tokens[user]} if user and self._tokens[user] else {}
         request = {"method": method, "message": json.loads(text), "metadata": metadata}
         answer = self._watch(request) if method == WATCH else self._client.grpc(request)
-        if answer.get("code") == _OVER[0] or answer.get("details") == _OVER[1]:
+        if answer.get("code") == _STALE_TOKEN[0] or answer.get("details") == _STALE_TOKEN[1]:
             del self._tokens[user]
         if method == f"{AUTH}AuthDisable":
             self._tokens.clear()
@@ -213,7 +213,7 @@ class Side:
     def _watch(self, request: Json) -> Json:
         stream = Stream(self._client.channel, request)
         stream.send(request["message"])
-        answer = stream.receive(TIMEOUT)
+        answer = stream.receive(TIMEOUT_SECONDS)
         stream.cancel()
         return answer
 
@@ -242,8 +242,8 @@ def compare(seed: int, steps: int, left: Kind, right: Kind) -> str | None:
             own = server.endpoint
             sides.append(Side(client, {own.client_url: "client", own.peer_url: "peer"}))
         done = []
-        for step in Draw(seed).steps(steps):
-            answers = [side.ask(*step) for side in sides]
+        for step in StepGenerator(seed).steps(steps):
+            answers = [side.call(*step) for side in sides]
             done.append(json.dumps(step))
             if not equal(answers[0], answers[1], "unordered"):
                 shown = [json.dumps(answer)[:800] for answer in answers]
@@ -253,7 +253,7 @@ def compare(seed: int, steps: int, left: Kind, right: Kind) -> str | None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.conformance.v3access")
-    parser.add_argument("--seeds", type=seeds_of, default=range(5), help="A:B, or one seed")
+    parser.add_argument("--seeds", type=parse_seeds, default=range(5), help="A:B, or one seed")
     parser.add_argument("--steps", type=int, default=400)
     options = parser.parse_args()
     count = 0

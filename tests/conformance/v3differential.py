@@ -25,19 +25,19 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import Any, Final, NamedTuple
 
-from tests.conformance.differential import seeds_of
+from tests.conformance.differential import parse_seeds
 from tests.conformance.shrink import shrink
 from tests.conformance.v3generator import LEASES, PATHS, WATCH, Step, generate
-from tests.conformance.v3golden import TIMEOUT, Client, Stream, equal
+from tests.conformance.v3golden import TIMEOUT_SECONDS, Client, Stream, equal
 from tests.harness.processes import Kind, start_server
 from tests.harness.timeouts import PATIENCE, with_load
 
 Json = Any
 
-QUIET: Final = 0.03
+QUIET_SECONDS: Final = 0.03
 """After so many seconds without an event none is expected."""
 
-CATCHING_UP: Final = 0.25
+WATCHER_SYNC_SECONDS: Final = 0.25
 """etcd looks every 0.1 s for watchers that want the past; a compaction must not be earlier."""
 
 _IDENTITY: Final = re.compile(r'((?:cluster_id|member_id|raft_term)\\*": ?\\*")\d+')
@@ -66,11 +66,11 @@ class Difference(NamedTuple):
         return "\n".join([head, *steps, *answers])
 
 
-class _Lines:
+class _GatewayWatch:
     """A watch through the gateway; as Stream, but its requests are all sent at first."""
 
     def __init__(self, port: int, text: str) -> None:
-        self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)
+        self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_SECONDS)
         self._connection.request("POST", "/v3/watch", text)
         self._lines: queue.Queue[Json] = queue.Queue()
         response = self._connection.getresponse()
@@ -103,11 +103,11 @@ class _Side:
         self._client = client
         self._markers = itertools.count(_FIRST_MARKER)
         self.compacted = 0
-        self._streams: dict[int, Stream | _Lines] = {}
+        self._streams: dict[int, Stream | _GatewayWatch] = {}
         self.watched: dict[tuple[int, str], list[Json]] = defaultdict(list)
         """What each watcher got, by its stream and number."""
 
-    def ask(self, step: Step, text: str) -> Json:
+    def call(self, step: Step, text: str) -> Json:
         if step.category.endswith("KeepAlive") and step.via == "grpc":
             stream = Stream(self._client.channel, {"method": step.category})
             stream.send(json.loads(text))
@@ -125,7 +125,7 @@ class _Side:
         number = step.stream
         if step.via == "http":
             number += len(self._streams)
-            self._streams[number] = _Lines(self._client.port, text + json.dumps(barrier))
+            self._streams[number] = _GatewayWatch(self._client.port, text + json.dumps(barrier))
         else:
             if number not in self._streams:
                 self._streams[number] = Stream(self._client.channel, {"method": WATCH})
@@ -156,7 +156,7 @@ class _Side:
         for number in self._streams:
             try:
                 while True:
-                    self._take(number, QUIET if not number else 0.001)
+                    self._take(number, QUIET_SECONDS if not number else 0.001)
             except queue.Empty:
                 continue
 
@@ -191,7 +191,7 @@ class Pair:
     def run(self, seed: int, steps: Iterable[Step]) -> Difference | None:
         """The first difference. After one the pair is of no more use."""
         done: list[Step] = []
-        for step in [*_clearing(), *steps]:
+        for step in [*_cleanup_steps(), *steps]:
             done.append(step)
             found = self._do(step)
             if found is not None:
@@ -211,10 +211,10 @@ class Pair:
             self._past_since = time.monotonic()
             return found
         if step.category.endswith("Compact"):
-            time.sleep(max(0, self._past_since + CATCHING_UP - time.monotonic()))
+            time.sleep(max(0, self._past_since + WATCHER_SYNC_SECONDS - time.monotonic()))
             if (found := self._settle()) is not None:
                 return found
-        left, right = (self._comparable(step, side.ask(step, text)) for side in self._sides)
+        left, right = (self._comparable(step, side.call(step, text)) for side in self._sides)
         revision = _REVISION.search(json.dumps(left))
         if step.category.endswith("Compact") and revision is not None:
             asked = re.search(r"\d+", text)
@@ -252,7 +252,7 @@ class Pair:
                     return f"watcher {which} got other events", ours, theirs
 
 
-def _clearing() -> Iterator[Step]:
+def _cleanup_steps() -> Iterator[Step]:
     """What ends all keys and leases of the seed before."""
     yield Step("etcdserverpb.KV/DeleteRange", '{"key": "AA==", "range_end": "AA=="}', "grpc")
     for lease in LEASES:
@@ -275,7 +275,7 @@ def compare(seeds: range, steps: int, left: Kind, right: Kind) -> Iterator[Diffe
             pair.close()
 
 
-def replay_afresh(
+def replay_on_fresh_servers(
     seed: int, left: Kind, right: Kind
 ) -> Callable[[Sequence[Step]], Difference | None]:
     """Does steps to servers that are new each time."""
@@ -292,7 +292,7 @@ def replay_afresh(
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.conformance.v3differential")
-    parser.add_argument("--seeds", type=seeds_of, default=range(20), help="A:B, or one seed")
+    parser.add_argument("--seeds", type=parse_seeds, default=range(20), help="A:B, or one seed")
     parser.add_argument("--steps", type=int, default=200)
     parser.add_argument("--left", choices=("etcd", "vard"), default="etcd")
     parser.add_argument("--right", choices=("etcd", "vard"), default="vard")
@@ -303,7 +303,9 @@ def main() -> int:
         if found is not None:
             count += 1
             if options.shrink:
-                found = shrink(found, replay_afresh(found.seed, options.left, options.right))
+                found = shrink(
+                    found, replay_on_fresh_servers(found.seed, options.left, options.right)
+                )
             print(found, end="\n\n", flush=True)
     seeds = options.seeds
     print(f"seeds {seeds.start}:{seeds.stop} x {options.steps} steps: {count} differences")

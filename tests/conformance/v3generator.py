@@ -18,12 +18,12 @@ Json = Any
 KEYS: Final = (b"a", b"a\0", b"aa", b"b", b"c", b"d", b"\xff")
 """Go's sort is stable for so few: the order of keys that are equal is then that of etcd, too."""
 ENDS: Final = (b"b", b"c", b"\xff", b"a", b"\0\0", b"a\0")
-TO_THE_LAST: Final = b"\0"
+UNBOUNDED_END: Final = b"\0"
 VALUES: Final = (b"", b"1", b"2", b"<&>", b"\xff\0")
 LEASES: Final = (7, 8, -9, 1 << 40)
-SMALL: Final = ("0", "1", "2", "3", "-1", "9223372036854775807", "-9223372036854775808")
+INTEGERS: Final = ("0", "1", "2", "3", "-1", "9223372036854775807", "-9223372036854775808")
 
-WRONG: Final = (
+WRONG_VALUES: Final = (
     "null", "true", '"x"', "3", "1.5", "1e2", "-0", "01", "-", "tru", "[]", "[1]", "[256]",
     "{}", '{"a":1}', '"1"', '" 2"', '"2 x"', '"-"', '"nul"', '"null"', '""', '"YQ"', '"Y Q=="',
     '"_-=="', '"NONE"', '"18446744073709551616"',
@@ -59,35 +59,35 @@ class Step(NamedTuple):
 
 def generate(seed: int, count: int) -> Iterator[Step]:
     """The steps of a seed."""
-    draw = _Draw(seed)
+    draw = _StepGenerator(seed)
     for _ in range(count):
         yield draw.step()
 
 
-class _Draw:
+class _StepGenerator:
     def __init__(self, seed: int) -> None:
         self._random = random.Random(seed)
         self._pick = self._random.choice
 
-    def _chance(self, share: float) -> bool:
+    def _with_probability(self, share: float) -> bool:
         return self._random.random() < share
 
     def _some(self, share: float, **members: Json) -> dict[str, Json]:
         """Each of `members` in that share of the cases."""
-        return {name: value for name, value in members.items() if self._chance(share)}
+        return {name: value for name, value in members.items() if self._with_probability(share)}
 
     def _key(self) -> str:
-        return _base64(self._pick(KEYS)) if self._chance(0.99) else ""
+        return _base64(self._pick(KEYS)) if self._with_probability(0.99) else ""
 
     def _keys(self, unbounded: bool = True) -> dict[str, str]:
         """One key, or a range, perhaps an empty one."""
-        if self._chance(0.4):
+        if self._with_probability(0.4):
             return {"key": self._key()}
-        end = TO_THE_LAST if unbounded and self._chance(0.5) else self._pick(ENDS)
+        end = UNBOUNDED_END if unbounded and self._with_probability(0.5) else self._pick(ENDS)
         return {"key": self._key(), "range_end": _base64(end)}
 
     def _revision(self, least: int = -25) -> str:
-        if self._chance(0.06):
+        if self._with_probability(0.06):
             return self._pick(("0", "1", "-1", "-7", "9223372036854775807", "-9223372036854775808"))
         return f"@{self._random.randint(least, 1):+}"
 
@@ -100,10 +100,12 @@ class _Draw:
         return make()
 
     def _request(self, method: str, message: Json) -> Step:
-        if self._chance(0.5):
+        if self._with_probability(0.5):
             return Step(method, json.dumps(message), "grpc")
         return Step(
-            method, self._odd(message) if self._chance(0.3) else json.dumps(message), "http"
+            method,
+            self._odd(message) if self._with_probability(0.3) else json.dumps(message),
+            "http",
         )
 
     def _range(self) -> Step:
@@ -116,7 +118,7 @@ class _Draw:
         ]
         return {
             **self._keys(),
-            **self._some(0.3, limit=self._pick(SMALL), revision=self._revision()),
+            **self._some(0.3, limit=self._pick(INTEGERS), revision=self._revision()),
             **self._some(0.3, sort_order=self._pick((0, 1, 2, 2, 7, -1))),
             **self._some(0.3, sort_target=self._pick(range(5))),  # another one crashes etcd
             **self._some(0.08, **{name: self._revision() for name in bounds}),
@@ -131,9 +133,9 @@ class _Draw:
         message |= self._some(0.2, lease=str(self._pick(LEASES))) | self._some(0.3, prev_kv=True)
         if keeping:
             message |= self._some(0.1, ignore_value=True, ignore_lease=True)
-            if "ignore_value" in message and self._chance(0.9):
+            if "ignore_value" in message and self._with_probability(0.9):
                 del message["value"]
-            if "ignore_lease" in message and self._chance(0.9):
+            if "ignore_lease" in message and self._with_probability(0.9):
                 message.pop("lease", None)
         return message
 
@@ -144,7 +146,9 @@ class _Draw:
     def _txn(self) -> Step:
         # etcd dies of a put that keeps the value of a key which the same transaction has deleted.
         # It refuses this, but for deletions without a last key.
-        return self._request("etcdserverpb.KV/Txn", self._txn_message(self._chance(0.2), 0))
+        return self._request(
+            "etcdserverpb.KV/Txn", self._txn_message(self._with_probability(0.2), 0)
+        )
 
     def _txn_message(self, unbounded: bool, depth: int) -> Json:
         def branch() -> Json:
@@ -169,18 +173,18 @@ class _Draw:
 
     def _compare(self) -> Json:
         operands = {
-            "version": self._pick(SMALL),
+            "version": self._pick(INTEGERS),
             "create_revision": self._revision(),
             "mod_revision": self._revision(),
             "value": _base64(self._pick(VALUES)),
             "lease": str(self._pick((0, *LEASES))),
         }
         target = self._random.randrange(5)
-        name = list(operands)[target if self._chance(0.9) else self._random.randrange(5)]
+        name = list(operands)[target if self._with_probability(0.9) else self._random.randrange(5)]
         return {
-            **(self._keys() if self._chance(0.3) else {"key": self._key()}),
-            "target": target if self._chance(0.97) else 9,
-            "result": self._pick((0, 1, 2, 3)) if self._chance(0.97) else 9,
+            **(self._keys() if self._with_probability(0.3) else {"key": self._key()}),
+            "target": target if self._with_probability(0.97) else 9,
+            "result": self._pick((0, 1, 2, 3)) if self._with_probability(0.97) else 9,
             **self._some(0.85, **{name: operands[name]}),
         }
 
@@ -191,7 +195,7 @@ class _Draw:
 
     def _hash(self) -> Step:
         """Equal only if the stores are, with all their history."""
-        message = {"revision": self._revision(-12)} if self._chance(0.7) else {}
+        message = {"revision": self._revision(-12)} if self._with_probability(0.7) else {}
         return Step("etcdserverpb.Maintenance/HashKV", json.dumps(message), "grpc")
 
     def _lease(self) -> Step:
@@ -216,7 +220,7 @@ class _Draw:
 
     def _watch(self) -> Step:
         number = self._some(0.3, watch_id=self._pick(("0", "1", "2", "3", "-7")))
-        if self._chance(0.2):
+        if self._with_probability(0.2):
             return Step(WATCH, json.dumps({"cancel_request": number}), "grpc", self._pick((0, 1)))
         message = {
             **self._keys(),
@@ -247,7 +251,7 @@ class _Draw:
         if not values:
             return "null"
         place = self._pick(values)
-        return text[: place.start()] + self._pick(WRONG) + text[place.end() :]
+        return text[: place.start()] + self._pick(WRONG_VALUES) + text[place.end() :]
 
 
 def _base64(data: bytes) -> str:

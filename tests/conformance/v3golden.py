@@ -28,8 +28,8 @@ from vard_http.v3.pb.jsonpb import from_json, read_value, to_json
 from vard_http.v3.pb.protobuf import Message, decode, encode
 
 GOLDEN_FILE: Final = Path(__file__).parent / "data" / "etcd-v3-golden.jsonl"
-TIMEOUT: Final = 15.0
-SHOWN_HEADERS: Final = (
+TIMEOUT_SECONDS: Final = 15.0
+COMPARED_HEADERS: Final = (
     "Content-Type",
     "Trailer",
     "Allow",
@@ -135,7 +135,7 @@ class Stream:
         if request.get("method", "").endswith("/Snapshot"):
             return self._snapshot()
         for _ in range(request.get("expect", 0)):
-            message = self.receive(TIMEOUT)
+            message = self.receive(TIMEOUT_SECONDS)
             if "code" in message:
                 found["status"] = message
                 break
@@ -152,7 +152,7 @@ class Stream:
     def _snapshot(self) -> Json:
         """A whole file and its digest count as recorded, whatever the size of the file is."""
         messages = []
-        while "code" not in (message := self.receive(TIMEOUT)):
+        while "code" not in (message := self.receive(TIMEOUT_SECONDS)):
             messages.append(message)
         blobs = [base64.b64decode(each["blob"]) for each in messages]
         assert not blobs or hashlib.sha256(b"".join(blobs[:-1])).digest() == blobs[-1]
@@ -181,11 +181,11 @@ def _summary(message: Json) -> Json:
     return {**message, "events": events} if events else message
 
 
-class _Lines:
+class _GatewayStream:
     """A response of the gateway that goes on, line by line."""
 
     def __init__(self, port: int, request: Json) -> None:
-        self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)
+        self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_SECONDS)
         self._connection.request("POST", request["path"], request["body"], request["headers"])
         self._response = self._connection.getresponse()
 
@@ -193,7 +193,7 @@ class _Lines:
         response, headers = self._response, dict(self._response.getheaders())
         if response.status != 200:
             body = response.read().decode()
-            return {"status": response.status, "headers": _shown(headers), "body": body}
+            return {"status": response.status, "headers": _compared_headers(headers), "body": body}
         shown = {name: headers[name] for name in ("Content-Type", "Transfer-Encoding")}
         return {"status": 200, "headers": shown, **self.read(expect)}
 
@@ -204,8 +204,8 @@ class _Lines:
         self._connection.close()
 
 
-def _shown(headers: Mapping[str, str]) -> Mapping[str, str]:
-    return {name: headers[name] for name in SHOWN_HEADERS if name in headers}
+def _compared_headers(headers: Mapping[str, str]) -> Mapping[str, str]:
+    return {name: headers[name] for name in COMPARED_HEADERS if name in headers}
 
 
 class Client:
@@ -226,7 +226,7 @@ class Client:
         data = b"" if raw else to_message(types_of(request["method"])[0], request["message"])
         metadata = list(request.get("metadata", {}).items())
         call = self.channel.unary_unary(f"/{request['method']}")
-        return call.future(data, metadata=metadata, timeout=request.get("timeout", TIMEOUT))
+        return call.future(data, metadata=metadata, timeout=request.get("timeout", TIMEOUT_SECONDS))
 
     def result(self, call: grpc.Future, method: str, raw: bool = False) -> Json:
         try:
@@ -241,12 +241,12 @@ class Client:
         return self.result(self.begin(request), request["method"], request.get("raw", False))
 
     def http(self, request: Json) -> Json:
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT_SECONDS)
         connection.request(request["method"], request["path"], request["body"], request["headers"])
         response = connection.getresponse()
         body = response.read().decode()
         connection.close()
-        headers = _shown(dict(response.getheaders()))
+        headers = _compared_headers(dict(response.getheaders()))
         return {"status": response.status, "headers": headers, "body": body}
 
 
@@ -257,9 +257,9 @@ class Replay:
         self._server = server
         self._steps = steps
         self._client = Client(server)
-        self._streams: dict[str, Stream | _Lines] = {}
+        self._streams: dict[str, Stream | _GatewayStream] = {}
         self._pending: dict[str, tuple[grpc.Future, str]] = {}
-        self._known = {
+        self._placeholders = {
             "client_url": server.endpoint.client_url,
             "peer_url": server.endpoint.peer_url,
         }
@@ -275,9 +275,9 @@ class Replay:
                     continue
                 time.sleep(step.get("delay_ms", 0) / 1000)
                 request = json.loads(self._fill(json.dumps(step["request"])))
-                found = self._carry_out(step["via"], request)
+                found = self._execute(step["via"], request)
                 for name, path in step.get("capture", {}).items():
-                    self._known[name] = _at(path, found.get("message", found))
+                    self._placeholders[name] = _at(path, found.get("message", found))
                 expected = json.loads(self._fill(json.dumps(step["response"])))
                 if not equal(expected, found, step.get("compare", "")):
                     differences.append(
@@ -292,7 +292,7 @@ class Replay:
         return differences
 
     def _fill(self, text: str) -> str:
-        for name, value in self._known.items():
+        for name, value in self._placeholders.items():
             text = text.replace(f"<{name}>", value)
         return text
 
@@ -303,13 +303,13 @@ class Replay:
             # It asks for a user now; v2 tells what may have changed.
             with self._server.connect() as connection:
                 head = connection.request("GET", "/v2/keys").head
-            self._known["term"] = head.get("X-Raft-Term") or ""
+            self._placeholders["term"] = head.get("X-Raft-Term") or ""
             return
         header = answer["message"]["header"]
         names = {"cluster_id": "cluster_id", "member_id": "member_id", "raft_term": "term"}
-        self._known.update((known, header[name]) for name, known in names.items())
+        self._placeholders.update((known, header[name]) for name, known in names.items())
 
-    def _carry_out(self, via: str, request: Json) -> Json:
+    def _execute(self, via: str, request: Json) -> Json:
         if via == "server":
             self._server.terminate()
             self._server.start()
@@ -330,10 +330,10 @@ class Replay:
             assert isinstance(stream, Stream)
             return stream.act(request)
         if request["action"] == "open":
-            lines = self._streams[name] = _Lines(self._server.port, request)
+            lines = self._streams[name] = _GatewayStream(self._server.port, request)
             return lines.first(expect)
         lines_or_stream = self._streams[name]
-        assert isinstance(lines_or_stream, _Lines)
+        assert isinstance(lines_or_stream, _GatewayStream)
         if request["action"] == "close":
             lines_or_stream.cancel()
             return {}

@@ -175,7 +175,13 @@ METHODS = (
 )
 
 # Endpoints beside the keys that answer the same on every server.
-ELSEWHERE = (b"/version", b"/health", b"/v2/auth/enable", b"/v2/members/none", b"/v2/stats/none")
+OTHER_ENDPOINTS = (
+    b"/version",
+    b"/health",
+    b"/v2/auth/enable",
+    b"/v2/members/none",
+    b"/v2/stats/none",
+)
 
 # Targets that need cleaning, lead out of the key space, or name nothing.
 ODD_TARGETS = (

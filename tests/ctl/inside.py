@@ -13,7 +13,7 @@ from vard_http.ctl.main import main
 
 
 @dataclass(frozen=True)
-class Ran:
+class RunResult:
     """How a command ended, and what it printed."""
 
     status: int
@@ -21,22 +21,24 @@ class Ran:
     err: str
 
 
-def run(server: Server, *arguments: str, stdin: bytes = b"") -> Ran:
+def run(server: Server, *arguments: str, stdin: bytes = b"") -> RunResult:
     """Runs `vardctl ARGUMENTS` on a server; `stdin` is its input."""
     return _run(["--endpoints", server.endpoint.client_url, *arguments], _pipe(stdin))
 
 
-def run_alone(arguments: Sequence[str], environ: Mapping[str, str], stdin: bytes = b"") -> Ran:
+def run_with_environment(
+    arguments: Sequence[str], environ: Mapping[str, str], stdin: bytes = b""
+) -> RunResult:
     """Runs `vardctl ARGUMENTS` with these variables and no others; the user has no contexts."""
     with mock.patch.dict("os.environ", {"XDG_CONFIG_HOME": "/none", **environ}, clear=True):
         return _run(arguments, _pipe(stdin))
 
 
-def _run(arguments: Sequence[str], stdin: io.TextIOWrapper) -> Ran:
+def _run(arguments: Sequence[str], stdin: io.TextIOWrapper) -> RunResult:
     out, err = _pipe(), _pipe()
     with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err), _stdin(stdin):
         status = main(arguments)
-    return Ran(status, _text(out), _text(err))
+    return RunResult(status, _text(out), _text(err))
 
 
 def _pipe(content: bytes = b"") -> io.TextIOWrapper:

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.transfers import only
-from tests.ctl.inside import run, run_alone
+from tests.ctl.inside import run, run_with_environment
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server, start_server
-from tests.unit.backup.support import shown_tree, unpack
+from tests.unit.backup.support import tree_json, unpack
 from vard_http.backup.archive import read_backup, read_member
 from vard_http.backup.etcd import read_data_directory
 
@@ -38,9 +38,9 @@ def test_a_data_directory_begins_another_cluster(tmp_path: Path) -> None:
             source = server.directory / "data"
             target = only(cluster).directory / "data"
             flags = ["backup", "--data-dir", str(source), "--backup-dir", str(target)]
-            assert "in use by process" in run_alone(flags, {}).err
+            assert "in use by process" in run_with_environment(flags, {}).err
             server.terminate()
-            ran = run_alone(flags, {})
+            ran = run_with_environment(flags, {})
             assert (ran.status, ran.out) == (0, "")
             assert read_member(target).cluster_id != read_member(source).cluster_id
         cluster.start()
@@ -51,10 +51,12 @@ def test_a_data_directory_begins_another_cluster(tmp_path: Path) -> None:
 
 def test_a_data_directory_of_etcd_becomes_one_of_ours(tmp_path: Path) -> None:
     source, target = unpack("single", tmp_path / "etcd"), tmp_path / "made"
-    ran = run_alone(["backup", "--data-dir", str(source), "--backup-dir", str(target)], {})
+    ran = run_with_environment(
+        ["backup", "--data-dir", str(source), "--backup-dir", str(target)], {}
+    )
     assert (ran.status, ran.out) == (0, "")
     there = read_data_directory(source).store
-    assert shown_tree(read_member(target).store) == shown_tree(there)
+    assert tree_json(read_member(target).store) == tree_json(there)
 
 
 @pytest.mark.parametrize(
@@ -71,6 +73,6 @@ def test_a_data_directory_of_etcd_becomes_one_of_ours(tmp_path: Path) -> None:
     ],
 )
 def test_what_backup_refuses(arguments: list[str], reason: str) -> None:
-    ran = run_alone(["backup", *arguments], {})
+    ran = run_with_environment(["backup", *arguments], {})
     assert (ran.status, ran.out) == (1, "")
     assert reason in ran.err

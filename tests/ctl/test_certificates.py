@@ -11,7 +11,7 @@ from tests.compat.etcdctl import Etcdctl, Outcome
 from tests.compat.etcdctl_commands import ctl
 from tests.compat.https import HttpsServer, https_server
 from tests.compat.test_etcdctl_tls import COMMANDS
-from tests.ctl.inside import run_alone
+from tests.ctl.inside import run_with_environment
 from tests.ctl.vardctl import Vardctl
 
 pytestmark = pytest.mark.etcd
@@ -53,5 +53,5 @@ def _told(outcome: Outcome) -> tuple[int, tuple[str, ...], tuple[str, ...]]:
 def test_variables_name_the_files(server: HttpsServer, files: dict[str, str]) -> None:
     for tool in ("VARDCTL", "ETCDCTL"):
         environ = {f"{tool}_{name.upper()}_FILE": path for name, path in files.items()}
-        ran = run_alone(["ls"], {**environ, f"{tool}_ENDPOINTS": server.https_url})
+        ran = run_with_environment(["ls"], {**environ, f"{tool}_ENDPOINTS": server.https_url})
         assert (ran.status, ran.err) == (0, "")

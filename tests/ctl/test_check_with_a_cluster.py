@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.cluster.client import wait_until
-from tests.ctl.inside import Ran, run, run_alone
+from tests.ctl.inside import RunResult, run, run_with_environment
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server, start_server
 from vard_http.client import Client, ClientError
@@ -30,12 +30,12 @@ def environment(cluster: Cluster) -> dict[str, str]:
     return {"VARDCTL_ENDPOINTS": urls, "PATH": os.environ["PATH"], "TERM": "xterm"}
 
 
-def on(cluster: Cluster, *arguments: str) -> Ran:
+def on(cluster: Cluster, *arguments: str) -> RunResult:
     """Runs `vardctl ARGUMENTS` with all members as endpoints."""
-    return run_alone(["--timeout", "1s", *arguments], environment(cluster))
+    return run_with_environment(["--timeout", "1s", *arguments], environment(cluster))
 
 
-def bad(ran: Ran) -> set[tuple[str, str, str]]:
+def bad(ran: RunResult) -> set[tuple[str, str, str]]:
     """Level, check and member of all that is not ok."""
     findings = json.loads(ran.out)["findings"]
     found = [one for one in findings if one["level"] != "ok" and one["check"] not in BUSY]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.ctl.inside import Ran, run_alone
+from tests.ctl.inside import RunResult, run_with_environment
 
 PROD, OTHER = "http://prod:1", "http://other:1"
 
@@ -17,12 +17,12 @@ def home(tmp_path: Path) -> Path:
     """With the contexts `prod`, which is in use, and `spare`."""
     saved = ["--cluster", "prod:1", "--ca-file", "ca.pem", "-u", "ann:secret", "context", "save"]
     for arguments in ([*saved, "prod"], ["context", "save", "spare"], ["context", "use", "prod"]):
-        assert vardctl(tmp_path, *arguments) == Ran(0, "", "")
+        assert vardctl(tmp_path, *arguments) == RunResult(0, "", "")
     return tmp_path
 
 
-def vardctl(home: Path, *arguments: str, **environ: str) -> Ran:
-    return run_alone(arguments, {"XDG_CONFIG_HOME": str(home), **environ})
+def vardctl(home: Path, *arguments: str, **environ: str) -> RunResult:
+    return run_with_environment(arguments, {"XDG_CONFIG_HOME": str(home), **environ})
 
 
 def asked(home: Path, *arguments: str, **environ: str) -> str:

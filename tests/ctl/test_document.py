@@ -13,12 +13,12 @@ from vard_http.backup.tree import Tree, TreeEntry
 from vard_http.ctl.document import (
     Document,
     DocumentError,
-    Form,
+    FileFormat,
     read_document,
     write_document,
 )
 
-FORMS: list[Form] = ["json", "yaml"]
+FORMS: list[FileFormat] = ["json", "yaml"]
 
 _SEGMENTS = st.one_of(st.binary(min_size=1, max_size=8), st.text(min_size=1).map(str.encode))
 _PATHS = st.lists(
@@ -49,7 +49,7 @@ _TREES = st.dictionaries(_PATHS, st.builds(TreeEntry, st.none() | _VALUES, _TTLS
 @pytest.mark.parametrize("form", FORMS)
 @settings(deadline=None)  # the machine may be busy
 @given(tree=_TREES)
-def test_what_is_written_is_read_again(form: Form, tree: Tree) -> None:
+def test_what_is_written_is_read_again(form: FileFormat, tree: Tree) -> None:
     document = Document(b"/", tree, 17, "2026-11-28T12:00:00Z")
 
     assert read_document(write_document(document, form), form) == document
@@ -79,7 +79,7 @@ def test_what_is_written_is_read_again(form: Form, tree: Tree) -> None:
         b"%" * 5000,
     ],
 )
-def test_awkward_values_come_back(form: Form, value: bytes) -> None:
+def test_awkward_values_come_back(form: FileFormat, value: bytes) -> None:
     document = Document(b"/a", {b"/a": TreeEntry(value)})
 
     assert read_document(write_document(document, form)).tree == document.tree

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from vard_http.backup.tree import Tree, TreeEntry
-from vard_http.ctl.drawing import draw, shortened
+from vard_http.ctl.drawing import draw, shorten
 
 TREE: Tree = {
     b"/app": TreeEntry(None, ttl=30),
@@ -19,7 +19,7 @@ TREE: Tree = {
 
 def _shown(tree: Tree, top: bytes, depth: int | None = None) -> list[str]:
     return [
-        f"{line.branches}{line.name}" + (f" +{line.below}" if line.below else "")
+        f"{line.branches}{line.name}" + (f" +{line.omitted}" if line.omitted else "")
         for line in draw(tree, top, depth)
     ]
 
@@ -72,4 +72,4 @@ def test_names_stay_on_their_lines() -> None:
     ],
 )
 def test_values_are_cut_to_a_width(value: bytes, text: str) -> None:
-    assert shortened(value, 10) == text
+    assert shorten(value, 10) == text

@@ -12,7 +12,7 @@ import pytest
 
 from tests.ctl.inside import run
 from tests.harness.processes import Server, start_server
-from vard_http.backup.tree import Tree, TreeEntry, moved
+from vard_http.backup.tree import Tree, TreeEntry, move_subtree
 from vard_http.client import Client
 from vard_http.ctl.document import read_document
 from vard_http.ctl.subtrees import read_subtree
@@ -89,7 +89,7 @@ def test_a_dump_goes_through_a_pipe_to_another_key(server: Server, client: Clien
     loaded = run(server, "load", "--to", "/copy/of", stdin=dumped.out.encode())
 
     assert loaded.status == 0
-    assert _at(client, b"/copy/of") == moved(_at(client, b"/app"), b"/app", b"/copy/of")
+    assert _at(client, b"/copy/of") == move_subtree(_at(client, b"/app"), b"/app", b"/copy/of")
 
 
 def test_a_listing_says_what_it_lacks(server: Server, client: Client) -> None:

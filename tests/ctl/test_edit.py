@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.ctl.inside import Ran, run
+from tests.ctl.inside import RunResult, run
 from tests.harness.processes import Server, start_server
 from vard_http.client import Client, KeyNotFound, v3
 
@@ -40,7 +40,7 @@ class _Desk:
         patch.setattr(tempfile, "tempdir", str(self._files))
         patch.delenv("VISUAL", raising=False)
 
-    def edit(self, script: str, *arguments: str) -> Ran:
+    def edit(self, script: str, *arguments: str) -> RunResult:
         """Edits with a script, whose `text` and `path` are the file's, `others` a foreign write."""
         self._script.write_text(_PREAMBLE.format(url=self._server.endpoint.client_url) + script)
         self._patch.setenv("EDITOR", shlex.join([sys.executable, "-IS", str(self._script)]))

@@ -17,7 +17,7 @@ from vard_http import backup
 from vard_http.client import Client
 from vard_http.ctl.console import console
 from vard_http.ctl.main import main
-from vard_http.terminal import escaped
+from vard_http.terminal import escape_controls
 
 HOSTILE = "\x1b]0;title\x07\x9b2J\u202e"
 """Sets the window's title, clears the screen by the 8-bit CSI, and reverses the text after it."""
@@ -115,7 +115,7 @@ def test_messages_of_backup_and_import_are_escaped() -> None:
     ids=["ordinary text", "overwriting", "not UTF-8"],
 )
 def test_only_what_controls_a_terminal_is_escaped(text: str, shown: str) -> None:
-    assert escaped(text) == shown
+    assert escape_controls(text) == shown
 
 
 def test_a_pipe_gets_values_unchanged(server: Server) -> None:

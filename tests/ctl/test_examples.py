@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 import pytest
 
-from tests.ctl.inside import run_alone
+from tests.ctl.inside import run_with_environment
 from tests.harness.processes import start_server
 from vard_http.ctl import main
 
@@ -55,7 +55,7 @@ def test_examples_can_be_typed_in_their_order(
             text = " ".join(arguments)
             if text.startswith(ONLY_READ):
                 continue
-            ran = run_alone(arguments, environ, stdin=b"pw\n")
+            ran = run_with_environment(arguments, environ, stdin=b"pw\n")
             if ran.status:
                 failed[text] = ran
     assert failed == {}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from vard_http.client import ClientError, ClusterUnavailable, KeyNotFound, RaftInternal
-from vard_http.ctl.console import Exit, failure_of
+from vard_http.ctl.console import ExitCode, from_client_error
 
 FULL = RaftInternal(300, "Raft Internal Error", "etcdserver: mvcc: database space exceeded", 7)
 
@@ -13,12 +13,14 @@ FULL = RaftInternal(300, "Raft Internal Error", "etcdserver: mvcc: database spac
 @pytest.mark.parametrize(
     ("error", "status", "told"),
     [
-        (KeyNotFound(100, "Key not found", "/a", 7), Exit.SERVER_ERROR, "(/a) [7]"),
-        (ClusterUnavailable({"http://a": "timed out"}), Exit.BAD_CONNECTION, "a: timed out"),
-        (FULL, Exit.SERVER_ERROR, "there is no room for writes, as the disk is nearly full"),
+        (KeyNotFound(100, "Key not found", "/a", 7), ExitCode.SERVER_ERROR, "(/a) [7]"),
+        (ClusterUnavailable({"http://a": "timed out"}), ExitCode.BAD_CONNECTION, "a: timed out"),
+        (FULL, ExitCode.SERVER_ERROR, "there is no room for writes, as the disk is nearly full"),
     ],
 )
-def test_a_failure_has_a_status_and_the_reason(error: ClientError, status: Exit, told: str) -> None:
-    failure = failure_of(error)
+def test_a_failure_has_a_status_and_the_reason(
+    error: ClientError, status: ExitCode, told: str
+) -> None:
+    failure = from_client_error(error)
     assert failure.status == status
     assert told in (failure.message or "")

@@ -11,7 +11,7 @@ import pytest
 from tests.ctl.inside import run
 from tests.harness.processes import Server, start_server
 from vard_http.client import Client, v3
-from vard_http.client.v3.messages import ask, text
+from vard_http.client.v3.messages import rpc_call, to_base64
 
 CONF = '{\n  "host": "db1",\n  "Port": 5432\n}'
 
@@ -79,15 +79,15 @@ def guarded() -> Iterator[Server]:
                 *(
                     ("role/grant", {"name": "dev", "perm": {"permType": kind} | of})
                     for kind, of in (
-                        ("READ", {"key": text(b"app/"), "range_end": text(b"app0")}),
-                        ("WRITE", {"key": text(b"app/port")}),
-                        ("READWRITE", {"key": text(b"x"), "range_end": text(b"\0")}),
+                        ("READ", {"key": to_base64(b"app/"), "range_end": to_base64(b"app0")}),
+                        ("WRITE", {"key": to_base64(b"app/port")}),
+                        ("READWRITE", {"key": to_base64(b"x"), "range_end": to_base64(b"\0")}),
                     )
                 ),
                 ("enable", {}),
             ]
             for method, message in calls:
-                other.call(ask(f"auth/{method}", message))
+                other.call(rpc_call(f"auth/{method}", message))
         yield running
 
 

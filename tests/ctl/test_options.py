@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from tests.ctl.inside import run_alone
+from tests.ctl.inside import run_with_environment
 from vard_http.ctl.main import vardctl
 from vard_http.ctl.session import DEFAULT_ENDPOINTS, Options, Session
 
@@ -68,21 +68,21 @@ def test_variables_ours_before_etcdctls_and_flags_before_both(
 
 def test_flags_are_found_behind_a_switch_and_an_argument_too() -> None:
     """Not so with etcdctl, which ignores what follows `-p /` here."""
-    ran = run_alone(["ls", "-p", "/", "-unknown=1"], {})
+    ran = run_with_environment(["ls", "-p", "/", "-unknown=1"], {})
     assert ran.status == 2  # -unknown is an argument: another came before
-    assert run_alone(["ls", "-p", "/", "-r=x"], {}).out.startswith(
+    assert run_with_environment(["ls", "-p", "/", "-r=x"], {}).out.startswith(
         'Incorrect Usage: invalid boolean value "x" for -r: parse error'
     )
 
 
 def test_a_flag_without_its_value_is_told() -> None:
     """etcdctl takes an argument for the value."""
-    ran = run_alone(["set", "x", "5", "--ttl"], {})
+    ran = run_with_environment(["set", "x", "5", "--ttl"], {})
     assert ran.out.startswith("Incorrect Usage: flag needs an argument: -ttl")
 
 
 def test_a_name_that_is_no_endpoint_is_told() -> None:
-    ran = run_alone(["--endpoints", "ftp://a:1", "get", "x"], {})
+    ran = run_with_environment(["--endpoints", "ftp://a:1", "get", "x"], {})
     assert (ran.status, ran.out) == (1, "")
     assert "ftp://a:1" in ran.err
 
@@ -98,5 +98,5 @@ def test_what_is_slow_to_import_is_not_imported_for_a_key() -> None:
 
 
 def test_debug_shows_each_request_that_of_the_members_too() -> None:
-    ran = run_alone(["--debug", "--endpoints", "http://127.0.0.1:1", "get", "x"], {})
+    ran = run_with_environment(["--debug", "--endpoints", "http://127.0.0.1:1", "get", "x"], {})
     assert ran.err.startswith('cURL Command: curl -X GET "http://127.0.0.1:1/v2/members"\n')

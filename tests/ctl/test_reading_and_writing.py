@@ -10,9 +10,9 @@ from typing import Any, cast
 import pytest
 
 from tests.harness.stores import dump
-from vard_http.backup.archive import Head, write_archive
-from vard_http.backup.plan import WORKERS, Step, carry_out
-from vard_http.backup.tree import TreeEntry, doubtful, tree_of
+from vard_http.backup.archive import Header, write_archive
+from vard_http.backup.plan import WORKER_THREADS, Step, execute_phases
+from vard_http.backup.tree import TreeEntry, possibly_mangled_paths, tree_of
 from vard_http.client import (
     ApiError,
     Client,
@@ -53,7 +53,7 @@ def _client(backup: Response, top: Node | ClientError) -> Client:
 
 
 def _backup(store: Store, now: float) -> Response:
-    parts = write_archive(Head(1, 1, 2, 3, store.index), dump(store))
+    parts = write_archive(Header(1, 1, 2, 3, store.index), dump(store))
     return Response(200, {"date": formatdate(now, usegmt=True)}, b"".join(parts))
 
 
@@ -98,7 +98,7 @@ def test_without_a_backup_it_takes_what_is_listed_and_says_why(status: int, reas
 
     reading = read_subtree(client, b"/a")
 
-    assert reading.why_not_exact == reason
+    assert reading.inexact_reason == reason
     assert reading.tree == {b"/a": TreeEntry(None), b"/a/k": TreeEntry(b"v", modified=7)}
     with pytest.raises(ApiError):
         read_subtree(client, b"/a", source="backup")
@@ -114,7 +114,7 @@ def test_doubtful_nodes_are_those_that_show_replacements() -> None:
     top = Node("/", dir=True, nodes=(Node("/\ufffd", "v"), Node("/a", "\ufffd"), Node("/b", "v")))
     reading = read_subtree(_client(Response(404, {}, b""), top), b"/")
 
-    assert sorted(doubtful(reading.tree)) == [b"/a", "/\ufffd".encode()]
+    assert sorted(possibly_mangled_paths(reading.tree)) == [b"/a", "/\ufffd".encode()]
 
 
 def test_a_tree_of_an_answer_has_no_root() -> None:
@@ -145,7 +145,7 @@ class _Written:
 
 def _errors(client: _Written, *phases: list[Step]) -> dict[bytes, ClientError | None]:
     """What came of the steps that were tried, by their paths."""
-    return {one.step.path: one.error for one in carry_out(cast(Client, client), phases)}
+    return {one.step.path: one.error for one in execute_phases(cast(Client, client), phases)}
 
 
 def _refusing(error: ClientError, *keys: str) -> Callable[[str], None]:
@@ -208,7 +208,7 @@ def test_when_the_cluster_is_gone_the_rest_is_not_tried() -> None:
 
     errors = _errors(client, _creations(1000), _creations(5))
 
-    assert len(errors) == len(client.calls) <= 4 * WORKERS
+    assert len(errors) == len(client.calls) <= 4 * WORKER_THREADS
     assert all(errors.values())
 
 

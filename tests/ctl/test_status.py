@@ -12,14 +12,18 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.ctl.inside import run, run_alone
+from tests.ctl.inside import run, run_with_environment
 from tests.harness.cluster import Cluster, running_cluster
-from tests.unit.health.snapshots import snapshot, told
-from vard_http.ctl.status import is_whole, table
+from tests.unit.health.snapshots import healthy_metrics, snapshot
+from vard_http.ctl.status import format_table, is_healthy
 
 
 def test_columns_are_as_wide_as_they_must_be() -> None:
-    shown = table(snapshot(told(1, applied=120), told(2, version="", database=None), "dead"))
+    shown = format_table(
+        snapshot(
+            healthy_metrics(1, applied=120), healthy_metrics(2, version="", database=None), "dead"
+        )
+    )
     assert shown.plain.splitlines() == [
         "MEMBER  ID  ROLE         TERM  INDEX  VERSION          DB  URL",
         "n1      1a  leader       5     120    vard_http 0.1.0  1M  http://n1:2379",
@@ -37,7 +41,7 @@ def test_columns_are_as_wide_as_they_must_be() -> None:
     ],
 )
 def test_a_cluster_is_whole_if_all_answer_and_one_leads(roles: list[str], whole: bool) -> None:
-    assert is_whole(roles) is whole
+    assert is_healthy(roles) is whole
 
 
 @pytest.fixture(scope="module")
@@ -50,9 +54,9 @@ def test_vards_commands_take_hosts_and_ports_as_vards_do(cluster: Cluster) -> No
     hosts = ",".join(f"127.0.0.1:{server.port}" for server in cluster.servers)
     named = {"VARD_CLUSTER": hosts}
 
-    assert run_alone(["--cluster", hosts, "put", "from", "vard"], {}).out == "vard\n"
-    assert run_alone(["get", "from"], named).out == "vard\n"
-    assert run_alone(["status"], named).out.count("follower") == 2
+    assert run_with_environment(["--cluster", hosts, "put", "from", "vard"], {}).out == "vard\n"
+    assert run_with_environment(["get", "from"], named).out == "vard\n"
+    assert run_with_environment(["status"], named).out.count("follower") == 2
 
 
 def test_each_member_is_told_and_then_who_is_silent(cluster: Cluster) -> None:

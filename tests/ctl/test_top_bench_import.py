@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from tests.ctl.inside import run, run_alone
+from tests.ctl.inside import run, run_with_environment
 from tests.ctl.test_on_a_terminal import Terminal
 from tests.harness.processes import Server, start_server
 from vard_http.client import Client
-from vard_http.ctl.bench_report import Results, as_text, document
+from vard_http.ctl.bench_report import Results, build_report, format_report
 
 
 @pytest.fixture(scope="module")
@@ -72,9 +72,11 @@ def test_import_copies_hidden_keys_that_are_named(server: Server, snapshot: str)
 
 def test_import_needs_a_snapshot_that_it_can_read(tmp_path: Path) -> None:
     (tmp_path / "other").write_text("{}")
-    assert run_alone(["import"], {}).out == "no snapshot file provided (use --snap)\n"
-    assert run_alone(["import", "--snap", "/none"], {}).out.startswith("cannot read snapshot file")
-    refused = run_alone(["import", "--snap", str(tmp_path / "other")], {})
+    assert run_with_environment(["import"], {}).out == "no snapshot file provided (use --snap)\n"
+    assert run_with_environment(["import", "--snap", "/none"], {}).out.startswith(
+        "cannot read snapshot file"
+    )
+    refused = run_with_environment(["import", "--snap", str(tmp_path / "other")], {})
     assert refused.status == 1
     assert "is not a snapshot of etcd 0.4" in refused.err
 
@@ -113,13 +115,13 @@ def test_bench_reports_percentiles_and_failures() -> None:
     results.seconds = 2.0
     results.latencies["write"].extend(number / 50 for number in range(100, 0, -1))
     results.add_failure("read", "no answer")
-    report = document(results, connections=1, keys=1, value_size=1)
+    report = build_report(results, connections=1, keys=1, value_size=1)
     latency = report["total"]["latency"]
     assert [latency[name] for name in ("p50", "p99", "p99.9", "max")] == [1.0, 1.98, 2.0, 2.0]
     assert (report["total"]["perSecond"], report["total"]["failed"]) == (50, 1)
     buckets = {bucket["upTo"]: bucket["count"] for bucket in report["histogram"]}
     assert buckets == {0.02: 1, 0.05: 1, 0.1: 3, 0.2: 5, 0.5: 15, 1.0: 25, 2.0: 50}
-    assert "1  no answer" in as_text(report)
+    assert "1  no answer" in format_report(report)
 
 
 @pytest.mark.parametrize(
@@ -132,6 +134,6 @@ def test_bench_reports_percentiles_and_failures() -> None:
     ],
 )
 def test_wrong_options_are_named(line: str, reason: str) -> None:
-    ran = run_alone(line.split(), {})
+    ran = run_with_environment(line.split(), {})
     assert ran.status == 1
     assert reason in ran.err

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from tests.compat.etcdctl import Command, Etcdctl, Outcome
-from tests.ctl.inside import run_alone
+from tests.ctl.inside import run_with_environment
 
 _HELP = re.compile(r"(NAME|Usage):")
 _NO_HEALTH = re.compile(r"(failed to check the health of .* on .*?): .*")
@@ -28,7 +28,9 @@ class Vardctl(VardctlProcess):
     """The same, but only what waits for events is a process of its own, for it takes 0.1 s."""
 
     def run(self, command: Command) -> Outcome:
-        ran = run_alone(self.arguments(command), self._environment(), command.stdin.encode())
+        ran = run_with_environment(
+            self.arguments(command), self._environment(), command.stdin.encode()
+        )
         return self._outcome(command, ran.status, ran.out, ran.err)
 
 

@@ -17,11 +17,11 @@ from pathlib import Path
 from tests.harness.timeouts import PATIENCE
 
 ROOT = Path(__file__).parents[2]
-SECONDS = 2 * PATIENCE
+TIMEOUT_SECONDS = 2 * PATIENCE
 FLAGS = ("--election-timeout", "500", "--heartbeat-interval", "50")
 
 
-class NotSaid(AssertionError):
+class LineNotFound(AssertionError):
     """A line that was waited for did not come; carries those that did."""
 
 
@@ -39,7 +39,7 @@ class Dev:
             text=True,
             start_new_session=True,
         )
-        self.said: list[str] = []
+        self.output: list[str] = []
         self._lines: queue.SimpleQueue[str | None] = queue.SimpleQueue()
         threading.Thread(target=self._read, daemon=True).start()
 
@@ -49,22 +49,22 @@ class Dev:
             self._lines.put(line.rstrip("\n"))
         self._lines.put(None)
 
-    def tell(self, command: str) -> None:
+    def send(self, command: str) -> None:
         assert self.process.stdin is not None
         self.process.stdin.write(command + "\n")
         self.process.stdin.flush()
 
     def wait_for(self, pattern: str) -> re.Match[str]:
         """The next line that matches `pattern` from its beginning. Raises NotSaid."""
-        deadline = time.monotonic() + SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while True:
             try:
                 line = self._lines.get(timeout=max(deadline - time.monotonic(), 0))
             except queue.Empty:
                 line = None
             if line is None:
-                raise NotSaid(f"{pattern!r} in:\n" + "\n".join(self.said))
-            self.said.append(line)
+                raise LineNotFound(f"{pattern!r} in:\n" + "\n".join(self.output))
+            self.output.append(line)
             if found := re.match(pattern, line):
                 return found
 
@@ -78,18 +78,18 @@ class Dev:
 
     def leader(self) -> int:
         """Who leads now."""
-        self.tell("status")
+        self.send("status")
         return int(self.wait_for(r".*leader node(\d)")[1])
 
     def end(self) -> int:
         """Quit; returns the exit status."""
-        self.tell("quit")
-        return self.process.wait(SECONDS)
+        self.send("quit")
+        return self.process.wait(TIMEOUT_SECONDS)
 
     def close(self) -> None:
         if self.process.poll() is None:
             self.process.send_signal(signal.SIGTERM)
-            self.process.wait(SECONDS)
+            self.process.wait(TIMEOUT_SECONDS)
 
 
 @contextlib.contextmanager
@@ -104,7 +104,7 @@ def running(
         dev.close()
 
 
-def lives(pid: int) -> bool:
+def is_alive(pid: int) -> bool:
     """Whether there is such a process, and not only its remains."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
@@ -114,7 +114,7 @@ def lives(pid: int) -> bool:
 
 
 def wait_gone(pids: Sequence[int]) -> None:
-    deadline = time.monotonic() + SECONDS
-    while any(lives(pid) for pid in pids):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while any(is_alive(pid) for pid in pids):
         assert time.monotonic() < deadline, f"still there: {pids}"
         time.sleep(0.01)

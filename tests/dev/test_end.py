@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
-from tests.dev.running import SECONDS, Dev, lives, running, wait_gone
+from tests.dev.running import TIMEOUT_SECONDS, Dev, is_alive, running, wait_gone
 from tests.harness.wire import FORM, Connection
 
 
@@ -17,10 +17,10 @@ def test_quit_ends_all_even_those_that_are_paused(tmp_path: Path) -> None:
     with running(tmp_path, ["--nodes", "2"]) as dev:
         nodes = pids(dev)
         assert list(tmp_path.iterdir())
-        dev.tell("pause 1 2")
+        dev.send("pause 1 2")
         dev.wait_for("node2 paused")
         assert dev.end() == 0
-        assert not [pid for pid in nodes if lives(pid)]
+        assert not [pid for pid in nodes if is_alive(pid)]
         assert not list(tmp_path.iterdir())
 
 
@@ -30,15 +30,15 @@ def test_a_signal_ends_all_and_the_end_of_stdin_does_not(tmp_path: Path) -> None
         dev.process.stdin.close()
         nodes = pids(dev)
         dev.process.send_signal(signal.SIGHUP)
-        assert dev.process.wait(SECONDS) == 0
-        assert not [pid for pid in nodes if lives(pid)]
+        assert dev.process.wait(TIMEOUT_SECONDS) == 0
+        assert not [pid for pid in nodes if is_alive(pid)]
         assert not list(tmp_path.iterdir())
 
 
 def test_no_node_outlives_a_command_that_was_killed(tmp_path: Path) -> None:
     with running(tmp_path, ["--nodes", "2"]) as dev:
         nodes = pids(dev)
-        dev.tell("pause 2")
+        dev.send("pause 2")
         dev.wait_for("node2 paused")
         dev.process.kill()
         dev.process.wait()
@@ -67,5 +67,5 @@ def test_a_node_that_does_not_start_ends_all_and_says_why(tmp_path: Path) -> Non
     with running(tmp_path, ["--nodes", "2"], ["--election-timeout", "1"]) as dev:
         dev.wait_for(r"node\d ended by itself, with status 1")
         dev.wait_for(r"  .*election-timeout")
-        assert dev.process.wait(SECONDS) == 1
+        assert dev.process.wait(TIMEOUT_SECONDS) == 1
         assert not list(tmp_path.iterdir())

@@ -45,7 +45,7 @@ def raft(port: int) -> dict[str, object]:
 def test_another_leader_follows_one_that_was_killed(
     dev: Dev, ports: dict[int, int], leader: int
 ) -> None:
-    dev.tell("kill leader")
+    dev.send("kill leader")
     dev.wait_for(f"node{leader} ended by signal 9")
     dev.wait_for(f"no leader: node{leader} leads no more")
     change = dev.wait_for(
@@ -55,24 +55,24 @@ def test_another_leader_follows_one_that_was_killed(
     assert raft(ports[new])["raftState"] == "StateLeader"
     assert raft(ports[new])["term"] == int(change[2])
     assert 0.3 < float(change[3]) < 15
-    dev.tell("status")
+    dev.send("status")
     dev.wait_for(rf".*; leader node{new}, .*; down: node{leader}$")
     dev.wait_for(rf"  node{leader} down ")
-    dev.tell(f"restart {leader}")
+    dev.send(f"restart {leader}")
     dev.wait_for("all nodes are healthy")
 
 
 def test_a_partitioned_leader_acknowledges_nothing_and_follows_when_healed(
     dev: Dev, ports: dict[int, int], leader: int
 ) -> None:
-    dev.tell("partition leader")
+    dev.send("partition leader")
     dev.wait_for(f"node{leader} cut off from node")
     new = int(dev.wait_for(rf"leader node{leader} -> node(\d)")[1])
     assert put(ports[new]) in (200, 201)
     with pytest.raises(Deadline):
         put(ports[leader], seconds=0.5)
     assert raft(ports[leader])["raftState"] != "StateLeader"
-    dev.tell(f"heal {leader}")
+    dev.send(f"heal {leader}")
     dev.wait_for(f"the links of node{leader} are whole")
     dev.wait_for(rf"all nodes are healthy; ready; leader node{new}, ")
     assert put(ports[leader]) in (200, 201)
@@ -84,53 +84,53 @@ def test_a_paused_node_is_not_there_until_it_goes_on(
     dev: Dev, ports: dict[int, int], leader: int
 ) -> None:
     follower = min(ports.keys() - {leader})
-    dev.tell(f"pause {follower}")
+    dev.send(f"pause {follower}")
     dev.wait_for(f"node{follower} paused")
-    dev.tell("status")
+    dev.send("status")
     dev.wait_for(f"2 of 3 healthy; leader node{leader}, .*; paused: node{follower}$")
-    dev.tell(f"continue {follower}")
+    dev.send(f"continue {follower}")
     dev.wait_for(f"node{follower} goes on")
     dev.wait_for("all nodes are healthy")
 
 
 def test_one_direction_of_a_link_can_be_cut(dev: Dev, ports: dict[int, int], leader: int) -> None:
     follower = min(ports.keys() - {leader})
-    dev.tell(f"cut {leader} {follower}")
+    dev.send(f"cut {leader} {follower}")
     dev.wait_for(f"node{follower} does not hear node{leader} any more")
-    dev.tell("status")
+    dev.send("status")
     dev.wait_for(f"  node{leader} .* cut from {follower} ")
-    dev.tell("heal")
+    dev.send("heal")
     dev.wait_for("the links of all are whole")
 
 
 def test_logs_can_be_left_out_and_shown(dev: Dev, ports: dict[int, int], leader: int) -> None:
-    dev.tell("logs none")
+    dev.send("logs none")
     dev.wait_for("log lines shown: none")
-    said = len(dev.said)
-    dev.tell("kill 1")
+    said = len(dev.output)
+    dev.send("kill 1")
     dev.wait_for("node1 ended by signal 9")
-    assert not [line for line in dev.said[said:] if " | " in line]
-    dev.tell("logs info")
-    dev.tell("restart 1")
+    assert not [line for line in dev.output[said:] if " | " in line]
+    dev.send("logs info")
+    dev.send("restart 1")
     dev.wait_for(r"node1 \| \d\d:\d\d:\d\d\.\d{3} I start: member id=node1 ")
     dev.wait_for("all nodes are healthy")
 
 
 def test_what_is_not_understood_is_said(dev: Dev, ports: dict[int, int]) -> None:
-    dev.tell("explode 1")
+    dev.send("explode 1")
     dev.wait_for("no command 'explode 1'")
-    dev.tell("help")
+    dev.send("help")
     dev.wait_for(r"partition N\.\.\.")
 
 
 def test_the_writer_reports_the_gap_of_an_election(dev: Dev, leader: int) -> None:
-    dev.tell("write on")
+    dev.send("write on")
     dev.wait_for("writing to")
-    dev.tell("kill leader")
+    dev.send("kill leader")
     dev.wait_for(f"no leader: node{leader} leads no more")
     gap = dev.wait_for(r"writes are acknowledged again, after a gap of (\d+) ms")
     assert int(gap[1]) >= 250
-    dev.tell("write off")
+    dev.send("write off")
     assert int(dev.wait_for(r"no more writes; writer: (\d+) acknowledged")[1]) > 0
-    dev.tell(f"start {leader}")
+    dev.send(f"start {leader}")
     dev.wait_for("all nodes are healthy")

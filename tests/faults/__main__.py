@@ -63,8 +63,8 @@ def describe(report: Report) -> str:
     lines = [f"{plan.nodes} members, {plan.seconds:g} s, seed {plan.seed}"]
     lines += [f"  {deed.at:7.2f}  {deed.what}" for deed in report.timeline]
     lines.append("faults: " + _counts(report.faults))
-    if report.left_out:
-        lines.append(f"left out: {', '.join(report.left_out)} ({MISSING})")
+    if report.skipped_faults:
+        lines.append(f"left out: {', '.join(report.skipped_faults)} ({MISSING})")
     lines.append("operations: " + _counts(report.operations))
     lines.append("frames between members: " + _counts(report.network))
     lines += [f"{each.outcome:>8}  {each.name}: {each.detail}" for each in report.verdicts]

@@ -18,15 +18,15 @@ from msgspec.structs import replace
 from tests.faults import checks, holders, v3
 from tests.faults.checks import Verdict
 from tests.faults.history import Event, History
-from tests.faults.http import NotSent, Unanswered, ask, parsed
+from tests.faults.http import NoResponse, NotSent, parsed, send_request
 from tests.faults.locks import LOCK, LockClient
-from tests.faults.nemesis import Deed, Nemesis
+from tests.faults.nemesis import Nemesis, TimelineEntry
 from tests.faults.shim import compiled
-from tests.faults.testbed import Field, Trouble, state_of
-from tests.faults.watching import DIRECTORIES, Watcher, kept_events
-from tests.faults.workload import Client, PromiseClient, RegisterClient, Site
+from tests.faults.testbed import RecoveryFailed, Testbed, state_of
+from tests.faults.watching import DIRECTORIES, Watcher, retained_events
+from tests.faults.workload import Client, ClientContext, RegisterClient, UniqueWriteClient
 
-PEACE_SECONDS: Final = 60.0
+RECOVERY_TIMEOUT_SECONDS: Final = 60.0
 """How long the cluster may take, after the last fault, to do all that it has to."""
 
 
@@ -40,7 +40,7 @@ class Plan(Struct, frozen=True):
     clients: int = 6
     pause: float = 0.02
     quorum_reads: bool = True
-    least_faults: int = 0
+    min_faults: int = 0
     """It goes on beyond its `seconds` until so many have come."""
     mutant: str = ""
     """A function of `tests/verification/mutation/faults/leases.py` that breaks all members."""
@@ -50,10 +50,10 @@ class Report(Struct):
     """What was done and found."""
 
     plan: Plan
-    timeline: Sequence[Deed]
+    timeline: Sequence[TimelineEntry]
     operations: Mapping[str, int]
     faults: Mapping[str, int]
-    left_out: Sequence[str]
+    skipped_faults: Sequence[str]
     network: Mapping[str, int]
     verdicts: Sequence[Verdict]
 
@@ -62,18 +62,18 @@ class Report(Struct):
         return any(each.outcome == "violated" for each in self.verdicts)
 
 
-class Sites(NamedTuple):
+class ClientContexts(NamedTuple):
     """Where the clients of each API work."""
 
-    v2: Site
-    v3: Site
+    v2: ClientContext
+    v3: ClientContext
 
 
 async def run(plan: Plan, out: Path) -> Report:
     """Carry out the plan and leave history, timeline and logs in the directory `out`."""
     chance = random.Random(plan.seed)
     library = compiled()
-    field = Field(plan.nodes, library, chance)
+    field = Testbed(plan.nodes, library, chance)
     for member in field.members:
         member.mutant = plan.mutant
     nemesis = Nemesis(field, plan.faults, plan.seed, shim=library is not None)
@@ -81,11 +81,11 @@ async def run(plan: Plan, out: Path) -> Report:
         await field.start()
         started = time.monotonic()
         of_v2, of_v3 = History(), History()
-        sites = Sites(
-            Site(field.ports, of_v2, started, plan.pause, plan.quorum_reads),
-            Site(field.ports, of_v3, started, plan.pause, plan.quorum_reads),
+        sites = ClientContexts(
+            ClientContext(field.ports, of_v2, started, plan.pause, plan.quorum_reads),
+            ClientContext(field.ports, of_v3, started, plan.pause, plan.quorum_reads),
         )
-        trouble = await _battle(plan, field, nemesis, sites)
+        trouble = await _run_workload(plan, field, nemesis, sites)
         of_v2.store(out)
         of_v3.store(out / "v3")
         verdicts = await _verdicts(
@@ -96,7 +96,7 @@ async def run(plan: Plan, out: Path) -> Report:
             nemesis.timeline,
             _outcomes(of_v2) | {f"v3 {kind}": count for kind, count in _outcomes(of_v3).items()},
             nemesis.counts,
-            nemesis.left_out,
+            nemesis.skipped_faults,
             _network(field),
             verdicts,
         )
@@ -110,7 +110,9 @@ async def run(plan: Plan, out: Path) -> Report:
         await field.close()
 
 
-async def _battle(plan: Plan, field: Field, nemesis: Nemesis, sites: Sites) -> list[str]:
+async def _run_workload(
+    plan: Plan, field: Testbed, nemesis: Nemesis, sites: ClientContexts
+) -> list[str]:
     """Clients and nemesis for as long as planned, then peace; returns what did not come back."""
     since = int(max([(await state_of(each))["etcd_index"] for each in field.members])) + 1
     watchers = [
@@ -119,7 +121,7 @@ async def _battle(plan: Plan, field: Field, nemesis: Nemesis, sites: Sites) -> l
         for number in (1, 2)
     ]
     watchers += (v3.RevisionWatcher(f"w{number}", sites.v3, plan.seed) for number in (1, 2, 3))
-    clients = _clients(plan, sites.v2) + _clients_of_v3(plan, sites.v3)
+    clients = _v2_clients(plan, sites.v2) + _v3_clients(plan, sites.v3)
     no_more_faults, no_more_writes, no_more_watches = (asyncio.Event() for _ in range(3))
     working = [asyncio.ensure_future(client.run(no_more_writes)) for client in clients]
     watching = [asyncio.ensure_future(watcher.run(no_more_watches)) for watcher in watchers]
@@ -129,19 +131,19 @@ async def _battle(plan: Plan, field: Field, nemesis: Nemesis, sites: Sites) -> l
         tasks, seconds = {havoc, *working, *watching}, plan.seconds
         while seconds:
             ended, _ = await asyncio.wait(tasks, timeout=seconds, return_when="FIRST_EXCEPTION")
-            seconds = 0 if ended or nemesis.counts.total() >= plan.least_faults else 1
+            seconds = 0 if ended or nemesis.counts.total() >= plan.min_faults else 1
         no_more_faults.set()
         try:
             await havoc
-            trouble += await _peace(field, sites.v2)
-        except Trouble as error:
+            trouble += await _wait_for_recovery(field, sites.v2)
+        except RecoveryFailed as error:
             trouble.append(str(error))
         no_more_writes.set()
         await asyncio.gather(*working)
         if not trouble:
             trouble += await _revoke_all(field)
         if not trouble:
-            trouble += await _watchers_arrive(field, watchers)
+            trouble += await _wait_for_watchers(field, watchers)
         no_more_watches.set()
         await asyncio.gather(*watching)
     finally:
@@ -151,67 +153,69 @@ async def _battle(plan: Plan, field: Field, nemesis: Nemesis, sites: Sites) -> l
     return trouble
 
 
-def _clients(plan: Plan, site: Site) -> list[Client]:
+def _v2_clients(plan: Plan, site: ClientContext) -> list[Client]:
     counts: dict[int, int] = {}
     clients: list[Client] = [
         RegisterClient(f"r{number}", site, plan.seed, counts) for number in range(plan.clients)
     ]
-    clients += [PromiseClient(f"p{number}", site, plan.seed) for number in range(2)]
+    clients += [UniqueWriteClient(f"p{number}", site, plan.seed) for number in range(2)]
     clients += [LockClient(f"l{number}", site, plan.seed) for number in range(3)]
     return clients
 
 
-def _clients_of_v3(plan: Plan, site: Site) -> list[Client]:
+def _v3_clients(plan: Plan, site: ClientContext) -> list[Client]:
     counts: dict[int, int] = {}
     clients: list[Client] = [
         v3.Registers(f"r{number}", site, plan.seed, counts) for number in range(plan.clients)
     ]
-    clients += [v3.Promises(f"p{number}", site, plan.seed) for number in range(2)]
+    clients += [v3.UniqueWriter(f"p{number}", site, plan.seed) for number in range(2)]
     clients += [v3.Locks(f"l{number}", site, plan.seed) for number in range(3)]
     for member in site.ports:
         clients += [holders.Holder(member, site, plan.seed), holders.Rival(member, site, plan.seed)]
     return [*clients, v3.Compactor("c", site, plan.seed)]
 
 
-async def _peace(field: Field, site: Site) -> list[str]:
+async def _wait_for_recovery(field: Testbed, site: ClientContext) -> list[str]:
     """After the last fault every member takes a write again."""
-    field.look_for_deaths()
-    deadline = time.monotonic() + PEACE_SECONDS
+    field.check_unexpected_exits()
+    deadline = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     for member in field.members:
         target = f"/v2/keys/peace/{member.name}?value=yes"
         while True:
             try:
-                answer = await ask(member.port, "PUT", target)
+                answer = await send_request(member.port, "PUT", target)
                 if answer.status in (200, 201):
                     break
-            except (NotSent, Unanswered):
+            except (NotSent, NoResponse):
                 await asyncio.sleep(0.05)
             if time.monotonic() > deadline:
-                return [f"{member.name} takes no write in {PEACE_SECONDS:g} s of peace"]
+                return [f"{member.name} takes no write in {RECOVERY_TIMEOUT_SECONDS:g} s of peace"]
     return []
 
 
-async def _revoke_all(field: Field) -> list[str]:
+async def _revoke_all(field: Testbed) -> list[str]:
     """Revoke the remaining leases, so that no expiry changes the store during the verdicts."""
-    port, deadline = field.members[0].port, time.monotonic() + PEACE_SECONDS
-    while leases := parsed(await ask(port, "POST", "/v3/lease/leases", 30, {})).get("leases"):
+    port, deadline = field.members[0].port, time.monotonic() + RECOVERY_TIMEOUT_SECONDS
+    while leases := parsed(await send_request(port, "POST", "/v3/lease/leases", 30, {})).get(
+        "leases"
+    ):
         if time.monotonic() > deadline:
             return [f"{len(leases)} leases cannot be revoked"]
         for lease in leases:
-            await ask(port, "POST", "/v3/lease/revoke", 30, lease)
+            await send_request(port, "POST", "/v3/lease/revoke", 30, lease)
     return []
 
 
-async def _watchers_arrive(field: Field, watchers: Sequence[Watcher]) -> list[str]:
+async def _wait_for_watchers(field: Testbed, watchers: Sequence[Watcher]) -> list[str]:
     """After the last write every watcher gets to the last event."""
-    deadline = time.monotonic() + PEACE_SECONDS
+    deadline = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     port = field.members[0].port
     late: list[str] = []
     while True:
         index = int((await state_of(field.members[0]))["etcd_index"])
         last = {v3.DIRECTORY: await v3.last_revision(port)}
         for name in DIRECTORIES:
-            events = await kept_events(port, name, index)
+            events = await retained_events(port, name, index)
             last[name] = events[-1].index if events else 0
         late = [
             f"{each.seen.watcher} stands at {each.seen.reached}"
@@ -224,45 +228,48 @@ async def _watchers_arrive(field: Field, watchers: Sequence[Watcher]) -> list[st
 
 
 async def _verdicts(
-    field: Field, of_v2: History, of_v3: History, trouble: Sequence[str], *, clocks: bool
+    field: Testbed, of_v2: History, of_v3: History, trouble: Sequence[str], *, clocks: bool
 ) -> list[Verdict]:
-    field.look_for_deaths()
+    field.check_unexpected_exits()
     loop = asyncio.get_running_loop()
     records = of_v2.records + of_v3.records
     verdicts = [
         await loop.run_in_executor(None, checks.registers_linearizable, records),
-        checks.nothing_else("the cluster comes back", trouble, "every member took a write"),
-        checks.nothing_else("no member ends by itself", field.deaths, "none"),
-        checks.nothing_else("no odd answers", of_v2.odd_answers + of_v3.odd_answers, "none"),
+        checks.expect_none("the cluster comes back", trouble, "every member took a write"),
+        checks.expect_none("no member ends by itself", field.unexpected_exits, "none"),
+        checks.expect_none(
+            "no odd answers", of_v2.unexpected_responses + of_v3.unexpected_responses, "none"
+        ),
         _no_tracebacks(field),
         checks.long_holds_exclusive(of_v3.long_holds),
     ]
     if trouble:
         return verdicts
-    states = await _at_rest(field)
+    states = await _wait_for_equal_indexes(field)
     index = max(int(state["etcd_index"]) for state in states.values())
     port = field.members[0].port
-    kept = {name: await kept_events(port, name, index) for name in DIRECTORIES}
+    kept = {name: await retained_events(port, name, index) for name in DIRECTORIES}
     final = [event for events in kept.values() for event in events]
     hashes = {each.name: await v3.hash_kv(each.port) for each in field.members}
     # No time of day ends a lease of v3, so its clocks always agree.
     return [
         *verdicts,
-        checks.promises_kept(
-            of_v2.promises + of_v3.promises,
-            await leaves(port) | await v3.below(port, "/v3/kept/", "create_revision"),
+        checks.acknowledged_writes_survive(
+            of_v2.unique_writes + of_v3.unique_writes,
+            await read_written_keys(port)
+            | await v3.read_prefix(port, "/v3/kept/", "create_revision"),
         ),
-        *_of_events(of_v2, final, LOCK, clocks=clocks),
+        *_check_events(of_v2, final, LOCK, clocks=clocks),
         *(
             replace(each, name=f"v3: {each.name}")
-            for each in _of_events(of_v3, [], v3.LOCK, clocks=True)
+            for each in _check_events(of_v3, [], v3.LOCK, clocks=True)
         ),
         checks.replicas_agree(states),
         checks.hashes_agree(hashes),
     ]
 
 
-def _of_events(
+def _check_events(
     history: History, final: Sequence[Event], lock: str, *, clocks: bool
 ) -> Iterator[Verdict]:
     """On watches, and on the lock, whose end they tell."""
@@ -284,17 +291,17 @@ def _acknowledged(history: History) -> dict[int, str]:
         for record in history.records
         if record.operation.output is not None and record.operation.output.index
     }
-    return written | {each.index: each.key for each in history.promises if each.index}
+    return written | {each.index: each.key for each in history.unique_writes if each.index}
 
 
-async def _at_rest(field: Field) -> dict[str, Mapping[str, Any]]:
+async def _wait_for_equal_indexes(field: Testbed) -> dict[str, Mapping[str, Any]]:
     """All members' states once they have applied the same entries, or after a while."""
-    deadline = time.monotonic() + PEACE_SECONDS
+    deadline = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     while True:
         states: dict[str, Mapping[str, Any]] = {}
         try:
             states = {member.name: await state_of(member) for member in field.members}
-        except (NotSent, Unanswered):
+        except (NotSent, NoResponse):
             await asyncio.sleep(0.2)
         even = len({state["raft_index"] for state in states.values()}) == 1
         if (even and len(states) == len(field.members)) or time.monotonic() > deadline:
@@ -302,11 +309,13 @@ async def _at_rest(field: Field) -> dict[str, Mapping[str, Any]]:
         await asyncio.sleep(0.05)
 
 
-async def leaves(port: int) -> dict[str, tuple[str, int]]:
+async def read_written_keys(port: int) -> dict[str, tuple[str, int]]:
     """All keys that were promised, with value and createdIndex."""
     found: dict[str, tuple[str, int]] = {}
     for directory in ("kept", "queues"):
-        answer = await ask(port, "GET", f"/v2/keys/{directory}?recursive=true&quorum=true", 30)
+        answer = await send_request(
+            port, "GET", f"/v2/keys/{directory}?recursive=true&quorum=true", 30
+        )
         waiting = [parsed(answer)["node"]] if answer.status == 200 else []
         while waiting:
             node = waiting.pop()
@@ -317,13 +326,13 @@ async def leaves(port: int) -> dict[str, tuple[str, int]]:
     return found
 
 
-def _no_tracebacks(field: Field) -> Verdict:
+def _no_tracebacks(field: Testbed) -> Verdict:
     found = [
         f"{member.name}: {member.log()[place:][:2000]}"
         for member in field.members
         if (place := member.log().find("Traceback")) >= 0
     ]
-    return checks.nothing_else("no tracebacks in logs", found, "none")
+    return checks.expect_none("no tracebacks in logs", found, "none")
 
 
 def _outcomes(history: History) -> dict[str, int]:
@@ -331,8 +340,8 @@ def _outcomes(history: History) -> dict[str, int]:
     for record in history.records:
         answer = record.operation.output
         counts["registers: " + _outcome(answer)] += 1
-    counts["promises: acknowledged"] = sum(1 for each in history.promises if each.index)
-    counts["promises: unknown"] = len(history.promises) - counts["promises: acknowledged"]
+    counts["promises: acknowledged"] = sum(1 for each in history.unique_writes if each.index)
+    counts["promises: unknown"] = len(history.unique_writes) - counts["promises: acknowledged"]
     counts["locks: holds"] = len(history.holds)
     counts["watches: events"] = sum(len(each.events) for each in history.watched)
     counts["watches: reconnects"] = sum(each.reconnects for each in history.watched)
@@ -345,6 +354,6 @@ def _outcome(answer: Any) -> str:
     return "refused" if answer.code else "done"
 
 
-def _network(field: Field) -> dict[str, int]:
+def _network(field: Testbed) -> dict[str, int]:
     links = field.links
     return {"frames": links.frames, "lost": links.lost}

@@ -9,11 +9,11 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-from tests.faults.history import Event, Hold, Promise, Record, Watched
+from tests.faults.history import Event, Hold, Record, UniqueWrite, WatchLog
 from tests.faults.register import step
 from tests.verification.linearizability import Undecided, check
 
-STATES: Final = 200_000
+MAX_SEARCH_STATES: Final = 200_000
 """How many states of one key the search may meet before it gives up."""
 
 RELEASES: Final = frozenset({"delete", "compareAndDelete", "expire"})
@@ -34,7 +34,7 @@ def verdict(name: str, violations: Sequence[str], passed: str) -> Verdict:
     return Verdict(name, "violated", "; ".join(violations[:3]) + more)
 
 
-def registers_linearizable(records: Sequence[Record], limit: int = STATES) -> Verdict:
+def registers_linearizable(records: Sequence[Record], limit: int = MAX_SEARCH_STATES) -> Verdict:
     """Every key on its own is a register (tests/faults/register.py)."""
     name = "registers are linearizable"
     histories: dict[object, list[Record]] = {}
@@ -55,7 +55,9 @@ def registers_linearizable(records: Sequence[Record], limit: int = STATES) -> Ve
     return verdict(name, violations, f"{len(records)} operations on {len(histories)} keys")
 
 
-def promises_kept(promises: Sequence[Promise], found: Mapping[str, tuple[str, int]]) -> Verdict:
+def acknowledged_writes_survive(
+    promises: Sequence[UniqueWrite], found: Mapping[str, tuple[str, int]]
+) -> Verdict:
     """`found` has, by key, value and createdIndex of all that is there at the end.
 
     Every acknowledged write is there, nothing is there twice or was never written, and in-order
@@ -83,7 +85,7 @@ def _repeated(values: Iterable[str]) -> list[str]:
     return [value for value, times in Counter(values).items() if times > 1]
 
 
-def _disordered(posts: Sequence[Promise]) -> list[str]:
+def _disordered(posts: Sequence[UniqueWrite]) -> list[str]:
     """Posts that were answered before another was sent, but have a later index."""
     wrong, highest, done = [], 0, 0
     by_return = sorted(posts, key=lambda each: each.returned or 0.0)
@@ -97,7 +99,7 @@ def _disordered(posts: Sequence[Promise]) -> list[str]:
 
 
 def watches_complete(
-    watched: Sequence[Watched], final: Sequence[Event], acknowledged: Mapping[int, str]
+    watched: Sequence[WatchLog], final: Sequence[Event], acknowledged: Mapping[int, str]
 ) -> Verdict:
     """Every watcher got each event once and in order, and the same as all others.
 
@@ -126,7 +128,7 @@ def watches_complete(
 
 
 def _missed(
-    each: Watched, truth: Mapping[int, Event], acknowledged: Mapping[int, str]
+    each: WatchLog, truth: Mapping[int, Event], acknowledged: Mapping[int, str]
 ) -> list[str]:
     directory = "/" + each.watcher.rpartition(" ")[2] + "/"
     keys = {index: event.key for index, event in truth.items()} | dict(acknowledged)
@@ -194,6 +196,6 @@ def replicas_agree(states: Mapping[str, Mapping[str, Any]]) -> Verdict:
     return verdict("replicas agree", wrong, f"{len(states)} members at entry {index}")
 
 
-def nothing_else(name: str, oddities: Sequence[str], passed: str) -> Verdict:
+def expect_none(name: str, oddities: Sequence[str], passed: str) -> Verdict:
     """A verdict on what must not have happened at all."""
     return verdict(name, oddities, passed)

@@ -10,28 +10,32 @@ import random
 from pathlib import Path
 from typing import Final
 
-PAGE: Final = 4096
-_WAL_HEADER: Final = 32
-_FRAME: Final = 24 + PAGE
+PAGE_BYTES: Final = 4096
+_WAL_HEADER_BYTES: Final = 32
+_FRAME_BYTES: Final = 24 + PAGE_BYTES
 
 
-def damage(database: Path, chance: random.Random) -> str:
+def damage(database: Path, rng: random.Random) -> str:
     """Flip a bit of a page, or tear one; returns what was done."""
     wal = database.with_name(database.name + "-wal")
     frames = _live_frames(wal)
-    if frames >= 16 and chance.random() < 0.5:
-        frame = chance.randrange(frames // 2)
-        start, path, name = _WAL_HEADER + frame * _FRAME + 24, wal, f"frame {frame + 1} of the WAL"
+    if frames >= 16 and rng.random() < 0.5:
+        frame = rng.randrange(frames // 2)
+        start, path, name = (
+            _WAL_HEADER_BYTES + frame * _FRAME_BYTES + 24,
+            wal,
+            f"frame {frame + 1} of the WAL",
+        )
     else:
-        page = chance.randrange(database.stat().st_size // PAGE)
-        start, path, name = page * PAGE, database, f"page {page + 1}"
+        page = rng.randrange(database.stat().st_size // PAGE_BYTES)
+        start, path, name = page * PAGE_BYTES, database, f"page {page + 1}"
     content = bytearray(path.read_bytes())
-    if chance.random() < 0.5:
-        place = start + chance.randrange(PAGE)
-        content[place] ^= 1 << chance.randrange(8)
+    if rng.random() < 0.5:
+        place = start + rng.randrange(PAGE_BYTES)
+        content[place] ^= 1 << rng.randrange(8)
         what = f"flip a bit of {name}"
     else:
-        content[start + PAGE // 2 : start + PAGE] = bytes(PAGE // 2)
+        content[start + PAGE_BYTES // 2 : start + PAGE_BYTES] = bytes(PAGE_BYTES // 2)
         what = f"tear {name}"
     path.write_bytes(content)
     return what
@@ -39,11 +43,11 @@ def damage(database: Path, chance: random.Random) -> str:
 
 def _live_frames(wal: Path) -> int:
     """How many frames from the first on are of the WAL's present life."""
-    if not wal.exists() or wal.stat().st_size < _WAL_HEADER:
+    if not wal.exists() or wal.stat().st_size < _WAL_HEADER_BYTES:
         return 0
     content = wal.read_bytes()
     count = 0
-    for start in range(_WAL_HEADER, len(content) - _FRAME + 1, _FRAME):
+    for start in range(_WAL_HEADER_BYTES, len(content) - _FRAME_BYTES + 1, _FRAME_BYTES):
         if content[start + 8 : start + 16] != content[16:24]:
             break
         count += 1

@@ -14,11 +14,11 @@ from typing import Final
 
 from tests.faults import holders, v3
 from tests.faults.damage import damage
-from tests.faults.http import Connection, NotSent, Unanswered, ask, parsed
+from tests.faults.http import Connection, NoResponse, NotSent, parsed, send_request
 from tests.faults.links import Link, Rule
 from tests.faults.members import Member
 from tests.faults.shim import Policy
-from tests.faults.testbed import Field, Trouble, member_request, state_of
+from tests.faults.testbed import RecoveryFailed, Testbed, member_request, state_of
 from tests.harness.v3 import encoded
 
 REPLACE_SECONDS: Final = 60.0
@@ -34,71 +34,73 @@ class Fault(ABC):
     """One fault, used once. `needs_shim` faults are left out without a C compiler."""
 
     needs_shim = False
-    alone = False
+    needs_healthy_links = False
     """Whether links have to be whole while it lasts."""
-    least_seconds = 0.0
+    min_seconds = 0.0
 
     @abstractmethod
-    async def inject(self, field: Field) -> str:
+    async def inject(self, field: Testbed) -> str:
         """Returns what was done, for the timeline; empty if it could not be done now."""
 
     @abstractmethod
-    async def heal(self, field: Field) -> str:
+    async def heal(self, field: Testbed) -> str:
         """Returns what was done."""
 
 
-class OnOne(Fault):
+class MemberFault(Fault):
     """A fault of one member; every other time of the leader, if there is one."""
 
     target: Member
 
-    async def inject(self, field: Field) -> str:
+    async def inject(self, field: Testbed) -> str:
         candidates = field.up()
         if not candidates:
             return ""
-        leader = await field.leader() if field.chance.random() < 0.5 else None
-        self.target = leader or field.chance.choice(candidates)
-        return await self.strike(field)
+        leader = await field.leader() if field.rng.random() < 0.5 else None
+        self.target = leader or field.rng.choice(candidates)
+        return await self.inject_into_target(field)
 
     @abstractmethod
-    async def strike(self, field: Field) -> str:
+    async def inject_into_target(self, field: Testbed) -> str:
         """As `inject`, upon the target."""
 
 
-class Kill(OnOne):
-    async def strike(self, field: Field) -> str:
+class Kill(MemberFault):
+    async def inject_into_target(self, field: Testbed) -> str:
         field.kill(self.target)
         return f"kill {self.target.name}"
 
-    async def heal(self, field: Field) -> str:
+    async def heal(self, field: Testbed) -> str:
         field.restart(self.target)
         return f"start {self.target.name}"
 
 
-class FallBehind(OnOne):
+class FallBehind(MemberFault):
     """A member is away for so many megabytes of writes, and has to have them soon after."""
 
-    alone = True
+    needs_healthy_links = True
 
-    async def strike(self, field: Field) -> str:
+    async def inject_into_target(self, field: Testbed) -> str:
         field.kill(self.target)
-        megabytes, written = field.chance.choice([5, 40, 150]), 0
+        megabytes, written = field.rng.choice([5, 40, 150]), 0
         deadline = time.monotonic() + FILL_SECONDS
         while written < megabytes and field.up() and time.monotonic() < deadline:
-            connection = Connection(field.chance.choice(field.up()).port)
-            with contextlib.suppress(NotSent, Unanswered):
-                answer = await connection.request("PUT", "/v2/keys/large", FIVE_MB, patience=10)
+            connection = Connection(field.rng.choice(field.up()).port)
+            with contextlib.suppress(NotSent, NoResponse):
+                answer = await connection.request("PUT", "/v2/keys/large", FIVE_MB, timeout=10)
                 written += 5 * (answer.status in (200, 201))
             connection.close()
         return f"kill {self.target.name} for {written} MB of writes"
 
-    async def heal(self, field: Field) -> str:
+    async def heal(self, field: Testbed) -> str:
         reached = max([await _applied(each) for each in field.up()], default=0)
         field.restart(self.target)
         started = time.monotonic()
         while await _applied(self.target) < reached:
             if time.monotonic() - started > CATCH_UP_SECONDS:
-                raise Trouble(f"{self.target.name} has not caught up in {CATCH_UP_SECONDS:g} s")
+                raise RecoveryFailed(
+                    f"{self.target.name} has not caught up in {CATCH_UP_SECONDS:g} s"
+                )
             await asyncio.sleep(0.1)
         return f"start {self.target.name}, which catches up in {time.monotonic() - started:.1f} s"
 
@@ -107,12 +109,12 @@ async def _applied(member: Member) -> int:
     """The index of the last entry that a member has applied; 0 if it does not say."""
     try:
         return int((await state_of(member))["raft_index"])
-    except (NotSent, Unanswered):
+    except (NotSent, NoResponse):
         return 0
 
 
 class KillAll(Fault):
-    async def inject(self, field: Field) -> str:
+    async def inject(self, field: Testbed) -> str:
         field.down |= {member.name for member in field.members}
         for member in field.up():
             member.signal(signal.SIGKILL)
@@ -120,45 +122,45 @@ class KillAll(Fault):
             member.wait_end()
         return "kill all"
 
-    async def heal(self, field: Field) -> str:
+    async def heal(self, field: Testbed) -> str:
         for member in field.members:
             field.restart(member)
         return "start all"
 
 
-class Pause(OnOne):
-    async def strike(self, field: Field) -> str:
+class Pause(MemberFault):
+    async def inject_into_target(self, field: Testbed) -> str:
         self.target.pause()
         return f"pause {self.target.name}"
 
-    async def heal(self, field: Field) -> str:
+    async def heal(self, field: Testbed) -> str:
         if self.target.alive:
             self.target.resume()
         return f"resume {self.target.name}"
 
 
-class OnLeader(OnOne):
+class LeaderFault(MemberFault):
     """A fault of the leader that lasts longer than the leases of `holders`."""
 
-    least_seconds = OUTLASTS_LEASE_SECONDS
+    min_seconds = OUTLASTS_LEASE_SECONDS
 
-    async def inject(self, field: Field) -> str:
+    async def inject(self, field: Testbed) -> str:
         leader = await field.leader()
         if leader is None:
             return ""
         self.target = leader
-        return f"{await self.strike(field)}, the leader"
+        return f"{await self.inject_into_target(field)}, the leader"
 
 
-class PauseLeader(OnLeader, Pause):
+class PauseLeader(LeaderFault, Pause):
     """The leader wakes up with deadlines of leases that were renewed at its successor."""
 
 
-class CompactAndRestart(OnOne):
+class CompactAndRestart(MemberFault):
     """Keys with many revisions are deleted and compacted away, and a member restarts right then."""
 
-    async def strike(self, field: Field) -> str:
-        prefix, port = f"/compacted/{field.chance.getrandbits(32):x}/", self.target.port
+    async def inject_into_target(self, field: Testbed) -> str:
+        prefix, port = f"/compacted/{field.rng.getrandbits(32):x}/", self.target.port
         puts = [
             {"request_put": {"key": encoded(f"{prefix}{number}"), "value": encoded("x" * 2000)}}
             for number in range(100)
@@ -167,35 +169,35 @@ class CompactAndRestart(OnOne):
         marker = {"key": encoded("/v3/compacted")}
         try:
             for _ in range(15):
-                await ask(port, "POST", "/v3/kv/txn", 10, {"success": puts})
-            await ask(port, "POST", "/v3/kv/deleterange", 10, v3.range_below(prefix))
-            revision = parsed(await ask(port, "POST", "/v3/kv/put", 10, marker))["header"][
+                await send_request(port, "POST", "/v3/kv/txn", 10, {"success": puts})
+            await send_request(port, "POST", "/v3/kv/deleterange", 10, v3.range_below(prefix))
+            revision = parsed(await send_request(port, "POST", "/v3/kv/put", 10, marker))["header"][
                 "revision"
             ]
-            await ask(port, "POST", "/v3/kv/compaction", 10, {"revision": revision})
-            await ask(port, "POST", "/v3/kv/put", 10, marker)
-        except (NotSent, Unanswered, KeyError):
+            await send_request(port, "POST", "/v3/kv/compaction", 10, {"revision": revision})
+            await send_request(port, "POST", "/v3/kv/put", 10, marker)
+        except (NotSent, NoResponse, KeyError):
             return ""  # a fault of the links is in the way
         field.kill(self.target)
         return f"compact at {revision} and kill {self.target.name}"
 
-    async def heal(self, field: Field) -> str:
+    async def heal(self, field: Testbed) -> str:
         field.restart(self.target)
         return f"start {self.target.name}"
 
 
-class ShimFault(OnOne):
+class ShimFault(MemberFault):
     """Settings of the shim below one member, which may end because of them."""
 
     needs_shim = True
-    deadly = False
+    may_be_fatal = False
 
     @abstractmethod
-    def settings(self, field: Field) -> tuple[str, Mapping[str, int]]:
+    def settings(self, field: Testbed) -> tuple[str, Mapping[str, int]]:
         """What it is, and the shim's settings that make it."""
 
-    async def strike(self, field: Field) -> str:
-        if self.deadly:
+    async def inject_into_target(self, field: Testbed) -> str:
+        if self.may_be_fatal:
             field.down.add(self.target.name)
         what, settings = self.settings(field)
         assert self.target.shim is not None
@@ -203,133 +205,135 @@ class ShimFault(OnOne):
         self._changed = dict.fromkeys(settings, 0)
         return f"{what} at {self.target.name}"
 
-    async def heal(self, field: Field) -> str:
+    async def heal(self, field: Testbed) -> str:
         assert self.target.shim is not None
         self.target.shim.set(**self._changed)
-        if not self.deadly:
+        if not self.may_be_fatal:
             return f"as before at {self.target.name}"
         return field.restart(self.target)
 
 
 class Clock(ShimFault):
-    def settings(self, field: Field) -> tuple[str, Mapping[str, int]]:
-        jump = field.chance.choice([-3600.0, -30.0, -1.0, -0.3, 0.3, 1.0, 30.0, 3600.0])
+    def settings(self, field: Testbed) -> tuple[str, Mapping[str, int]]:
+        jump = field.rng.choice([-3600.0, -30.0, -1.0, -0.3, 0.3, 1.0, 30.0, 3600.0])
         return f"clock {jump:+g} s", {"clock_offset_ns": int(jump * 1e9)}
 
 
 class SlowSync(ShimFault):
-    def settings(self, field: Field) -> tuple[str, Mapping[str, int]]:
-        milliseconds = field.chance.choice([5, 50, 300, 1500])
+    def settings(self, field: Testbed) -> tuple[str, Mapping[str, int]]:
+        milliseconds = field.rng.choice([5, 50, 300, 1500])
         return f"fsync takes {milliseconds} ms", {"sync_delay_us": milliseconds * 1000}
 
 
-class HangLeaderDisk(OnLeader, ShimFault):
+class HangLeaderDisk(LeaderFault, ShimFault):
     """The leader's fsync hangs; it goes on serving clients and does not hear of its successor."""
 
-    def settings(self, field: Field) -> tuple[str, Mapping[str, int]]:
+    def settings(self, field: Testbed) -> tuple[str, Mapping[str, int]]:
         return "fsync hangs", {"sync_delay_us": int(OUTLASTS_LEASE_SECONDS * 1e6)}
 
 
 class SyncError(ShimFault):
-    deadly = True
+    may_be_fatal = True
 
-    def settings(self, field: Field) -> tuple[str, Mapping[str, int]]:
+    def settings(self, field: Testbed) -> tuple[str, Mapping[str, int]]:
         return "fsync fails and loses pages", {"sync_error": errno.EIO}
 
 
 class DiskFull(ShimFault):
     """The member must stay up, and catch up without a restart once it can write again."""
 
-    def settings(self, field: Field) -> tuple[str, Mapping[str, int]]:
+    def settings(self, field: Testbed) -> tuple[str, Mapping[str, int]]:
         return "disk full", {"write_error": errno.ENOSPC}
 
 
-class FileSizeLimit(OnOne):
+class FileSizeLimit(MemberFault):
     """The disk-full of a machine without a C compiler: no file may grow or be written further."""
 
-    async def strike(self, field: Field) -> str:
+    async def inject_into_target(self, field: Testbed) -> str:
         field.down.add(self.target.name)
         _, hard = resource.prlimit(self.target.pid, resource.RLIMIT_FSIZE)
-        resource.prlimit(self.target.pid, resource.RLIMIT_FSIZE, (PAGE_ROOM, hard))
+        resource.prlimit(self.target.pid, resource.RLIMIT_FSIZE, (FILE_SIZE_LIMIT_BYTES, hard))
         return f"no room in files at {self.target.name}"
 
-    async def heal(self, field: Field) -> str:
+    async def heal(self, field: Testbed) -> str:
         return field.restart(self.target)
 
 
-PAGE_ROOM: Final = 4096
+FILE_SIZE_LIMIT_BYTES: Final = 4096
 
 
-class SmallQuota(OnOne):
+class SmallQuota(MemberFault):
     """A member starts anew with a quota that has no room for any write of its clients."""
 
-    async def strike(self, field: Field) -> str:
+    async def inject_into_target(self, field: Testbed) -> str:
         self.flags = self.target.extra_flags
         self.target.extra_flags = (*self.flags, "--quota-backend-bytes=1")
         return f"{field.restart(self.target)} with a quota of 1 byte"
 
-    async def heal(self, field: Field) -> str:
+    async def heal(self, field: Testbed) -> str:
         self.target.extra_flags = self.flags
         return field.restart(self.target)
 
 
-class SmallSizes(OnOne):
+class SmallSizes(MemberFault):
     """A member starts anew with a small frame, buffer, row and log (`tests/faults/small.py`).
 
     It keeps them, so that what others bring about meets them, too.
     """
 
-    async def strike(self, field: Field) -> str:
+    async def inject_into_target(self, field: Testbed) -> str:
         self.target.module = "tests.faults.small"
         return f"{field.restart(self.target)} with small limits of size"
 
-    async def heal(self, field: Field) -> str:
+    async def heal(self, field: Testbed) -> str:
         return f"{self.target.name} keeps them"
 
 
 class PowerCut(ShimFault):
-    deadly = True
+    may_be_fatal = True
 
-    def settings(self, field: Field) -> tuple[str, Mapping[str, int]]:
-        after, policy = field.chance.randint(1, 60), field.chance.choice(list(Policy))
-        seed = field.chance.getrandbits(31)
+    def settings(self, field: Testbed) -> tuple[str, Mapping[str, int]]:
+        after, policy = field.rng.randint(1, 60), field.rng.choice(list(Policy))
+        seed = field.rng.getrandbits(31)
         what = f"power cut ({policy.name.lower()}) after {after} operations on files"
         return what, {"cut_policy": policy, "cut_seed": seed, "cut_after": after}
 
 
-class Corrupt(OnOne):
+class Corrupt(MemberFault):
     """Damage a stopped member's file. It must refuse to start, or be what it was; one that
     refuses is removed, and an empty one is added in its place."""
 
-    alone = True
+    needs_healthy_links = True
 
-    async def strike(self, field: Field) -> str:
+    async def inject_into_target(self, field: Testbed) -> str:
         field.kill(self.target)
         if not self.target.database.exists():
             return f"kill {self.target.name}"
-        what = damage(self.target.database, field.chance)
+        what = damage(self.target.database, field.rng)
         return f"kill {self.target.name}, {what}"
 
-    async def heal(self, field: Field) -> str:
+    async def heal(self, field: Testbed) -> str:
         target = self.target
         target.spawn()
-        await field.serves_or_ends(target)
+        await field.wait_serving_or_exited(target)
         if target.alive:
             field.down.discard(target.name)
             return f"start {target.name}, which serves"
-        if "damaged" not in target.last_words():
-            field.deaths.append(f"{target.name} does not say what is wrong: {target.last_words()}")
+        if "damaged" not in target.last_log_line():
+            field.unexpected_exits.append(
+                f"{target.name} does not say what is wrong: {target.last_log_line()}"
+            )
         await replace(field, target)
         return f"start {target.name}, which refuses, and replace it"
 
 
-async def replace(field: Field, member: Member) -> None:
+async def replace(field: Testbed, member: Member) -> None:
     """Remove a member whose data is lost and add an empty one in its place. Raises Trouble."""
     deadline = time.monotonic() + REPLACE_SECONDS
     url, removed = member.endpoint.peer_url, None
     while True:
         try:
-            through = field.chance.choice([each for each in field.up() if each is not member])
+            through = field.rng.choice([each for each in field.up() if each is not member])
             listed = parsed(await member_request(through.port, "GET", ""))["members"]
             current = next((each["id"] for each in listed if url in each["peerURLs"]), None)
             if current is not None and removed is None:
@@ -342,10 +346,10 @@ async def replace(field: Field, member: Member) -> None:
         except (OSError, EOFError, TimeoutError, ValueError, IndexError):
             pass
         if time.monotonic() > deadline:
-            raise Trouble(f"{member.name} cannot be replaced")
+            raise RecoveryFailed(f"{member.name} cannot be replaced")
         await asyncio.sleep(0.1)
     initial = ",".join(f"{each.name}={each.endpoint.peer_url}" for each in field.members)
-    member.begin_anew(initial)
+    member.reset_as_new_member(initial)
     member.spawn()
     await field.wait_serving([member])
     field.down.discard(member.name)
@@ -354,7 +358,7 @@ async def replace(field: Field, member: Member) -> None:
 class LinkFault(Fault):
     """A fault of links. All are whole again after it."""
 
-    async def heal(self, field: Field) -> str:
+    async def heal(self, field: Testbed) -> str:
         field.links.heal()
         return "links whole"
 
@@ -362,11 +366,11 @@ class LinkFault(Fault):
 class Partition(LinkFault):
     """Two sides that do not hear each other."""
 
-    async def inject(self, field: Field) -> str:
+    async def inject(self, field: Testbed) -> str:
         names = [member.name for member in field.members]
-        field.chance.shuffle(names)
-        cut = field.chance.randint(1, len(names) - 1)
-        side, silent = set(names[:cut]), field.chance.random() < 0.5
+        field.rng.shuffle(names)
+        cut = field.rng.randint(1, len(names) - 1)
+        side, silent = set(names[:cut]), field.rng.random() < 0.5
         field.links.cut(_between(field, side), silent=silent)
         others = "+".join(sorted(set(names) - side))
         return f"partition {'+'.join(sorted(side))} from {others}{_how(silent)}"
@@ -375,22 +379,22 @@ class Partition(LinkFault):
 class OneWay(LinkFault):
     """Some hear others who do not hear them."""
 
-    async def inject(self, field: Field) -> str:
+    async def inject(self, field: Testbed) -> str:
         links = field.all_links()
-        chosen = field.chance.sample(links, field.chance.randint(1, len(links) // 2))
-        silent = field.chance.random() < 0.5
+        chosen = field.rng.sample(links, field.rng.randint(1, len(links) // 2))
+        silent = field.rng.random() < 0.5
         field.links.cut(chosen, silent=silent)
         return f"cut {', '.join(f'{a}>{b}' for a, b in sorted(chosen))}{_how(silent)}"
 
 
 class IsolateLeader(LinkFault):
-    async def inject(self, field: Field) -> str:
+    async def inject(self, field: Testbed) -> str:
         leader = await field.leader()
         if leader is None:
             return ""
-        silent = field.chance.random() < 0.5
+        silent = field.rng.random() < 0.5
         links = _between(field, {leader.name})
-        way = field.chance.choice(["both ways", "from others", "to others"])
+        way = field.rng.choice(["both ways", "from others", "to others"])
         if way != "both ways":
             links = [link for link in links if link[way == "from others"] == leader.name]
         field.links.cut(links, silent=silent)
@@ -398,20 +402,20 @@ class IsolateLeader(LinkFault):
 
 
 class Delay(LinkFault):
-    async def inject(self, field: Field) -> str:
-        delay = field.chance.choice([0.005, 0.05, 0.2])
+    async def inject(self, field: Testbed) -> str:
+        delay = field.rng.choice([0.005, 0.05, 0.2])
         field.links.degrade(field.all_links(), Rule(delay=delay, jitter=delay))
         return f"delay of {delay * 1000:g} to {delay * 2000:g} ms"
 
 
 class Loss(LinkFault):
-    async def inject(self, field: Field) -> str:
-        loss = field.chance.choice([0.02, 0.1, 0.3])
+    async def inject(self, field: Testbed) -> str:
+        loss = field.rng.choice([0.02, 0.1, 0.3])
         field.links.degrade(field.all_links(), Rule(loss=loss))
         return f"loss of {loss:.0%}"
 
 
-def _between(field: Field, side: set[str]) -> list[Link]:
+def _between(field: Testbed, side: set[str]) -> list[Link]:
     return [(a, b) for a, b in field.all_links() if (a in side) != (b in side)]
 
 
@@ -419,7 +423,7 @@ def _how(silent: bool) -> str:
     return ", silently" if silent else ""
 
 
-NODE_FAULTS: Final[Mapping[str, type[Fault]]] = {
+MEMBER_FAULTS: Final[Mapping[str, type[Fault]]] = {
     "kill": Kill,
     "kill-all": KillAll,
     "fall-behind": FallBehind,
@@ -445,4 +449,4 @@ LINK_FAULTS: Final[Mapping[str, type[Fault]]] = {
     "loss": Loss,
 }
 
-FAULTS: Final = {**NODE_FAULTS, **LINK_FAULTS}
+FAULTS: Final = {**MEMBER_FAULTS, **LINK_FAULTS}

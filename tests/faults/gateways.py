@@ -14,14 +14,14 @@ from collections.abc import Sequence
 from typing import Final, get_args
 
 from tests.faults import checks, v3
-from tests.faults.campaign import leaves
+from tests.faults.campaign import read_written_keys
 from tests.faults.checks import Verdict
 from tests.faults.history import History
-from tests.faults.http import NotSent, Unanswered, ask, parsed
+from tests.faults.http import NoResponse, NotSent, parsed, send_request
 from tests.faults.locks import LOCK, LockClient
-from tests.faults.register import Answer, Request
-from tests.faults.watching import Watcher, kept_events
-from tests.faults.workload import Client, PromiseClient, RegisterClient, Site
+from tests.faults.register import Request, Result
+from tests.faults.watching import Watcher, retained_events
+from tests.faults.workload import Client, ClientContext, RegisterClient, UniqueWriteClient
 from tests.harness.gateway import PREFIX, Behind, v2_on_three
 from tests.harness.processes import Server
 from tests.harness.timeouts import PATIENCE
@@ -36,17 +36,17 @@ class SameRegisters(v3.Registers):
 
     directory = "registers"
 
-    async def attempt(self, key: str, request: Request) -> Answer | None:
+    async def attempt(self, key: str, request: Request) -> Result | None:
         return await super().attempt(f"{PREFIX[1:]}/{key}", request)
 
 
 def run(behind: Behind, seconds: float, seed: int, pause: float = 0.02) -> list[Verdict]:
     """What holds after so many seconds of kills; `pause` is that of Site."""
     with v2_on_three(behind) as (cluster, gateways):
-        return asyncio.run(_battle(cluster.servers, gateways, seconds, seed, pause))
+        return asyncio.run(_run_workload(cluster.servers, gateways, seconds, seed, pause))
 
 
-async def _battle(
+async def _run_workload(
     members: Sequence[Server],
     gateways: Sequence[Server],
     seconds: float,
@@ -54,10 +54,10 @@ async def _battle(
     pause: float,
 ) -> list[Verdict]:
     started, history, port = time.monotonic(), History(), gateways[0].port
-    of_v2 = Site({str(one.port): one.port for one in gateways}, history, started, pause)
-    of_v3 = Site({str(one.port): one.port for one in members}, history, started, pause)
+    of_v2 = ClientContext({str(one.port): one.port for one in gateways}, history, started, pause)
+    of_v3 = ClientContext({str(one.port): one.port for one in members}, history, started, pause)
     for name, ttl in TTLS.items():
-        await ask(port, "PUT", f"/v2/keys/ttl/{name}", 30, {"value": name, "ttl": ttl})
+        await send_request(port, "PUT", f"/v2/keys/ttl/{name}", 30, {"value": name, "ttl": ttl})
     since = await _index(port) + 1
     watchers = [
         Watcher(f"w{number}", of_v2, seed, directory, since, streaming=number == 1)
@@ -68,7 +68,7 @@ async def _battle(
     clients: list[Client] = [
         *(RegisterClient(f"two{number}", of_v2, seed, counts) for number in range(3)),
         *(SameRegisters(f"three{number}", of_v3, seed, counts) for number in range(3)),
-        *(PromiseClient(f"p{number}", of_v2, seed) for number in range(2)),
+        *(UniqueWriteClient(f"p{number}", of_v2, seed) for number in range(2)),
         *(LockClient(f"l{number}", of_v2, seed) for number in range(2)),
     ]
     no_more_writes, no_more_watches = asyncio.Event(), asyncio.Event()
@@ -76,16 +76,18 @@ async def _battle(
     watching = [asyncio.ensure_future(watcher.run(no_more_watches)) for watcher in watchers]
     kills = await _kill((members, gateways), seconds, random.Random(seed))
     for server in {*members, *gateways}:
-        await _serves(server)
+        await _wait_healthy(server)
     no_more_writes.set()
     await asyncio.gather(*working)
     index = await _index(port)
-    kept = {name: await kept_events(port, name, index) for name in DIRECTORIES}
-    late = await _arrived(watchers, {name: events[-1].index for name, events in kept.items()})
+    kept = {name: await retained_events(port, name, index) for name in DIRECTORIES}
+    late = await _wait_for_watchers(
+        watchers, {name: events[-1].index for name, events in kept.items()}
+    )
     no_more_watches.set()
     await asyncio.gather(*watching)
     final = [event for events in kept.values() for event in events]
-    acknowledged = {each.index: each.key for each in history.promises if each.index}
+    acknowledged = {each.index: each.key for each in history.unique_writes if each.index}
     acknowledged |= {hold.fence: LOCK for hold in history.holds}
     for record in history.records:
         if (answer := record.operation.output) is not None and answer.index:
@@ -94,43 +96,45 @@ async def _battle(
     gaps = [f"{each.watcher}: {each.gaps}" for each in history.watched if each.gaps]
     return [
         checks.registers_linearizable(history.records),
-        checks.promises_kept(history.promises, await leaves(port)),
+        checks.acknowledged_writes_survive(history.unique_writes, await read_written_keys(port)),
         checks.watches_complete(history.watched, final, acknowledged),
-        checks.nothing_else("every watcher arrives", late, "none is late"),
-        checks.nothing_else("no event is too old for who waits", gaps, "none"),
+        checks.expect_none("every watcher arrives", late, "none is late"),
+        checks.expect_none("no event is too old for who waits", gaps, "none"),
         checks.lock_exclusive(history.holds, locked, clocks_agree=True),
-        checks.nothing_else("TTLs are kept", await _wrong_ttls(gateways, started), "on all"),
-        checks.nothing_else("no odd answers", history.odd_answers, f"in spite of {kills} kills"),
+        checks.expect_none("TTLs are kept", await _wrong_ttls(gateways, started), "on all"),
+        checks.expect_none(
+            "no odd answers", history.unexpected_responses, f"in spite of {kills} kills"
+        ),
     ]
 
 
-async def _kill(groups: Sequence[Sequence[Server]], seconds: float, chance: random.Random) -> int:
+async def _kill(groups: Sequence[Sequence[Server]], seconds: float, rng: random.Random) -> int:
     """Kill one process after the other, of each group in turn, and start it again; how many."""
     until, turn = time.monotonic() + seconds, 0
     while time.monotonic() < until:
-        await asyncio.sleep(0.5 + chance.random())
-        victim = chance.choice(groups[turn % len(groups)])
+        await asyncio.sleep(0.5 + rng.random())
+        victim = rng.choice(groups[turn % len(groups)])
         victim.kill()
-        await asyncio.sleep(chance.random())
+        await asyncio.sleep(rng.random())
         victim.spawn()
-        await _serves(victim)
+        await _wait_healthy(victim)
         turn += 1
     return turn
 
 
-async def _serves(server: Server) -> None:
+async def _wait_healthy(server: Server) -> None:
     """Wait until a server answers a linearizable read."""
     async with asyncio.timeout(PATIENCE):
         while True:
             try:
-                if (await ask(server.port, "GET", "/health")).status == 200:
+                if (await send_request(server.port, "GET", "/health")).status == 200:
                     return
-            except (NotSent, Unanswered):
+            except (NotSent, NoResponse):
                 pass
             await asyncio.sleep(0.05)
 
 
-async def _arrived(watchers: Sequence[Watcher], last: dict[str, int]) -> list[str]:
+async def _wait_for_watchers(watchers: Sequence[Watcher], last: dict[str, int]) -> list[str]:
     """Which watchers do not get to the last event of their directory."""
     deadline = time.monotonic() + PATIENCE
     while late := [
@@ -145,13 +149,15 @@ async def _arrived(watchers: Sequence[Watcher], last: dict[str, int]) -> list[st
 
 
 async def _index(port: int) -> int:
-    return int((await ask(port, "GET", "/v2/keys/?quorum=true", 30)).head.get("X-Etcd-Index") or 0)
+    return int(
+        (await send_request(port, "GET", "/v2/keys/?quorum=true", 30)).head.get("X-Etcd-Index") or 0
+    )
 
 
 async def _wrong_ttls(gateways: Sequence[Server], started: float) -> list[str]:
     wrong = []
     for gateway in gateways:
-        answer = await ask(gateway.port, "GET", "/v2/keys/ttl?quorum=true", 30)
+        answer = await send_request(gateway.port, "GET", "/v2/keys/ttl?quorum=true", 30)
         left = {node["key"]: node["ttl"] for node in parsed(answer)["node"]["nodes"]}
         expected = TTLS["long"] - (time.monotonic() - started)
         if left.keys() != {"/ttl/long"} or abs(left["/ttl/long"] - expected) > 3:

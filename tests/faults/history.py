@@ -9,10 +9,10 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from tests.faults.register import Answer, Request
+from tests.faults.register import Request, Result
 from tests.verification.linearizability import Operation
 
-RegisterOperation = Operation[Request, Answer]
+RegisterOperation = Operation[Request, Result]
 
 
 class Record(Struct, frozen=True):
@@ -23,7 +23,7 @@ class Record(Struct, frozen=True):
     operation: RegisterOperation
 
 
-class Promise(Struct, frozen=True):
+class UniqueWrite(Struct, frozen=True):
     """A write of a key that nobody ever writes again. `index` is 0 if it was not acknowledged.
 
     `parent` is the directory of an in-order key; its name then is `key` once it was acknowledged.
@@ -63,7 +63,7 @@ class Event(Struct, frozen=True):
         return cls(node["modifiedIndex"], raw["action"], node["key"], node.get("value"))
 
 
-class Watched(Struct):
+class WatchLog(Struct):
     """What one watcher saw, in the order it came. It asked for all from `since` on, and lost sight
     between the indexes of each pair in `gaps` (errors 401: history that was cleared)."""
 
@@ -79,23 +79,23 @@ class History(Struct):
     """Everything that the clients saw."""
 
     records: list[Record] = []
-    promises: list[Promise] = []
+    unique_writes: list[UniqueWrite] = []
     holds: list[Hold] = []
     long_holds: dict[str, list[Hold]] = {}
     """Those of `holders`, by lock."""
-    watched: list[Watched] = []
-    odd_answers: list[str] = []
+    watched: list[WatchLog] = []
+    unexpected_responses: list[str] = []
     """Answers that no request of the campaign may ever get."""
 
     def store(self, directory: Path) -> None:
         """One file of JSON lines for each kind."""
         directory.mkdir(exist_ok=True)
         _lines(directory / "registers.jsonl", self.records)
-        _lines(directory / "promises.jsonl", self.promises)
+        _lines(directory / "promises.jsonl", self.unique_writes)
         _lines(directory / "locks.jsonl", self.holds)
         _lines(directory / "long-holds.jsonl", self.long_holds.items())
         _lines(directory / "watches.jsonl", self.watched)
-        _lines(directory / "odd-answers.jsonl", self.odd_answers)
+        _lines(directory / "odd-answers.jsonl", self.unexpected_responses)
 
 
 def _lines(path: Path, items: Iterable[object]) -> None:

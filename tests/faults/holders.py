@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from tests.faults.history import Hold
 from tests.faults.http import Connection
-from tests.faults.workload import Client, Site
+from tests.faults.workload import Client, ClientContext
 from tests.harness.v3 import encoded
 
 TTL: Final = 3
@@ -24,7 +24,7 @@ RENEW_SECONDS: Final = 0.3
 class _Contender(Client):
     """Takes the lock that is named after a member."""
 
-    def __init__(self, role: str, member: str, site: Site, seed: int) -> None:
+    def __init__(self, role: str, member: str, site: ClientContext, seed: int) -> None:
         super().__init__(f"{role} {member}", site, seed)
         self._key = encoded(f"/v3/held/{member}")
         self._holds = site.history.long_holds.setdefault(member, [])
@@ -32,7 +32,7 @@ class _Contender(Client):
     async def _acquire(self) -> int | None:
         """Return the place of the new hold in `_holds`, or None."""
         found = await self.call("kv/range", key=self._key, serializable=True)
-        asked = self.site.now()
+        asked = self.context.now()
         if not found or "kvs" in found or not (granted := await self.call("lease/grant", TTL=TTL)):
             return None
         free = {"key": self._key, "target": "CREATE", "create_revision": 0}
@@ -41,29 +41,29 @@ class _Contender(Client):
         if not taken or "succeeded" not in taken:
             return None
         fence = int(taken["header"]["revision"])
-        self._holds.append(Hold(granted["ID"], fence, self.site.now(), asked + TTL))
+        self._holds.append(Hold(granted["ID"], fence, self.context.now(), asked + TTL))
         return len(self._holds) - 1
 
 
 class Holder(_Contender):
     """Renews its lease through one member until it is told that the lease is gone."""
 
-    def __init__(self, member: str, site: Site, seed: int) -> None:
+    def __init__(self, member: str, site: ClientContext, seed: int) -> None:
         super().__init__("holder", member, site, seed)
         self._member = member
         self._place: int | None = None
-        self.move()
+        self.switch_member()
 
-    def move(self) -> None:
+    def switch_member(self) -> None:
         """Reconnect to the same member."""
         self.connection.close()
-        self.connection = Connection(self.site.ports[self._member])
+        self.connection = Connection(self.context.ports[self._member])
 
     async def work(self) -> None:
         if self._place is None:
             self._place = await self._acquire()
         else:
-            hold, asked = self._holds[self._place], self.site.now()
+            hold, asked = self._holds[self._place], self.context.now()
             kept = await self.call("lease/keepalive", ID=hold.holder)
             if kept and "TTL" in kept["result"]:
                 self._holds[self._place] = replace(hold, expires=asked + TTL)
@@ -75,12 +75,12 @@ class Holder(_Contender):
 class Rival(_Contender):
     """Takes the lock whenever it is free, through any member, and gives it back at once."""
 
-    def __init__(self, member: str, site: Site, seed: int) -> None:
+    def __init__(self, member: str, site: ClientContext, seed: int) -> None:
         super().__init__("rival", member, site, seed)
 
     async def work(self) -> None:
         await asyncio.sleep(RENEW_SECONDS)
-        self.move()  # a member with a hung disk keeps answering that the lock is taken
+        self.switch_member()  # a member with a hung disk keeps answering that the lock is taken
         if (place := await self._acquire()) is not None:
-            self._holds[place] = hold = replace(self._holds[place], released=self.site.now())
+            self._holds[place] = hold = replace(self._holds[place], released=self.context.now())
             await self.call("lease/revoke", ID=hold.holder)

@@ -12,7 +12,7 @@ from tests.harness.http1 import MalformedResponse, Response, ResponseParser
 from tests.harness.wire import FORM, request_bytes
 
 CONNECT_SECONDS: Final = 1.0
-PATIENCE: Final = 2.0
+REQUEST_TIMEOUT_SECONDS: Final = 2.0
 """Seconds after which a client gives up; the request may be carried out all the same."""
 
 
@@ -20,7 +20,7 @@ class NotSent(Exception):
     """No connection: the request certainly had no effect."""
 
 
-class Unanswered(Exception):
+class NoResponse(Exception):
     """Sent, but no whole answer came: nobody knows whether it took effect."""
 
 
@@ -36,7 +36,7 @@ class Connection:
         method: str,
         target: str,
         fields: Mapping[str, object] | None = None,
-        patience: float = PATIENCE,
+        timeout: float = REQUEST_TIMEOUT_SECONDS,
     ) -> Response:
         """Send one request, with `fields` as its form (JSON for v3), and read the answer.
 
@@ -44,21 +44,21 @@ class Connection:
         """
         await self._open()
         try:
-            async with asyncio.timeout(patience):
+            async with asyncio.timeout(timeout):
                 return await self._exchange(method, target, fields)
         except (OSError, EOFError, TimeoutError, MalformedResponse) as error:
             self.close()
-            raise Unanswered(f"{type(error).__name__}: {error}") from error
+            raise NoResponse(f"{type(error).__name__}: {error}") from error
         except BaseException:
             self.close()
             raise
 
     async def stream(
-        self, target: str, patience: float, fields: Mapping[str, object] | None = None
+        self, target: str, timeout: float, fields: Mapping[str, object] | None = None
     ) -> AsyncIterator[Response | bytes]:
         """An answer's head as a Response without body, then its body line by line.
 
-        Ends when the answer does; raises NotSent, and Unanswered when nothing comes for `patience`
+        Ends when the answer does; raises NotSent, and Unanswered when nothing comes for `timeout`
         seconds or the connection breaks.
         """
         await self._open()
@@ -76,13 +76,13 @@ class Connection:
                     yield line
                 if parser.finished:
                     return
-                async with asyncio.timeout(patience):
+                async with asyncio.timeout(timeout):
                     data = await reader.read(1 << 16)
                 if not data:
-                    raise Unanswered("closed")
+                    raise NoResponse("closed")
                 parser.feed(data)
         except (OSError, TimeoutError, MalformedResponse) as error:
-            raise Unanswered(f"{type(error).__name__}: {error}") from error
+            raise NoResponse(f"{type(error).__name__}: {error}") from error
         finally:
             self.close()
 
@@ -124,17 +124,17 @@ def _encoded(method: str, target: str, fields: Mapping[str, object] | None) -> b
     return request_bytes(method, target, {"Content-Type": FORM}, urlencode(fields).encode())
 
 
-async def ask(
+async def send_request(
     port: int,
     method: str,
     target: str,
-    patience: float = PATIENCE,
+    timeout: float = REQUEST_TIMEOUT_SECONDS,
     fields: Mapping[str, object] | None = None,
 ) -> Response:
     """One request on a connection of its own. Raises NotSent and Unanswered."""
     connection = Connection(port)
     try:
-        return await connection.request(method, target, fields, patience)
+        return await connection.request(method, target, fields, timeout)
     finally:
         connection.close()
 

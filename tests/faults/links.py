@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from vard_http.peer.handshake import MAX_HEAD, PATH
+from vard_http.peer.handshake import MAX_HEAD_BYTES, PATH
 
 Link = tuple[str, str]
 """Source and target, by name."""
@@ -117,7 +117,7 @@ class Links:
         writer: asyncio.StreamWriter,
     ) -> None:
         head = await reader.readuntil(b"\r\n\r\n")
-        if len(head) > MAX_HEAD:
+        if len(head) > MAX_HEAD_BYTES:
             return
         named = _PEER_PORT.search(head)
         source = self._names.get(int(named[1]), "") if named else ""

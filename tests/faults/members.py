@@ -82,7 +82,7 @@ class Member(Server):
             self.shim.close()
             self.shim = None
 
-    def begin_anew(self, initial_cluster: str) -> None:
+    def reset_as_new_member(self, initial_cluster: str) -> None:
         """Forget all data: from now on this is another member, that joins in the same place."""
         if self.alive:
             self.kill()
@@ -90,13 +90,13 @@ class Member(Server):
         self._initial_cluster = initial_cluster
         self._initial_cluster_state = "existing"
 
-    def last_words(self) -> str:
+    def last_log_line(self) -> str:
         """The last line of its log."""
         lines = self.log().splitlines()
         return lines[-1] if lines else ""
 
 
-def found(size: int, library: Path | None, flags: Sequence[str] = FLAGS) -> list[Member]:
+def create_members(size: int, library: Path | None, flags: Sequence[str] = FLAGS) -> list[Member]:
     """The members n1, n2, … of a new cluster, not started."""
     endpoints = [ProxiedEndpoint(f"n{number}") for number in range(1, size + 1)]
     initial = ",".join(f"{each.name}={each.peer_url}" for each in endpoints)

@@ -13,15 +13,15 @@ from typing import Final
 
 from msgspec import Struct
 
-from tests.faults.faults import FAULTS, LINK_FAULTS, NODE_FAULTS, Fault, FileSizeLimit
-from tests.faults.testbed import Field
+from tests.faults.faults import FAULTS, LINK_FAULTS, MEMBER_FAULTS, Fault, FileSizeLimit
+from tests.faults.testbed import Testbed
 
-REST: Final = (0.2, 1.5)
-HOLD: Final = (0.3, 3.5)
+PAUSE_RANGE_SECONDS: Final = (0.2, 1.5)
+FAULT_RANGE_SECONDS: Final = (0.3, 3.5)
 """Seconds, from and to."""
 
 
-class Deed(Struct, frozen=True):
+class TimelineEntry(Struct, frozen=True):
     """What the nemesis did, `at` seconds after the start."""
 
     at: float
@@ -31,16 +31,16 @@ class Deed(Struct, frozen=True):
 class Nemesis:
     """Does its work until told to stop, and then puts everything right."""
 
-    def __init__(self, field: Field, kinds: Sequence[str], seed: int, *, shim: bool) -> None:
+    def __init__(self, field: Testbed, kinds: Sequence[str], seed: int, *, shim: bool) -> None:
         chosen = {kind: FAULTS[kind] for kind in kinds}
         if not shim and "disk-full" in chosen:
             chosen["disk-full"] = FileSizeLimit
-        self.left_out = [] if shim else [k for k, f in chosen.items() if f.needs_shim]
-        self._kinds = {k: f for k, f in chosen.items() if k not in self.left_out}
-        self._field = field
+        self.skipped_faults = [] if shim else [k for k, f in chosen.items() if f.needs_shim]
+        self._kinds = {k: f for k, f in chosen.items() if k not in self.skipped_faults}
+        self._testbed = field
         self._seed = seed
         self._links_in_use = asyncio.Lock()
-        self.timeline: list[Deed] = []
+        self.timeline: list[TimelineEntry] = []
         self.counts: Counter[str] = Counter()
         self._started = time.monotonic()
 
@@ -48,7 +48,7 @@ class Nemesis:
         self._started = time.monotonic()
         tracks = [
             self._track(name, {k: f for k, f in self._kinds.items() if k in family}, stop)
-            for name, family in (("members", NODE_FAULTS), ("links", LINK_FAULTS))
+            for name, family in (("members", MEMBER_FAULTS), ("links", LINK_FAULTS))
         ]
         await asyncio.gather(*tracks)
 
@@ -57,33 +57,33 @@ class Nemesis:
     ) -> None:
         chance = random.Random(f"{self._seed} {name}")
         while kinds and not stop.is_set():
-            await _pause(stop, chance.uniform(*REST))
+            await _pause(stop, chance.uniform(*PAUSE_RANGE_SECONDS))
             if stop.is_set():
                 return
-            kind, hold = chance.choice(sorted(kinds)), chance.uniform(*HOLD)
+            kind, hold = chance.choice(sorted(kinds)), chance.uniform(*FAULT_RANGE_SECONDS)
             fault = kinds[kind]()
-            async with self._links(name == "links" or fault.alone):
-                await self._bring(kind, fault, hold, stop)
-            self._field.look_for_deaths()
+            async with self._links(name == "links" or fault.needs_healthy_links):
+                await self._run_fault(kind, fault, hold, stop)
+            self._testbed.check_unexpected_exits()
 
     def _links(self, needed: bool) -> contextlib.AbstractAsyncContextManager[None]:
         return self._links_in_use if needed else contextlib.nullcontext()
 
-    async def _bring(self, kind: str, fault: Fault, hold: float, stop: asyncio.Event) -> None:
+    async def _run_fault(self, kind: str, fault: Fault, hold: float, stop: asyncio.Event) -> None:
         try:
-            what = await fault.inject(self._field)
+            what = await fault.inject(self._testbed)
             if not what:
                 return
             self.counts[kind] += 1
             self._note(what)
-            await _pause(stop, max(hold, fault.least_seconds))
+            await _pause(stop, max(hold, fault.min_seconds))
         except BaseException:
             self._note(f"{kind} is broken off")
             raise
-        self._note(await fault.heal(self._field))
+        self._note(await fault.heal(self._testbed))
 
     def _note(self, what: str) -> None:
-        self.timeline.append(Deed(time.monotonic() - self._started, what))
+        self.timeline.append(TimelineEntry(time.monotonic() - self._started, what))
 
 
 async def _pause(stop: asyncio.Event, seconds: float) -> None:

@@ -21,8 +21,8 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tests.faults import v3
-from tests.faults.http import Connection, NotSent, Unanswered, ask, parsed
-from tests.faults.members import Member, found
+from tests.faults.http import Connection, NoResponse, NotSent, parsed, send_request
+from tests.faults.members import Member, create_members
 from tests.faults.shim import MISSING, Policy, compiled
 from tests.faults.testbed import leader_known
 from tests.harness.v3 import encoded
@@ -31,7 +31,7 @@ CLIENTS: Final = 4
 KEYS: Final = 30
 OPERATIONS: Final = (1, 10, 100, 1000, 4000)
 """The cut comes after at most one of these many operations on files."""
-FRESH: Final = 0.1
+FRESH_START_PROBABILITY: Final = 0.1
 """The share of cuts before which the member begins with an empty directory."""
 START_SECONDS: Final = 60.0
 STOP_SECONDS: Final = 60.0
@@ -63,10 +63,10 @@ class Writer:
         self._name = f"c{number}"
         self._v3 = number % 2 == 1
         self._connection = Connection(member.port)
-        self._chance = chance
+        self._rng = chance
         self._count = 0
         self.acknowledged = 0
-        self.promised: dict[str, tuple[str, int]] = {}
+        self.confirmed: dict[str, tuple[str, int]] = {}
         self.doubtful: dict[str, set[str]] = {}
 
     async def run(self) -> None:
@@ -74,18 +74,18 @@ class Writer:
         try:
             while True:
                 await self._write()
-        except (NotSent, Unanswered):
+        except (NotSent, NoResponse):
             return
 
     def forget(self) -> None:
         """Begin anew with a member that has nothing."""
-        self.promised.clear()
+        self.confirmed.clear()
         self.doubtful.clear()
 
     async def _write(self) -> None:
         self._count += 1
         key = f"/{'v3' if self._v3 else 'power'}/{self._name}-{self._count % KEYS}"
-        value = f"{self._count} " + "x" * self._chance.choice((10, 500, 9000))
+        value = f"{self._count} " + "x" * self._rng.choice((10, 500, 9000))
         self.doubtful.setdefault(key, set()).add(value)
         if self._v3:
             fields = {"key": encoded(key), "value": encoded(value)}
@@ -93,10 +93,10 @@ class Writer:
         else:
             answer = await self._connection.request("PUT", f"/v2/keys{key}", {"value": value})
         if answer.status not in (200, 201):
-            raise Unanswered(f"{answer}")
+            raise NoResponse(f"{answer}")
         body = parsed(answer)
         index = body["header"]["revision"] if self._v3 else body["node"]["modifiedIndex"]
-        self.promised[key] = (value, int(index))
+        self.confirmed[key] = (value, int(index))
         self.doubtful[key].clear()
         self.acknowledged += 1
 
@@ -106,14 +106,14 @@ class Writer:
         What is found is what there is from now on.
         """
         wrong = []
-        for key in self.promised.keys() | self.doubtful.keys():
-            promised, actual = self.promised.get(key), leaves.get(key)
+        for key in self.confirmed.keys() | self.doubtful.keys():
+            promised, actual = self.confirmed.get(key), leaves.get(key)
             later = actual is not None and actual[0] in self.doubtful.get(key, ())
             rising = promised is None or (actual is not None and actual[1] > promised[1])
             if actual != promised and not (later and rising):
                 wrong.append(f"{key} is {_short(actual)}, acknowledged was {_short(promised)}")
             if actual is not None:
-                self.promised[key] = actual
+                self.confirmed[key] = actual
             self.doubtful.get(key, set()).clear()
         return wrong
 
@@ -128,14 +128,14 @@ async def cut_power(cuts: int, seed: int, library: Path, *, lies: bool = False) 
     With `lies` its disk says that it has synced and has not: then acknowledged writes get lost.
     """
     chance = random.Random(seed)
-    [member] = found(1, library, ["--snapshot-count=100"])
+    [member] = create_members(1, library, ["--snapshot-count=100"])
     result = PowerCuts()
     try:
         assert member.shim is not None
         member.shim.set(journal=1, sync_lies=int(lies))
         writers = [Writer(number, member, chance) for number in range(CLIENTS)]
         while result.cuts < cuts and not result.violations:
-            await _one(member, writers, chance, result)
+            await _run_one_cut(member, writers, chance, result)
         if not result.violations:
             await _start(member, writers, result)
         result.acknowledged = sum(writer.acknowledged for writer in writers)
@@ -146,14 +146,14 @@ async def cut_power(cuts: int, seed: int, library: Path, *, lies: bool = False) 
         member.close()
 
 
-async def _one(
+async def _run_one_cut(
     member: Member, writers: list[Writer], chance: random.Random, result: PowerCuts
 ) -> None:
     assert member.shim is not None
     early, stopping = chance.random() < 0.3, chance.random() < 0.2
     after = chance.randint(1, chance.choice(OPERATIONS[:3] if early else OPERATIONS))
     policy, seed = chance.choice(list(Policy)), chance.getrandbits(31)
-    if chance.random() < FRESH:
+    if chance.random() < FRESH_START_PROBABILITY:
         shutil.rmtree(member.directory / "data", ignore_errors=True)
         for writer in writers:
             writer.forget()
@@ -173,7 +173,7 @@ async def _one(
         result.cuts = member.shim.get("cuts")
         member.shim.set(cut_after=0)
         if status not in (-signal.SIGKILL, -signal.SIGTERM):
-            result.violations.append(f"ended with status {status}: {member.last_words()}")
+            result.violations.append(f"ended with status {status}: {member.last_log_line()}")
 
 
 async def _stop(
@@ -200,11 +200,11 @@ async def _start(member: Member, writers: list[Writer], result: PowerCuts) -> bo
         if not member.alive:
             return False
         if time.monotonic() > deadline:
-            result.violations.append(f"does not serve: {member.last_words()}")
+            result.violations.append(f"does not serve: {member.last_log_line()}")
             return False
     try:
         leaves = await _leaves(member)
-    except (NotSent, Unanswered):
+    except (NotSent, NoResponse):
         return False
     result.verified += 1
     result.violations += [loss for writer in writers for loss in writer.losses(leaves)]
@@ -212,10 +212,10 @@ async def _start(member: Member, writers: list[Writer], result: PowerCuts) -> bo
 
 
 async def _leaves(member: Member) -> dict[str, tuple[str, int]]:
-    answer = await ask(member.port, "GET", "/v2/keys/power?quorum=true", patience=10)
+    answer = await send_request(member.port, "GET", "/v2/keys/power?quorum=true", timeout=10)
     nodes: list[Any] = parsed(answer)["node"].get("nodes", []) if answer.status == 200 else []
     leaves = {node["key"]: (node["value"], node["modifiedIndex"]) for node in nodes}
-    return leaves | await v3.below(member.port, "/v3/", "mod_revision")
+    return leaves | await v3.read_prefix(member.port, "/v3/", "mod_revision")
 
 
 def describe(result: PowerCuts, seed: int) -> str:

@@ -22,7 +22,7 @@ class Request(Struct, frozen=True):
     expected_index: int = 0
 
 
-class Answer(Struct, frozen=True):
+class Result(Struct, frozen=True):
     """What came back: `code` is 0 or an errorCode, `index` the new modifiedIndex, `before` what the
     key was (prevNode; the node of a read), `actual` what a failed comparison found."""
 
@@ -32,13 +32,13 @@ class Answer(Struct, frozen=True):
     actual: str = ""
 
 
-def step(state: State, request: Request, answer: Answer | None) -> tuple[bool, State]:
+def step(state: State, request: Request, answer: Result | None) -> tuple[bool, State]:
     """For linearizability.check (contract 5.2 to 5.4)."""
     if answer is None:
-        return True, _unseen(state, request)
+        return True, _step_unknown(state, request)
     if answer.code:
-        return _refused(state, request, answer)
-    known = _learn(state, answer.before)
+        return _step_rejected(state, request, answer)
+    known = _is_consistent(state, answer.before)
     if known is False:
         return False, state
     match request.kind:
@@ -57,7 +57,7 @@ def step(state: State, request: Request, answer: Answer | None) -> tuple[bool, S
     return possible and rising, after
 
 
-def _learn(state: State, seen: State) -> bool:
+def _is_consistent(state: State, seen: State) -> bool:
     """Whether `seen` can be what the key is."""
     if state is None or seen is None:
         return state is seen
@@ -72,7 +72,7 @@ def _matches(state: State, request: Request) -> bool:
     return state[0] == request.expected
 
 
-def _unseen(state: State, request: Request) -> State:
+def _step_unknown(state: State, request: Request) -> State:
     """What an unanswered request makes of the key, if it takes effect."""
     match request.kind:
         case "read":
@@ -88,7 +88,7 @@ def _unseen(state: State, request: Request) -> State:
     return (request.value, 0) if _matches(state, request) else state
 
 
-def _refused(state: State, request: Request, answer: Answer) -> tuple[bool, State]:
+def _step_rejected(state: State, request: Request, answer: Result) -> tuple[bool, State]:
     match answer.code:
         case 100:
             return state is None and request.kind not in ("put", "create"), state

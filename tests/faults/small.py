@@ -13,8 +13,8 @@ from vard_http.replica import snapshotting
 from vard_http.storage import log
 
 if __name__ == "__main__":
-    codec.MAX_FRAME = 11 << 20
-    outbound.BUFFER_BYTES = 16 << 10
+    codec.MAX_FRAME_BYTES = 11 << 20
+    outbound.MAX_BUFFER_BYTES = 16 << 10
     log.BATCH_BYTES = 1 << 10
-    snapshotting.LOG_BYTES = 1 << 20  # type: ignore[misc]  # it is Final
+    snapshotting.RETAINED_LOG_BYTES = 1 << 20  # type: ignore[misc]  # it is Final
     sys.exit(cli.main())

@@ -20,13 +20,13 @@ CI_FAULTS = sorted(FAULTS.keys() - {"fall-behind", *LONG_FAULTS})
 """Without the long ones; `tests/cluster/test_large_backlog.py` has the like of fall-behind."""
 
 
-def carry_out(plan: Plan, out: Path) -> Report:
+def run_campaign(plan: Plan, out: Path) -> Report:
     return asyncio.run(run(plan, out))
 
 
 @pytest.mark.parametrize("nodes", CI_SECONDS)
 def test_under_mixed_faults_everything_promised_holds(nodes: int, tmp_path: Path) -> None:
-    report = carry_out(Plan(nodes, CI_SECONDS[nodes], nodes, CI_FAULTS, least_faults=3), tmp_path)
+    report = run_campaign(Plan(nodes, CI_SECONDS[nodes], nodes, CI_FAULTS, min_faults=3), tmp_path)
     assert not report.violated, describe(report)
     assert sum(report.faults.values()) >= 3, describe(report)
     assert report.operations["registers: done"] > 0
@@ -36,8 +36,8 @@ def test_under_mixed_faults_everything_promised_holds(nodes: int, tmp_path: Path
 def test_leases_and_hashes_hold_through_one_long_fault(fault: str, tmp_path: Path) -> None:
     if FAULTS[fault].needs_shim and compiled() is None:
         pytest.skip(MISSING)
-    seconds = 2 + FAULTS[fault].least_seconds
-    report = carry_out(Plan(3, seconds, 1, [fault], clients=2, least_faults=1), tmp_path)
+    seconds = 2 + FAULTS[fault].min_seconds
+    report = run_campaign(Plan(3, seconds, 1, [fault], clients=2, min_faults=1), tmp_path)
     assert not report.violated, describe(report)
 
 
@@ -45,7 +45,7 @@ def test_reads_without_a_quorum_are_reported_when_the_leader_is_isolated(tmp_pat
     outcomes = set()
     for seed in range(3):
         plan = Plan(3, 5, seed, ["isolate-leader"], quorum_reads=False)
-        report = carry_out(plan, tmp_path)
+        report = run_campaign(plan, tmp_path)
         outcomes |= {each.name for each in report.verdicts if each.outcome == "violated"}
         if outcomes:
             break

@@ -8,30 +8,30 @@ import pytest
 
 from tests.faults.checks import (
     Verdict,
+    acknowledged_writes_survive,
+    expect_none,
     hashes_agree,
     lock_exclusive,
     long_holds_exclusive,
-    nothing_else,
-    promises_kept,
     registers_linearizable,
     replicas_agree,
     watches_complete,
 )
-from tests.faults.history import Event, Hold, Promise, Record, Watched
-from tests.faults.register import Answer, Kind, Request, State
+from tests.faults.history import Event, Hold, Record, UniqueWrite, WatchLog
+from tests.faults.register import Kind, Request, Result, State
 from tests.faults.v3 import revisions
 from tests.harness.v3 import encoded
 from tests.verification.linearizability import Operation
 
 
 def op(
-    invoked: float, returned: float | None, request: Request, answer: Answer | None = None
+    invoked: float, returned: float | None, request: Request, answer: Result | None = None
 ) -> Record:
     return Record("r0", "n1", Operation("k", invoked, returned, request, answer))
 
 
 def put(at: float, value: str, index: int, before: State = None) -> Record:
-    return op(at, at + 1, Request("put", value), Answer(index=index, before=before))
+    return op(at, at + 1, Request("put", value), Result(index=index, before=before))
 
 
 def lost_put(at: float, value: str) -> Record:
@@ -39,14 +39,14 @@ def lost_put(at: float, value: str) -> Record:
 
 
 def read(at: float, value: str, index: int) -> Record:
-    return op(at, at + 1, Request("read"), Answer(before=(value, index)))
+    return op(at, at + 1, Request("read"), Result(before=(value, index)))
 
 
 def absent(at: float) -> Record:
-    return op(at, at + 1, Request("read"), Answer(code=100))
+    return op(at, at + 1, Request("read"), Result(code=100))
 
 
-def swap(at: float, kind: Kind, expected: str, expected_index: int, answer: Answer) -> Record:
+def swap(at: float, kind: Kind, expected: str, expected_index: int, answer: Result) -> Record:
     return op(at, at + 1, Request(kind, "new", expected, expected_index), answer)
 
 
@@ -56,19 +56,19 @@ RIGHT = {
     "an unanswered write is never read": [put(0, "a", 5), lost_put(2, "b"), read(9, "a", 5)],
     "a swap finds what it expects": [
         put(0, "a", 5),
-        swap(2, "cas_value", "a", 5, Answer(index=6, before=("a", 5))),
-        swap(4, "cas_index", "new", 6, Answer(index=7, before=("new", 6))),
+        swap(2, "cas_value", "a", 5, Result(index=6, before=("a", 5))),
+        swap(4, "cas_index", "new", 6, Result(index=7, before=("new", 6))),
     ],
     "a failed comparison tells what there is": [
         put(0, "a", 5),
-        swap(2, "cas_value", "z", 4, Answer(101, actual="a")),
-        swap(4, "cas_index", "z", 4, Answer(101, actual="5")),
+        swap(2, "cas_value", "z", 4, Result(101, actual="a")),
+        swap(4, "cas_index", "z", 4, Result(101, actual="5")),
     ],
     "deleted": [
         put(0, "a", 5),
-        op(2, 3, Request("delete"), Answer(index=6, before=("a", 5))),
-        op(4, 5, Request("delete"), Answer(100)),
-        op(6, 7, Request("create", "b"), Answer(index=8)),
+        op(2, 3, Request("delete"), Result(index=6, before=("a", 5))),
+        op(4, 5, Request("delete"), Result(100)),
+        op(6, 7, Request("create", "b"), Result(index=8)),
     ],
 }
 
@@ -81,25 +81,25 @@ WRONG = {
     "a swap of what is gone": [
         put(0, "a", 5),
         put(2, "b", 6, ("a", 5)),
-        swap(4, "cas_value", "a", 5, Answer(index=7, before=("a", 5))),
+        swap(4, "cas_value", "a", 5, Result(index=7, before=("a", 5))),
     ],
     "a swap by another index": [
         put(0, "a", 5),
-        swap(2, "cas_index", "a", 4, Answer(index=6, before=("a", 5))),
+        swap(2, "cas_index", "a", 4, Result(index=6, before=("a", 5))),
     ],
     "a comparison that fails with what it expects": [
         put(0, "a", 5),
-        swap(2, "cas_value", "a", 5, Answer(101, actual="a")),
+        swap(2, "cas_value", "a", 5, Result(101, actual="a")),
     ],
     "two swaps of one value": [
         put(0, "a", 5),
-        swap(2, "cas_value", "a", 5, Answer(index=6, before=("a", 5))),
-        swap(2, "cas_value", "a", 5, Answer(index=7, before=("a", 5))),
+        swap(2, "cas_value", "a", 5, Result(index=6, before=("a", 5))),
+        swap(2, "cas_value", "a", 5, Result(index=7, before=("a", 5))),
     ],
-    "created over what is there": [put(0, "a", 5), op(2, 3, Request("create", "b"), Answer())],
+    "created over what is there": [put(0, "a", 5), op(2, 3, Request("create", "b"), Result())],
     "nothing to delete, though there is": [
         put(0, "a", 5),
-        op(2, 3, Request("delete"), Answer(100)),
+        op(2, 3, Request("delete"), Result(100)),
     ],
     "an unanswered write is undone": [
         put(0, "a", 5),
@@ -124,8 +124,8 @@ def test_a_search_that_is_too_long_is_neither_right_nor_wrong() -> None:
     assert registers_linearizable(RIGHT["writes and reads"], limit=1).outcome == "unknown"
 
 
-def kept(number: int, at: float, *, parent: str = "") -> Promise:
-    return Promise(f"/k/{number}", f"v{number}", at, at + 1, number, parent)
+def kept(number: int, at: float, *, parent: str = "") -> UniqueWrite:
+    return UniqueWrite(f"/k/{number}", f"v{number}", at, at + 1, number, parent)
 
 
 @pytest.mark.parametrize(
@@ -143,24 +143,24 @@ def kept(number: int, at: float, *, parent: str = "") -> Promise:
 def test_acknowledged_writes_are_there_once(
     found: dict[str, tuple[str, int]], outcome: str
 ) -> None:
-    promises = [kept(1, 0), kept(2, 2), Promise("/k/9", "v9", 3, None)]
-    assert promises_kept(promises, found).outcome == outcome
+    promises = [kept(1, 0), kept(2, 2), UniqueWrite("/k/9", "v9", 3, None)]
+    assert acknowledged_writes_survive(promises, found).outcome == outcome
 
 
 @pytest.mark.parametrize(("second", "outcome"), [(0.5, "holds"), (2.0, "violated")])
 def test_in_order_keys_follow_real_time(second: float, outcome: str) -> None:
     promises = [kept(2, 0, parent="/k"), kept(1, second, parent="/k")]
     found = {each.key: (each.value, each.index) for each in promises}
-    assert promises_kept(promises, found).outcome == outcome
+    assert acknowledged_writes_survive(promises, found).outcome == outcome
 
 
 def event(index: int, key: str = "/d/a", action: str = "set") -> Event:
     return Event(index, action, key, f"v{index}")
 
 
-def watcher(*indexes: int, gaps: Sequence[tuple[int, int]] = (), key: str = "/d/a") -> Watched:
+def watcher(*indexes: int, gaps: Sequence[tuple[int, int]] = (), key: str = "/d/a") -> WatchLog:
     events = [event(index, key) for index in indexes]
-    return Watched("w d", 1, events, list(gaps), reached=max(indexes))
+    return WatchLog("w d", 1, events, list(gaps), reached=max(indexes))
 
 
 @pytest.mark.parametrize(
@@ -177,7 +177,7 @@ def watcher(*indexes: int, gaps: Sequence[tuple[int, int]] = (), key: str = "/d/
     ],
 )
 def test_watchers_see_everything_once_and_in_order(
-    watched: list[Watched], acknowledged: dict[int, str], outcome: str
+    watched: list[WatchLog], acknowledged: dict[int, str], outcome: str
 ) -> None:
     assert watches_complete(watched, [], acknowledged).outcome == outcome
 
@@ -194,7 +194,7 @@ def test_a_revision_of_v3_is_told_whole_and_at_once() -> None:
     ):
         events = [event for telling in tellings for event in revisions(telling)]
         final = list(revisions([first, second]))
-        assert watches_complete([Watched("w v3", 1, events)], final, {}).outcome == outcome
+        assert watches_complete([WatchLog("w v3", 1, events)], final, {}).outcome == outcome
 
 
 def test_what_only_the_history_at_the_end_knows_counts_for_watchers() -> None:
@@ -257,5 +257,5 @@ def test_members_have_one_hash(other, outcome) -> None:
 
 
 def test_whatever_must_not_happen_is_a_violation() -> None:
-    assert nothing_else("deaths", [], "none") == Verdict("deaths", "holds", "none")
-    assert nothing_else("deaths", ["n1"], "none") == Verdict("deaths", "violated", "n1")
+    assert expect_none("deaths", [], "none") == Verdict("deaths", "holds", "none")
+    assert expect_none("deaths", ["n1"], "none") == Verdict("deaths", "violated", "n1")

@@ -12,7 +12,7 @@ import pytest
 from tests.faults.links import Links, Rule
 from tests.harness.ports import lease_port
 from tests.harness.timeouts import PATIENCE
-from vard_http.peer.handshake import Handshake, request
+from vard_http.peer.handshake import Handshake, encode_request
 
 
 class Target:
@@ -48,7 +48,7 @@ class Wire:
     async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         reader, writer = await asyncio.open_connection("127.0.0.1", self._port)
         urls = (f"http://127.0.0.1:{self._caller}",)
-        writer.write(request(Handshake(1, 1, 2, urls), "h"))
+        writer.write(encode_request(Handshake(1, 1, 2, urls), "h"))
         return reader, writer
 
 

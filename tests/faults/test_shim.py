@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.members import found
+from tests.faults.members import create_members
 from tests.faults.shim import MISSING, Policy, Shim, compiled
 from tests.harness.v3 import ask
 
@@ -155,7 +155,7 @@ def test_a_jump_of_the_time_of_day_ends_no_lease() -> None:
     library = compiled()
     if library is None:
         pytest.skip(MISSING)
-    (member,) = found(1, library)
+    (member,) = create_members(1, library)
     with member:
         member.start()
         ask(member, "lease/grant", ID="7", TTL="100")

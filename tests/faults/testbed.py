@@ -10,9 +10,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from tests.faults.http import NotSent, Unanswered, ask, parsed
+from tests.faults.http import NoResponse, NotSent, parsed, send_request
 from tests.faults.links import Link, Links
-from tests.faults.members import FLAGS, Member, found
+from tests.faults.members import FLAGS, Member, create_members
 from tests.harness.http1 import Response, ResponseParser
 from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import request_bytes
@@ -20,22 +20,22 @@ from tests.harness.wire import request_bytes
 START_SECONDS: Final = 60.0
 
 
-class Trouble(Exception):
+class RecoveryFailed(Exception):
     """The campaign cannot go on: a member or the cluster does not come back."""
 
 
-class Field:
+class Testbed:
     """`down` names the members that may be dead because of a fault; any other that is dead has
-    ended by itself, which `look_for_deaths` notes in `deaths`."""
+    ended by itself, which `check_unexpected_exits` notes in `deaths`."""
 
     def __init__(
         self, size: int, library: Path | None, chance: random.Random, flags: Sequence[str] = FLAGS
     ) -> None:
-        self.members = found(size, library, flags)
+        self.members = create_members(size, library, flags)
         self.links = Links(chance)
-        self.chance = chance
+        self.rng = chance
         self.down: set[str] = set()
-        self.deaths: list[str] = []
+        self.unexpected_exits: list[str] = []
 
     @property
     def ports(self) -> Mapping[str, int]:
@@ -63,17 +63,17 @@ class Field:
         for member in members:
             while await leader_known(member) is None:
                 if time.monotonic() > deadline or not member.alive:
-                    raise Trouble(f"{member.name} does not serve: {member.last_words()}")
+                    raise RecoveryFailed(f"{member.name} does not serve: {member.last_log_line()}")
                 await asyncio.sleep(0.05)
 
-    async def serves_or_ends(self, member: Member) -> None:
+    async def wait_serving_or_exited(self, member: Member) -> None:
         """Wait for either; the member may refuse its data. Raises Trouble."""
         deadline = time.monotonic() + START_SECONDS
         while time.monotonic() < deadline:
             if not member.alive or await leader_known(member) is not None:
                 return
             await asyncio.sleep(0.05)
-        raise Trouble(f"{member.name} neither serves nor ends: {member.last_words()}")
+        raise RecoveryFailed(f"{member.name} neither serves nor ends: {member.last_log_line()}")
 
     def up(self) -> list[Member]:
         return [member for member in self.members if member.alive]
@@ -81,7 +81,7 @@ class Field:
     async def leader(self) -> Member | None:
         """The member that calls itself the leader, None if that cannot be told just now."""
         for member in self.up():
-            if await leader_known(member, patience=0.3) == member.name:
+            if await leader_known(member, timeout=0.3) == member.name:
                 return member
         return None
 
@@ -102,20 +102,22 @@ class Field:
         self.down.discard(member.name)
         return f"{member.name} {what}, start it"
 
-    def look_for_deaths(self) -> None:
+    def check_unexpected_exits(self) -> None:
         """Note, and start again, members that are dead without a reason."""
         for member in self.members:
             if not member.alive and member.name not in self.down:
                 status = member.wait_end()
-                self.deaths.append(f"{member.name}, status {status}: {member.last_words()}")
+                self.unexpected_exits.append(
+                    f"{member.name}, status {status}: {member.last_log_line()}"
+                )
                 member.spawn()
 
 
-async def leader_known(member: Member, patience: float = 1.0) -> str | None:
+async def leader_known(member: Member, timeout: float = 1.0) -> str | None:
     """The name of the leader that a member knows of."""
     try:
-        answer = await ask(member.port, "GET", "/v2/members/leader", patience)
-    except (NotSent, Unanswered):
+        answer = await send_request(member.port, "GET", "/v2/members/leader", timeout)
+    except (NotSent, NoResponse):
         return None
     return str(parsed(answer)["name"]) if answer.status == 200 else None
 
@@ -144,6 +146,6 @@ def _whole(method: str, data: bytes) -> Response:
 
 async def state_of(member: Member) -> Mapping[str, Any]:
     """GET /vard/state: what the member has applied. Raises NotSent and Unanswered."""
-    answer = await ask(member.endpoint.private_port, "GET", "/vard/state", patience=5)
+    answer = await send_request(member.endpoint.private_port, "GET", "/vard/state", timeout=5)
     state: Mapping[str, Any] = parsed(answer)
     return state

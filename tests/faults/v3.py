@@ -16,11 +16,11 @@ from typing import Any, Final
 import grpc
 import msgspec
 
-from tests.faults.history import Event, Hold, Promise
-from tests.faults.http import ask, parsed
-from tests.faults.register import Answer, Kind, Request
-from tests.faults.watching import PATIENCE, Watcher
-from tests.faults.workload import Client, RegisterClient, Site
+from tests.faults.history import Event, Hold, UniqueWrite
+from tests.faults.http import parsed, send_request
+from tests.faults.register import Kind, Request, Result
+from tests.faults.watching import IDLE_TIMEOUT_SECONDS, Watcher
+from tests.faults.workload import Client, ClientContext, RegisterClient
 from tests.harness.http1 import Response
 from tests.harness.v3 import encoded
 from vard_http.v3.pb.administration import HashKVRequest, HashKVResponse
@@ -48,9 +48,9 @@ class Registers(RegisterClient):
 
     directory = "v3/registers"
 
-    async def attempt(self, key: str, request: Request) -> Answer | None:
+    async def attempt(self, key: str, request: Request) -> Result | None:
         name = {"key": encoded(f"/{key}")}
-        read = {"request_range": {**name, "serializable": not self.site.quorum_reads}}
+        read = {"request_range": {**name, "serializable": not self.context.quorum_reads}}
         if request.kind == "read":
             chosen = read
         elif request.value:
@@ -59,7 +59,7 @@ class Registers(RegisterClient):
             chosen = {"request_delete_range": {**name, "prev_kv": True}}
         compare = [{**name, **condition} for condition in _conditions(request)]
         answer = await self.call("kv/txn", compare=compare, success=[chosen], failure=[read])
-        return None if answer is None else _understand(request.kind, answer)
+        return None if answer is None else _parse_result(request.kind, answer)
 
 
 def _conditions(request: Request) -> Iterator[Json]:
@@ -71,7 +71,7 @@ def _conditions(request: Request) -> Iterator[Json]:
         yield {"target": "VALUE", "value": encoded(request.expected)}
 
 
-def _understand(kind: Kind, answer: Json) -> Answer:
+def _parse_result(kind: Kind, answer: Json) -> Result:
     """The answer in the words of v2."""
     ((body,),) = (response.values() for response in answer["responses"])
     before = None
@@ -80,13 +80,13 @@ def _understand(kind: Kind, answer: Json) -> Answer:
             before = b64decode(kv["value"]).decode(), int(kv["mod_revision"])
     if "succeeded" in answer and (before is not None or kind in ("put", "create")):
         revision = int(answer["header"]["revision"])
-        return Answer(index=0 if kind == "read" else revision, before=before)
+        return Result(index=0 if kind == "read" else revision, before=before)
     if before is None:
-        return Answer(100)
-    return Answer(105 if kind == "create" else 101, actual=str(before[kind == "cas_index"]))
+        return Result(100)
+    return Result(105 if kind == "create" else 101, actual=str(before[kind == "cas_index"]))
 
 
-class Promises(Client):
+class UniqueWriter(Client):
     """Writes two keys at once, which nobody writes again."""
 
     _number = 0
@@ -94,18 +94,18 @@ class Promises(Client):
     async def work(self) -> None:
         self._number += 1
         keys = [f"/v3/kept/{self.name}/{self._number}{half}" for half in "ab"]
-        invoked, returned, revision = self.site.now(), None, 0
+        invoked, returned, revision = self.context.now(), None, 0
         answer = await self.call("kv/txn", success=[_put(key, key) for key in keys])
         if answer is not None:
-            returned, revision = self.site.now(), int(answer["header"]["revision"])
-        self.site.history.promises += [
-            Promise(key, key, invoked, returned, revision) for key in keys
+            returned, revision = self.context.now(), int(answer["header"]["revision"])
+        self.context.history.unique_writes += [
+            UniqueWrite(key, key, invoked, returned, revision) for key in keys
         ]
 
 
-async def below(port: int, directory: str, number: str) -> dict[str, tuple[str, int]]:
+async def read_prefix(port: int, directory: str, number: str) -> dict[str, tuple[str, int]]:
     """All keys below a directory, with value and the `number` that is asked for."""
-    answer = parsed(await ask(port, "POST", "/v3/kv/range", 30, range_below(directory)))
+    answer = parsed(await send_request(port, "POST", "/v3/kv/range", 30, range_below(directory)))
     return {
         b64decode(kv["key"]).decode(): (b64decode(kv["value"]).decode(), int(kv[number]))
         for kv in answer.get("kvs", ())
@@ -114,7 +114,7 @@ async def below(port: int, directory: str, number: str) -> dict[str, tuple[str, 
 
 async def last_revision(port: int) -> int:
     """That of the last write."""
-    answer = await ask(port, "POST", "/v3/kv/range", 30, range_below("/v3/"))
+    answer = await send_request(port, "POST", "/v3/kv/range", 30, range_below("/v3/"))
     return int(parsed(answer)["header"]["revision"])
 
 
@@ -134,26 +134,26 @@ class Locks(Client):
     """Takes the lock with a lease, keeps that alive for a while, and revokes it or lets it end."""
 
     async def work(self) -> None:
-        asked = self.site.now()
+        asked = self.context.now()
         granted = await self.call("lease/grant", TTL=TTL)
         if not granted:
             return
-        lease, holds = granted["ID"], self.site.history.holds
+        lease, holds = granted["ID"], self.context.history.holds
         free = {"key": encoded(LOCK), "target": "CREATE", "create_revision": 0}
         taken = await self.call("kv/txn", compare=[free], success=[_put(LOCK, lease, lease=lease)])
         if taken and "succeeded" in taken:
             place, fence = len(holds), int(taken["header"]["revision"])
-            holds.append(Hold(lease, fence, self.site.now(), asked + TTL))
-            while self.chance.random() < 0.8:
-                await asyncio.sleep(self.chance.random() * 0.5)
-                asked = self.site.now()
+            holds.append(Hold(lease, fence, self.context.now(), asked + TTL))
+            while self.rng.random() < 0.8:
+                await asyncio.sleep(self.rng.random() * 0.5)
+                asked = self.context.now()
                 kept = await self.call("lease/keepalive", ID=lease)
                 if not kept or "TTL" not in kept["result"]:
                     break
                 holds[place] = msgspec.structs.replace(holds[place], expires=asked + TTL)
-            if self.chance.random() < 0.3:
+            if self.rng.random() < 0.3:
                 return
-            holds[place] = msgspec.structs.replace(holds[place], released=self.site.now())
+            holds[place] = msgspec.structs.replace(holds[place], released=self.context.now())
         await self.call("lease/revoke", ID=lease)
 
 
@@ -164,8 +164,8 @@ class Compactor(Client):
     """
 
     async def work(self) -> None:
-        await asyncio.sleep(self.chance.random() * 3)
-        seen = reversed(self.site.history.watched[0].events)
+        await asyncio.sleep(self.rng.random() * 3)
+        seen = reversed(self.context.history.watched[0].events)
         revision = next((event.index for event in seen if event.action == "set"), 0)
         await self.call("kv/compaction", revision=revision)
 
@@ -173,13 +173,13 @@ class Compactor(Client):
 class RevisionWatcher(Watcher):
     """Watches everything, always on a stream."""
 
-    def __init__(self, name: str, site: Site, seed: int) -> None:
+    def __init__(self, name: str, site: ClientContext, seed: int) -> None:
         super().__init__(name, site, seed, DIRECTORY, 2, streaming=True)
 
     async def listen(self) -> None:
         wanted = range_below("/v3/") | {"start_revision": self.seen.reached + 1}
         request = {"create_request": wanted}
-        async for line in self.connection.stream("/v3/watch", PATIENCE, request):
+        async for line in self.connection.stream("/v3/watch", IDLE_TIMEOUT_SECONDS, request):
             if isinstance(line, Response):
                 continue
             result = json.loads(line).get("result", {})
@@ -191,7 +191,7 @@ class RevisionWatcher(Watcher):
                 self.seen.reached = compacted - 1
             if "header" not in result or "canceled" in result:
                 break
-        self.again()
+        self.reconnect()
 
 
 def revisions(events: Sequence[Json]) -> Iterator[Event]:

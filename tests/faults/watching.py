@@ -6,12 +6,12 @@ import asyncio
 import contextlib
 from typing import Final
 
-from tests.faults.history import Event, Watched
-from tests.faults.http import NotSent, Unanswered, ask, parsed
-from tests.faults.workload import Client, Site
+from tests.faults.history import Event, WatchLog
+from tests.faults.http import NoResponse, NotSent, parsed, send_request
+from tests.faults.workload import Client, ClientContext
 from tests.harness.http1 import Response
 
-PATIENCE: Final = 1.5
+IDLE_TIMEOUT_SECONDS: Final = 1.5
 """Seconds without an event after which a watcher asks another member."""
 
 DIRECTORIES: Final = ("registers", "kept", "queues", "locks")
@@ -25,10 +25,17 @@ class Watcher(Client):
     """
 
     def __init__(
-        self, name: str, site: Site, seed: int, directory: str, since: int, *, streaming: bool
+        self,
+        name: str,
+        site: ClientContext,
+        seed: int,
+        directory: str,
+        since: int,
+        *,
+        streaming: bool,
     ) -> None:
         super().__init__(name, site, seed)
-        self.seen = Watched(f"{name} {directory}", since, reached=since - 1)
+        self.seen = WatchLog(f"{name} {directory}", since, reached=since - 1)
         self._directory = directory
         self._streaming = streaming
         self._catching_up = True
@@ -52,10 +59,10 @@ class Watcher(Client):
     async def work(self) -> None:
         try:
             await self.listen()
-        except Unanswered:
-            self.again()
+        except NoResponse:
+            self.reconnect()
         except NotSent:
-            self.again()
+            self.reconnect()
             await asyncio.sleep(0.05)
 
     async def listen(self) -> None:
@@ -65,41 +72,43 @@ class Watcher(Client):
         else:
             await self._poll()
 
-    def again(self) -> None:
+    def reconnect(self) -> None:
         """Go on at another member."""
         self.seen.reconnects += 1
         self._catching_up = True
-        self.move()
+        self.switch_member()
 
     async def _poll(self) -> None:
         """One event; silence means that a stream can take over."""
         try:
-            response = await self.connection.request("GET", self._target(), patience=PATIENCE)
-        except Unanswered as error:
+            response = await self.connection.request(
+                "GET", self._target(), timeout=IDLE_TIMEOUT_SECONDS
+            )
+        except NoResponse as error:
             if "TimeoutError" in str(error) and self._streaming:
                 self._catching_up = False
                 return
             raise
         if response.status == 200 and response.body:
-            self._take(response.body)
+            self._record_event(response.body)
         elif response.status == 200:
-            raise Unanswered("the member stopped")
+            raise NoResponse("the member stopped")
         else:
-            self._refused(response, parsed(response))
+            self._on_error(response, parsed(response))
 
     async def _stream(self) -> None:
         target, registered = self._target() + "&stream=true", 0
-        async for part in self.connection.stream(target, PATIENCE):
+        async for part in self.connection.stream(target, IDLE_TIMEOUT_SECONDS):
             if isinstance(part, Response):
                 if part.status != 200:
-                    self.again()
+                    self.reconnect()
                     return
                 registered = int(part.head.get("X-Etcd-Index") or 0)
                 continue
-            self._take(part)
+            self._record_event(part)
             if self.seen.reached <= registered:
                 break
-        self.again()
+        self.reconnect()
 
     def _target(self) -> str:
         return f"/v2/keys/{self._directory}?wait=true&recursive=true&waitIndex={self._next}"
@@ -108,28 +117,28 @@ class Watcher(Client):
     def _next(self) -> int:
         return self.seen.reached + 1
 
-    def _take(self, line: bytes) -> None:
+    def _record_event(self, line: bytes) -> None:
         event = Event.parse(line)
         self.seen.events.append(event)
         self.seen.reached = event.index
 
-    def _refused(self, response: Response, body: dict[str, object]) -> None:
+    def _on_error(self, response: Response, body: dict[str, object]) -> None:
         if body.get("errorCode") != 401:
-            self.site.history.odd_answers.append(f"watch: {response.status} {body}")
+            self.context.history.unexpected_responses.append(f"watch: {response.status} {body}")
             return
         index = int(str(body["index"]))
         self.seen.gaps.append((self.seen.reached, index))
         self.seen.reached = index
 
 
-async def kept_events(port: int, directory: str, upto: int) -> list[Event]:
+async def retained_events(port: int, directory: str, upto: int) -> list[Event]:
     """What the member's history (its last 1000 indexes) still has of a directory, oldest first."""
     since, events = max(1, upto - 990), list[Event]()
     while since <= upto:
         target = f"/v2/keys/{directory}?wait=true&recursive=true&waitIndex={since}"
         try:
-            response = await ask(port, "GET", target, patience=0.5)
-        except Unanswered:
+            response = await send_request(port, "GET", target, timeout=0.5)
+        except NoResponse:
             break
         if response.status != 200 or not response.body:
             break

@@ -12,8 +12,8 @@ from structlog.testing import capture_logs
 from tests.fuzz.commands_v3 import REQUESTS
 from tests.fuzz.mutations import CUTS, Edit, edited, edits, in_pieces, mutated
 from tests.fuzz.target import Target
-from tests.unit.v3.support import Client, LocalMember, head, message, methods_of
-from vard_http.net.http2_frames import DATA, END_STREAM, FRAME_HEAD, frame
+from tests.unit.v3.support import Client, FakeMember, head, message, methods_of
+from vard_http.net.http2_frames import DATA, END_STREAM, FRAME_HEADER, frame
 from vard_http.v3.pb.jsonpb import to_json
 from vard_http.v3.pb.messages import (
     DeleteRangeRequest,
@@ -72,7 +72,9 @@ def _call(request: Message, stream: int, again: Message, end: bool) -> bytes:
 
 _stream = st.sampled_from((1, 1, 3, 5, 7, 9, 11, 0, 2))
 _frames = st.builds(
-    lambda kind, flags, stream, data: FRAME_HEAD.pack(len(data) << 8 | kind, flags, stream) + data,
+    lambda kind, flags, stream, data: (
+        FRAME_HEADER.pack(len(data) << 8 | kind, flags, stream) + data
+    ),
     st.integers(0, 10),
     st.sampled_from((0, 1, 4, 5, 8, 0x2D)),
     _stream,
@@ -96,8 +98,8 @@ def check_connection(story: tuple[list[bytes], list[int]]) -> None:
             await asyncio.sleep(0)
         client.close()
         assert not len(client.member.hub), "a watch outlives its client"
-        assert client.grpc.kept == 0
-        assert client.crowd.memory.held == 0
+        assert client.grpc.held_bytes == 0
+        assert client.crowd.memory.used_bytes == 0
 
     _run(converse())
 
@@ -116,11 +118,11 @@ def check_gateway(asked: tuple[str, Message, list[Edit]]) -> None:
     body = edited(to_json(request), changes)
 
     async def ask() -> None:
-        methods = methods_of(LocalMember())
+        methods = methods_of(FakeMember())
         method = methods[f"/{json_gateway.PATHS[path]}".encode()]
         try:
             async with asyncio.timeout(0.02):
-                reply = await json_gateway.carry_out(method, {}, body, "")
+                reply = await json_gateway.handle_request(method, {}, body, "")
         except TimeoutError:
             return  # a stream that has nothing to tell
         if reply.lines is not None:
@@ -144,7 +146,7 @@ _TOKENS = (
 )  # fmt: skip
 TARGETS = (
     Target(
-        "grpc", st.tuples(st.lists(_calls | mutated(_calls, most=1) | _frames, max_size=8), CUTS),
+        "grpc", st.tuples(st.lists(_calls | mutated(_calls, max_edits=1) | _frames, max_size=8), CUTS),
         check_connection, 500,
     ),
     Target(

@@ -12,8 +12,8 @@ from tests.fuzz.mutations import mutated
 from tests.fuzz.target import Target
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.v3.mvcc.apply import V3
-from vard_http.v3.mvcc.commands import KIND, PUTS, SWAPS, encode_command, encode_puts
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.commands import KIND_PUTS, KIND_SWAPS, KIND_V3, encode_command, encode_puts
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb.messages import (
     CompactionRequest,
@@ -83,8 +83,8 @@ _conditions = st.dictionaries(st.integers(-1, 3), st.tuples(_compares, _flag))
 _swaps = st.builds(encode_puts, _gathered, st.just(1), _conditions)
 _bodies = st.one_of(
     *(
-        st.tuples(st.just(kind), bodies | mutated(bodies, most=2))
-        for kind, bodies in ((KIND, _commands), (PUTS, _together), (SWAPS, _swaps))
+        st.tuples(st.just(kind), bodies | mutated(bodies, max_edits=2))
+        for kind, bodies in ((KIND_V3, _commands), (KIND_PUTS, _together), (KIND_SWAPS, _swaps))
     )
 )
 
@@ -92,7 +92,7 @@ _bodies = st.one_of(
 def check_commands(bodies: list[tuple[str, bytes]]) -> None:
     """Each has an outcome that can be told, and a restart finds what they made."""
     rows = MemoryRows()
-    part = V3(rows)
+    part = V3Applier(rows)
     for index, (kind, body) in enumerate(bodies, 1):
         try:
             part.check(kind, body)

@@ -43,7 +43,7 @@ _TOKENS = (
     b"client-transport-security: ",
 )
 _FILES = mutated(
-    st.lists(st.sampled_from(_LINES), max_size=8).map(b"\n".join), _TOKENS, most=5
+    st.lists(st.sampled_from(_LINES), max_size=8).map(b"\n".join), _TOKENS, max_edits=5
 ) | st.binary(max_size=60)
 
 _text = st.text(st.characters(exclude_characters="\x00"), max_size=12) | st.sampled_from(

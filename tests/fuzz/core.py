@@ -9,7 +9,7 @@ from msgspec import structs
 
 from tests.fuzz.peers import MESSAGES
 from tests.fuzz.target import Target
-from tests.unit.raft.support import THREE, elect, entries, server, turn
+from tests.unit.raft.support import THREE, drain_ready, elect, entries, server
 from vard_http.raft import AnyMessage, InstallSnapshot, Raft, SnapshotMeta
 from vard_http.raft.messages import Propose
 
@@ -31,7 +31,7 @@ def check_core(story: Story) -> None:
     raft = server(term=2, log=entries(1, 2, 2, start=OFFSET + 1), snapshot=snapshot, commit=4)
     if story.leads:
         elect(raft)
-    turn(raft)
+    drain_ready(raft)
     for source, message, wait in story.said:
         raft.tick(raft.state.now + wait)
         if wait % 2:

@@ -113,7 +113,7 @@ _INPUTS = st.builds(
     Overwritten,
     st.booleans(),
     st.sampled_from(("database", "wal")),
-    edits(most=2, kinds=IN_PLACE),
+    edits(max_edits=2, kinds=IN_PLACE),
     st.lists(st.tuples(_page, _page), max_size=1),
 ).filter(lambda input: input.crashed or input.file == "database")
 

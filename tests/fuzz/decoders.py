@@ -17,7 +17,7 @@ from tests.fuzz.member import NOW
 from tests.fuzz.mutations import Edit, edited, edits, mutated
 from tests.fuzz.target import Target
 from tests.harness.stores import digest
-from tests.unit.backup.support import some_content
+from tests.unit.backup.support import sample_content
 from tests.unit.storage.builders import entries
 from vard_http.backup import TransferError
 from vard_http.backup.archive import ArchiveReader, write_archive
@@ -31,11 +31,11 @@ from vard_http.v2.store import (
     CompareAndSwap,
     Create,
     Delete,
-    DumpError,
     Event,
     QuorumGet,
     Set,
     Store,
+    StoreSnapshotError,
     Sync,
     Update,
 )
@@ -66,10 +66,10 @@ _COMMANDS = st.one_of(
     ),
 ).map(ServerMachine().encode)
 
-_CONTENT = some_content()
+_CONTENT = sample_content()
 _CHUNKS = tuple(_CONTENT.chunks())
 _DIGEST = digest(_CONTENT.store)
-_BACKUP = b"".join(write_archive(_CONTENT.head, _CHUNKS))
+_BACKUP = b"".join(write_archive(_CONTENT.header, _CHUNKS))
 
 
 def check_commands(log: list[bytes]) -> None:
@@ -119,7 +119,7 @@ def check_dump(altered: Altered) -> None:
     before = digest(store)
     try:
         store.restore(chunks)
-    except DumpError:
+    except StoreSnapshotError:
         assert digest(store) == before, "half a dump was loaded"
         return
     assert altered.resealed or digest(store) == _DIGEST
@@ -141,7 +141,7 @@ def check_backup(data: bytes) -> None:
 _ORDERS: st.SearchStrategy[list[int]] = st.just([]) | st.lists(st.integers(0, 9), max_size=6)
 
 TARGETS = (
-    Target("commands", st.lists(mutated(_COMMANDS, most=2), max_size=8), check_commands, 400),
+    Target("commands", st.lists(mutated(_COMMANDS, max_edits=2), max_size=8), check_commands, 400),
     Target(
         "log-rows",
         mutated(st.just(encode_entries(entries(1, 5)))) | st.binary(max_size=60),

@@ -26,7 +26,7 @@ from vard_http.backup.etcd.requests import replay_log
 from vard_http.backup.etcd.snapshot import restore_snapshot
 from vard_http.backup.etcd.wal import read_wal, wal_files
 from vard_http.v2.store import Store
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.pb.protobuf import decode
 
 _ROOT = Path(tempfile.mkdtemp(prefix="vard-http-fuzz-"))
@@ -144,14 +144,14 @@ def check_log(entries: list[tuple[int, bytes]]) -> None:
     with contextlib.suppress(TransferError):
         for entry, (kind, _) in zip(read.entries, entries, strict=True):
             entry.kind = kind
-        replay_log(store, V3(MemoryRows()), read.entries)
+        replay_log(store, V3Applier(MemoryRows()), read.entries)
     digest(store)
 
 
 TARGETS = (
     Target(
         "etcd-directory",
-        st.builds(Directory, st.integers(0, 9), edits(most=2)),
+        st.builds(Directory, st.integers(0, 9), edits(max_edits=2)),
         check_directory,
         100,
     ),

@@ -18,15 +18,15 @@ from tests.fuzz.member import NOW, Member, StoppedTime, service_of
 from tests.fuzz.mutations import in_pieces
 from tests.fuzz.target import Target
 from tests.harness.stores import digest
-from tests.unit.httpapi.support import Line
+from tests.unit.httpapi.support import FakeTransport
 from vard_http.httpapi.app import Application
-from vard_http.httpapi.handler import MemberSite
-from vard_http.httpapi.routes import Keys
-from vard_http.net import BrokenBody, Crowd, Http1Connection
+from vard_http.httpapi.handler import ClientHandler
+from vard_http.httpapi.routes import KeysRoute
+from vard_http.net import BrokenBody, ConnectionLimiter, Http1Connection
 from vard_http.net.connection import State
 from vard_http.v2.api import execution
 from vard_http.v2.api.keys import wants_form
-from vard_http.v2.api.request import Answer
+from vard_http.v2.api.request import Response
 
 MOST_WATCHES = 8
 """A stream has no requests behind it, and a client no more watches than requests."""
@@ -38,8 +38,8 @@ SLACK = 64 << 10
 class _Elsewhere:
     """An application that has one answer for everything."""
 
-    async def ask(self, *_: object) -> Answer:
-        return Answer(200, (), b"elsewhere")
+    async def ask(self, *_: object) -> Response:
+        return Response(200, (), b"elsewhere")
 
 
 class _Connection(Http1Connection):
@@ -57,7 +57,7 @@ class _Connection(Http1Connection):
         assert head is not None
         fields = head.fields
         form = wants_form(head.method, fields.get(b"content-type"))
-        wanted = form and isinstance(self._place, Keys)
+        wanted = form and isinstance(self._route, KeysRoute)
         whole = body if wanted and isinstance(body, bytes) else None
         end = self.taken - len(self._buffer)
         self.seen.append(Seen(head.method, head.target, head.minor, fields.headers, whole, end))
@@ -80,8 +80,8 @@ async def _settled(member: Member) -> None:
 
 
 async def _drive(pieces: Sequence[bytes]) -> Result:
-    member, line, crowd = Member(), Line(), Crowd()
-    site = MemberSite(service_of(member), cast(Application, _Elsewhere()))
+    member, line, crowd = Member(), FakeTransport(), ConnectionLimiter()
+    site = ClientHandler(service_of(member), cast(Application, _Elsewhere()))
     lane = _Connection(site, crowd)
     lane.seen, lane.taken = [], 0
     lane.connection_made(line)
@@ -121,7 +121,7 @@ async def _tell_watchers(lane: Http1Connection, member: Member) -> bool:
     return told
 
 
-def _end_of(lane: Http1Connection, line: Line) -> str:
+def _end_of(lane: Http1Connection, line: FakeTransport) -> str:
     if lane._state is State.STREAM:
         return "watching"
     if line.ended or line.closed:

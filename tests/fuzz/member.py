@@ -6,12 +6,12 @@ from typing import cast
 
 from vard_http.net.render import DateClock
 from vard_http.replica import ServerReplica
-from vard_http.replica.proposals import Done
+from vard_http.replica.proposals import Callback
 from vard_http.replica.quota import Quota
-from vard_http.replica.reads import ReadDone
+from vard_http.replica.reads import ReadCallback
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import ServerMachine
-from vard_http.storage import Space
+from vard_http.storage import FreeSpace
 from vard_http.v2.api.backend import MemberBackend
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import Command
@@ -49,10 +49,10 @@ class Member:
     def __init__(self) -> None:
         self.machine = ServerMachine()
         self.store = self.machine.store
-        self.quota = Quota(self.machine, 0, lambda: 1 << 40, lambda: Space(0, 0))
+        self.quota = Quota(self.machine, 0, lambda: 1 << 40, lambda: FreeSpace(0, 0))
         self.commands: list[Command] = []
-        self._proposed: list[tuple[Command, Done]] = []
-        self._reads: list[ReadDone] = []
+        self._proposed: list[tuple[Command, Callback]] = []
+        self._reads: list[ReadCallback] = []
 
     @property
     def raft(self) -> Member:
@@ -64,10 +64,10 @@ class Member:
     async def caught_up(self) -> None:
         """All that was asked for and settled is here."""
 
-    def propose(self, command: Command, done: Done) -> None:
+    def propose(self, command: Command, done: Callback) -> None:
         self._proposed.append((command, done))
 
-    def read(self, done: ReadDone) -> None:
+    def read(self, done: ReadCallback) -> None:
         self._reads.append(done)
 
     def settle(self) -> bool:

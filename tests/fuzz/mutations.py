@@ -31,13 +31,13 @@ KINDS: Sequence[str] = (*IN_PLACE, "insert", "delete", "repeat")
 
 
 def edits(
-    tokens: Sequence[bytes] = TOKENS, most: int = 3, kinds: Sequence[str] = KINDS
+    tokens: Sequence[bytes] = TOKENS, max_edits: int = 3, kinds: Sequence[str] = KINDS
 ) -> st.SearchStrategy[list[Edit]]:
     """Some edits, to be applied in order by `edited`."""
     piece = st.one_of(st.sampled_from(tokens), st.binary(min_size=1, max_size=4))
     position = st.integers(0, 1 << 16)
     edit = st.tuples(st.sampled_from(kinds), position, st.integers(1, 16), piece)
-    return st.lists(edit, max_size=most)
+    return st.lists(edit, max_size=max_edits)
 
 
 def edited(data: bytes, changes: Sequence[Edit]) -> bytes:
@@ -62,10 +62,10 @@ def edited(data: bytes, changes: Sequence[Edit]) -> bytes:
 
 
 def mutated(
-    sound: st.SearchStrategy[bytes], tokens: Sequence[bytes] = TOKENS, most: int = 3
+    valid: st.SearchStrategy[bytes], tokens: Sequence[bytes] = TOKENS, max_edits: int = 3
 ) -> st.SearchStrategy[bytes]:
     """Sound bytes with some edits, or none."""
-    return st.builds(edited, sound, edits(tokens, most))
+    return st.builds(edited, valid, edits(tokens, max_edits))
 
 
 def in_pieces(data: bytes, cuts: Sequence[int]) -> list[bytes]:

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 
 from tests.fuzz.mutations import CUTS, TOKENS, edited, edits, in_pieces, mutated
 from tests.fuzz.target import Target
-from tests.unit.httpapi.support import Line
-from vard_http.peer import Handshake, HandshakeRefused, PeerListener, Refusals, check
+from tests.unit.httpapi.support import FakeTransport
+from vard_http.peer import Handshake, HandshakeGuard, HandshakeRejected, PeerListener, check
 from vard_http.peer.codec import FrameDecoder, FrameError, encode_frame
-from vard_http.peer.handshake import parse_answer, parse_request, request
+from vard_http.peer.handshake import encode_request, parse_request, parse_response
 from vard_http.raft import CONFIGURATION, NORMAL, Change, ConfigurationData, encode_data
 from vard_http.raft.messages import (
     NOOP,
@@ -127,7 +127,7 @@ def check_frames(frames: Frames) -> None:
     assert data != sound, "a sound frame was refused"
 
 
-_HELLO = request(Handshake(CLUSTER, PEER, ME, ("http://a:1",)), "h:1")
+_HELLO = encode_request(Handshake(CLUSTER, PEER, ME, ("http://a:1",)), "h:1")
 _WORDS = (*TOKENS, b"\r\n", b"\r\n\r\n", b":", b" ", b"9" * 5000, b"GET /vard/raft HTTP/1.1\r\n")
 _ANSWERS = st.sampled_from(
     (
@@ -139,15 +139,15 @@ _ANSWERS = st.sampled_from(
 
 def check_words(data: bytes) -> None:
     """What is no handshake and no answer to one is refused as such."""
-    with contextlib.suppress(HandshakeRefused):
+    with contextlib.suppress(HandshakeRejected):
         said = parse_request(data)
         assert min(said.cluster_id, said.source, said.target) >= 0
         assert max(said.cluster_id, said.source, said.target) < 1 << 64
-    with contextlib.suppress(HandshakeRefused):
-        parse_answer(data)
+    with contextlib.suppress(HandshakeRejected):
+        parse_response(data)
 
 
-class _Caller(Line):
+class _Caller(FakeTransport):
     """The transport of a connection on the peer port."""
 
     def get_extra_info(self, name: str, default: object = None) -> object:
@@ -177,7 +177,7 @@ async def _call(pieces: Sequence[bytes]) -> tuple[list[AnyMessage], bool]:
         lambda source, message: received.append(message),
         lambda handshake, line: check(handshake, cluster_id=CLUSTER, me=ME, removed=frozenset()),
         take_over,
-        Refusals(),
+        HandshakeGuard(),
         lambda source, size: None,
     )
     listener.connection_made(line)

@@ -50,7 +50,7 @@ def execute(target: Target, examples: int, *, seed: int | None = None) -> int:
     def run(data: Any) -> None:
         nonlocal executed
         executed += 1
-        with _patience():
+        with _hang_timeout():
             target.check(data)
 
     (run if seed is None else with_seed(seed)(run))()
@@ -58,7 +58,7 @@ def execute(target: Target, examples: int, *, seed: int | None = None) -> int:
 
 
 @contextmanager
-def _patience() -> Iterator[None]:
+def _hang_timeout() -> Iterator[None]:
     def give_up(_: int, frame: FrameType | None) -> None:
         raise Hang
 

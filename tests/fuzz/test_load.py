@@ -8,7 +8,7 @@ from tests.cluster.client import put, wait_until
 from tests.cluster.test_hostile_clients import memory, received
 from tests.harness.processes import start_server
 from tests.harness.wire import Incoming, open_watch
-from vard_http.net.memory import MAX_HELD
+from vard_http.net.memory import DEFAULT_BUDGET_BYTES
 
 SLOW_READERS = 150
 EVENTS = 120
@@ -28,7 +28,7 @@ def test_slow_readers_of_streams_get_a_beginning_without_holes_and_the_others_al
                 assert put(connection, f"slow/{number % 5}", VALUE).status in (200, 201)
                 quick.pump()
                 slow[number % SLOW_READERS].pump()
-            assert memory(server) - before < 2 * MAX_HELD
+            assert memory(server) - before < 2 * DEFAULT_BUDGET_BYTES
         wait_until(lambda: not quick.pump(0.1) or received(quick) >= EVENTS, "the quick gets all")
         first = indexes(quick)
         assert len(first) == EVENTS

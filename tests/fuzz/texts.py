@@ -10,11 +10,11 @@ from tests.fuzz.mutations import mutated
 from tests.fuzz.target import Target
 from vard_http.gocompat.gojson import GoJsonError, read_peer_urls
 from vard_http.v2.store.auth_store import (
-    read_role,
-    read_user,
-    read_user_change,
-    write_role,
-    write_user,
+    encode_role,
+    encode_user,
+    parse_role,
+    parse_user,
+    parse_user_change,
 )
 
 _TOKENS = (
@@ -50,13 +50,15 @@ def check_texts(text: bytes) -> None:
     with contextlib.suppress(GoJsonError):
         assert all(isinstance(url, str) for url in read_peer_urls(text))
     with contextlib.suppress(ValueError):
-        read_user_change(text)
+        parse_user_change(text)
     with contextlib.suppress(ValueError):
-        user = read_user(text)
-        assert read_user(write_user(user)) == user
+        user = parse_user(text)
+        assert parse_user(encode_user(user)) == user
     with contextlib.suppress(ValueError):
-        role = read_role(text)
-        assert read_role(write_role(role)) == role
+        role = parse_role(text)
+        assert parse_role(encode_role(role)) == role
 
 
-TARGET = Target("json", mutated(_SOUND, _TOKENS, most=5) | st.binary(max_size=40), check_texts, 500)
+TARGET = Target(
+    "json", mutated(_SOUND, _TOKENS, max_edits=5) | st.binary(max_size=40), check_texts, 500
+)

@@ -12,13 +12,13 @@ from hypothesis import strategies as st
 from tests.fuzz.member import NOW, Member
 from tests.fuzz.mutations import mutated
 from tests.fuzz.target import Target
-from tests.unit.vard.support import ALICE, BOB, Caller, framed
-from vard_http.net import Crowd
+from tests.unit.vard.support import ALICE, BOB, FakeVardClient, framed
+from vard_http.net import ConnectionLimiter
 from vard_http.replica import ServerReplica
-from vard_http.replica.proposals import Done
+from vard_http.replica.proposals import Callback
 from vard_http.v2.store import Command
-from vard_http.vard import VardClients
-from vard_http.vard.codec import MAX_FRAME
+from vard_http.vard import VardServer
+from vard_http.vard.codec import MAX_FRAME_BYTES
 
 _WORD: Final = st.sampled_from((b"a", b"a/b", b"/", b"-", b"x" * 300, b"value9", b"a_b"))
 _NUMBER: Final = st.sampled_from((b"0", b"1", b"2", b"007", b"9" * 30, b"-1", b""))
@@ -58,7 +58,7 @@ class _Leader(Member):
     def time_ns() -> int:
         return NOW
 
-    def propose_as_leader(self, command: Command, done: Done) -> None:
+    def propose_as_leader(self, command: Command, done: Callback) -> None:
         self.propose(command, done)
 
 
@@ -69,23 +69,23 @@ def check_speeches(said: tuple[list[Speech], bool]) -> None:
 
 async def _check(speeches: list[Speech], leads: bool) -> None:
     member = _Leader(is_leader=leads)
-    clients = VardClients(cast(ServerReplica, member), Crowd(10), patience=math.inf)
+    clients = VardServer(cast(ServerReplica, member), ConnectionLimiter(10), timeout=math.inf)
     for speech in speeches:
-        caller = Caller(clients, None)
+        caller = FakeVardClient(clients, None)
         for start in range(0, len(speech.data), speech.piece):
-            if caller.line.closed:
+            if caller.transport.closed:
                 break
             caller.session.data_received(speech.data[start : start + speech.piece])
-            assert len(caller.session._buffer) <= 4 + MAX_FRAME + speech.piece
+            assert len(caller.session._buffer) <= 4 + MAX_FRAME_BYTES + speech.piece
         settled = False
         while not settled:
             settled = not member.settle()
             await asyncio.sleep(0)  # for sessions that let others have their turn
-        answers = caller.heard()
+        answers = caller.responses()
         assert all(_ANSWER.fullmatch(answer) for answer in answers)
         assert len(answers) <= len(speech.data) // 4
-        caller.hang_up()
-    assert list(clients.crowd) == []
+        caller.disconnect()
+    assert list(clients.limiter) == []
     assert clients.requests._waiting == set()
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from vard_http.v2.store import Store, digest_in_slices, write_image
+from vard_http.v2.store import Store, digest_in_slices, encode_store_snapshot
 
 
 def dump(store: Store) -> Iterator[bytes]:
     """The store's content at the moment of this call, in chunks, as it is in a snapshot."""
-    return write_image(store.freeze())
+    return encode_store_snapshot(store.freeze())
 
 
 def load(chunks: Iterable[bytes]) -> Store:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from tests.unit.raft.support import server, time_out, turn
+from tests.unit.raft.support import drain_ready, server, time_out
 from vard_http.raft import AnyMessage, Configuration, Entry, Raft, Settings
 from vard_http.raft.state import Role
 
@@ -24,7 +24,7 @@ class Cores:
     def deliver(self, among: Collection[int], *, copies: int = 1, rounds: int = 1000) -> None:
         """Carry messages between these servers until they have no more to say; others are lost."""
         for _ in range(rounds):
-            sent = [(me, to, message) for me in among for to, message in self._said(me)]
+            sent = [(me, to, message) for me in among for to, message in self._take_messages(me)]
             if not sent:
                 return
             for source, target, message in sent * copies:
@@ -57,9 +57,9 @@ class Cores:
             if raft.state.role is Role.LEADER and raft.term == term
         ]
 
-    def _said(self, me: int) -> list[tuple[int, AnyMessage]]:
+    def _take_messages(self, me: int) -> list[tuple[int, AnyMessage]]:
         sent: list[tuple[int, AnyMessage]] = []
-        for ready in turn(self.servers[me]):
+        for ready in drain_ready(self.servers[me]):
             self.committed[me] |= {entry.index: entry for entry in ready.committed}
             sent += ready.appends + ready.messages
         return sent

@@ -8,18 +8,18 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from tests.unit.replica.support import (
-    make_node,
+    make_replica,
     new_storage,
     propose,
     put,
-    settled,
+    wait_until_ready,
 )
 from vard_http.replica import ServerReplica
 from vard_http.storage import exists, open_storage
 from vard_http.v2.store import Event
 
 
-async def ask(port: int, data: bytes) -> bytes:
+async def send_raw(port: int, data: bytes) -> bytes:
     """Send bytes and read until the member hangs up."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(data)
@@ -32,12 +32,14 @@ GET = b"GET /v2/keys/%b HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
 
 
 @asynccontextmanager
-async def single(directory: Path, snapshot_count: int = 100_000) -> AsyncIterator[ServerReplica]:
+async def single_member(
+    directory: Path, snapshot_count: int = 100_000
+) -> AsyncIterator[ServerReplica]:
     """A cluster of one in `directory`, new or not."""
     storage = open_storage(directory, None) if exists(directory) else new_storage(directory)
-    node = make_node(storage, snapshot_count=snapshot_count, catch_up_entries=5)
+    node = make_replica(storage, snapshot_count=snapshot_count, catch_up_entries=5)
     node.start()
-    await settled(node)
+    await wait_until_ready(node)
     try:
         yield node
     finally:

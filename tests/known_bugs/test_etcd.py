@@ -13,14 +13,22 @@ import pytest
 from tests.harness.stores import digest, dump, load
 from tests.harness.timeouts import PATIENCE
 from tests.known_bugs.crashes import Crashes, after_restart
-from tests.unit.raft.support import entries, leader, turn
-from tests.unit.replica.support import make_node, new_storage, propose, put, read, settled, until
+from tests.unit.raft.support import drain_ready, entries, leader
+from tests.unit.replica.support import (
+    make_replica,
+    new_storage,
+    propose,
+    put,
+    read,
+    until,
+    wait_until_ready,
+)
 from tests.unit.v2.store.support import NOW, SECOND, watch
 from vard_http.raft import AppendEntries, AppendEntriesReply, Entry, HardState
 from vard_http.replica import ServerReplica
 from vard_http.storage import Storage
 from vard_http.v2.store import CompareAndSwap, Create, Event, Store, StoreError, apply
-from vard_http.v2.store.event_history import CAPACITY
+from vard_http.v2.store.event_history import MAX_HISTORY_EVENTS
 
 
 def busy_store(events: int) -> Store:
@@ -72,9 +80,9 @@ def test_etcd_watch_events_are_lost_around_a_compaction() -> None:
 
     Here: at the oldest event that is kept a client would miss one, and hear nothing of it.
     """
-    for last in range(CAPACITY + 1, CAPACITY + 9):
+    for last in range(MAX_HISTORY_EVENTS + 1, MAX_HISTORY_EVENTS + 9):
         store = load(dump(busy_store(last)))
-        oldest = last - CAPACITY + 1
+        oldest = last - MAX_HISTORY_EVENTS + 1
         assert follow(store, oldest, lambda same: same) == list(range(oldest, last + 1))
         with pytest.raises(StoreError) as refused:
             watch(store, b"/1/q", recursive=True, since=oldest - 1)
@@ -138,9 +146,9 @@ async def test_etcd_a_crash_between_apply_and_index_update_applies_twice(
     Here: keys made in order (POST) would be made twice on one member, which differs from then on.
     """
     storage = new_storage(tmp_path / "data")
-    node = make_node(storage, snapshot_count=8, catch_up_entries=2)
+    node = make_replica(storage, snapshot_count=8, catch_up_entries=2)
     node.start()
-    await settled(node)
+    await wait_until_ready(node)
     states: dict[int, str] = {}
     crashes = Crashes(tmp_path / "data", monkeypatch)
     for _ in range(30):
@@ -201,9 +209,9 @@ async def test_etcd_a_single_node_acknowledges_before_its_log_is_safe(tmp_path: 
     Here: a power cut right after the answer would take the write back.
     """
     data = tmp_path / "data"
-    node = make_node(new_storage(data))
+    node = make_replica(new_storage(data))
     node.start()
-    await settled(node)
+    await wait_until_ready(node)
     copies: list[Path] = []
     for number in range(5):
         done = asyncio.Event()
@@ -227,15 +235,15 @@ def test_etcd_a_leader_that_was_paused_answers_a_read_with_old_data() -> None:
     raft = leader(log=entries(1), term=1, commit=1)
     for follower in (2, 3):
         raft.step(follower, AppendEntriesReply(raft.term, True, raft.state.log.last_index))
-    turn(raft)
+    drain_ready(raft)
     # It sleeps. The clock, answers of before, a client's read and the new leader's word all wait.
     raft.read_index(7)
     for follower in (2, 3):
         raft.step(follower, AppendEntriesReply(raft.term, True, raft.state.log.last_index))
-    assert not [state for ready in turn(raft) for state in ready.reads]
+    assert not [state for ready in drain_ready(raft) for state in ready.reads]
     raft.step(2, AppendEntries(raft.term + 1, 2, raft.term, tuple(entries(9, start=3)), 3))
     raft.step(3, AppendEntriesReply(raft.term - 1, True, 3, read_round=9))
-    assert not [state for ready in turn(raft) for state in ready.reads]
+    assert not [state for ready in drain_ready(raft) for state in ready.reads]
     assert not raft.is_leader
 
 

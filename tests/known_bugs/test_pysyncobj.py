@@ -6,8 +6,8 @@ import shutil
 from pathlib import Path
 
 from tests.known_bugs.cores import Cores
-from tests.unit.raft.support import entries, server, turn
-from tests.unit.replica.support import Network, make_node, new_storage, until
+from tests.unit.raft.support import drain_ready, entries, server
+from tests.unit.replica.support import Network, make_replica, new_storage, until
 from vard_http.raft import AnyMessage, AppendEntries, Configuration, HardState, Settings
 from vard_http.raft.messages import RequestVote, RequestVoteReply
 from vard_http.raft.state import Role
@@ -24,7 +24,7 @@ class Copying(Network):
         self.directory = directory
         self.votes: list[tuple[int, HardState]] = []
 
-    def carry(self, source: int, target: int, message: AnyMessage) -> None:
+    def deliver(self, source: int, target: int, message: AnyMessage) -> None:
         if isinstance(message, RequestVoteReply) and message.vote_granted and not message.pre_vote:
             copy = self.directory / "copy"
             shutil.copytree(self.directory / f"{source}", copy)
@@ -32,7 +32,7 @@ class Copying(Network):
             self.votes.append((target, storage.recover().hard_state))
             storage.close()
             shutil.rmtree(copy)
-        super().carry(source, target, message)
+        super().deliver(source, target, message)
 
 
 async def test_pysyncobj_84_201_term_and_vote_are_lost_in_a_restart(tmp_path: Path) -> None:
@@ -42,7 +42,7 @@ async def test_pysyncobj_84_201_term_and_vote_are_lost_in_a_restart(tmp_path: Pa
     one term, and acknowledged writes overwritten.
     """
     network = Copying(tmp_path)
-    node = make_node(new_storage(tmp_path / "1", 1, 3), network)
+    node = make_replica(new_storage(tmp_path / "1", 1, 3), network)
     node.start()
     last = node.raft.state.log.last_index
     node.receive(2, RequestVote(7, last + 5, 7, transfer=True))
@@ -78,7 +78,7 @@ def test_pysyncobj_a_late_append_entries_cuts_off_what_came_after_it() -> None:
     raft = server(term=1)
     log = tuple(entries(1, 1, 1, 1))
     raft.step(2, AppendEntries(1, 0, 0, log, 0))
-    turn(raft)
+    drain_ready(raft)
     raft.step(2, AppendEntries(1, 0, 0, log[:2], 0))
-    assert not [entry for ready in turn(raft) for entry in ready.entries]
+    assert not [entry for ready in drain_ready(raft) for entry in ready.entries]
     assert raft.state.log.last_index == 4

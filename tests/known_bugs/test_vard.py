@@ -25,14 +25,14 @@ from tests.fuzz.http_lane import drive
 from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import Crashes, after_restart, values
-from tests.known_bugs.members import GET, ask, single, write
-from tests.unit.httpapi.support import listening, make_service, running_node
+from tests.known_bugs.members import GET, send_raw, single_member, write
+from tests.unit.httpapi.support import listening, make_service, running_replica
 from tests.unit.peer.test_members import Server
-from tests.unit.raft.support import THREE, leader, server, turn
+from tests.unit.raft.support import THREE, drain_ready, leader, server
 from tests.unit.replica.support import put, until
-from vard_http.peer.outbound import BUFFER_BYTES
+from vard_http.peer.outbound import MAX_BUFFER_BYTES
 from vard_http.raft import NORMAL, AnyMessage, AppendEntries, Entry, Raft
-from vard_http.raft.progress import MAX_INFLIGHT
+from vard_http.raft.progress import MAX_INFLIGHT_MESSAGES
 from vard_http.storage import StorageError, open_storage
 
 MIB = 1 << 20
@@ -44,12 +44,12 @@ async def test_v1_a_malformed_request_ends_the_server(caplog: pytest.LogCaptureF
 
     Here: any stranger could end the member with one request.
     """
-    async with running_node() as node, listening(make_service(node)) as port:
+    async with running_replica() as node, listening(make_service(node)) as port:
         for data in (b"GET key1 - - \n", b"GET / HTTP/1.1\r\n\r\n", b"\x00" * 100) * 10:
             with socket.create_connection(("127.0.0.1", port)) as client:
                 client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
                 client.sendall(data)
-        assert (await ask(port, GET % b"a")).startswith(b"HTTP/1.1 404 ")
+        assert (await send_raw(port, GET % b"a")).startswith(b"HTTP/1.1 404 ")
     assert not caplog.records
 
 
@@ -81,7 +81,7 @@ async def test_v3_a_partial_last_record_of_the_log_prevents_the_start(tmp_path: 
     Here: a crash in the middle of a write would take the member away until somebody edits files.
     """
     data = tmp_path / "data"
-    async with single(data) as node:
+    async with single_member(data) as node:
         written = await write(node, 8)
         crashed = shutil.copytree(data, tmp_path / "crashed")
     wal = (crashed / "vard.db-wal").read_bytes()
@@ -89,7 +89,7 @@ async def test_v3_a_partial_last_record_of_the_log_prevents_the_start(tmp_path: 
     for cut in range(1, FRAME, 241):
         copy = shutil.copytree(crashed, tmp_path / f"cut-{cut}")
         (copy / "vard.db-wal").write_bytes(wal[:-cut])
-        async with single(copy) as again:
+        async with single_member(copy) as again:
             found = values(again.store, b"/1/w")
             assert found in (written, acknowledged)
 
@@ -103,7 +103,7 @@ async def test_v4_a_crash_while_the_snapshot_is_replaced_loses_data(
     back.
     """
     data = tmp_path / "data"
-    async with single(data, snapshot_count=10) as node:
+    async with single_member(data, snapshot_count=10) as node:
         acknowledged = await write(node, 15)
         crashes = Crashes(data, monkeypatch)
         node.propose(put(b"last", b"/1/last"), lambda _: None)
@@ -125,7 +125,7 @@ async def test_v5_an_error_of_opening_is_taken_for_a_missing_file(
     Here: a member short of descriptors for a moment would begin anew, without its votes and data.
     """
     data = tmp_path / "data"
-    async with single(data) as node:
+    async with single_member(data) as node:
         await write(node, 3)
     before = (data / "vard.db").read_bytes()
     error = OSError(number, os.strerror(number))
@@ -141,7 +141,7 @@ async def test_v5_an_error_of_opening_is_taken_for_a_missing_file(
         assert "holds no" not in str(refused.value)
         assert (data / "vard.db").read_bytes() == before
         assert not list(data.glob("*.new"))
-    async with single(data) as again:
+    async with single_member(data) as again:
         assert len(values(again.store, b"/1/w")) == 3
 
 
@@ -183,7 +183,7 @@ async def test_v7_after_a_failed_send_nothing_is_sent_any_more() -> None:
         await two.received.get()
         peer = one.transport.peers[2]
         # Within one turn of the loop nothing is read, so the buffer fills up.
-        for _ in range(2 * BUFFER_BYTES // MIB):
+        for _ in range(2 * MAX_BUFFER_BYTES // MIB):
             one.transport.send([(2, chunk)])
         assert peer.lost_messages > 0
         async with asyncio.timeout(PATIENCE):
@@ -198,7 +198,7 @@ def replicate(source: Raft, follower: Raft, me: int) -> tuple[int, int]:
     largest = most = 0
     while True:
         sent: list[AnyMessage] = []
-        for ready in turn(source):
+        for ready in drain_ready(source):
             sent += [m for to, m in ready.appends + ready.messages if to == me]
         if not sent:
             return largest, most
@@ -207,7 +207,7 @@ def replicate(source: Raft, follower: Raft, me: int) -> tuple[int, int]:
             if isinstance(message, AppendEntries):
                 largest = max(largest, sum(len(entry.data) for entry in message.entries))
             follower.step(source.state.me, message)
-        for ready in turn(follower):
+        for ready in drain_ready(follower):
             for to, reply in ready.messages:
                 if to == source.state.me:
                     source.step(me, reply)
@@ -226,4 +226,4 @@ def test_v8_a_follower_far_behind_overflows_the_stack_of_the_leader() -> None:
     largest, most = replicate(source, follower, 2)
     assert follower.state.log.last_index == source.state.log.last_index > behind
     assert largest < 2 * MIB
-    assert most <= MAX_INFLIGHT + 2
+    assert most <= MAX_INFLIGHT_MESSAGES + 2

@@ -11,16 +11,16 @@ import pytest
 from tests.fuzz.http_lane import drive
 from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import values
-from tests.known_bugs.members import GET, ask, single, write
-from tests.unit.httpapi.support import listening, make_service, running_node
-from tests.unit.raft.support import entries, server, turn
+from tests.known_bugs.members import GET, send_raw, single_member, write
+from tests.unit.httpapi.support import listening, make_service, running_replica
+from tests.unit.raft.support import drain_ready, entries, server
 from tests.unit.replica.support import (
-    CALM,
+    SLOW_ELECTIONS,
     Network,
-    lead_by_first,
-    make_node,
+    make_replica,
     new_storage,
     propose,
+    start_with_first_as_leader,
     until,
 )
 from vard_http.raft import (
@@ -45,14 +45,14 @@ async def test_vard_an_empty_snapshot_stops_the_node(tmp_path: Path) -> None:
     Here: the same, whenever a crash meets a snapshot that has just begun.
     """
     data = tmp_path / "data"
-    async with single(data) as node:
+    async with single_member(data) as node:
         written = await write(node, 3)
     storage = open_storage(data, None)
     storage.recover()
     storage.begin_snapshot(SnapshotMeta(5, 1, Configuration((1,))))
     crashed = shutil.copytree(data, tmp_path / "crashed")
     storage.close()
-    async with single(crashed) as again:
+    async with single_member(crashed) as again:
         assert values(again.store, b"/1/w") == written
 
 
@@ -64,7 +64,7 @@ async def test_vard_two_restarts_without_a_snapshot_between_lose_writes(tmp_path
     data = tmp_path / "0"
     written: dict[bytes, bytes] = {}
     for restart in range(4):
-        async with single(data) as node:
+        async with single_member(data) as node:
             assert values(node.store, b"/1/w") == written
             written |= await write(node, 3, first=3 * restart)
             data = shutil.copytree(data, tmp_path / f"{restart + 1}")
@@ -93,7 +93,7 @@ def test_vard_traffic_to_a_follower_resets_its_election_timer(message: AnyMessag
     for now in range(100, deadline, 100):
         raft.tick(now)
         raft.step(3, message)
-        turn(raft)
+        drain_ready(raft)
         assert raft.deadline() <= deadline
     raft.tick(deadline)
     assert raft.state.role.name == "PRE_CANDIDATE"
@@ -104,7 +104,7 @@ async def test_vard_a_silent_client_blocks_the_node() -> None:
 
     Here: whoever connects and says half a sentence would stop the member.
     """
-    async with running_node() as node, listening(make_service(node)) as port:
+    async with running_replica() as node, listening(make_service(node)) as port:
         halves = (
             b"",
             b"G",
@@ -114,7 +114,7 @@ async def test_vard_a_silent_client_blocks_the_node() -> None:
         for (_, writer), data in zip(silent, halves, strict=True):
             writer.write(data)
         for _ in range(5):
-            assert (await ask(port, GET % b"a?quorum=true")).startswith(b"HTTP/1.1 404 ")
+            assert (await send_raw(port, GET % b"a?quorum=true")).startswith(b"HTTP/1.1 404 ")
             assert isinstance(await propose(node), Event)
         for _, writer in silent:
             writer.close()
@@ -139,12 +139,12 @@ async def test_vard_a_junk_packet_ends_the_node(tmp_path: Path) -> None:
     Here: what a peer passes on goes into the log, where every member would stumble over it, at each
     start again. (What strangers say on the peer port: tests/fuzz/peers.py.)
     """
-    async with single(tmp_path / "data") as node:
+    async with single_member(tmp_path / "data") as node:
         for junk in (b"", b"\xff" * 8, b"\xff" * 8 + b"junk", bytes(100)):
             node.receive(2, Propose((Proposal(NORMAL, junk),)))
         assert isinstance(await propose(node), Event)
         assert not node.finished.done()
-    async with single(tmp_path / "data") as again:
+    async with single_member(tmp_path / "data") as again:
         assert again.store.peek(b"/1/k") is not None
 
 
@@ -157,10 +157,10 @@ async def test_vard_a_follower_that_missed_800_writes_never_catches_up(
     """
     network = Network()
     nodes = [
-        make_node(new_storage(tmp_path / f"{me}", me, 3), network, settings=CALM)
+        make_replica(new_storage(tmp_path / f"{me}", me, 3), network, settings=SLOW_ELECTIONS)
         for me in (1, 2, 3)
     ]
-    await lead_by_first(nodes)
+    await start_with_first_as_leader(nodes)
     away = next(node for node in nodes if not node.is_leader)
     others = [node for node in nodes if node is not away]
     network.cut.add(away.me)

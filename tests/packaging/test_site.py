@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, Page
 
 from tests.packaging import reference
 from tests.packaging.distributions import ROOT
-from tests.ui.browser import PATIENCE_MS, running_browser
+from tests.ui.browser import TIMEOUT_MS, running_browser
 
 CUT_OFF = """() => {
     const wide = document.scrollingElement.clientWidth + 1;
@@ -47,7 +47,7 @@ def browser() -> Iterator[Browser]:
 
 def opened(browser: Browser, page: Path, **context: object) -> Page:
     tab = browser.new_context(**context).new_page()  # type: ignore[arg-type]
-    tab.set_default_timeout(PATIENCE_MS)
+    tab.set_default_timeout(TIMEOUT_MS)
     tab.goto(page.as_uri())
     return tab
 

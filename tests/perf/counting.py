@@ -15,12 +15,12 @@ from unittest.mock import patch
 import hpack
 
 from tests.harness.wire import FORM, request_bytes
-from tests.unit.httpapi.support import Client, make_service, running_node, site_of
+from tests.unit.httpapi.support import Client, client_handler, make_service, running_replica
 from tests.unit.replica.support import until
 from tests.unit.v3.mvcc.test_swaps import swap
 from tests.unit.v3.support import Client as V3Client
 from tests.unit.v3.support import headers, message, server_of
-from vard_http.net import Site
+from vard_http.net import RequestHandler
 from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, WINDOW_UPDATE, frame
 from vard_http.raft import Settings
 from vard_http.replica import ServerReplica
@@ -78,7 +78,7 @@ class Counts(NamedTuple):
 
 async def count_all() -> dict[str, Counts]:
     """The counts of every script, by its name."""
-    async with running_node(RARE_HEARTBEATS) as node, site_of(make_service(node)) as site:
+    async with running_replica(RARE_HEARTBEATS) as node, client_handler(make_service(node)) as site:
         counts = {name: await _count(node, site, script) for name, script in SCRIPTS.items()}
         for name, script in V3_SCRIPTS.items():
             async with server_of(node) as server:
@@ -86,7 +86,7 @@ async def count_all() -> dict[str, Counts]:
     return counts
 
 
-async def _count(node: ServerReplica, site: Site, script: Script) -> Counts:
+async def _count(node: ServerReplica, site: RequestHandler, script: Script) -> Counts:
     clients = [Client(site) for _ in range(script.connections)]
     # The first round fills the caches, as the first requests of a client do.
     await _round(clients, script)
@@ -112,7 +112,7 @@ async def _count_v3(client: V3Client, method: str, request: Message) -> Counts:
 
     async def ask(first: int) -> None:
         client.send(*calls[2 * first : 2 * first + 128])
-        await until(lambda: client.grpc.http2.output.answers == first + 64)
+        await until(lambda: client.grpc.http2.output.completed_responses == first + 64)
 
     await ask(0)
     # On a busy machine the calls of a round would be cut into several turns.
@@ -126,9 +126,9 @@ async def _count_v3(client: V3Client, method: str, request: Message) -> Counts:
 async def _round(clients: list[Client], script: Script) -> None:
     for number, client in enumerate(clients):
         client.send(script.request(number))
-    await until(lambda: all(client.line.written for client in clients))
+    await until(lambda: all(client.transport.written for client in clients))
     for client in clients:
-        assert client.line.take().startswith(b"HTTP/1.1 20")
+        assert client.transport.take().startswith(b"HTTP/1.1 20")
 
 
 @contextmanager

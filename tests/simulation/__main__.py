@@ -11,7 +11,7 @@ import sys
 import time
 from collections import Counter
 
-from tests.simulation.played import Played
+from tests.simulation.played import RunResult
 from tests.simulation.run import PROFILES, SimulationFailed, play
 from tests.simulation.shrink import shrink
 
@@ -46,18 +46,18 @@ def main() -> int:
             except SimulationFailed as failure:
                 failures += 1
                 told = options.no_shrink or failures > 1
-                report(profile, seed, options.steps, failure, as_it_is=told)
+                report(profile, seed, options.steps, failure, skip_shrinking=told)
         print(summary(profile, played, len(options.seeds), time.perf_counter() - started))
         sys.stdout.flush()
     return 1 if failures else 0
 
 
 def report(
-    profile: str, seed: int, steps: int, failure: SimulationFailed, *, as_it_is: bool
+    profile: str, seed: int, steps: int, failure: SimulationFailed, *, skip_shrinking: bool
 ) -> None:
-    """Tell of a failing run; the shortest one with the same end, unless `as_it_is`."""
-    print(f"--- {profile}, seed {seed}: {failure.found}", flush=True)
-    shrunk = None if as_it_is else shrink(profile, seed, steps)
+    """Tell of a failing run; the shortest one with the same end, unless `skip_shrinking`."""
+    print(f"--- {profile}, seed {seed}: {failure.summary}", flush=True)
+    shrunk = None if skip_shrinking else shrink(profile, seed, steps)
     if shrunk is None:
         print(f"{failure}\n", flush=True)
         return
@@ -68,19 +68,19 @@ def report(
     print(flush=True)
 
 
-def summary(profile: str, played: list[Played], asked: int, seconds: float) -> str:
+def summary(profile: str, results: list[RunResult], requested: int, seconds: float) -> str:
     """What the runs of one profile were worth."""
     happened: Counter[str] = Counter()
-    for run in played:
-        happened += run.happened
+    for run in results:
+        happened += run.event_counts
     counts = ", ".join(f"{count} {kind}" for kind, count in happened.most_common())
     return (
-        f"{profile:<13} {len(played)} of {asked} seeds hold in {seconds:.1f} s:"
-        f" {sum(p.steps for p in played)} steps, {sum(p.elections for p in played)} elections,"
-        f" {sum(p.committed for p in played)} commits,"
-        f" {sum(p.acknowledged for p in played)} acknowledged,"
-        f" {sum(p.reads for p in played)} reads,"
-        f" {sum(p.milliseconds for p in played) // 1000} virtual seconds; {counts}"
+        f"{profile:<13} {len(results)} of {requested} seeds hold in {seconds:.1f} s:"
+        f" {sum(p.steps for p in results)} steps, {sum(p.elections for p in results)} elections,"
+        f" {sum(p.committed for p in results)} commits,"
+        f" {sum(p.acknowledged for p in results)} acknowledged,"
+        f" {sum(p.reads for p in results)} reads,"
+        f" {sum(p.milliseconds for p in results) // 1000} virtual seconds; {counts}"
     )
 
 

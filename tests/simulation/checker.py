@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Protocol
 
-from tests.simulation.promises import Promises, Stored, Violation, require
+from tests.simulation.promises import DurabilityChecker, DurableState, Violation, require
 from vard_http.raft import NORMAL, Configuration, Entry, Raft, ReadState, Ready
 from vard_http.raft.configuration import is_quorum
 
@@ -27,10 +27,10 @@ def _ignore(*_: object) -> None:
     """Until somebody listens."""
 
 
-class Checker(Promises):
+class Checker(DurabilityChecker):
     """Told of every step of every server; raises Violation."""
 
-    def __init__(self, disks: Mapping[int, Stored], reference: Replica) -> None:
+    def __init__(self, disks: Mapping[int, DurableState], reference: Replica) -> None:
         """`reference` is at index 0 and will be given every committed entry."""
         super().__init__(disks)
         self._leaders: dict[int, int] = {}
@@ -57,7 +57,7 @@ class Checker(Promises):
     def proposed(self, data: bytes, node: int, incarnation: int) -> None:
         self._proposed[data] = (node, incarnation)
 
-    def read_asked(self, context: int) -> None:
+    def read_requested(self, context: int) -> None:
         """The read must see everything that anybody has applied by now."""
         self._reads[context] = self.last_applied
 
@@ -72,7 +72,7 @@ class Checker(Promises):
 
     # What a server is about to do
 
-    def handing_out(self, node: int, raft: Raft, ready: Ready) -> None:
+    def before_persist(self, node: int, raft: Raft, ready: Ready) -> None:
         self.observe(node, raft)
         if ready.entries:
             installs = ready.chunk is not None and ready.chunk.last
@@ -123,7 +123,7 @@ class Checker(Promises):
     # What a server did
 
     def started(self, node: int, raft: Raft) -> None:
-        self.came_back(node, raft.term)
+        self.restarted(node, raft.term)
         self._terms[node] = raft.term
         self._applied[node] = raft.last_applied
         self._commits[node] = raft.commit_index

@@ -23,12 +23,12 @@ class Clients:
         self._servers = servers
         self._note = note
 
-    def act(self, number: int, chance: Random) -> None:
+    def act(self, number: int, rng: Random) -> None:
         """One request at a server that is up."""
         up = [server for server in self._servers.values() if server.raft is not None]
         if up:
-            server = chance.choice(up)
-            if chance.random() < 0.6:
+            server = rng.choice(up)
+            if rng.random() < 0.6:
                 self.propose(number, server)
             else:
                 self.read(number, server)
@@ -42,5 +42,5 @@ class Clients:
 
     def read(self, number: int, server: Server) -> None:
         self._note(server.node, "is asked to read, as number", number)
-        self._checker.read_asked(number)
+        self._checker.read_requested(number)
         server.read(number)

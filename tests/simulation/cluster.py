@@ -12,14 +12,19 @@ from tests.simulation.checker import Checker
 from tests.simulation.clients import Clients
 from tests.simulation.disk import Disk
 from tests.simulation.machine import Machine
-from tests.simulation.nemesis import WHY as WHY_FAULTS
+from tests.simulation.nemesis import FAULT_EFFECTS as WHY_FAULTS
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.network import RELIABLE, Network
 from tests.simulation.profiles import Profile
 from tests.simulation.schedule import Schedule, bits
 from tests.simulation.scheduler import Scheduler
 from tests.simulation.server import Action, Clock, Server
-from tests.simulation.words import WHY, of_entries, of_message, of_write
+from tests.simulation.words import (
+    MESSAGE_FAULT_EFFECTS,
+    describe_entries,
+    describe_message,
+    describe_write,
+)
 from vard_http.raft import (
     CONFIGURATION,
     AnyMessage,
@@ -34,7 +39,7 @@ from vard_http.raft.messages import RequestVoteReply
 
 SETTINGS = Settings(heartbeat_interval=100, election_timeout=400)
 TRACE_LENGTH = 60
-MAX_DOWN = 1500
+MAX_DOWNTIME_MS = 1500
 
 
 class Cluster:
@@ -43,25 +48,25 @@ class Cluster:
     `whole` keeps a story of all but deliveries, in place of the last few events with them.
     """
 
-    def __init__(self, seed: int, profile: Profile, schedule: Schedule, whole: bool) -> None:
+    def __init__(self, seed: int, profile: Profile, schedule: Schedule, full_trace: bool) -> None:
         self.profile = profile
         self.scheduler = Scheduler()
         self.schedule = schedule
-        self._troubled = False
+        self._faults_enabled = False
         self._seed = seed
-        self._whole = whole
+        self._full_trace = full_trace
         self._events: deque[tuple[int, int, str, object]] = deque(
-            maxlen=None if whole else TRACE_LENGTH
+            maxlen=None if full_trace else TRACE_LENGTH
         )
         self._writes = 0
-        self._chance = self._stream("cluster")
-        self.settings = self._some_settings()
+        self._rng = self._stream("cluster")
+        self.settings = self._random_settings()
         self.disks: dict[int, Disk] = {}
         self.servers: dict[int, Server] = {}
         self.checker = Checker(self.disks, Machine(Configuration(())))
         self.network = Network(self.scheduler, schedule, seed, profile.conditions, self._deliver)
-        if whole:
-            self.network.told = self._note_fate
+        if full_trace:
+            self.network.on_fault = self._note_message_fault
             self.checker.elected = lambda node, term: self._note(node, "leads term", term)
         configuration = self._first_configuration()
         for node in configuration.voters + configuration.learners:
@@ -81,18 +86,18 @@ class Cluster:
     def _stream(self, name: str) -> Random:
         return Random(f"{self._seed} {name}")
 
-    def _some_settings(self) -> Settings:
+    def _random_settings(self) -> Settings:
         """Pre-vote is an option, and what it prevents must be survived without it."""
         return structs.replace(
             SETTINGS,
-            pre_vote=self._chance.random() < self.profile.pre_vote,
-            max_append_bytes=self._chance.choice((1, 100, 400)),
+            pre_vote=self._rng.random() < self.profile.pre_vote,
+            max_append_bytes=self._rng.choice((1, 100, 400)),
             max_inflight_bytes=self._stream("sizes").choice((1, 30, 1000)),
         )
 
     def _first_configuration(self) -> Configuration:
-        size = self._chance.choice(self.profile.sizes)
-        learners = (size + 1,) if self.profile.learners and self._chance.random() < 0.4 else ()
+        size = self._rng.choice(self.profile.sizes)
+        learners = (size + 1,) if self.profile.learners and self._rng.random() < 0.4 else ()
         return Configuration(tuple(range(1, size + 1)), learners)
 
     def _add(self, node: int, configuration: Configuration) -> None:
@@ -110,35 +115,35 @@ class Cluster:
     def _deliver(self, source: int, target: int, message: AnyMessage) -> None:
         server = self.servers.get(target)
         if server is not None and server.raft is not None:
-            if not self._whole:
+            if not self._full_trace:
                 self._note(target, f"<- {source}", message)
             server.receive(source, message)
 
     # Faults on and off
 
-    def trouble(self, steps: int) -> None:
+    def run_with_faults(self, steps: int) -> None:
         """Run `steps` events with clients and faults."""
-        self._troubled = True
+        self._faults_enabled = True
         self._every("client", self.clients.act, 40)
         if self.profile.faults:
             self._every("nemesis", self.nemesis.act, self.profile.pause)
         while self.scheduler.steps < steps and self.scheduler.step():
             pass
-        self._troubled = False
+        self._faults_enabled = False
 
     def _every(self, name: str, action: Callable[[int, Random], None], pause: int) -> None:
         """Act again and again, `pause` milliseconds apart on average, while there is trouble."""
         times = self._stream(f"times of {name}")
 
         def act(number: int) -> None:
-            if self._troubled:
+            if self._faults_enabled:
                 self.scheduler.after(times.randrange(1, 2 * pause), act, number + 1)
                 if self.schedule.permits((name, number)):
                     action(number, self._stream(f"{name} {number}"))
 
         self.scheduler.after(times.randrange(1, 2 * pause), act, 1)
 
-    def peace(self) -> None:
+    def stop_faults(self) -> None:
         """Everything works from now on; what is still on its way arrives first."""
         self._note(0, "trouble ends", "")
         self.network.heal()
@@ -186,25 +191,25 @@ class Cluster:
         times = self.profile.write_times
         return times[bits(self._seed, server.node, self._writes) % len(times)]
 
-    def handing_out(self, server: Server, ready: Ready) -> None:
+    def before_persist(self, server: Server, ready: Ready) -> None:
         assert server.raft is not None
-        self.checker.handing_out(server.node, server.raft, ready)
+        self.checker.before_persist(server.node, server.raft, ready)
 
     def send(self, server: Server, target: int, message: AnyMessage) -> None:
         self.checker.sending(server.node, message)
         if isinstance(message, RequestVoteReply):
-            self.checker.answering(server.node, target, message)
+            self.checker.sending_vote(server.node, target, message)
         self.network.send(server.node, target, message)
 
     def written(self, server: Server, ready: Ready) -> None:
-        if written := of_write(ready.hard_state, ready.entries):
+        if written := describe_write(ready.hard_state, ready.entries):
             self._note(server.node, "has durably", written)
         self.checker.written(server.node, ready.hard_state)
         for entry in ready.entries:
             if entry.kind == CONFIGURATION:
-                self._welcome(decode_data(entry.data).configuration)
+                self._start_new_members(decode_data(entry.data).configuration)
 
-    def _welcome(self, configuration: Configuration) -> None:
+    def _start_new_members(self, configuration: Configuration) -> None:
         """A server that joins starts empty and learns from its leader who the others are."""
         for node in configuration.voters + configuration.learners:
             if node not in self.servers:
@@ -213,7 +218,7 @@ class Cluster:
 
     def applied(self, server: Server, entries: Sequence[Entry]) -> None:
         if entries:
-            self._note(server.node, "applies", of_entries(entries))
+            self._note(server.node, "applies", describe_entries(entries))
         self.checker.applied(server.node, server.incarnation, entries, server.machine)
 
     def installed(self, server: Server) -> None:
@@ -228,14 +233,14 @@ class Cluster:
 
     def started(self, server: Server) -> None:
         assert server.raft is not None
-        durable = of_write(server.disk.hard_state, server.disk.entries)
+        durable = describe_write(server.disk.hard_state, server.disk.entries)
         self._note(server.node, "starts with", durable)
         self.checker.started(server.node, server.raft)
 
     def crashed(self, server: Server, where: str) -> None:
         self._note(server.node, "crashes", where)
         self.checker.crashed(server.node)
-        down = 1 + bits(self._seed, server.node, server.incarnation) % (MAX_DOWN - 1)
+        down = 1 + bits(self._seed, server.node, server.incarnation) % (MAX_DOWNTIME_MS - 1)
         self.scheduler.after(down, self.restart, server.node)
 
     # For readers
@@ -247,10 +252,14 @@ class Cluster:
         self.schedule.count(name)
         self._note(0, "nemesis:", f"{name.replace('_', ' ')} ({WHY_FAULTS[name]})")
 
-    def _note_fate(self, source: int, target: int, message: AnyMessage, fate: str) -> None:
-        self._note(source, f"-> {target} is {fate}:", f"{of_message(message)} ({WHY[fate]})")
+    def _note_message_fault(self, source: int, target: int, message: AnyMessage, fate: str) -> None:
+        self._note(
+            source,
+            f"-> {target} is {fate}:",
+            f"{describe_message(message)} ({MESSAGE_FAULT_EFFECTS[fate]})",
+        )
 
-    def story(self) -> str:
+    def format_trace(self) -> str:
         """The last events and each server's state, for a person."""
         lines = [
             f"{t:>7} ms  {f'server {n}' if n else '':<9} {what} {subject}"

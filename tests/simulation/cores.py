@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.simulation.cluster import Cluster
-from tests.simulation.failure import failed
-from tests.simulation.played import Played
+from tests.simulation.failure import build_failure
+from tests.simulation.played import RunResult
 from tests.simulation.profiles import PROFILES
 from tests.simulation.promises import require
 from tests.simulation.schedule import Schedule
@@ -19,22 +19,23 @@ def play_cores(
     steps: int,
     schedule: Schedule,
     *,
-    whole: bool = False,
+    full_trace: bool = False,
     make: type[Cluster] = Cluster,
-) -> Played:
-    """Raises SimulationFailed; with the `whole` story from the start, but without deliveries."""
-    cluster = make(seed, PROFILES[profile], schedule, whole)
+) -> RunResult:
+    """Raises SimulationFailed; with the `full_trace` story from the start, but without
+    deliveries."""
+    cluster = make(seed, PROFILES[profile], schedule, full_trace)
     try:
         cluster.start()
-        cluster.trouble(steps)
-        cluster.peace()
+        cluster.run_with_faults(steps)
+        cluster.stop_faults()
         settle(cluster)
         stay_quiet(cluster)
         cluster.checker.finish()
     except Exception as error:
-        raise failed(cluster.story(), error, profile, seed, steps) from error
+        raise build_failure(cluster.format_trace(), error, profile, seed, steps) from error
     checker = cluster.checker
-    return Played(
+    return RunResult(
         cluster.scheduler.steps,
         cluster.scheduler.now,
         checker.elections,
@@ -42,7 +43,7 @@ def play_cores(
         len(checker.acknowledged),
         checker.reads_served,
         schedule.counts,
-        cluster.story() if whole else "",
+        cluster.format_trace() if full_trace else "",
     )
 
 

@@ -10,21 +10,21 @@ class SimulationFailed(AssertionError):
     """
 
     @property
-    def found(self) -> str:
+    def summary(self) -> str:
         """What was found; its first words are the name of a property or of an exception."""
         return str(self).splitlines()[-2]
 
     @property
     def name(self) -> str:
         """The property that does not hold, or the exception that was raised."""
-        kind, _, rest = self.found.partition(": ")
+        kind, _, rest = self.summary.partition(": ")
         return rest.partition(":")[0] if kind == "Violation" else kind
 
 
-def failed(
-    story: str, error: BaseException, profile: str, seed: int, steps: int
+def build_failure(
+    trace: str, error: BaseException, profile: str, seed: int, steps: int
 ) -> SimulationFailed:
     """The report of `error`."""
     what = " ".join(f"{type(error).__name__}: {error}".split())
     again = f"python -m tests.simulation --profile {profile} --seeds {seed} --steps {steps}"
-    return SimulationFailed(f"{story}\n{what}\nto see it again: {again}")
+    return SimulationFailed(f"{trace}\n{what}\nto see it again: {again}")

@@ -14,7 +14,7 @@ from vard_http.raft import CONFIGURATION, AnyMessage, Change, Proposal, encode_c
 MAX_SERVERS = 9
 
 
-WHY: Final = {
+FAULT_EFFECTS: Final = {
     "crash": "what it had in memory is gone, what it promised must hold",
     "crash_leader": "the others must elect one who has all that was acknowledged",
     "crash_all": "only what is durable is left",
@@ -46,7 +46,7 @@ class Nemesis:
         trace: Callable[[str], None],
     ) -> None:
         self._profile = profile
-        self._chance = Random()
+        self._rng = Random()
         self._network = network
         self._servers = servers
         self._trace = trace
@@ -54,9 +54,9 @@ class Nemesis:
         self._weights = list(profile.faults.values())
         self._next_node = max(servers) + 1
 
-    def act(self, number: int, chance: Random) -> None:
-        self._chance = chance
-        name = chance.choices(self._names, self._weights)[0]
+    def act(self, number: int, rng: Random) -> None:
+        self._rng = rng
+        name = rng.choices(self._names, self._weights)[0]
         self._trace(name)
         getattr(self, name)()
 
@@ -66,14 +66,14 @@ class Nemesis:
     def leaders(self) -> list[Server]:
         return [s for s in self.up() if s.raft is not None and s.raft.is_leader]
 
-    def someone(self) -> Server | None:
+    def random_server(self) -> Server | None:
         up = self.up()
-        return self._chance.choice(up) if up else None
+        return self._rng.choice(up) if up else None
 
     # Faults
 
     def crash(self) -> None:
-        if (server := self.someone()) is not None:
+        if (server := self.random_server()) is not None:
             server.crash()
 
     def crash_leader(self) -> None:
@@ -86,27 +86,27 @@ class Nemesis:
 
     def crash_within(self) -> None:
         """Crash at the next chance to leave a Ready half done."""
-        if (server := self.someone()) is not None:
-            server.crash_point = self._chance.choice(CRASH_POINTS)
+        if (server := self.random_server()) is not None:
+            server.crash_point = self._rng.choice(CRASH_POINTS)
 
     def stall(self) -> None:
-        if (server := self.someone()) is not None:
-            server.stall(self._chance.randrange(1, 1200))
+        if (server := self.random_server()) is not None:
+            server.stall(self._rng.randrange(1, 1200))
 
     def stall_leader(self) -> None:
         for server in self.leaders():
-            server.stall(self._chance.randrange(300, 1200))
+            server.stall(self._rng.randrange(300, 1200))
 
     def split(self) -> None:
         self._mostly_heal()
         nodes = list(self._servers)
-        self._chance.shuffle(nodes)
-        cut = self._chance.randrange(len(nodes) + 1)
+        self._rng.shuffle(nodes)
+        cut = self._rng.randrange(len(nodes) + 1)
         self._network.block(nodes[:cut], nodes[cut:])
         self._network.block(nodes[cut:], nodes[:cut])
 
     def isolate(self) -> None:
-        if (server := self.someone()) is not None:
+        if (server := self.random_server()) is not None:
             self._isolate(server.node)
 
     def isolate_leader(self) -> None:
@@ -121,51 +121,51 @@ class Nemesis:
 
     def one_way(self) -> None:
         nodes = list(self._servers)
-        a, b = self._chance.choice(nodes), self._chance.choice(nodes)
-        self._network.block([a], nodes if self._chance.random() < 0.5 else [b])
+        a, b = self._rng.choice(nodes), self._rng.choice(nodes)
+        self._network.block([a], nodes if self._rng.random() < 0.5 else [b])
 
     def heal(self) -> None:
         self._network.heal()
 
     def _mostly_heal(self) -> None:
         """Now and then partitions add up."""
-        if self._chance.random() < 0.7:
+        if self._rng.random() < 0.7:
             self._network.heal()
 
     def weather(self) -> None:
-        base, roll = self._profile.conditions, self._chance.random()
+        base, roll = self._profile.conditions, self._rng.random()
         self._network.conditions = Conditions(
             base.loss * 2 * roll, base.duplication * 2 * roll, base.straggling, 1 + int(60 * roll)
         )
 
     def clock_jump(self) -> None:
-        if (server := self.someone()) is not None:
-            server.clock.offset += self._chance.randrange(1, 2000)
+        if (server := self.random_server()) is not None:
+            server.clock.offset += self._rng.randrange(1, 2000)
 
     # The operator
 
     def transfer(self) -> None:
         for server in self.leaders():
-            server.transfer(self._chance.choice([None, *self._servers]))
+            server.transfer(self._rng.choice([None, *self._servers]))
 
     def snapshot(self) -> None:
         for server in self.up():
-            if self._chance.random() < 0.8:
-                server.take_snapshot(self._chance.randrange(1, 80))
+            if self._rng.random() < 0.8:
+                server.take_snapshot(self._rng.randrange(1, 80))
 
     def change(self) -> None:
         """One step of membership change, asked for at a leader or passed on to it."""
-        change = self._some_change()
+        change = self._random_change()
         leaders = self.leaders()
-        if leaders and self._chance.random() < 0.7:
-            self._chance.choice(leaders).change(change)
-        elif (server := self.someone()) is not None:
+        if leaders and self._rng.random() < 0.7:
+            self._rng.choice(leaders).change(change)
+        elif (server := self.random_server()) is not None:
             server.propose(Proposal(CONFIGURATION, encode_change(change)))
 
-    def _some_change(self) -> Change:
+    def _random_change(self) -> Change:
         nodes = list(self._servers)
-        roll = self._chance.random()
+        roll = self._rng.random()
         if roll < 0.45 and len(nodes) < MAX_SERVERS:
             node, self._next_node = self._next_node, self._next_node + 1
             return Change("add" if roll < 0.15 else "learn", node)
-        return Change("add" if roll < 0.7 else "remove", self._chance.choice(nodes))
+        return Change("add" if roll < 0.7 else "remove", self._rng.choice(nodes))

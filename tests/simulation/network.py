@@ -54,9 +54,9 @@ class Network(Generic[Message]):
         self._blocked: dict[tuple[int, int], int] = {}
         self.last_arrival = 0
         """When the last message that is on its way arrives."""
-        self.repetition: Callable[[Message], Message] = _same
+        self.duplicate: Callable[[Message], Message] = _same
         """What of a message comes a second time."""
-        self.told: Callable[[int, int, Message, str], None] = _ignore
+        self.on_fault: Callable[[int, int, Message, str], None] = _ignore
         """Told of each message that the network does not just deliver, and what became of it."""
 
     def send(self, source: int, target: int, message: Message, later: int = 0) -> None:
@@ -68,26 +68,32 @@ class Network(Generic[Message]):
         conditions = self.conditions
         self._sent[link] = number = self._sent[link] + 1
         roll = bits(self._seed, source, target, number)
-        if self._happens("lost", roll & 0xFFFF, conditions.loss, link, number, message):
+        if self._inject("lost", roll & 0xFFFF, conditions.loss, link, number, message):
             return
         late = roll >> 16 & 0xFFFF
-        if not self._happens("late", late, conditions.straggling, link, number, message):
+        if not self._inject("late", late, conditions.straggling, link, number, message):
             late = 0
-        self._carry(link, message, roll >> 48, late, later)
+        self._schedule_delivery(link, message, roll >> 48, late, later)
         again = roll >> 32 & 0xFFFF
-        if self._happens("repeated", again, conditions.duplication, link, number, message):
-            self._carry(link, self.repetition(message), bits(roll) >> 48, late, later)
+        if self._inject("repeated", again, conditions.duplication, link, number, message):
+            self._schedule_delivery(link, self.duplicate(message), bits(roll) >> 48, late, later)
 
-    def _happens(
-        self, fate: str, roll: int, chance: float, link: tuple[int, int], n: int, message: Message
+    def _inject(
+        self,
+        fate: str,
+        roll: int,
+        probability: float,
+        link: tuple[int, int],
+        n: int,
+        message: Message,
     ) -> bool:
-        if roll >= chance * 0x10000 or not self._schedule.permits((fate, *link, n)):
+        if roll >= probability * 0x10000 or not self._schedule.permits((fate, *link, n)):
             return False
         self._schedule.count(fate)
-        self.told(*link, message, fate)
+        self.on_fault(*link, message, fate)
         return True
 
-    def _carry(
+    def _schedule_delivery(
         self, link: tuple[int, int], message: Message, roll: int, late: int, later: int
     ) -> None:
         """Deliver after a delay that follows from two numbers of 16 bits."""

@@ -7,7 +7,7 @@ from collections import Counter
 import msgspec
 
 
-class Played(msgspec.Struct, frozen=True):
+class RunResult(msgspec.Struct, frozen=True):
     """`happened` counts faults, and other things that a run is played for, by kind.
 
     `story` is told only if it was asked for.
@@ -19,5 +19,5 @@ class Played(msgspec.Struct, frozen=True):
     committed: int
     acknowledged: int
     reads: int
-    happened: Counter[str]
-    story: str = ""
+    event_counts: Counter[str]
+    trace: str = ""

@@ -16,7 +16,7 @@ from vard_http.raft.messages import (
     TimeoutNow,
 )
 
-Termed = (
+MessageWithTerm = (
     AppendEntries
     | AppendEntriesReply
     | InstallSnapshot
@@ -27,7 +27,7 @@ Termed = (
 )
 
 
-class Stored(Protocol):
+class DurableState(Protocol):
     """What is durable of one server; `received_chunks` are those of an unfinished snapshot."""
 
     @property
@@ -48,10 +48,10 @@ def require(condition: bool, name: str, detail: object) -> None:
         raise Violation(f"{name}: {detail}")
 
 
-class Promises:
+class DurabilityChecker:
     """Told what leaves each server, and what has become durable there; raises Violation."""
 
-    def __init__(self, disks: Mapping[int, Stored]) -> None:
+    def __init__(self, disks: Mapping[int, DurableState]) -> None:
         self._disks = disks
         self._votes: dict[tuple[int, int], int] = {}
         self._promised_terms: dict[int, int] = {}
@@ -59,7 +59,7 @@ class Promises:
 
     def sending(self, node: int, message: AnyMessage) -> None:
         """Durability order: a message leaves only after what it promises is durable."""
-        if isinstance(message, Termed):
+        if isinstance(message, MessageWithTerm):
             disk = self._disks[node]
             if isinstance(message, RequestVote):
                 self._vote_request_is_durable(node, disk, message)
@@ -67,9 +67,9 @@ class Promises:
                 self._vote_is_durable(node, disk, message)
             else:
                 self._term_is_durable(node, disk, message.term)
-                self._answer_is_durable(node, disk, message)
+                self._reply_is_durable(node, disk, message)
 
-    def answering(self, node: int, target: int, message: RequestVoteReply) -> None:
+    def sending_vote(self, node: int, target: int, message: RequestVoteReply) -> None:
         """votes_correct at the boundary: what is said is what was decided."""
         if message.vote_granted and not message.pre_vote:
             vote = self._votes.setdefault((node, message.term), target)
@@ -79,7 +79,7 @@ class Promises:
                 f"{node} voted in term {message.term} for {vote} and for {target}",
             )
 
-    def _term_is_durable(self, node: int, disk: Stored, term: int) -> None:
+    def _term_is_durable(self, node: int, disk: DurableState, term: int) -> None:
         require(
             term <= disk.hard_state.term,
             "durability_order",
@@ -88,7 +88,7 @@ class Promises:
         if term > self._promised_terms.get(node, 0):
             self._promised_terms[node] = term
 
-    def _vote_request_is_durable(self, node: int, disk: Stored, m: RequestVote) -> None:
+    def _vote_request_is_durable(self, node: int, disk: DurableState, m: RequestVote) -> None:
         if m.pre_vote:
             return
         self._term_is_durable(node, disk, m.term)
@@ -98,7 +98,7 @@ class Promises:
             f"{node} asks for votes in term {m.term} without its own: {disk.hard_state}",
         )
 
-    def _vote_is_durable(self, node: int, disk: Stored, m: RequestVoteReply) -> None:
+    def _vote_is_durable(self, node: int, disk: DurableState, m: RequestVoteReply) -> None:
         if m.pre_vote and m.vote_granted:
             return
         self._term_is_durable(node, disk, m.term)
@@ -108,7 +108,7 @@ class Promises:
             f"{node} gives a vote in term {m.term} that is not durable: {disk.hard_state}",
         )
 
-    def _answer_is_durable(self, node: int, disk: Stored, message: Termed) -> None:
+    def _reply_is_durable(self, node: int, disk: DurableState, message: MessageWithTerm) -> None:
         # In a later term its entries may be gone again: then nobody counts this answer any more.
         if message.term < disk.hard_state.term:
             return
@@ -144,7 +144,7 @@ class Promises:
             f"{node} recorded commit index {state.commit}, durable up to {disk.last_index}",
         )
 
-    def came_back(self, node: int, term: int) -> None:
+    def restarted(self, node: int, term: int) -> None:
         """A server has started again, in this term."""
         promised = self._promised_terms.get(node, 0)
         require(

@@ -22,7 +22,7 @@ from vard_http.raft import (
     SnapshotMeta,
 )
 from vard_http.raft.messages import Propose
-from vard_http.replica.ready import carry_out, finish
+from vard_http.replica.ready import finish_ready, process_ready
 
 CrashPoint = Literal["before write", "after write", "while sending", "after sending"]
 CRASH_POINTS: tuple[CrashPoint, ...] = (
@@ -33,14 +33,14 @@ CRASH_POINTS: tuple[CrashPoint, ...] = (
 )
 
 
-class Surroundings(Protocol):
+class Environment(Protocol):
     """What a server needs of the cluster around it; the checker listens here too."""
 
     @property
     def now(self) -> int: ...
     def after_for(self, server: Server, delay: int, action: Action) -> None: ...
     def write_time(self, server: Server) -> int: ...
-    def handing_out(self, server: Server, ready: Ready) -> None: ...
+    def before_persist(self, server: Server, ready: Ready) -> None: ...
     def send(self, server: Server, target: int, message: AnyMessage) -> None: ...
     def written(self, server: Server, ready: Ready) -> None: ...
     def applied(self, server: Server, entries: Sequence[Entry]) -> None: ...
@@ -78,7 +78,7 @@ class Server:
     """`raft` is None while the process is down; all else but `disk` is then lost."""
 
     def __init__(
-        self, node: int, surroundings: Surroundings, disk: Disk, clock: Clock, chance: Random
+        self, node: int, environment: Environment, disk: Disk, clock: Clock, rng: Random
     ) -> None:
         self.node = node
         self.disk = disk
@@ -87,25 +87,25 @@ class Server:
         self.machine = Machine(disk.snapshot.meta.configuration)
         self.incarnation = 0
         self.crash_point: CrashPoint | None = None
-        self._around = surroundings
-        self._chance = chance
+        self._environment = environment
+        self._rng = rng
         self._inbox: list[tuple[int, AnyMessage]] = []
         self._proposals: list[Proposal] = []
         self._reads: list[int] = []
         self._busy = False
-        self._turn_due = False
+        self._cycle_scheduled = False
         self._timer_at: int | None = None
         self._padding = bytes([node]) * (40 + 7 * node)
 
     def start(self, settings: Settings) -> None:
         """Come up with what is durable."""
-        disk, now = self.disk, self.clock.local(self._around.now)
-        self.raft = Raft(self.node, disk.recovered(), settings, self._chance, now)
+        disk, now = self.disk, self.clock.local(self._environment.now)
+        self.raft = Raft(self.node, disk.recovered(), settings, self._rng, now)
         self.machine = Machine(disk.snapshot.meta.configuration)
         if disk.snapshot.meta.index:
             self.machine = Machine.restored(disk.snapshot.chunks)
-        self._around.started(self)
-        self._turn()
+        self._environment.started(self)
+        self._run_cycle()
 
     def crash(self, where: str = "between turns") -> None:
         if self.raft is None:
@@ -114,9 +114,9 @@ class Server:
         self.incarnation += 1
         self.crash_point = None
         self._inbox, self._proposals, self._reads = [], [], []
-        self._busy = self._turn_due = False
+        self._busy = self._cycle_scheduled = False
         self._timer_at = None
-        self._around.crashed(self, where)
+        self._environment.crashed(self, where)
 
     def receive(self, source: int, message: AnyMessage) -> None:
         if self.raft is not None:
@@ -135,7 +135,7 @@ class Server:
 
     def change(self, change: Change) -> None:
         if self.raft is not None and not self._busy:
-            self._around.observe(self)
+            self._environment.observe(self)
             try:
                 self.raft.propose_change(change)
             except ChangeRefused:
@@ -150,20 +150,22 @@ class Server:
         """Do nothing for a while, as a stopped process does; then all that waits is due at once."""
         if self.raft is not None and not self._busy:
             self._busy = True
-            self._around.after_for(self, time, self._resume)
+            self._environment.after_for(self, time, self._resume)
 
     def _resume(self) -> None:
         self._busy = False
-        self._turn()
+        self._run_cycle()
 
     def take_snapshot(self, write_time: int) -> None:
         """Copy the state now; it is durable after `write_time`, if nothing overtakes it."""
         if self.raft is None or self.machine.index <= self.raft.state.snapshot.index:
             return
-        chunks = self.machine.snapshot(self._padding, self._chance.randrange(12, 40))
-        keep = self._chance.randrange(0, 6)
+        chunks = self.machine.snapshot(self._padding, self._rng.randrange(12, 40))
+        keep = self._rng.randrange(0, 6)
         snapshot = StoredSnapshot(self.machine.meta(), chunks)
-        self._around.after_for(self, write_time, lambda: self._snapshot_written(snapshot, keep))
+        self._environment.after_for(
+            self, write_time, lambda: self._snapshot_written(snapshot, keep)
+        )
 
     def _snapshot_written(self, snapshot: StoredSnapshot, keep: int) -> None:
         assert self.raft is not None
@@ -183,62 +185,62 @@ class Server:
 
     def _wake(self) -> None:
         """Mostly act at once; at times let more inputs gather for one turn."""
-        if self._turn_due or self._busy:
+        if self._cycle_scheduled or self._busy:
             return
-        if self._chance.random() < 0.8:
-            self._turn()
+        if self._rng.random() < 0.8:
+            self._run_cycle()
         else:
-            self._turn_due = True
-            self._around.after_for(self, self._chance.randrange(1, 6), self._turn_now)
+            self._cycle_scheduled = True
+            self._environment.after_for(self, self._rng.randrange(1, 6), self._run_delayed_cycle)
 
-    def _turn_now(self) -> None:
-        self._turn_due = False
+    def _run_delayed_cycle(self) -> None:
+        self._cycle_scheduled = False
         if not self._busy:
-            self._turn()
+            self._run_cycle()
 
-    def _turn(self) -> None:
+    def _run_cycle(self) -> None:
         raft = self.raft
         assert raft is not None
-        raft.tick(self.clock.local(self._around.now))
+        raft.tick(self.clock.local(self._environment.now))
         inbox, self._inbox = self._inbox, []
         for source, message in inbox:
             if isinstance(message, Propose):
                 # It may change the configuration: look first at what the one before committed.
-                self._around.observe(self)
+                self._environment.observe(self)
             raft.step(source, message)
-        self._around.observe(self)
+        self._environment.observe(self)
         if self._proposals and raft.propose(self._proposals):
             self._proposals = []
         reads, self._reads = self._reads, []
         for context in reads:
             raft.read_index(context)
-        self._work()
+        self._process_ready()
 
-    def _work(self) -> None:
+    def _process_ready(self) -> None:
         """Carry out what the core wants, as far as the process and its disk get."""
         assert self.raft is not None
         try:
-            for _ in carry_out(self.raft, self):
+            for _ in process_ready(self.raft, self):
                 pass
         except Crashed:
             return
         if not self._busy:
-            self._around.observe(self)
+            self._environment.observe(self)
             self._set_timer()
 
     # Its hands (turn.Hands)
 
     def replicate(self, appends: Sequence[tuple[int, AnyMessage]]) -> None:
-        self._around.observe(self)
+        self._environment.observe(self)
         for target, message in appends:
-            self._around.send(self, target, message)
+            self._environment.send(self, target, message)
 
     def write(self, ready: Ready) -> bool:
-        self._around.handing_out(self, ready)
-        time = self._around.write_time(self)
+        self._environment.before_persist(self, ready)
+        time = self._environment.write_time(self)
         if time:
             self._busy = True
-            self._around.after_for(self, time, lambda: self._slowly_written(ready))
+            self._environment.after_for(self, time, lambda: self._slowly_written(ready))
             return False
         self._write(ready)
         return True
@@ -248,48 +250,48 @@ class Server:
         self._busy = False
         try:
             self._write(ready)
-            finish(self.raft, ready, self)
+            finish_ready(self.raft, ready, self)
         except Crashed:
             return
-        self._work()
+        self._process_ready()
         if self.raft is not None and not self._busy and (self._inbox or self._reads):
-            self._turn()
+            self._run_cycle()
 
     def _write(self, ready: Ready) -> None:
-        self._reach("before write")
+        self._maybe_crash("before write")
         self.disk.write(ready)
-        self._around.written(self, ready)
-        self._reach("after write")
+        self._environment.written(self, ready)
+        self._maybe_crash("after write")
 
     def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> None:
         for target, message in messages:
             if isinstance(message, InstallSnapshot):
-                message = self._filled(target, message)
-            self._around.send(self, target, message)
-            self._reach("while sending")
-        self._reach("after sending")
+                message = self._fill_chunk(target, message)
+            self._environment.send(self, target, message)
+            self._maybe_crash("while sending")
+        self._maybe_crash("after sending")
 
     def install(self, meta: SnapshotMeta) -> None:
         assert self.raft is not None
         self.machine = Machine.restored(self.disk.snapshot.chunks)
         self.disk.forget_snapshots(self.raft.snapshots_in_use())
-        self._around.installed(self)
+        self._environment.installed(self)
 
     def apply(self, entries: Sequence[Entry]) -> None:
         for entry in entries:
             self.machine.apply(entry)
-        self._around.applied(self, entries)
+        self._environment.applied(self, entries)
 
     def confirm(self, state: ReadState) -> None:
-        self._around.readable(self, state)
+        self._environment.readable(self, state)
 
-    def _reach(self, point: CrashPoint) -> None:
+    def _maybe_crash(self, point: CrashPoint) -> None:
         """Crash if it was to be here."""
         if self.crash_point == point:
             self.crash(point)
             raise Crashed
 
-    def _filled(self, target: int, m: InstallSnapshot) -> InstallSnapshot:
+    def _fill_chunk(self, target: int, m: InstallSnapshot) -> InstallSnapshot:
         assert self.raft is not None
         chunks = self.disk.snapshots[m.meta.index].chunks
         return self.raft.filled(target, m, chunks[m.chunk], m.chunk == len(chunks) - 1)
@@ -297,11 +299,11 @@ class Server:
     def _set_timer(self) -> None:
         raft = self.raft
         assert raft is not None
-        now = self._around.now
+        now = self._environment.now
         due = now + self.clock.until(now, raft.deadline())
         if self._timer_at is None or due < self._timer_at:
             self._timer_at = due
-            self._around.after_for(self, due - now, lambda: self._timer(due))
+            self._environment.after_for(self, due - now, lambda: self._timer(due))
 
     def _timer(self, due: int) -> None:
         if self._timer_at != due:
@@ -311,7 +313,7 @@ class Server:
         assert raft is not None
         if self._busy:
             return
-        if self.clock.local(self._around.now) >= raft.deadline():
-            self._turn()
+        if self.clock.local(self._environment.now) >= raft.deadline():
+            self._run_cycle()
         else:
             self._set_timer()

@@ -12,11 +12,11 @@ from tests.simulation.failure import SimulationFailed
 from tests.simulation.run import play
 from tests.simulation.schedule import Action, Schedule
 
-ATTEMPTS = 400
+MAX_ATTEMPTS = 400
 
 
 def shrink(
-    profile: str, seed: int, steps: int, attempts: int = ATTEMPTS
+    profile: str, seed: int, steps: int, attempts: int = MAX_ATTEMPTS
 ) -> tuple[list[Action], SimulationFailed] | None:
     """The actions that are left and the whole story of that run; None if the run does not fail.
 
@@ -26,7 +26,7 @@ def shrink(
     def run(only: Sequence[Action] | None) -> tuple[Schedule, SimulationFailed] | None:
         schedule = Schedule(None if only is None else frozenset(only))
         try:
-            play(profile, seed, steps, schedule, whole=True)
+            play(profile, seed, steps, schedule, full_trace=True)
         except SimulationFailed as failure:
             return schedule, failure
         return None
@@ -45,11 +45,11 @@ def shrink(
         best[0] = again[1]
         return again[0].taken
 
-    actions = reduced(schedule.taken, fails, attempts)
+    actions = minimize(schedule.taken, fails, attempts)
     return list(actions), best[0]
 
 
-def reduced(
+def minimize(
     actions: Sequence[Action],
     fails: Callable[[Sequence[Action]], Sequence[Action] | None],
     attempts: int,

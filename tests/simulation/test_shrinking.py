@@ -14,22 +14,22 @@ import pytest
 from tests.simulation.__main__ import seed_range
 from tests.simulation.run import SimulationFailed, play
 from tests.simulation.schedule import Action, Schedule, bits
-from tests.simulation.shrink import reduced, shrink
+from tests.simulation.shrink import minimize, shrink
 from vard_http.raft import core, stepping
 from vard_http.raft.configuration import quorum_value
 from vard_http.raft.state import State
 from vard_http.replica import ServerReplica
-from vard_http.replica.reads import ReadDone
+from vard_http.replica.reads import ReadCallback
 
-TELL = "from tests.simulation.run import play; print(play('{}', 7, {}, whole=True).story)"
+PRINT_TRACE = "from tests.simulation.run import play; print(play('{}', 7, {}, whole=True).story)"
 
 
 @pytest.mark.parametrize(("profile", "steps"), [("chaos", 300), ("nodes-chaos", 600)])
 def test_one_seed_is_one_run_in_every_process(profile: str, steps: int) -> None:
-    here = play(profile, 7, steps, whole=True).story
+    here = play(profile, 7, steps, full_trace=True).trace
     assert len(here.splitlines()) > 50
     for hash_seed in ("1", "2"):
-        command = [sys.executable, "-c", TELL.format(profile, steps)]
+        command = [sys.executable, "-c", PRINT_TRACE.format(profile, steps)]
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
         there = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
         assert there.stdout == here + "\n"
@@ -75,7 +75,7 @@ def test_a_failing_run_of_cores_becomes_a_short_story(monkeypatch: pytest.Monkey
 
 
 def test_a_failing_run_of_nodes_becomes_a_short_story(monkeypatch: pytest.MonkeyPatch) -> None:
-    def read(node: ServerReplica, done: ReadDone) -> None:
+    def read(node: ServerReplica, done: ReadCallback) -> None:
         asyncio.get_running_loop().call_soon(done, None)
 
     monkeypatch.setattr(ServerReplica, "read", read)
@@ -94,7 +94,7 @@ def test_a_failure_says_what_was_found_and_how_to_see_it_again(
     commit_by_counting(monkeypatch)
     seed, failure = first_failure("crashy", 600)
     *_, found, command = str(failure).splitlines()
-    assert found == failure.found
+    assert found == failure.summary
     assert re.fullmatch(
         rf"to see it again: python -m tests\.simulation --profile crashy --seeds {seed}"
         " --steps 600",
@@ -109,7 +109,7 @@ def test_reducing_leaves_what_is_needed() -> None:
     def fails(left: Sequence[Action]) -> Sequence[Action] | None:
         return left if needed <= set(left) else None
 
-    assert set(reduced(actions, fails, attempts=200)) == needed
+    assert set(minimize(actions, fails, attempts=200)) == needed
 
 
 def test_reducing_stops_after_so_many_attempts() -> None:
@@ -120,7 +120,7 @@ def test_reducing_stops_after_so_many_attempts() -> None:
         return None
 
     actions: list[Action] = [("client", number) for number in range(50)]
-    assert reduced(actions, fails, attempts=20) == actions
+    assert minimize(actions, fails, attempts=20) == actions
     assert len(attempts) == 20
 
 

@@ -20,8 +20,8 @@ V3_RUNS = 50
 BATCHES = 3
 WATCHED_RUNS = 8
 
-OF_NETWORKS = {"lost", "late", "repeated", "overtaken"}
-OF_NODES = {
+NETWORK_EVENTS = {"lost", "late", "repeated", "overtaken"}
+MEMBER_EVENTS = {
     "key expired",
     "lock taken",
     "log compacted",
@@ -32,9 +32,9 @@ OF_NODES = {
     "watched event",
     "write",
 }
-OF_V3 = {"lease holds lock", "lease renewed", "v3 read", "watched revision"}
+V3_EVENTS = {"lease holds lock", "lease renewed", "v3 read", "watched revision"}
 WITHOUT_V3 = [name for name, profile in node_profiles.PROFILES.items() if not profile.v3]
-OF_FAULTS = {
+EVENTS_BY_FAULT = {
     "change": {"member added", "member removed", "member updated", "change refused"},
     "crash_within": {
         "crash before a write",
@@ -56,7 +56,7 @@ OF_FAULTS = {
 """What must have come of a fault in whole nodes."""
 
 
-def all_that_happened(counts: Iterable[Counter[str]]) -> set[str]:
+def observed_events(counts: Iterable[Counter[str]]) -> set[str]:
     return {kind for count in counts for kind, number in count.items() if number}
 
 
@@ -71,8 +71,8 @@ def test_cores_hold_the_properties(profile: str, batch: int) -> None:
     assert sum(run.reads for run in runs) > len(runs)
     expected = set(profiles.PROFILES[profile].faults)
     if profiles.PROFILES[profile].conditions.loss:
-        expected |= OF_NETWORKS
-    assert expected <= all_that_happened(run.happened for run in runs)
+        expected |= NETWORK_EVENTS
+    assert expected <= observed_events(run.event_counts for run in runs)
 
 
 @pytest.mark.parametrize("profile", WITHOUT_V3)
@@ -82,22 +82,22 @@ def test_nodes_hold_the_properties(profile: str) -> None:
     assert sum(run.acknowledged for run in runs) > 4 * len(runs)
     assert sum(run.reads for run in runs) > len(runs)
     faults = set(node_profiles.PROFILES[profile].faults)
-    expected = faults | OF_NETWORKS | OF_NODES
-    for fault in faults & OF_FAULTS.keys():
-        expected |= OF_FAULTS[fault]
-    assert expected <= all_that_happened(run.happened for run in runs)
+    expected = faults | NETWORK_EVENTS | MEMBER_EVENTS
+    for fault in faults & EVENTS_BY_FAULT.keys():
+        expected |= EVENTS_BY_FAULT[fault]
+    assert expected <= observed_events(run.event_counts for run in runs)
 
 
 @pytest.mark.parametrize("profile", sorted(node_profiles.PROFILES.keys() - WITHOUT_V3))
 def test_what_clients_of_v3_see_follows_from_the_log(profile: str) -> None:
     runs = [play(profile, seed, NODE_MILLISECONDS) for seed in range(V3_RUNS)]
-    assert all_that_happened(run.happened for run in runs) >= OF_V3
+    assert observed_events(run.event_counts for run in runs) >= V3_EVENTS
 
 
 def test_leases_hold_through_faults_that_outlast_them() -> None:
     runs = [play("nodes-leases", seed, 6000) for seed in range(8)]
-    expected = OF_V3 | {"pause_leader", "hang_leader_disk"}
-    assert all_that_happened(run.happened for run in runs) >= expected
+    expected = V3_EVENTS | {"pause_leader", "hang_leader_disk"}
+    assert observed_events(run.event_counts for run in runs) >= expected
 
 
 @pytest.mark.parametrize("profile", WITHOUT_V3)

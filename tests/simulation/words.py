@@ -28,7 +28,7 @@ from vard_http.raft.messages import (
     TimeoutNow,
 )
 
-WHY: Final = {
+MESSAGE_FAULT_EFFECTS: Final = {
     "lost": "the receiver knows nothing of it",
     "late": "others overtake it",
     "repeated": "it must not count twice",
@@ -36,11 +36,11 @@ WHY: Final = {
 """Why it matters what becomes of a message."""
 
 
-def of_message(message: AnyMessage) -> str:
+def describe_message(message: AnyMessage) -> str:
     """One message in a few words."""
     match message:
         case AppendEntries():
-            what = of_entries(message.entries) or "a heartbeat"
+            what = describe_entries(message.entries) or "a heartbeat"
             return (
                 f"{what} after {message.prev_log_index} in term {message.term},"
                 f" committed up to {message.leader_commit}"
@@ -73,12 +73,12 @@ def of_message(message: AnyMessage) -> str:
             return f"read {message.context & 0xFFFF} may be served at {message.index}"
 
 
-def of_messages(messages: Sequence[AnyMessage]) -> str:
+def describe_messages(messages: Sequence[AnyMessage]) -> str:
     """What is in one frame."""
-    return "; ".join(of_message(message) for message in messages)
+    return "; ".join(describe_message(message) for message in messages)
 
 
-def of_entries(entries: Sequence[Entry]) -> str:
+def describe_entries(entries: Sequence[Entry]) -> str:
     """Where the entries stand, and what is special about them."""
     if not entries:
         return ""
@@ -86,24 +86,24 @@ def of_entries(entries: Sequence[Entry]) -> str:
     where = f"{first.index}" if first is last else f"{first.index} to {last.index}"
     terms = "/".join(str(term) for term in sorted({entry.term for entry in entries}))
     special = [
-        f", {entry.index} is {'a no-op' if entry.kind == NOOP else _of_change(entry)}"
+        f", {entry.index} is {'a no-op' if entry.kind == NOOP else _describe_change(entry)}"
         for entry in entries
         if entry.kind in (NOOP, CONFIGURATION)
     ]
     return f"entry {where} of term {terms}{''.join(special)}"
 
 
-def _of_change(entry: Entry) -> str:
+def _describe_change(entry: Entry) -> str:
     change = decode_data(entry.data).change
     return f"{change.operation} {change.node:x}"
 
 
-def of_write(hard_state: HardState | None, entries: Sequence[Entry]) -> str:
+def describe_write(hard_state: HardState | None, entries: Sequence[Entry]) -> str:
     """What became durable; empty if that was nothing."""
     parts = []
     if hard_state is not None:
         vote = "" if hard_state.vote == NOBODY else f" and its vote for {hard_state.vote:x}"
         parts.append(f"term {hard_state.term}{vote}")
     if entries:
-        parts.append(of_entries(entries))
+        parts.append(describe_entries(entries))
     return ", ".join(parts)

@@ -23,7 +23,7 @@ FLAGS: Final = (
     "--disable-component-update",
     "--disable-sync",
 )
-PATIENCE_MS: Final = 1000 * PATIENCE
+TIMEOUT_MS: Final = 1000 * PATIENCE
 
 # What the browser itself says of members that are dead and of refused writes, which are meant here.
 _EXPECTED: Final = "Failed to load resource"
@@ -56,10 +56,10 @@ def running_browser() -> Iterator[Browser]:
 
 
 @contextlib.contextmanager
-def opened(browser: Browser, url: str, path: str = "/ui", **context: Any) -> Iterator[Page]:
+def open_page(browser: Browser, url: str, path: str = "/ui", **context: Any) -> Iterator[Page]:
     """The page at `url`, which at its end must have broken no rule of its policy, nor thrown."""
     with contextlib.closing(browser.new_context(**context)) as fresh:
-        fresh.set_default_timeout(PATIENCE_MS)
+        fresh.set_default_timeout(TIMEOUT_MS)
         page = fresh.new_page()
         page.add_init_script(_WATCH_POLICY)
         complaints: list[str] = []
@@ -76,13 +76,13 @@ def opened(browser: Browser, url: str, path: str = "/ui", **context: Any) -> Ite
         assert not complaints, complaints
 
 
-def ills(page: Page) -> Locator:
+def failed_checks(page: Page) -> Locator:
     """What is found wrong, by the name of the check, but for what a busy machine may fail in."""
     return page.locator(".findings .pill").filter(has_not_text=re.compile("^(clock|disk|term)$"))
 
 
-def expect_well(page: Page) -> None:
+def expect_healthy(page: Page) -> None:
     """Wait until the members have been checked and nothing is wrong with them."""
     checked = re.compile("^(healthy|warnings|not healthy)$")
-    expect(page.locator("#state")).to_have_text(checked, timeout=PATIENCE_MS)
-    expect(ills(page)).to_have_count(0, timeout=PATIENCE_MS)
+    expect(page.locator("#state")).to_have_text(checked, timeout=TIMEOUT_MS)
+    expect(failed_checks(page)).to_have_count(0, timeout=TIMEOUT_MS)

@@ -8,9 +8,9 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.harness.cluster import Cluster, running_cluster
-from tests.ui.browser import PATIENCE_MS, opened, running_browser
+from tests.ui.browser import TIMEOUT_MS, open_page, running_browser
 
-expect.set_options(timeout=PATIENCE_MS)
+expect.set_options(timeout=TIMEOUT_MS)
 
 
 @pytest.fixture(scope="module")
@@ -30,5 +30,5 @@ def cluster() -> Iterator[Cluster]:
 @pytest.fixture
 def page(cluster: Cluster, browser: Browser) -> Iterator[Page]:
     """The page of a follower, which shows the others by their own word."""
-    with opened(browser, cluster.followers()[0].endpoint.client_url) as page:
+    with open_page(browser, cluster.followers()[0].endpoint.client_url) as page:
         yield page

@@ -18,7 +18,7 @@ from playwright.sync_api import Browser, Page, expect
 from tests.ctl.jobs import IMAGES, shop
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server
-from tests.ui.browser import PATIENCE_MS, expect_well, opened, running_browser
+from tests.ui.browser import TIMEOUT_MS, expect_healthy, open_page, running_browser
 from tests.ui.steps import edit, node, value
 
 KEY: Final = "/shop/web/timeout"
@@ -32,14 +32,14 @@ Steps = Iterator[tuple[Page, str]]
 def visited(browser: Browser, server: Server) -> Iterator[Page]:
     """What the address of a member leads to."""
     url = server.endpoint.client_url
-    with opened(browser, url, path="/", viewport={"width": WIDTH, "height": HEIGHT}) as page:
+    with open_page(browser, url, path="/", viewport={"width": WIDTH, "height": HEIGHT}) as page:
         yield page
 
 
 def well(browser: Browser, cluster: Cluster) -> Steps:
     served, lost = cluster.followers()
     with visited(browser, served) as page:
-        expect_well(page)
+        expect_healthy(page)
         yield page, "Open the address of any member"
         lost.kill()
         try:
@@ -51,7 +51,7 @@ def well(browser: Browser, cluster: Cluster) -> Steps:
             yield page, "A member has died: Health says which, what that means, and what to do"
         finally:
             lost.start()
-        expect_well(page)
+        expect_healthy(page)
         yield page, "It was started again"
 
 
@@ -112,7 +112,7 @@ def record(name: str, steps: Steps) -> None:
 
 
 if __name__ == "__main__":
-    expect.set_options(timeout=PATIENCE_MS)
+    expect.set_options(timeout=TIMEOUT_MS)
     with running_browser() as running:
         record("change", change(running))
         record("who", who(running))

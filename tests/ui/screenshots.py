@@ -22,8 +22,8 @@ from playwright.sync_api import Browser, Page
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server, ServerDied
 from tests.harness.wire import FORM, Connection, ConnectionEnded, Deadline
-from tests.ui.browser import opened, running_browser
-from tests.ui.steps import ask_v3, edit, open_v3, put_v3
+from tests.ui.browser import open_page, running_browser
+from tests.ui.steps import call_v3, edit, open_v3, put_v3
 
 IMAGES: Final = Path(__file__).parents[2] / "docs" / "images"
 SECONDS: Final = 125
@@ -49,7 +49,7 @@ def main() -> None:
     IMAGES.mkdir(exist_ok=True)
     with running_cluster("vard", 3) as cluster, running_browser() as browser, busy(cluster):
         served = cluster.followers()[0]
-        with opened(browser, served.endpoint.client_url, viewport=DESKTOP) as page:
+        with open_page(browser, served.endpoint.client_url, viewport=DESKTOP) as page:
             watch(cluster, page, served)
             picture(page, "ui-cluster-light", full=True)
             page.emulate_media(color_scheme="dark")
@@ -99,7 +99,7 @@ def browse_v3(page: Page, served: Server) -> None:
     feature = SETTINGS["/config/search/feature.json"]
     for value in ("{}", feature, feature.replace("bm25", "tfidf").replace("2.5", "3")):
         put_v3(served, b"config/search/feature.json", value.encode())
-    lease = ask_v3(served, "lease/grant", {"TTL": 60})["ID"]
+    lease = call_v3(served, "lease/grant", {"TTL": 60})["ID"]
     for key, each in (("config/web/theme", {}), ("locks/nightly", {"lease": lease})):
         put_v3(served, key.encode(), b"calm", **each)
     for number in range(24):
@@ -114,7 +114,7 @@ def browse_v3(page: Page, served: Server) -> None:
 
 def phone(browser: Browser, served: Server) -> None:
     url = served.endpoint.client_url
-    with opened(browser, url, viewport=PHONE, color_scheme="dark", is_mobile=True) as page:
+    with open_page(browser, url, viewport=PHONE, color_scheme="dark", is_mobile=True) as page:
         page.wait_for_timeout(6_000)
         picture(page, "ui-phone")
 

@@ -107,7 +107,7 @@ def open_events(page: Page) -> None:
     expect(count).to_be_visible()
 
 
-def ask_v3(server: Server, name: str, body: dict[str, Any], token: str = "") -> Any:
+def call_v3(server: Server, name: str, body: dict[str, Any], token: str = "") -> Any:
     """What /v3/NAME answers; bytes of the request are sent in base64."""
     sent = {"Authorization": token} if token else {}
     with server.connect() as connection:
@@ -117,11 +117,11 @@ def ask_v3(server: Server, name: str, body: dict[str, Any], token: str = "") -> 
 
 
 def put_v3(server: Server, key: bytes, value: bytes, **more: Any) -> None:
-    ask_v3(server, "kv/put", {"key": key, "value": value, **more})
+    call_v3(server, "kv/put", {"key": key, "value": value, **more})
 
 
 def value_v3(server: Server, key: bytes) -> bytes | None:
-    found = ask_v3(server, "kv/range", {"key": key}).get("kvs")
+    found = call_v3(server, "kv/range", {"key": key}).get("kvs")
     return base64.b64decode(found[0].get("value", "")) if found else None
 
 
@@ -132,7 +132,7 @@ def fill_v3(server: Server, prefix: bytes, count: int) -> None:
             {"request_put": {"key": b"%b%06d" % (prefix, number)}}
             for number in range(first, min(count, first + 100))
         ]
-        ask_v3(server, "kv/txn", {"success": puts})
+        call_v3(server, "kv/txn", {"success": puts})
 
 
 def open_v3(page: Page, key: str) -> Locator:

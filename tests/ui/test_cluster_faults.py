@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from tests.dev.running import Dev, running
-from tests.ui.browser import expect_well, opened
+from tests.ui.browser import expect_healthy, open_page
 
 FLAGS = ("--election-timeout", "2000", "--heartbeat-interval", "100")
 
@@ -37,15 +37,15 @@ def test_a_partitioned_member_is_not_healthy_though_it_answers(
 ) -> None:
     leader = dev.leader()
     served, lost = (node for node in urls if node != leader)
-    with opened(browser, urls[served]) as page:
-        expect_well(page)
-        dev.tell(f"partition {lost}")
+    with open_page(browser, urls[served]) as page:
+        expect_healthy(page)
+        dev.send(f"partition {lost}")
         expect(page.locator("#state")).to_have_text("not healthy")
         findings = page.locator(".findings")
         expect(findings).to_contain_text(f"node{lost}: it follows nobody, not node{leader}")
         expect(findings).to_contain_text("Look at the network between the peer URLs of the two")
-        dev.tell(f"heal {lost}")
-        expect_well(page)
+        dev.send(f"heal {lost}")
+        expect_healthy(page)
 
 
 def test_an_election_is_seen_and_gaps_of_the_browser_are_none_of_the_clusters(
@@ -53,15 +53,15 @@ def test_an_election_is_seen_and_gaps_of_the_browser_are_none_of_the_clusters(
 ) -> None:
     leader = dev.leader()
     served = next(node for node in urls if node != leader)
-    with opened(browser, urls[served]) as page:
-        expect_well(page)
+    with open_page(browser, urls[served]) as page:
+        expect_healthy(page)
         page.context.set_offline(True)
         expect(page.locator("#state")).to_have_text("no member answers")
         page.wait_for_timeout(6000)  # longer than any election takes here
         page.context.set_offline(False)
-        expect_well(page)
+        expect_healthy(page)
         page.evaluate(RECORD_STATES)
-        dev.tell("kill leader")
+        dev.send("kill leader")
         latest = page.locator(".log li").first
         expect(latest).to_contain_text(
             re.compile(r"leads term \d+, after [\d.]+ s without a leader")

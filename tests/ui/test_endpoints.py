@@ -19,12 +19,12 @@ from tests.cluster.secure import Authority
 from tests.harness.http1 import Head
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server, start_server
-from tests.unit.httpapi.support import listening, make_service, running_node
+from tests.unit.httpapi.support import listening, make_service, running_replica
 from tests.unit.replica.support import until
 from vard_http.health.poll import Observer
-from vard_http.health.snapshot import Observed
+from vard_http.health.snapshot import Observation
 from vard_http.replica import ServerReplica
-from vard_http.ui import WebPage
+from vard_http.ui import WebUi
 from vard_http.ui import events as events_module
 from vard_http.ui.page import FILES
 from vard_http.v2.api.service import Service
@@ -60,9 +60,9 @@ class Member:
 
 @pytest.fixture
 async def member() -> AsyncIterator[Member]:
-    async with running_node() as node, aiohttp.ClientSession() as session:
+    async with running_replica() as node, aiohttp.ClientSession() as session:
         service = make_service(node)
-        WebPage(service.hosts).mount(service)
+        WebUi(service.hosts).mount(service)
         async with listening(service) as port:
             yield Member(node, port, session)
 
@@ -116,13 +116,13 @@ async def test_the_check_is_that_of_vardctl_and_one_look_serves_all_who_ask(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looks = []
-    look = Observer.look
+    look = Observer.observe
 
-    async def counted(self: Observer) -> Observed:
+    async def counted(self: Observer) -> Observation:
         looks.append(self)
         return await look(self)
 
-    monkeypatch.setattr(Observer, "look", counted)
+    monkeypatch.setattr(Observer, "observe", counted)
     answers = await asyncio.gather(*(member.ask("/ui/check") for _ in range(5)))
     assert len(looks) == 1
     _, told = answers[0]
@@ -234,7 +234,7 @@ async def test_events_that_the_history_has_lost_are_told_as_missed(member: Membe
 async def test_nothing_happens_and_the_index_stays(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(events_module, "WAIT_SECONDS", 0.01)
+    monkeypatch.setattr(events_module, "LONG_POLL_SECONDS", 0.01)
     ahead = member.node.store.index + 10
     _, batch = await member.ask(f"/ui/events?after={ahead}")
     assert batch == {"index": ahead, "missed": False, "events": []}
@@ -324,9 +324,9 @@ async def test_who_may_read_a_part_is_shown_that_part_alone(member: Member) -> N
 
 
 async def test_hosts_that_are_not_listed_are_refused_as_everywhere() -> None:
-    async with running_node() as node, aiohttp.ClientSession() as session:
+    async with running_replica() as node, aiohttp.ClientSession() as session:
         service = make_service(node, hosts=("ui.example",))
-        WebPage(service.hosts).mount(service)
+        WebUi(service.hosts).mount(service)
         async with listening(service) as port:
             member = Member(node, port, session)
             for path in ("/ui", "/ui/status"):
@@ -335,9 +335,9 @@ async def test_hosts_that_are_not_listed_are_refused_as_everywhere() -> None:
 
 
 async def test_without_v2_the_page_shows_the_cluster_alone() -> None:
-    async with running_node() as node, aiohttp.ClientSession() as session:
+    async with running_replica() as node, aiohttp.ClientSession() as session:
         service: Service = make_service(node, v2=False)
-        WebPage(service.hosts).mount(service)
+        WebUi(service.hosts).mount(service)
         async with listening(service) as port:
             member = Member(node, port, session)
             assert (await member.ask("/ui/status"))[1]["v2"] is False

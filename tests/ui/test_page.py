@@ -12,13 +12,13 @@ from playwright.sync_api import Browser, Page, expect
 from tests.cluster.client import wait_until
 from tests.cluster.membership import growing
 from tests.harness.cluster import Cluster, running_cluster
-from tests.ui.browser import expect_well, ills, opened
+from tests.ui.browser import expect_healthy, failed_checks, open_page
 from tests.ui.steps import edit, node, open_key, open_v3, put, put_v3, row, value
 
 
 def test_it_shows_the_members_and_who_leads(cluster: Cluster, page: Page) -> None:
     leader = cluster.leader().endpoint
-    expect_well(page)
+    expect_healthy(page)
     expect(row(page, leader.name).locator(".state")).to_have_text("Leader")
     for server in cluster.followers():
         expect(row(page, server.endpoint.name).locator(".state")).to_have_text("Follower")
@@ -45,7 +45,7 @@ def test_the_leader_moves_when_asked_to(browser: Browser) -> None:
     # A move is given up after an election timeout, and a busy machine shall cause no other.
     with running_cluster("vard", 3, ["--election-timeout=5000"]) as cluster:
         to = cluster.followers()[0].endpoint
-        with opened(browser, to.client_url) as page:
+        with open_page(browser, to.client_url) as page:
             page.get_by_role("button", name=f"Make {to.name} the leader").click()
             page.get_by_role("button", name="Move leader").click()
             expect(row(page, to.name).locator(".state")).to_have_text("Leader")
@@ -53,7 +53,7 @@ def test_the_leader_moves_when_asked_to(browser: Browser) -> None:
 
 
 def test_a_member_that_joins_later_is_asked_without_a_reload(browser: Browser) -> None:
-    with growing() as cluster, opened(browser, cluster.found().endpoint.client_url) as page:
+    with growing() as cluster, open_page(browser, cluster.found().endpoint.client_url) as page:
         expect(row(page, "n1").locator(".state")).to_have_text("Leader")
         cluster.join("n2")
         expect(row(page, "n2").locator(".state")).to_have_text(re.compile("Follower|Leader"))
@@ -148,8 +148,8 @@ def test_a_phone_needs_no_sideways_scrolling(cluster: Cluster, browser: Browser)
     put(cluster.servers[0], long, "y" * 400)
     size = {"width": 360, "height": 740}
     url = cluster.servers[0].endpoint.client_url
-    with opened(browser, url, viewport=size, has_touch=True, is_mobile=True) as page:
-        expect_well(page)
+    with open_page(browser, url, viewport=size, has_touch=True, is_mobile=True) as page:
+        expect_healthy(page)
         open_key(page, long)
         put(cluster.servers[0], long, "z" * 400)
         for view in ("Cluster", "Keys", "Events"):
@@ -167,7 +167,7 @@ def test_colours_follow_the_system_and_the_switch(
     cluster: Cluster, browser: Browser, scheme: str, dark: bool
 ) -> None:
     brightness = "getComputedStyle(document.body).backgroundColor.match(/\\d+/g).map(Number)[0]"
-    with opened(browser, cluster.servers[0].endpoint.client_url, color_scheme=scheme) as page:
+    with open_page(browser, cluster.servers[0].endpoint.client_url, color_scheme=scheme) as page:
         assert (page.evaluate(brightness) < 128) is dark
         switch = page.get_by_role("button", name=re.compile("Colours"))
         switch.click()
@@ -181,13 +181,13 @@ def test_it_goes_on_when_the_leader_that_served_it_is_killed(
 ) -> None:
     leader = cluster.leader()
     put(leader, "/survivor", "before")
-    with opened(browser, leader.endpoint.client_url) as page:
-        expect_well(page)
+    with open_page(browser, leader.endpoint.client_url) as page:
+        expect_healthy(page)
         open_key(page, "/survivor")
         edit(page, "after")
         leader.kill()
         new = cluster.leader().endpoint.name
-        expect(ills(page).filter(has_text="health")).to_have_count(1)
+        expect(failed_checks(page).filter(has_text="health")).to_have_count(1)
         expect(page.locator(".notice.warn")).to_contain_text("which served this page")
         page.get_by_role("button", name="Save", exact=True).click()
         expect(page.locator(".message")).to_contain_text("Saved")
@@ -198,30 +198,30 @@ def test_it_goes_on_when_the_leader_that_served_it_is_killed(
         expect(row(page, leader.endpoint.name).locator(".state")).to_contain_text("no answer")
         expect(page.locator(".log li").first).to_contain_text(f"{new} leads term")
         leader.restart()
-        expect_well(page)
+        expect_healthy(page)
         expect(page.locator(".notice.warn")).to_have_count(0)
     assert value(leader, "/survivor") == "after"
 
 
 def test_it_goes_on_when_a_member_hangs(cluster: Cluster, browser: Browser) -> None:
     served, *others = cluster.servers
-    with opened(browser, served.endpoint.client_url) as page:
-        expect_well(page)
+    with open_page(browser, served.endpoint.client_url) as page:
+        expect_healthy(page)
         served.pause()
         try:
-            expect(ills(page).filter(has_text="health")).to_have_count(1)
+            expect(failed_checks(page).filter(has_text="health")).to_have_count(1)
             put(others[0], "/hang", "x")
             page.get_by_role("tab", name="Events").click()
             expect(page.locator(".events")).to_contain_text("/hang")
         finally:
             served.resume()
-        expect_well(page)
+        expect_healthy(page)
 
 
 def test_without_a_quorum_it_says_so(cluster: Cluster, browser: Browser) -> None:
     first, others = cluster.leader(), cluster.followers()
-    with opened(browser, first.endpoint.client_url) as page:
-        expect_well(page)
+    with open_page(browser, first.endpoint.client_url) as page:
+        expect_healthy(page)
         put(first, "/readable", "still")
         for server in others:
             server.kill()
@@ -232,4 +232,4 @@ def test_without_a_quorum_it_says_so(cluster: Cluster, browser: Browser) -> None
         expect(page.locator("#view-keys")).to_contain_text("what is shown may be old")
         for server in others:
             server.spawn()
-        expect_well(page)
+        expect_healthy(page)

@@ -9,7 +9,7 @@ import pytest
 from tests.harness.processes import Server, start_server
 from tests.harness.wire import FORM
 from vard_http.statemachine import Member
-from vard_http.ui.trust import Trust
+from vard_http.ui.trust import OriginPolicy
 
 MEMBERS = (
     Member(1, ("http://10.0.0.1:2380",), "a", ("http://10.0.0.1:2379", "http://127.0.0.1:2379")),
@@ -39,8 +39,8 @@ FOREIGN = [
 ]
 
 
-def trust() -> Trust:
-    return Trust(MEMBERS, {b"*", WHITELISTED})
+def trust() -> OriginPolicy:
+    return OriginPolicy(MEMBERS, {b"*", WHITELISTED})
 
 
 def headers(origin: str, host: str) -> dict[bytes, bytes]:
@@ -77,7 +77,7 @@ def test_a_foreign_page_may_not(origin: str, host: str) -> None:
     ],
 )
 def test_a_strangers_name_that_points_here_is_not_ours(host: str, allowed: bool) -> None:
-    assert trust().is_for_us({b"host": host.encode()}) is allowed
+    assert trust().accepts_host({b"host": host.encode()}) is allowed
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from tests.harness.processes import Server, start_server
-from tests.ui.steps import ask_v3, put_v3
+from tests.ui.steps import call_v3, put_v3
 
 KEY = b"a/\xff"
 
@@ -38,7 +38,7 @@ def test_the_past_of_a_key_is_told_the_last_change_first(server: Server) -> None
     begun = time.time() * 1000
     for value in (b"one", b"v" * 1000):
         put_v3(server, KEY, value)
-    ask_v3(server, "kv/deleterange", {"key": KEY})
+    call_v3(server, "kv/deleterange", {"key": KEY})
     put_v3(server, KEY, b"again")
     _, told = ask(server, "history", {"key": KEY})
     last, deleted, long, _ = told["changes"]
@@ -69,7 +69,7 @@ def test_what_is_compacted_away_is_told_too(server: Server) -> None:
     for value in (b"1", b"2", b"3"):
         put_v3(server, b"compacted", value)
     _, told = ask(server, "history", {"key": b"compacted"})
-    ask_v3(server, "kv/compaction", {"revision": revisions(told)[1]})
+    call_v3(server, "kv/compaction", {"revision": revisions(told)[1]})
     _, now = ask(server, "history", {"key": b"compacted"})
     assert revisions(now) == revisions(told)
     assert now["compacted"] == revisions(told)[1]
@@ -89,7 +89,7 @@ def test_the_gateway_answers_below_the_page_as_it_does_itself(server: Server) ->
     put_v3(server, b"relayed", b"x")
     request = {"key": b"relayed"}
     status, answer = ask(server, "v3/kv/range", request)
-    assert (status, answer) == (200, ask_v3(server, "kv/range", request))
+    assert (status, answer) == (200, call_v3(server, "kv/range", request))
     assert ask(server, "v3/kv/range", {})[0] == 400
 
 
@@ -103,11 +103,11 @@ def test_who_may_not_read_a_key_is_not_told_its_past(server: Server) -> None:
         ("user/add", {"name": "ann", "password": "a"}),
         ("enable", {}),
     ):
-        ask_v3(server, f"auth/{name}", body)
-    token = ask_v3(server, "auth/authenticate", root)["token"]
+        call_v3(server, f"auth/{name}", body)
+    token = call_v3(server, "auth/authenticate", root)["token"]
     try:
-        ann = ask_v3(server, "auth/authenticate", {"name": "ann", "password": "a"})["token"]
+        ann = call_v3(server, "auth/authenticate", {"name": "ann", "password": "a"})["token"]
         for shown, status in (("", 400), ("wrong", 401), (ann, 403), (token, 200)):
             assert ask(server, "history", {"key": b"secret"}, shown)[0] == status
     finally:
-        ask_v3(server, "auth/disable", {}, token)
+        call_v3(server, "auth/disable", {}, token)

@@ -11,8 +11,8 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
-from tests.ui.browser import opened
-from tests.ui.steps import ask_v3, edit, fill_v3, node, open_events, open_v3, put_v3, row, value_v3
+from tests.ui.browser import open_page
+from tests.ui.steps import call_v3, edit, fill_v3, node, open_events, open_v3, put_v3, row, value_v3
 
 
 def test_a_change_is_shown_and_put_back(cluster: Cluster, page: Page) -> None:
@@ -99,7 +99,7 @@ def test_very_many_keys_are_read_by_prefix_and_a_page_at_a_time(
 
 def test_a_lease_ends_with_all_its_keys(cluster: Cluster, page: Page) -> None:
     server = cluster.servers[0]
-    lease = ask_v3(server, "lease/grant", {"TTL": 600})["ID"]
+    lease = call_v3(server, "lease/grant", {"TTL": 600})["ID"]
     for key in (b"leased/a", b"leased/b"):
         put_v3(server, key, b"x", lease=lease)
     view = open_v3(page, "leased/a")
@@ -110,7 +110,7 @@ def test_a_lease_ends_with_all_its_keys(cluster: Cluster, page: Page) -> None:
     edit(view, "y")
     view.get_by_role("button", name="Save", exact=True).click()
     expect(view.locator(".message")).to_contain_text("Saved")
-    ask_v3(server, "lease/revoke", {"ID": lease})
+    call_v3(server, "lease/revoke", {"ID": lease})
     expect(view.locator(".conflict")).to_contain_text("was deleted")
     expect(node(page, "leased/a")).to_have_count(0)
 
@@ -126,7 +126,7 @@ def test_a_new_key_lives_as_long_as_is_said(cluster: Cluster, page: Page) -> Non
     view.get_by_label("TTL, seconds").fill("0")
     view.get_by_role("button", name="Save", exact=True).click()
     expect(view.get_by_role("timer")).to_have_text("until it is deleted")
-    [found] = ask_v3(cluster.servers[0], "kv/range", {"key": b"brief"})["kvs"]
+    [found] = call_v3(cluster.servers[0], "kv/range", {"key": b"brief"})["kvs"]
     assert "lease" not in found
 
 
@@ -149,18 +149,18 @@ def guarded(cluster: Cluster) -> Iterator[None]:
         ),
         ("enable", {}),
     ):
-        ask_v3(server, f"auth/{name}", body)
+        call_v3(server, f"auth/{name}", body)
     yield
     root = {"name": "root", "password": "secret"}
-    token = ask_v3(server, "auth/authenticate", root)["token"]
-    ask_v3(server, "auth/disable", {}, token)
+    token = call_v3(server, "auth/authenticate", root)["token"]
+    call_v3(server, "auth/disable", {}, token)
     for name, body in (
         ("user/delete", {"name": "ann"}),
         ("user/delete", {"name": "root"}),
         ("role/delete", {"role": "app"}),
         ("role/delete", {"role": "root"}),
     ):
-        ask_v3(server, f"auth/{name}", body)
+        call_v3(server, f"auth/{name}", body)
 
 
 @pytest.mark.usefixtures("guarded")
@@ -188,7 +188,7 @@ def test_the_watch_goes_on_when_the_member_that_served_the_page_dies(
     cluster: Cluster, browser: Browser
 ) -> None:
     served = cluster.servers[0]
-    with opened(browser, served.endpoint.client_url) as page:
+    with open_page(browser, served.endpoint.client_url) as page:
         put_v3(served, b"going/a", b"1")
         field = open_v3(page, "going/a").get_by_label("Value", exact=True)
         expect(field).to_have_value("1")
@@ -206,7 +206,7 @@ def test_without_v2_the_page_shows_the_keys_of_v3(browser: Browser) -> None:
         while server.alive and "ready to serve" not in server.log():
             time.sleep(0.01)
         put_v3(server, b"only", b"x")
-        with opened(browser, server.endpoint.client_url) as page:
+        with open_page(browser, server.endpoint.client_url) as page:
             page.keyboard.press("2")
             node(page, "only").click()
             expect(page.locator("#keys-v3 h2.path")).to_have_text("only")

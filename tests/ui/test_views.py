@@ -9,7 +9,7 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Page, expect
 
 from tests.harness.cluster import Cluster
-from tests.ui.browser import expect_well
+from tests.ui.browser import expect_healthy
 from tests.ui.steps import edit, open_events, open_key, open_v3, put, put_v3
 
 LONG = "/" + "a-rather-long-name-without-spaces" * 4
@@ -34,7 +34,7 @@ def dialog(page: Page, button: str) -> Iterator[str]:
 
 def views(cluster: Cluster, page: Page) -> Iterator[str]:
     """Go from one view to the next; their names."""
-    expect_well(page)
+    expect_healthy(page)
     yield "cluster"
     yield from dialog(page, "Add member")
     put(cluster.servers[0], f"/views{LONG}", "y" * 400, "ttl=6000")

@@ -14,14 +14,21 @@ import pytest
 from vard_http.gocompat.gojson import GoJsonError, read_peer_urls
 from vard_http.httpapi.diagnostics import read_level
 from vard_http.httpapi.routes import find_endpoint, redirect
-from vard_http.net.body import Body
-from vard_http.net.http1 import BadRequest, find_head, parse_head
-from vard_http.net.urls import Form, UrlError, check_media_type, clean, split_target, without_port
-from vard_http.peer.handshake import HandshakeRefused
+from vard_http.net.body import BodyReader
+from vard_http.net.http1 import BadRequest, find_head_end, parse_head
+from vard_http.net.urls import (
+    Form,
+    UrlError,
+    check_media_type,
+    clean_path,
+    split_target,
+    without_port,
+)
+from vard_http.peer.handshake import HandshakeRejected
 from vard_http.peer.handshake import parse_request as parse_handshake
-from vard_http.v2.api.keys import parse, understand
+from vard_http.v2.api.keys import parse_keys_head, parse_operation
 from vard_http.v2.store import Event, Store, StoreError
-from vard_http.v2.store.auth_store import read_basic, read_role, read_user_change
+from vard_http.v2.store.auth_store import parse_basic_auth, parse_role, parse_user_change
 from vard_http.v3.pb.administration import AuthRoleGrantPermissionRequest
 from vard_http.v3.pb.jsonpb import read_value
 from vard_http.v3.pb.messages import PutResponse
@@ -48,7 +55,7 @@ def fields(block: bytes) -> None:
 
 
 def chunks(piece: bytes) -> None:
-    body = Body(None, 1 << 30)
+    body = BodyReader(None, 1 << 30)
     body.feed(bytearray(piece))
 
 
@@ -57,7 +64,7 @@ def byte_by_byte(text: bytes) -> None:
     for code in text:
         start = len(buffer)
         buffer.append(code)
-        find_head(buffer, start, first=False)
+        find_head_end(buffer, start, first=False)
 
 
 def write_while_watched(path: bytes) -> None:
@@ -66,12 +73,12 @@ def write_while_watched(path: bytes) -> None:
 
     store = Store()
     for watched in (b"/", path[: len(path) // 2]):
-        store.watch(watched, recursive=True, stream=True, deliver=deliver, ended=lambda: None)
+        store.watch(watched, recursive=True, stream=True, deliver=deliver, on_gap=lambda: None)
     store.set(path, b"", now=1)
 
 
 def put(path: bytes) -> None:
-    parse(understand(b"PUT", b"/v2/keys" + path, b"", FORM), b"value=1", 1)
+    parse_operation(parse_keys_head(b"PUT", b"/v2/keys" + path, b"", FORM), b"value=1", 1)
 
 
 PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]] = {
@@ -83,7 +90,7 @@ PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]]
         b"/a",
         b"",
     ),
-    "dots in a path": (clean, b"", b"/a/..", b"//"),
+    "dots in a path": (clean_path, b"", b"/a/..", b"//"),
     "escapes in a target": (split_target, b"/", b"%41", b""),
     "a broken escape": (split_target, b"/", b"%41", b"%4"),
     "a scheme without end": (split_target, b"", b"a", b""),
@@ -94,7 +101,7 @@ PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]]
     "semicolons in a form": (lambda body: Form(body, b""), b"", b";&", b""),
     "escapes in a value": (lambda body: Form(body, b""), b"value=", b"%41x", b""),
     "digits": (
-        lambda text: parse(understand(b"GET", b"/v2/keys", text, b""), b"", 1),
+        lambda text: parse_operation(parse_keys_head(b"GET", b"/v2/keys", text, b""), b"", 1),
         b"waitIndex=",
         b"1",
         b"",
@@ -113,11 +120,11 @@ PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]]
     "colons in a host": (without_port, b"", b":", b""),
     "chunks": (chunks, b"", b"1\r\nx\r\n", b""),
     "a trailer": (chunks, b"0\r\n", b"a: b\r\n", b""),
-    "a password": (read_basic, b"Basic ", b"YTph", b""),
-    "a user's roles": (read_user_change, b'{"roles":[', b'"a",', b'"a"]}'),
-    "repeated members of a user": (read_user_change, b"{", b'"user":"a",', b'"user":"a"}'),
-    "brackets for a user": (read_user_change, b"", b"[", b""),
-    "a role's permissions": (read_role, b'{"permissions":{"kv":{"read":[', b'"a",', b'"a"]}}}'),
+    "a password": (parse_basic_auth, b"Basic ", b"YTph", b""),
+    "a user's roles": (parse_user_change, b'{"roles":[', b'"a",', b'"a"]}'),
+    "repeated members of a user": (parse_user_change, b"{", b'"user":"a",', b'"user":"a"}'),
+    "brackets for a user": (parse_user_change, b"", b"[", b""),
+    "a role's permissions": (parse_role, b'{"permissions":{"kv":{"read":[', b'"a",', b'"a"]}}}'),
     "peer URLs": (read_peer_urls, b'{"peerURLs":[', b'"a",', b'"a"]}'),
     "brackets for peer URLs": (read_peer_urls, b"", b"[", b""),
     "escapes in JSON": (read_peer_urls, b'"', b"\\n", b'"'),
@@ -151,7 +158,7 @@ REFUSALS: Final = (
     StoreError,
     UrlError,
     BadRequest,
-    HandshakeRefused,
+    HandshakeRejected,
     FrameError,
 )
 

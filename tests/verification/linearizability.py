@@ -105,7 +105,7 @@ class _Search(Generic[State, Input, Output]):
         events += [
             (op.returned, 1, 2 * i + 2) for i, op in enumerate(history) if op.returned is not None
         ]
-        self._unanswered = len(events) - len(history)
+        self._remaining_returns = len(events) - len(history)
         self._next = [0] * (2 * len(history) + 1)
         self._previous = [0] * (2 * len(history) + 1)
         last = 0
@@ -121,7 +121,7 @@ class _Search(Generic[State, Input, Output]):
         explained: list[int] = []
         stuck = 0
         slot = self._next[0]
-        while self._unanswered:
+        while self._remaining_returns:
             number = (slot - 1) // 2
             if slot % 2:
                 operation = self._history[number]
@@ -153,12 +153,12 @@ class _Search(Generic[State, Input, Output]):
         self._unlink(2 * number + 1)
         if self._history[number].returned is not None:
             self._unlink(2 * number + 2)
-            self._unanswered -= 1
+            self._remaining_returns -= 1
 
     def _put_back(self, number: int) -> None:
         if self._history[number].returned is not None:
             self._link(2 * number + 2)
-            self._unanswered += 1
+            self._remaining_returns += 1
         self._link(2 * number + 1)
 
     def _unlink(self, slot: int) -> None:

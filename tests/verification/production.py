@@ -32,17 +32,17 @@ def running(
     return view.Server(
         node=s.me,
         term=s.current_term,
-        voted_for=somebody(s.voted_for),
+        voted_for=id_or_none(s.voted_for),
         role=view.Role(s.role.value),
         log=log(s.log),
         commit_index=s.commit_index,
         last_applied=s.last_applied,
         configurations=configurations(s.log),
         votes_received=None if s.is_leader else frozenset(s.votes_received),
-        leader=somebody(s.leader_id),
+        leader=id_or_none(s.leader_id),
         snapshot=view.Snapshot(s.snapshot.index, s.snapshot.term, snapshot_state),
         state=state,
-        durable=view.Durable(stored.term, somebody(stored.vote), stored_index),
+        durable=view.Durable(stored.term, id_or_none(stored.vote), stored_index),
         incarnation=incarnation,
     )
 
@@ -56,7 +56,7 @@ def down(
     return view.Server(
         node=node,
         term=stored.term,
-        voted_for=somebody(stored.vote),
+        voted_for=id_or_none(stored.vote),
         role=view.Role.FOLLOWER,
         log=log(its_log),
         commit_index=max(stored.commit, meta.index),
@@ -103,5 +103,5 @@ def configurations(its: Log) -> tuple[tuple[int, view.Configuration], ...]:
     )
 
 
-def somebody(node: int) -> int | None:
+def id_or_none(node: int) -> int | None:
     return None if node == NOBODY else node

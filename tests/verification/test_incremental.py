@@ -35,17 +35,17 @@ from tests.verification.theorems.view import (
     View,
 )
 
-SOME = TRACES[::5]
+SAMPLE_TRACES = TRACES[::5]
 """Of each profile, and of both sizes."""
 
-OF_LOGS = {"LogMatching", "Sorted", "UniqueIndices", "LeaderLogsContiguous"}
+LOG_THEOREMS = {"LogMatching", "Sorted", "UniqueIndices", "LeaderLogsContiguous"}
 """Where these do not hold, what precedes an entry is not defined, nor what commits it."""
 
 
 @cache
 def recorded(number: int) -> tuple[tuple[View, ...], tuple[tuple[Packet, ...], ...]]:
     """Each View of a run, from the first on, and what was sent before each."""
-    run = Observed(load(SOME[number]))
+    run = Observed(load(SAMPLE_TRACES[number]))
     views, sent = [run.view], [run.sent]
     for step in run.transitions():
         views.append(step.after)
@@ -129,7 +129,7 @@ def packets(draw: st.DrawFn, servers: tuple[Server, ...]) -> Packet:
 
 @st.composite
 def moments(draw: st.DrawFn) -> tuple[int, int]:
-    number = draw(st.integers(0, len(SOME) - 1))
+    number = draw(st.integers(0, len(SAMPLE_TRACES) - 1))
     return number, draw(st.integers(0, len(recorded(number)[0]) - 1))
 
 
@@ -146,9 +146,9 @@ def test_on_one_view_it_agrees_with_the_definitions(
         servers[position] = data.draw(changed_servers(servers[position]))
     sent = data.draw(st.lists(packets(tuple(servers)), max_size=2))
     expected = set(STATE.violated(advance(begin(()), tuple(servers), tuple(sent))))
-    found = {name for name, _ in Checker().complaints(servers, sent)}
-    if OF_LOGS & expected:
-        assert OF_LOGS & found
+    found = {name for name, _ in Checker().violations(servers, sent)}
+    if LOG_THEOREMS & expected:
+        assert LOG_THEOREMS & found
     else:
         assert found == expected
 
@@ -175,8 +175,8 @@ def test_in_a_run_it_finds_all_that_the_definitions_find(
         # Of what was sent before, the checker has made sure when it was sent.
         STATE.violated(replace(after, in_flight=()))
     )
-    found = {name for name, _ in checker.complaints([damaged])}
-    assert expected <= found or OF_LOGS & found
+    found = {name for name, _ in checker.violations([damaged])}
+    assert expected <= found or LOG_THEOREMS & found
 
 
 @pytest.mark.parametrize(("durable", "noticed"), [(1, False), (2, True)])
@@ -188,7 +188,7 @@ def test_what_a_crash_undoes_is_not_remembered(durable: int, noticed: bool) -> N
     has = replace(server, term=1, log=Log((first, other)), incarnation=1)
     checker = Checker()
     checker.observe([had])
-    assert ("LogMatching" in {name for name, _ in checker.complaints([has])}) is noticed
+    assert ("LogMatching" in {name for name, _ in checker.violations([has])}) is noticed
 
 
 def test_it_raises_the_violation_with_its_name() -> None:

@@ -55,7 +55,7 @@ from tests.verification.theorems.view import (
     View,
 )
 
-EVERY = 6
+VIEW_CHECK_INTERVAL_STEPS = 6
 """The definitions over a View are checked after every sixth step; all else after every one."""
 
 
@@ -66,7 +66,7 @@ def test_theorems_hold_in_a_recorded_run(path: Path) -> None:
     for number, step in enumerate(run.transitions()):
         checker.observe((server for _, server in step.changed()), run.sent, step.delivered)
         STEPS.require(step)
-        if number % EVERY == 0:
+        if number % VIEW_CHECK_INTERVAL_STEPS == 0:
             STATE.require(step.after)
     STATE.require(run.view)
     HISTORY.require(run.history())
@@ -163,14 +163,14 @@ DAMAGED_VIEWS: list[Damage] = [
 ]
 
 
-def is_damaged_at(number: int, names: str) -> str:
+def case_id(number: int, names: str) -> str:
     return f"{names.split()[0]}-{number}"
 
 
 @pytest.mark.parametrize(
     ("names", "view"),
     DAMAGED_VIEWS,
-    ids=[is_damaged_at(n, names) for n, (names, _) in enumerate(DAMAGED_VIEWS)],
+    ids=[case_id(n, names) for n, (names, _) in enumerate(DAMAGED_VIEWS)],
 )
 def test_a_damaged_view_breaks_one_theorem(names: str, view: View) -> None:
     """One, unless another is part of it: an index that is there twice is also out of order."""
@@ -197,7 +197,7 @@ DAMAGED_STEPS = [
 @pytest.mark.parametrize(
     ("name", "after", "delivered"),
     DAMAGED_STEPS,
-    ids=[is_damaged_at(n, name) for n, (name, _, _) in enumerate(DAMAGED_STEPS)],
+    ids=[case_id(n, name) for n, (name, _, _) in enumerate(DAMAGED_STEPS)],
 )
 def test_a_damaged_step_breaks_one_theorem(
     name: str, after: View, delivered: Packet | None
@@ -217,19 +217,19 @@ def test_a_crash_undoes_what_is_not_durable() -> None:
     assert STEPS.violated(Transition(unwritten, back)) == []
 
 
-def asked(client: str, id: int, *payload: str) -> Invoked:
+def invoked(client: str, id: int, *payload: str) -> Invoked:
     return Invoked(client, id, payload)
 
 
-def told(client: str, id: int, key: str, after: str | None, before: str | None) -> Responded:
+def responded(client: str, id: int, key: str, after: str | None, before: str | None) -> Responded:
     return Responded(client, id, (key, after, before))
 
 
-PUT: list[Event] = [asked("c", 1, "PUT", "a", "v"), told("c", 1, "a", "v", None)]
-PUT_B: list[Event] = [asked("d", 1, "PUT", "b", "w"), told("d", 1, "b", "w", None)]
-GET: list[Event] = [asked("c", 2, "GET", "a"), told("c", 2, "a", "v", "v")]
+PUT: list[Event] = [invoked("c", 1, "PUT", "a", "v"), responded("c", 1, "a", "v", None)]
+PUT_B: list[Event] = [invoked("d", 1, "PUT", "b", "w"), responded("d", 1, "b", "w", None)]
+GET: list[Event] = [invoked("c", 2, "GET", "a"), responded("c", 2, "a", "v", "v")]
 READ: list[Event] = [Acknowledged(2), ReadInvoked("r"), ReadServed("r", 2)]
-PENDING: list[Event] = [asked("e", 1, "DEL", "a")]
+PENDING: list[Event] = [invoked("e", 1, "DEL", "a")]
 EVENTS: list[Event] = [*PUT, *PUT_B, *GET, *READ, *PENDING]
 APPLIED = [
     Entry(1, 1, "c", 1, ("PUT", "a", "v")),
@@ -247,17 +247,17 @@ GOOD_HISTORY = history()
 
 DAMAGED_HISTORIES = [
     ("OutputImpliesApplied", history(applied=APPLIED[:2])),
-    ("OutputImpliesApplied", history([*EVENTS, told("e", 1, "a", None, "v")])),
+    ("OutputImpliesApplied", history([*EVENTS, responded("e", 1, "a", None, "v")])),
     ("OutputCorrect", history(applied=[replace(APPLIED[0], payload=("PUT", "a", "x")), *APPLIED])),
     (
         "EndToEndLinearizability OutputCorrect",
-        history([*PUT, *PUT_B, GET[0], told("c", 2, "a", "v", None)]),
+        history([*PUT, *PUT_B, GET[0], responded("c", 2, "a", "v", None)]),
     ),
     ("InputBeforeOutput", history([*PUT, PUT_B[1], *GET])),
     ("CausalOrderPreserved", history(applied=[APPLIED[1], APPLIED[0], APPLIED[2]])),
     (
         "CausalOrderPreserved EndToEndLinearizability",
-        history([*PUT, GET[0], told("c", 2, "a", None, None)], [APPLIED[2], APPLIED[0]]),
+        history([*PUT, GET[0], responded("c", 2, "a", None, None)], [APPLIED[2], APPLIED[0]]),
     ),
     ("NoStaleQuorumRead", history([Acknowledged(2), ReadInvoked("r"), ReadServed("r", 1)])),
     (
@@ -277,7 +277,7 @@ DAMAGED_HISTORIES = [
 @pytest.mark.parametrize(
     ("names", "damaged"),
     DAMAGED_HISTORIES,
-    ids=[is_damaged_at(n, names) for n, (names, _) in enumerate(DAMAGED_HISTORIES)],
+    ids=[case_id(n, names) for n, (names, _) in enumerate(DAMAGED_HISTORIES)],
 )
 def test_a_damaged_history_breaks_one_theorem(names: str, damaged: History) -> None:
     assert set(HISTORY.violated(damaged)) == set(names.split())

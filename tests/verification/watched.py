@@ -17,7 +17,7 @@ from tests.simulation.cores import settle
 from tests.simulation.disk import StoredSnapshot
 from tests.simulation.machine import Machine
 from tests.simulation.profiles import PROFILES
-from tests.simulation.promises import Stored
+from tests.simulation.promises import DurableState
 from tests.simulation.schedule import Schedule
 from tests.simulation.server import Server
 from tests.verification import production
@@ -34,38 +34,38 @@ from tests.verification.theorems.view import Packet
 from vard_http.raft import AnyMessage, Entry, Raft, ReadState, Ready, Recovered
 
 
-class Watched(Raft):
+class ObservedRaft(Raft):
     """A core that says when a handler is done."""
 
-    look: Callable[[Packet | None], None] = staticmethod(lambda _: None)
+    on_step: Callable[[Packet | None], None] = staticmethod(lambda _: None)
 
     def step(self, source: int, message: AnyMessage) -> None:
         super().step(source, message)
-        self.look(production.packet(source, self.state.me, message))
+        self.on_step(production.packet(source, self.state.me, message))
 
     def tick(self, now: int) -> None:
         super().tick(now)
-        self.look(None)
+        self.on_step(None)
 
     def ready(self) -> Ready | None:
-        self.look(None)
+        self.on_step(None)
         return super().ready()
 
 
-class WatchedCluster(Cluster):
+class ObservedCluster(Cluster):
     """As the simulator's, and raises theorem.Violation."""
 
     def __init__(self, *arguments: object) -> None:
         self.theorems = Checker()
         self.reads: list[Event] = []
         super().__init__(*arguments)  # type: ignore[arg-type]
-        self.checker.read_asked = self._read_asked  # type: ignore[method-assign]
+        self.checker.read_requested = self._read_requested  # type: ignore[method-assign]
 
     def started(self, server: Server) -> None:
         super().started(server)
-        assert isinstance(server.raft, Watched)
-        server.raft.look = lambda delivered: self._look(server, delivered)
-        self._look(server, None)
+        assert isinstance(server.raft, ObservedRaft)
+        server.raft.on_step = lambda delivered: self._check_server(server, delivered)
+        self._check_server(server, None)
 
     def crashed(self, server: Server, where: str) -> None:
         super().crashed(server, where)
@@ -83,16 +83,16 @@ class WatchedCluster(Cluster):
             self.theorems.observe([], [packet])
 
     def written(self, server: Server, ready: Ready) -> None:
-        self._look(server, None)
+        self._check_server(server, None)
         super().written(server, ready)
 
     def applied(self, server: Server, entries: Sequence[Entry]) -> None:
         super().applied(server, entries)
-        self._look(server, None)
+        self._check_server(server, None)
         self.reads.append(Acknowledged(server.machine.index))
 
-    def _read_asked(self, context: int) -> None:
-        SimulatorsChecker.read_asked(self.checker, context)
+    def _read_requested(self, context: int) -> None:
+        SimulatorsChecker.read_requested(self.checker, context)
         self.reads.append(ReadInvoked(context))
 
     def readable(self, server: Server, state: ReadState) -> None:
@@ -101,7 +101,7 @@ class WatchedCluster(Cluster):
             raise Violation("NoStaleQuorumRead", complaint)
         super().readable(server, state)
 
-    def _look(self, server: Server, delivered: Packet | None) -> None:
+    def _check_server(self, server: Server, delivered: Packet | None) -> None:
         raft, disk = server.raft, server.disk
         assert raft is not None
         # Between a handler and the turn's end the machine is behind what the core hands out.
@@ -116,7 +116,7 @@ class WatchedCluster(Cluster):
         self.theorems.observe([seen], (), delivered)
 
 
-def stored_index(raft: Raft, disk: Stored) -> int:
+def stored_index(raft: Raft, disk: DurableState) -> int:
     """Up to where the disk holds what is in memory; after that it may have what was replaced."""
     log = raft.state.log
     index = min(disk.last_index, log.last_index)
@@ -132,17 +132,17 @@ def snapshot_state(snapshot: StoredSnapshot) -> int | None:
 @contextmanager
 def watching() -> Iterator[None]:
     """Simulated cores that are started meanwhile are watched."""
-    with patch.object(simulated, "Raft", Watched):
+    with patch.object(simulated, "Raft", ObservedRaft):
         yield
 
 
-def play(profile: str, seed: int, steps: int) -> WatchedCluster:
+def play(profile: str, seed: int, steps: int) -> ObservedCluster:
     """As cores.play_cores, but raises what is found as it is: theorem.Violation for a theorem."""
     with watching():
-        cluster = WatchedCluster(seed, PROFILES[profile], Schedule(), False)
+        cluster = ObservedCluster(seed, PROFILES[profile], Schedule(), False)
         cluster.start()
-        cluster.trouble(steps)
-        cluster.peace()
+        cluster.run_with_faults(steps)
+        cluster.stop_faults()
         settle(cluster)
         cluster.checker.finish()
     return cluster

@@ -5,7 +5,7 @@
 
 import sys
 
-from vard_http.terminal import escaped
+from vard_http.terminal import escape_controls
 
 
 class TransferError(Exception):
@@ -17,5 +17,5 @@ def say(text: str, *, passing: bool = False) -> None:
     live = sys.stderr.isatty()
     if live or not passing:
         # CR and "erase to the end of the line" remove the line that was shown in passing.
-        line = f"\r\x1b[K{escaped(text)}" if live else text
+        line = f"\r\x1b[K{escape_controls(text)}" if live else text
         print(line, end="" if passing else "\n", file=sys.stderr, flush=True)

@@ -21,24 +21,24 @@ import msgspec
 from vard_http.backup import TransferError
 from vard_http.client import ApiError, Client, ClientError
 from vard_http.client.requests import get_request
-from vard_http.files import replacing
+from vard_http.files import atomic_write
 from vard_http.statemachine import ServerMachine, UnknownCommand, replay
-from vard_http.statemachine.appliers import opened, share_of
-from vard_http.statemachine.key_history import History
+from vard_http.statemachine.appliers import chunk_kind, decode_chunk
+from vard_http.statemachine.key_history import HistoryApplier
 from vard_http.storage import open_storage
-from vard_http.v2.store import Directory, DumpError, Node, Store, write_image
-from vard_http.v2.store.auth_store import ROOT, USERS, User, write_user
-from vard_http.v3.mvcc.apply import V3, applied_in
+from vard_http.v2.store import Directory, Node, Store, StoreSnapshotError, encode_store_snapshot
+from vard_http.v2.store.auth_store import ROOT, USERS_PATH, User, encode_user
+from vard_http.v3.mvcc.apply import V3Applier, snapshot_applied_index
 
 MAGIC: Final = b"vard-http backup\n"
 VERSIONS: Final = (1, 2)
 """The second one is for clusters that use v3, and has its state, too (statemachine/appliers.py)."""
 
-_MAX_PART: Final = 1 << 28
-_LENGTH: Final = 4
+_MAX_FRAME_BYTES: Final = 1 << 28
+_LENGTH_BYTES: Final = 4
 
 
-class Head(msgspec.Struct, frozen=True):
+class Header(msgspec.Struct, frozen=True):
     """Where a backup comes from: the cluster, and the moment by Raft's position and etcd's index.
 
     `version` is that of the file's format.
@@ -51,11 +51,11 @@ class Head(msgspec.Struct, frozen=True):
     etcd_index: int
 
 
-def write_archive(head: Head, chunks: Iterable[bytes]) -> Iterator[bytes]:
+def write_archive(head: Header, chunks: Iterable[bytes]) -> Iterator[bytes]:
     """The bytes of a backup file, in parts."""
     running = sha256()
-    beginning = MAGIC + _part(msgspec.msgpack.encode(head))
-    for part in chain([beginning], map(_part, chunks), [bytes(_LENGTH)]):
+    beginning = MAGIC + _frame(msgspec.msgpack.encode(head))
+    for part in chain([beginning], map(_frame, chunks), [bytes(_LENGTH_BYTES)]):
         running.update(part)
         yield part
     yield running.digest()
@@ -73,25 +73,25 @@ class ArchiveReader:
         self._name = name
         self._running = sha256()
         self.checksum = ""
-        if self._take(len(MAGIC)) != MAGIC:
+        if self._read_exactly(len(MAGIC)) != MAGIC:
             raise TransferError(f"{name} is not a backup made by `vard-http backup`")
         try:
-            self.head = msgspec.msgpack.decode(self._take_part(), type=Head)
+            self.header = msgspec.msgpack.decode(self._read_frame(), type=Header)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise self._damaged(f"its head is unreadable ({error})") from error
-        if self.head.version not in VERSIONS:
+        if self.header.version not in VERSIONS:
             raise TransferError(
-                f"{name} is of version {self.head.version}, this program knows up to"
+                f"{name} is of version {self.header.version}, this program knows up to"
                 f" {VERSIONS[-1]}; restore it with the program that made it"
             )
 
     def chunks(self) -> Iterator[bytes]:
         """The chunks of the dump. Raises TransferError, at the latest after the last one, unless
         the file is whole."""
-        while part := self._take_part():
+        while part := self._read_frame():
             yield part
         expected = self._running.digest()
-        if self._take(len(expected)) != expected:
+        if self._read_exactly(len(expected)) != expected:
             raise self._damaged("its checksum does not match")
         if self._file.read(1):
             raise self._damaged("something follows its end")
@@ -102,13 +102,13 @@ class ArchiveReader:
         for _ in self.chunks():
             pass
 
-    def _take_part(self) -> bytes:
-        length = int.from_bytes(self._take(_LENGTH), "big")
-        if length > _MAX_PART:
+    def _read_frame(self) -> bytes:
+        length = int.from_bytes(self._read_exactly(_LENGTH_BYTES), "big")
+        if length > _MAX_FRAME_BYTES:
             raise self._damaged(f"a part of {length} bytes is announced")
-        return self._take(length)
+        return self._read_exactly(length)
 
-    def _take(self, length: int) -> bytes:
+    def _read_exactly(self, length: int) -> bytes:
         data = self._file.read(length)
         if len(data) < length:
             raise self._damaged("it ends too early")
@@ -119,8 +119,8 @@ class ArchiveReader:
         return TransferError(f"{self._name} is damaged: {what}; use another backup")
 
 
-def _part(data: bytes) -> bytes:
-    return len(data).to_bytes(_LENGTH, "big") + data
+def _frame(data: bytes) -> bytes:
+    return len(data).to_bytes(_LENGTH_BYTES, "big") + data
 
 
 class Content(msgspec.Struct, frozen=True):
@@ -136,7 +136,7 @@ class Content(msgspec.Struct, frozen=True):
     index: int
     term: int
     seed: str
-    later: Sequence[bytes] = ()
+    applier_chunks: Sequence[bytes] = ()
     notes: Sequence[str] = ()
 
     @property
@@ -150,17 +150,20 @@ class Content(msgspec.Struct, frozen=True):
 
         It is beyond `index` if they come from a member that stopped while it installed a snapshot.
         """
-        first = next((chunk for chunk in self.later if share_of(chunk) == V3.kinds[0]), None)
-        return 0 if first is None else applied_in(opened(first))
+        first = next(
+            (chunk for chunk in self.applier_chunks if chunk_kind(chunk) == V3Applier.kinds[0]),
+            None,
+        )
+        return 0 if first is None else snapshot_applied_index(decode_chunk(first))
 
     def chunks(self) -> Iterator[bytes]:
         """All of it, as in a snapshot."""
-        return chain(write_image(self.machine.image()), self.later)
+        return chain(encode_store_snapshot(self.machine.image()), self.applier_chunks)
 
     @property
-    def head(self) -> Head:
-        version = VERSIONS[bool(self.later)]
-        return Head(version, self.cluster_id, self.index, self.term, self.store.index)
+    def header(self) -> Header:
+        version = VERSIONS[bool(self.applier_chunks)]
+        return Header(version, self.cluster_id, self.index, self.term, self.store.index)
 
 
 def read_backup(path: Path) -> Content:
@@ -175,23 +178,23 @@ def _read(file: BinaryIO, name: str) -> Content:
 
     def own(chunks: Iterable[bytes]) -> Iterator[bytes]:
         for chunk in chunks:
-            if share_of(chunk):
+            if chunk_kind(chunk):
                 later.append(chunk)
             else:
                 yield chunk
 
     try:
         machine.restore(own(reader.chunks()))
-    except DumpError as error:
+    except StoreSnapshotError as error:
         raise TransferError(f"{name} is damaged: {error}; use another backup") from error
-    head = reader.head
+    head = reader.header
     if machine.store.index != head.etcd_index:
         raise TransferError(f"{name} is damaged: its head belongs to another dump")
     seed = reader.checksum[:8]
     return Content(machine, head.cluster_id, head.raft_index, head.raft_term, seed, later)
 
 
-def read_nodes(backup: bytes, name: str, top: bytes) -> tuple[Head, list[tuple[bytes, Node]]]:
+def read_nodes(backup: bytes, name: str, top: bytes) -> tuple[Header, list[tuple[bytes, Node]]]:
     """The head of a backup, and what is at `top` and below it with its paths.
 
     `top` is a clean path such as b"/app", or b"/" for all; the root itself is not among the nodes.
@@ -209,7 +212,7 @@ def read_nodes(backup: bytes, name: str, top: bytes) -> tuple[Head, list[tuple[b
             entry = entry.node
         if path and entry is not None:
             found.append((path, entry))
-    return content.head, found
+    return content.header, found
 
 
 def read_member(data_dir: Path, root_password: bytes = b"") -> Content:
@@ -221,8 +224,8 @@ def read_member(data_dir: Path, root_password: bytes = b"") -> Content:
     """
     with closing(open_storage(data_dir, None)) as storage:
         recovered = storage.recover()
-        v3 = V3(storage.revisions)
-        machine, index, term = ServerMachine((v3, History(storage.history))), 0, 0
+        v3 = V3Applier(storage.revisions)
+        machine, index, term = ServerMachine((v3, HistoryApplier(storage.history))), 0, 0
         try:
             if recovered.snapshot is not None:
                 index, term = recovered.snapshot.index, recovered.snapshot.term
@@ -239,10 +242,10 @@ def read_member(data_dir: Path, root_password: bytes = b"") -> Content:
             )
         if root_password:
             hashed = bcrypt.hashpw(root_password[:72], bcrypt.gensalt(10, prefix=b"2a"))
-            root = write_user(User(ROOT, hashed, (ROOT,)))
-            machine.store.set(b"%b/%b" % (USERS, ROOT), root, now=0)
-            v3.store.access.reset_root(hashed)
-        later = list(machine.freeze_later())
+            root = encode_user(User(ROOT, hashed, (ROOT,)))
+            machine.store.set(b"%b/%b" % (USERS_PATH, ROOT), root, now=0)
+            v3.store.auth.reset_root(hashed)
+        later = list(machine.freeze_appliers())
         return Content(machine, storage.identity.cluster_id, index, term, f"{index:x}", later)
 
 
@@ -250,12 +253,14 @@ Progress = Callable[[int], None]
 """Told how many bytes there are so far."""
 
 
-def back_up_node(client: Client, path: Path, progress: Progress) -> Head:
+def back_up_member(client: Client, path: Path, progress: Progress) -> Header:
     """Have the first node that can send all it holds. Raises TransferError, OSError."""
     reasons = []
     for endpoint in client.endpoints:
         try:
-            return write_whole(path, client.stream(get_request("/vard/backup"), endpoint), progress)
+            return save_verified(
+                path, client.stream(get_request("/vard/backup"), endpoint), progress
+            )
         except ApiError as error:
             reasons.append(f"{endpoint} answers {error.status}: {error.message}{_advice(error)}")
         except ClientError as error:
@@ -269,16 +274,16 @@ def _advice(error: ApiError) -> str:
     return "; is that the client URL of vard-http?" if error.status == HTTPStatus.NOT_FOUND else ""
 
 
-def write_whole(path: Path, parts: Iterable[bytes], progress: Progress) -> Head:
+def save_verified(path: Path, parts: Iterable[bytes], progress: Progress) -> Header:
     """Put a backup file in place once it is whole and durable; returns its head.
 
     Nobody but its owner may read it. Raises TransferError if `parts` are not a whole one.
     """
-    with replacing(path) as file:
+    with atomic_write(path) as file:
         for part in parts:
             file.write(part)
             progress(file.tell())
         file.seek(0)
         reader = ArchiveReader(file, "what was received")
         reader.check()
-    return reader.head
+    return reader.header

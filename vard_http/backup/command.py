@@ -8,17 +8,17 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from vard_http.backup import TransferError, archive, say
-from vard_http.backup.copying import Ahead, Copying, V2Missing, follow
+from vard_http.backup.copying import BulkWriter, V2Copier, V2Missing, follow
 from vard_http.backup.etcd import read_data_directory, read_snapshot_file
-from vard_http.backup.new_cluster import make_data_directory, plan_cluster, refuse_existing
+from vard_http.backup.new_cluster import make_data_directory, plan_cluster, require_absent
 from vard_http.backup.tree import path_of
-from vard_http.backup.v3 import Side, copy_accounts, copy_v3
+from vard_http.backup.v3 import V3Server, copy_accounts, copy_v3
 from vard_http.client import Client, ClientError, Tls
 from vard_http.client import v3 as v3client
-from vard_http.client.v3.messages import DENIED, Refused, V3Missing
+from vard_http.client.v3.messages import PERMISSION_DENIED, Refused, V3Missing
 from vard_http.config.identity import format_id
 from vard_http.storage import StorageError
-from vard_http.v2.store import CommandError, DumpError
+from vard_http.v2.store import CommandError, StoreSnapshotError
 
 T = TypeVar("T")
 Run = Callable[[Namespace], None]
@@ -38,7 +38,14 @@ def main(argv: Sequence[str], **more: Run) -> int:
         arguments.run(arguments)
     except SystemExit as end:
         return end.code if isinstance(end.code, int) else 2
-    except (TransferError, ClientError, StorageError, DumpError, CommandError, OSError) as error:
+    except (
+        TransferError,
+        ClientError,
+        StorageError,
+        StoreSnapshotError,
+        CommandError,
+        OSError,
+    ) as error:
         say(f"vard-http {argv[0]}: {error}")
         return 1
     except KeyboardInterrupt:
@@ -70,7 +77,7 @@ def _parser(known: Mapping[str, Run]) -> ArgumentParser:
 def _backup(arguments: Namespace) -> None:
     path: Path = arguments.FILE
     if arguments.endpoint and arguments.data_dir:
-        arguments.refuse("--endpoint is not allowed with --data-dir")
+        arguments.reject("--endpoint is not allowed with --data-dir")
     password = ""
     if arguments.reset_root:
         if arguments.data_dir is None:
@@ -84,12 +91,12 @@ def _backup(arguments: Namespace) -> None:
 
     if arguments.data_dir is not None:
         content = archive.read_member(arguments.data_dir, password.encode())
-        parts = archive.write_archive(content.head, content.chunks())
-        head = archive.write_whole(path, parts, progress)
+        parts = archive.write_archive(content.header, content.chunks())
+        head = archive.save_verified(path, parts, progress)
     else:
         url = arguments.endpoint or "http://127.0.0.1:2379"
         client = client_of(Client, arguments, url, "", login_of(arguments, ""))
-        head = archive.back_up_node(client, path, progress)
+        head = archive.back_up_member(client, path, progress)
     say(
         f"{path}: cluster {format_id(head.cluster_id)} at index {head.etcd_index}"
         f" (Raft index {head.raft_index}, term {head.raft_term}), {path.stat().st_size} bytes"
@@ -97,7 +104,7 @@ def _backup(arguments: Namespace) -> None:
 
 
 def _restore(arguments: Namespace) -> None:
-    refuse_existing(arguments.data_dir)
+    require_absent(arguments.data_dir)
     with arguments.FILE.open("rb") as file:
         ours = file.read(len(archive.MAGIC)) == archive.MAGIC
     if ours:
@@ -109,15 +116,15 @@ def _restore(arguments: Namespace) -> None:
 
 def _import(arguments: Namespace) -> None:
     online = (arguments.source, arguments.target)
-    offline = (arguments.data_dir, arguments.into)
+    offline = (arguments.data_dir, arguments.record_in)
     if all(online) and not any(offline):
         _import_keys(arguments)
     elif all(offline) and not any(online):
-        refuse_existing(arguments.into)
-        content = read_data_directory(arguments.data_dir, arguments.wal_dir, arguments.into)
-        _make(arguments, arguments.into, content)
+        require_absent(arguments.record_in)
+        content = read_data_directory(arguments.data_dir, arguments.wal_dir, arguments.record_in)
+        _make(arguments, arguments.record_in, content)
     else:
-        arguments.refuse("give --from and --to, or --data-dir and --into")
+        arguments.reject("give --from and --to, or --data-dir and --into")
 
 
 def _import_keys(arguments: Namespace) -> None:
@@ -129,7 +136,7 @@ def _import_keys(arguments: Namespace) -> None:
         import_v2(arguments, source, target, follows=True)
         return
     try:
-        v3 = Side(client_of(v3client.Client, arguments, arguments.source, "from_", logins[0]))
+        v3 = V3Server(client_of(v3client.Client, arguments, arguments.source, "from_", logins[0]))
     except V3Missing:
         import_v2(arguments, source, target)
         return
@@ -141,9 +148,9 @@ def _import_keys(arguments: Namespace) -> None:
         left_out = missing if missing.url == arguments.target else None
     try:
         login = logins[1] or logins[0]
-        target_v3 = Side(client_of(v3client.Client, arguments, arguments.target, "to_", login))
+        target_v3 = V3Server(client_of(v3client.Client, arguments, arguments.target, "to_", login))
     except V3Missing as missing:
-        if v3.has_users or any(v3.all_keys()):
+        if v3.is_authenticated or any(v3.all_keys()):
             raise TransferError(
                 f"what the v3 API of {v3.url} has was left out: {missing}. If that is a gateway,"
                 " import it into the etcd behind"
@@ -160,27 +167,27 @@ def import_v2(
     target: Client,
     *,
     follows: bool = False,
-    ahead: Ahead | None = None,
+    ahead: BulkWriter | None = None,
 ) -> None:
     """Copy v2's keys; who `follows` goes on until Ctrl-C."""
     hidden = [path_of(path) for path in arguments.hidden]
-    copying = Copying(
+    copying = V2Copier(
         *(source, target, hidden, lambda done, of: say(f"{done} of {of} nodes", passing=True)),
         overwrite=arguments.overwrite,
-        ahead=ahead,
+        bulk_writer=ahead,
     )
     for line in follow(copying) if follows else copying.copy():
         say(line)
 
 
-def _import_v3(arguments: Namespace, source: Side, target: Side) -> None:
+def _import_v3(arguments: Namespace, source: V3Server, target: V3Server) -> None:
     for line in copy_v3(source, target, overwrite=arguments.overwrite):
         say(line)
     try:
         for line in copy_accounts(source, target, overwrite=arguments.overwrite):
             say(line)
     except Refused as refusal:
-        if refusal.code != DENIED:
+        if refusal.code != PERMISSION_DENIED:
             raise
         say(f"users and roles were left out, as only role root may copy them: {refusal}")
 

@@ -13,13 +13,28 @@ from queue import Empty, SimpleQueue
 from typing import Final, TypeVar
 
 from vard_http.backup import TransferError, say, tree
-from vard_http.backup.plan import WORKERS, Copied, Plan, Tried, carry_out, make_plan
-from vard_http.backup.tree import Tree, is_within, parents, readable, some, text_of, tree_of
+from vard_http.backup.plan import (
+    WORKER_THREADS,
+    CopyState,
+    Plan,
+    StepResult,
+    execute_phases,
+    make_plan,
+)
+from vard_http.backup.tree import (
+    Tree,
+    is_within,
+    parents,
+    printable_path,
+    summarize_paths,
+    text_of,
+    tree_of,
+)
 from vard_http.client import ApiError, Client, ClientError, Item, Result, Watch, errors
 
-PASSES: Final = 10
+MAX_PASSES: Final = 10
 
-_OVERTAKEN: Final = (
+_CONCURRENT_WRITE_ERRORS: Final = (
     *(errors.CompareFailed, errors.DirectoryNotEmpty, errors.KeyNotFound),
     *(errors.NodeExists, errors.NotDirectory, errors.NotFile),
 )
@@ -31,12 +46,12 @@ _PATH_COST: Final = 20
 Progress = Callable[[int, int], None]
 """Told how many of how many steps are done."""
 
-Ahead = Callable[[Plan], Iterator[Tried]]
+BulkWriter = Callable[[Plan], Iterator[StepResult]]
 """Makes those steps of a plan for which it has a faster way."""
 
 T = TypeVar("T")
 
-_PAUSE: Final = 1.0
+_POLL_INTERVAL_SECONDS: Final = 1.0
 """Seconds between looks at what has a TTL, and between tries while a server is away."""
 
 
@@ -47,7 +62,7 @@ class V2Missing(TransferError):
 
 
 @dataclass(eq=False)
-class Copying:
+class V2Copier:
     """Makes `target` contain what `source` has, with TTLs.
 
     No key that is different in the target is changed unless `overwrite`, or unless nobody has
@@ -61,12 +76,12 @@ class Copying:
     progress: Progress
     _: KW_ONLY
     overwrite: bool = False
-    ahead: Ahead | None = None
+    bulk_writer: BulkWriter | None = None
 
     def __post_init__(self) -> None:
         self.written = 0
-        self._copied: Copied = {}
-        self._ending: dict[bytes, float] = {}
+        self._copied: CopyState = {}
+        self._ttl_check_times: dict[bytes, float] = {}
         """When to look again at what has a TTL, by time.monotonic()."""
 
     def copy(self, *, follows: bool = False) -> Iterator[str]:
@@ -79,7 +94,7 @@ class Copying:
         copied; V2Missing; ClusterUnavailable.
         """
         source, target = self.source.endpoints[0], self.target.endpoints[0]
-        for _ in range(PASSES):
+        for _ in range(MAX_PASSES):
             wanted, found, index = self._read_all()
             if not follows:
                 self._copied = {path: at for path, at in self._copied.items() if path in found}
@@ -94,7 +109,7 @@ class Copying:
         if plan.conflicts and not follows:
             paths = [each.path for each in plan.conflicts]
             raise TransferError(
-                f"{len(paths)} nodes are different in {target}, and were left alone: {some(paths)};"
+                f"{len(paths)} nodes are different in {target}, and were left alone: {summarize_paths(paths)};"
                 " all others are there. --overwrite gives keys the source's values; a directory in"
                 " place of a key, or a key in place of a directory, has to be removed first"
             )
@@ -106,7 +121,7 @@ class Copying:
             yield f"{plan.extra} more nodes are only in {target}"
         if plan.conflicts:
             yield f"{len(plan.conflicts)} of them were changed or removed there, and are left alone"
-        if strange := tree.doubtful(wanted):
+        if strange := tree.possibly_mangled_paths(wanted):
             yield (
                 f"{len(strange)} nodes have U+FFFD in name or value: etcd shows it for what is not"
                 " UTF-8; to have them as they are, import the data directory"
@@ -116,7 +131,7 @@ class Copying:
             " there"
         )
 
-    def bring(self, paths: Collection[bytes]) -> set[bytes]:
+    def copy_paths(self, paths: Collection[bytes]) -> set[bytes]:
         """Copy what is at `paths` and below; returns those where somebody else was faster.
 
         Raises TransferError, ClusterUnavailable; then nothing is known of any of them.
@@ -124,27 +139,29 @@ class Copying:
         if b"/" in paths or len(paths) * _PATH_COST > len(self._copied):
             wanted, found, _ = self._read_all()
         else:
-            with ThreadPoolExecutor(WORKERS) as pool:
-                wanted = _merged(pool.map(lambda path: _at(self.source, path, quorum=True), paths))
+            with ThreadPoolExecutor(WORKER_THREADS) as pool:
+                wanted = _merged(
+                    pool.map(lambda path: _read_subtree(self.source, path, quorum=True), paths)
+                )
                 # An old answer does no harm here: nothing is written that rests on it.
-                found = _merged(pool.map(lambda path: _at(self.target, path), paths))
+                found = _merged(pool.map(lambda path: _read_subtree(self.target, path), paths))
         return self._write(wanted, found)[1]
 
-    def due(self) -> set[bytes]:
+    def paths_due_for_ttl_check(self) -> set[bytes]:
         """What has a TTL of which half has passed: no watcher is told when it is refreshed."""
         now = time.monotonic()
-        paths = {path for path, when in self._ending.items() if when <= now}
+        paths = {path for path, when in self._ttl_check_times.items() if when <= now}
         for path in paths:
-            del self._ending[path]
+            del self._ttl_check_times[path]
         return paths
 
     def _read_all(self) -> tuple[Tree, Tree, int]:
         """Both trees, and the source's index."""
-        wanted, index = _list(self.source, self.hidden)
-        missing = [readable(path) for path in self.hidden if path not in wanted]
+        wanted, index = _list_tree(self.source, self.hidden)
+        missing = [printable_path(path) for path in self.hidden if path not in wanted]
         if missing and not self._copied:
             raise TransferError(f"{self.source.endpoints[0]} has no {', '.join(missing)}")
-        found = _list(self.target, self.hidden)[0] if wanted or self._copied else {}
+        found = _list_tree(self.target, self.hidden)[0] if wanted or self._copied else {}
         return wanted, found, index
 
     def _write(self, wanted: Tree, found: Tree) -> tuple[Plan, set[bytes]]:
@@ -153,13 +170,13 @@ class Copying:
         for path in plan.unchanged:
             self._copied[path] = wanted[path].modified, found[path].modified
         now = time.monotonic()
-        self._ending.update(
+        self._ttl_check_times.update(
             (path, now + entry.ttl / 2) for path, entry in wanted.items() if entry.ttl is not None
         )
         steps = sum(map(len, plan.phases))
         overtaken = set()
         failed: tuple[bytes, ClientError] | None = None
-        for done, tried in enumerate(self._carry_out(plan), 1):
+        for done, tried in enumerate(self._execute(plan), 1):
             if done % 100 == 0:
                 self.progress(done, steps)
             path, entry = tried.step.path, tried.step.entry
@@ -171,7 +188,7 @@ class Copying:
                 self._copied[path] = entry.modified, tried.modified
                 for above in parents(path):
                     self._copied.setdefault(above, (0, 0))
-            elif isinstance(tried.error, _OVERTAKEN):
+            elif isinstance(tried.error, _CONCURRENT_WRITE_ERRORS):
                 overtaken.add(path)
             else:
                 failed = path, tried.error
@@ -181,23 +198,23 @@ class Copying:
         if failed is not None:
             path, error = failed
             raise TransferError(
-                f"{self.target.endpoints[0]}: {readable(path)}: {error}; once the cause is gone,"
+                f"{self.target.endpoints[0]}: {printable_path(path)}: {error}; once the cause is gone,"
                 " run the same command again: it goes on where it stopped"
             ) from error
         return plan, overtaken
 
-    def _carry_out(self, plan: Plan) -> Iterator[Tried]:
+    def _execute(self, plan: Plan) -> Iterator[StepResult]:
         made, has_failed = set(), False
-        for tried in self.ahead(plan) if self.ahead else ():
+        for tried in self.bulk_writer(plan) if self.bulk_writer else ():
             made.add(tried.step.path)
             has_failed = tried.error is not None
             yield tried
         if not has_failed:
             left = [[step for step in phase if step.path not in made] for phase in plan.phases]
-            yield from carry_out(self.target, left)
+            yield from execute_phases(self.target, left)
 
 
-def _list(client: Client, hidden: Sequence[bytes]) -> tuple[Tree, int]:
+def _list_tree(client: Client, hidden: Sequence[bytes]) -> tuple[Tree, int]:
     try:
         return tree.read_listing(client, b"/", hidden)
     except (ApiError, errors.EtcdError) as error:
@@ -208,14 +225,14 @@ def _list(client: Client, hidden: Sequence[bytes]) -> tuple[Tree, int]:
         raise TransferError(reason) from error
 
 
-def _at(client: Client, path: bytes, *, quorum: bool = False) -> Tree:
+def _read_subtree(client: Client, path: bytes, *, quorum: bool = False) -> Tree:
     """What is at `path` and below it, or the key that stands where that needs a directory."""
     try:
         return tree_of(client.get(text_of(path), recursive=True, quorum=quorum).node)
     except errors.KeyNotFound:
         return {}
     except errors.NotDirectory:
-        return _at(client, posixpath.dirname(path), quorum=quorum)
+        return _read_subtree(client, posixpath.dirname(path), quorum=quorum)
 
 
 def _merged(trees: Iterator[Tree]) -> Tree:
@@ -276,7 +293,7 @@ class ChangedPaths:
             self._queue.put(error)
 
 
-def follow(copying: Copying) -> list[str]:
+def follow(copying: V2Copier) -> list[str]:
     """Copy everything, then what changes, until Ctrl-C; returns what a last comparison finds.
 
     It says a line when all is there for the first time, and when a server goes away; after that
@@ -292,17 +309,20 @@ def follow(copying: Copying) -> list[str]:
     with closing(ChangedPaths(copying.source, copying.hidden)) as changes:
         waiting, was_there = changes.take(0), False
         while not ended.is_set():
-            if waiting and not (waiting := _insist(copying.bring, waiting)):
+            if waiting and not (waiting := _retry_while_unavailable(copying.copy_paths, waiting)):
                 told = f"all is there up to index {changes.index}"
                 say(f"{told}; {copying.written} nodes were written", passing=was_there)
                 # Clients may move now: what differs may be theirs, and they watch for each key.
-                was_there, copying.overwrite, copying.ahead = True, False, None
-            waiting |= _insist(changes.take, 0 if waiting else _PAUSE) | copying.due()
+                was_there, copying.overwrite, copying.bulk_writer = True, False, None
+            waiting |= (
+                _retry_while_unavailable(changes.take, 0 if waiting else _POLL_INTERVAL_SECONDS)
+                | copying.paths_due_for_ttl_check()
+            )
     say("comparing both sides once more")
-    return _insist(lambda: list(copying.copy(follows=True)))
+    return _retry_while_unavailable(lambda: list(copying.copy(follows=True)))
 
 
-def _insist(work: Callable[..., T], *arguments: object) -> T:
+def _retry_while_unavailable(work: Callable[..., T], *arguments: object) -> T:
     """What `work` returns; it is tried again while a server is away."""
     is_away = False
     while True:
@@ -314,4 +334,4 @@ def _insist(work: Callable[..., T], *arguments: object) -> T:
                 raise
             say(f"{error}; trying again", passing=is_away)
         is_away = True
-        time.sleep(_PAUSE)
+        time.sleep(_POLL_INTERVAL_SECONDS)

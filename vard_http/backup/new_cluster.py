@@ -24,12 +24,20 @@ from vard_http.config import Config, ConfigError, check_bootstrap, load
 from vard_http.config.identity import cluster_id, format_id, member_id
 from vard_http.files import fsync_directory
 from vard_http.raft import Configuration, HardState, SnapshotMeta
-from vard_http.statemachine.appliers import share_of
+from vard_http.statemachine.appliers import chunk_kind
 from vard_http.statemachine.members import raft_attributes
 from vard_http.storage import Identity, StorageError, open_storage
-from vard_http.v2.store import CommandError, Directory, DumpError, Image, Node, Store, write_image
+from vard_http.v2.store import (
+    CommandError,
+    Directory,
+    Node,
+    Store,
+    StoreSnapshot,
+    StoreSnapshotError,
+    encode_store_snapshot,
+)
 
-_URL: Final = "http://localhost:2380"
+_DEFAULT_PEER_URL: Final = "http://localhost:2380"
 """The peer URL of a member that is alone."""
 
 
@@ -47,7 +55,7 @@ def plan_cluster(name: str, initial_cluster: str, token: str, content: Content) 
     TransferError for settings that make no cluster, or the very one the content comes from.
     """
     token = token or f"restored-{format_id(content.cluster_id)}-{content.seed}"
-    config = _config(name, initial_cluster or f"{name}={_URL}", token)
+    config = _config(name, initial_cluster or f"{name}={_DEFAULT_PEER_URL}", token)
     members = {member_id(urls, token): urls for urls in config.initial_cluster.values()}
     cluster = cluster_id(members)
     if cluster == content.cluster_id:
@@ -72,7 +80,7 @@ def _config(name: str, initial_cluster: str, token: str) -> Config:
     return config
 
 
-def rebased(image: Image, members: Mapping[int, Sequence[str]]) -> Image:
+def with_new_members(image: StoreSnapshot, members: Mapping[int, Sequence[str]]) -> StoreSnapshot:
     """`image` with the bookkeeping below /0 of a cluster of `members`, none of which has started.
 
     Index, history, the cache of vard's clients and all other nodes stay as they are.
@@ -86,7 +94,7 @@ def rebased(image: Image, members: Mapping[int, Sequence[str]]) -> Image:
     everyone = Directory(Node(None, index, index, 0), listed, 0)
     bookkeeping = Directory(Node(None, 0, 0, 0), {b"members": everyone}, 0)
     root = Directory(image.root.node, {**image.root.children, b"0": bookkeeping}, 0)
-    return Image(index, image.stats, image.history, root, image.clients)
+    return StoreSnapshot(index, image.stats, image.history, root, image.clients)
 
 
 def make_data_directory(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
@@ -94,14 +102,14 @@ def make_data_directory(data_dir: Path, plan: ClusterPlan, content: Content) -> 
 
     It gets its name only when all in it is durable. Raises TransferError, StorageError, OSError.
     """
-    refuse_existing(data_dir)
+    require_absent(data_dir)
     data_dir.parent.mkdir(parents=True, exist_ok=True)
     partial = Path(tempfile.mkdtemp(".partial", f".{data_dir.name}.", data_dir.parent))
     try:
         _fill(partial, plan, content)
-        _hand_over(partial)
+        _chown_to_parent_owner(partial)
         fsync_directory(partial)
-        refuse_existing(data_dir)
+        require_absent(data_dir)
         partial.rename(data_dir)
     except BaseException:
         shutil.rmtree(partial, ignore_errors=True)
@@ -109,7 +117,7 @@ def make_data_directory(data_dir: Path, plan: ClusterPlan, content: Content) -> 
     fsync_directory(data_dir.parent)
 
 
-def _hand_over(directory: Path) -> None:
+def _chown_to_parent_owner(directory: Path) -> None:
     """If we are root, give `directory` to its parent's owner, as whom the service will run."""
     if os.geteuid() != 0:
         return
@@ -124,7 +132,7 @@ def _hand_over(directory: Path) -> None:
         os.close(opened)
 
 
-def refuse_existing(data_dir: Path) -> None:
+def require_absent(data_dir: Path) -> None:
     """Raises TransferError if there is anything at `data_dir`."""
     if data_dir.exists() or data_dir.is_symlink():
         raise TransferError(f"{data_dir} exists; give the path of a directory that is to be made")
@@ -136,12 +144,12 @@ def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
     index = max(content.index, content.v3_index)
     meta = SnapshotMeta(index, content.term, configuration)
     with closing(open_storage(data_dir, plan.identity)) as storage:
-        image = rebased(content.machine.image(), plan.members)
-        for number, chunk in enumerate(chain(write_image(image), content.later)):
+        image = with_new_members(content.machine.image(), plan.members)
+        for number, chunk in enumerate(chain(encode_store_snapshot(image), content.applier_chunks)):
             storage.receive_chunk(meta, number, chunk)
         storage.install_snapshot(meta, HardState(content.term, 0, index))
         chunks = storage.read_snapshot(meta)
-        Store().restore(chunk for chunk in chunks if not share_of(chunk))
+        Store().restore(chunk for chunk in chunks if not chunk_kind(chunk))
 
 
 def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence[str]:
@@ -155,6 +163,6 @@ def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence
         content = read_data_directory(source, wal_dir, target) if is_etcd else read_member(source)
         plan = plan_cluster("default", "", f"backup-{secrets.token_hex(8)}", content)
         make_data_directory(target, plan, content)
-    except (StorageError, DumpError, CommandError) as error:
+    except (StorageError, StoreSnapshotError, CommandError) as error:
         raise TransferError(str(error)) from error
     return [*content.notes, f"{target}: {plan.identity}, at index {content.store.index}"]

@@ -13,7 +13,7 @@ from vard_http.client import Client, ClientError, ClusterUnavailable, KeyNotFoun
 
 Mode = Literal["create", "overwrite", "replace"]
 
-TTL_TOLERANCE: Final = 3
+TTL_TOLERANCE_SECONDS: Final = 3
 """Seconds by which TTLs may differ and count as the same: a file is some time on its way."""
 
 
@@ -26,10 +26,10 @@ class Step(msgspec.Struct, frozen=True):
     action: Literal["create", "change", "remove"]
     path: bytes
     entry: TreeEntry
-    there: TreeEntry | None = None
+    existing: TreeEntry | None = None
 
 
-class Obstacle(msgspec.Struct, frozen=True):
+class PathConflict(msgspec.Struct, frozen=True):
     """A node that is in the way, and that the mode does not allow to touch."""
 
     path: bytes
@@ -43,7 +43,7 @@ class Plan(msgspec.Struct, frozen=True):
     """
 
     phases: Sequence[Sequence[Step]]
-    conflicts: Sequence[Obstacle]
+    conflicts: Sequence[PathConflict]
     unchanged: Sequence[bytes]
     extra: int
 
@@ -52,7 +52,7 @@ class Plan(msgspec.Struct, frozen=True):
         return (step for phase in self.phases for step in phase)
 
 
-Copied = dict[bytes, tuple[int | bytes, ...]]
+CopyState = dict[bytes, tuple[int | bytes, ...]]
 """What was equal in two clusters when it was last copied or compared, with its modified indexes in
 the first and in the second.
 
@@ -60,7 +60,7 @@ They are 0 for a directory that came by itself. Of a write whose outcome is not 
 value in place of the second one, and then the index that stays if it has failed."""
 
 
-def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: Copied | None = None) -> Plan:
+def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: CopyState | None = None) -> Plan:
     """How `found`, the subtree in the cluster, comes to hold `wanted`.
 
     `create` adds and changes nothing, `overwrite` changes values and TTLs too, `replace` also
@@ -80,17 +80,17 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: Copied | None = Non
 
     creations: list[Step] = []
     changes: list[Step] = []
-    conflicts: list[Obstacle] = []
+    conflicts: list[PathConflict] = []
     blocking: set[bytes] = set()
     unchanged: list[bytes] = []
-    full = _above(wanted)
+    full = _ancestors(wanted)
     for path, entry in wanted.items():
         there = found.get(path)
         if there is None or there.is_directory != entry.is_directory:
             if there is not None:
                 blocking.add(path)
             elif copied and _was_there(copied.get(path)) and copied[path][0] in (0, entry.modified):
-                conflicts.append(Obstacle(path, "was removed"))
+                conflicts.append(PathConflict(path, "was removed"))
                 continue
             # A directory without a TTL comes by itself, with what is put into it.
             if not (entry.is_directory and entry.ttl is None and path in full):
@@ -98,17 +98,17 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: Copied | None = Non
         elif _same(entry, there, any_ttl=mode == "create" and copied is None):
             unchanged.append(path)
         elif mode == "create" and not is_ours(path):
-            conflicts.append(Obstacle(path, _difference(entry, there)))
+            conflicts.append(PathConflict(path, _difference(entry, there)))
         else:
             changes.append(Step("change", path, entry, there))
     blocking.update(p for p in full - wanted.keys() if p in found and not found[p].is_directory)
 
     staying = set() if mode == "replace" else {path for path in found if not is_ours(path)}
-    staying |= _above(staying)
+    staying |= _ancestors(staying)
     stuck = blocking & staying
     for path in sorted(stuck):
         kind, other = ("directory", "key") if found[path].is_directory else ("key", "directory")
-        conflicts.append(Obstacle(path, f"is a {kind}, where the file has a {other}"))
+        conflicts.append(PathConflict(path, f"is a {kind}, where the file has a {other}"))
     if stuck:
         creations = [step for step in creations if not stuck & {step.path, *parents(step.path)}]
     yielding = blocking - stuck
@@ -119,7 +119,7 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: Copied | None = Non
     return Plan(phases, conflicts, unchanged, len(extra) - len(later))
 
 
-def _above(paths: Collection[bytes]) -> set[bytes]:
+def _ancestors(paths: Collection[bytes]) -> set[bytes]:
     nearest = {path[: path.rfind(b"/") + 1] for path in paths}
     return {above for directory in nearest for above in parents(directory)}
 
@@ -130,7 +130,7 @@ def _same(wanted: TreeEntry, there: TreeEntry, *, any_ttl: bool) -> bool:
     if wanted.ttl is None or there.ttl is None:
         return wanted.ttl is there.ttl
     # The TTL of what an earlier, interrupted run created has gone on running down.
-    return any_ttl or abs(wanted.ttl - there.ttl) <= TTL_TOLERANCE
+    return any_ttl or abs(wanted.ttl - there.ttl) <= TTL_TOLERANCE_SECONDS
 
 
 def _difference(wanted: TreeEntry, there: TreeEntry) -> str:
@@ -164,13 +164,13 @@ def _removals(paths: Collection[bytes], found: Tree) -> Iterator[list[Step]]:
         yield [step for step in directories if step.path.count(b"/") == depth]
 
 
-WORKERS: Final = 16
+WORKER_THREADS: Final = 16
 
-_HOPELESS: Final = (ClusterUnavailable, RaftInternal)
+_FATAL_ERRORS: Final = (ClusterUnavailable, RaftInternal)
 """After one of these the next write would fail in the same way, and take its time for it."""
 
 
-class Tried(msgspec.Struct, frozen=True):
+class StepResult(msgspec.Struct, frozen=True):
     """A step, and why it was not made, or why nobody knows; `error` is None if it was made.
 
     `modified` is then the node's modifiedIndex, 0 if it was removed.
@@ -181,7 +181,7 @@ class Tried(msgspec.Struct, frozen=True):
     modified: int = 0
 
 
-def carry_out(client: Client, phases: Sequence[Sequence[Step]]) -> Iterator[Tried]:
+def execute_phases(client: Client, phases: Sequence[Sequence[Step]]) -> Iterator[StepResult]:
     """Make the steps, phase by phase; yields each that was tried.
 
     A step that fails does not keep the others from being made, unless the cluster itself is gone
@@ -189,24 +189,24 @@ def carry_out(client: Client, phases: Sequence[Sequence[Step]]) -> Iterator[Trie
     """
     hopeless = threading.Event()
 
-    def attempt(step: Step) -> Tried | None:
+    def attempt(step: Step) -> StepResult | None:
         if hopeless.is_set():
             return None
         try:
-            return Tried(step, None, _make(client, step))
+            return StepResult(step, None, _execute_step(client, step))
         except ClientError as error:
-            if isinstance(error, _HOPELESS):
+            if isinstance(error, _FATAL_ERRORS):
                 hopeless.set()
-            return Tried(step, error)
+            return StepResult(step, error)
 
-    with ThreadPoolExecutor(WORKERS) as pool:
+    with ThreadPoolExecutor(WORKER_THREADS) as pool:
         for phase in phases:
             yield from filter(None, pool.map(attempt, phase))
 
 
-def _make(client: Client, step: Step) -> int:
+def _execute_step(client: Client, step: Step) -> int:
     """Returns the node's modifiedIndex, 0 if it is gone. Raises ClientError."""
-    path, entry, there = text_of(step.path), step.entry, step.there
+    path, entry, there = text_of(step.path), step.entry, step.existing
     if step.action == "remove":
         with contextlib.suppress(KeyNotFound):  # it expired, or somebody else removed it
             if entry.is_directory:

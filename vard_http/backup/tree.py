@@ -9,7 +9,7 @@ import msgspec
 
 from vard_http.client import Client, KeyNotFound, Node
 
-REPLACEMENT: Final = "\ufffd".encode()
+REPLACEMENT_CHARACTER: Final = "\ufffd".encode()
 
 
 class TreeEntry(msgspec.Struct, frozen=True):
@@ -60,23 +60,23 @@ def tree_of(top: Node) -> Tree:
     return tree
 
 
-def doubtful(tree: Tree) -> list[bytes]:
+def possibly_mangled_paths(tree: Tree) -> list[bytes]:
     """The paths of a listing that may hold other bytes: U+FFFD is shown for what is not UTF-8."""
     return [
         path
         for path, entry in tree.items()
-        if REPLACEMENT in path or REPLACEMENT in (entry.value or b"")
+        if REPLACEMENT_CHARACTER in path or REPLACEMENT_CHARACTER in (entry.value or b"")
     ]
 
 
-def clean(path: bytes) -> bytes:
+def clean_path(path: bytes) -> bytes:
     """The path as a server understands it: with a leading slash and without a trailing one."""
     return posixpath.normpath(b"/" + path.lstrip(b"/"))
 
 
 def path_of(key: str) -> bytes:
     """The path of a key as users write it; bytes that are not UTF-8 are surrogates in it."""
-    return clean(key.encode(errors="surrogateescape"))
+    return clean_path(key.encode(errors="surrogateescape"))
 
 
 def text_of(path: bytes) -> str:
@@ -95,7 +95,7 @@ def parents(path: bytes) -> Iterator[bytes]:
         yield path
 
 
-def moved(tree: Tree, top: bytes, to: bytes) -> Tree:
+def move_subtree(tree: Tree, top: bytes, to: bytes) -> Tree:
     """The tree with `to` in the place of `top` in each path.
 
     Where `to` is the root there is no place for the node at `top`: it is left out.
@@ -105,22 +105,22 @@ def moved(tree: Tree, top: bytes, to: bytes) -> Tree:
     return {path: entry for path, entry in paths if path}
 
 
-def hidden_tops(tree: Tree) -> list[bytes]:
+def hidden_roots(tree: Tree) -> list[bytes]:
     """The hidden nodes of a tree, and what is hidden within them: what no listing shows unasked."""
     paths = {each for path in tree for each in (path, *parents(path))}
     return sorted(path for path in paths if posixpath.basename(path).startswith(b"_"))
 
 
-def readable(path: bytes) -> str:
+def printable_path(path: bytes) -> str:
     """A path for messages: on one line, whatever bytes it holds."""
     text = path.decode(errors="backslashreplace")
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
 
 
-def some(paths: Sequence[bytes]) -> str:
+def summarize_paths(paths: Sequence[bytes]) -> str:
     """The first of them, for messages."""
-    return ", ".join(map(readable, paths[:10])) + (", ..." if len(paths) > 10 else "")
+    return ", ".join(map(printable_path, paths[:10])) + (", ..." if len(paths) > 10 else "")
 
 
-def counted(number: int, one: str, many: str) -> str:
+def pluralize(number: int, one: str, many: str) -> str:
     return f"{number} {one if number == 1 else many}"

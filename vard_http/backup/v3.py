@@ -21,21 +21,21 @@ from vard_http.backup import TransferError, say
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.backup.etcd.directory import (
     MISSING_LEASE_SECONDS,
-    is_taken,
-    left_out,
-    missing_leases,
+    is_importable_hash,
+    missing_leases_note,
+    skipped_passwords_note,
 )
-from vard_http.backup.tree import some
+from vard_http.backup.tree import summarize_paths
 from vard_http.client.requests import Call, json_request
 from vard_http.client.v3 import Client, Conflict, KeyValue, Refused, V3Missing, keys
-from vard_http.client.v3.messages import COMPACTED, Lines, ask
+from vard_http.client.v3.messages import COMPACTED, LineSplitter, rpc_call
 from vard_http.v3.pb.administration import User
 from vard_http.v3.pb.protobuf import DecodeError, decode
 
-PASSES: Final = 10
+MAX_PASSES: Final = 10
 
-_BATCH_KEYS: Final = 100
-_BATCH_BYTES: Final = 1 << 20
+_MAX_BATCH_KEYS: Final = 100
+_MAX_BATCH_BYTES: Final = 1 << 20
 """Below what etcd takes in one transaction by default."""
 
 T = TypeVar("T")
@@ -43,13 +43,13 @@ T = TypeVar("T")
 Grants = Mapping[tuple[str, str], frozenset[tuple[str, ...]]]
 """By ("role", name) type, key and range_end of permissions; by ("user", name) the roles."""
 
-Step = tuple[str, dict[str, Any]]
+AuthRequest = tuple[str, dict[str, Any]]
 """A request that changes something: its path and its message."""
 
 _ADD_USER: Final = "auth/user/add"
 
 
-class Side:
+class V3Server:
     """The v3 API of one server, by its JSON gateway."""
 
     def __init__(self, client: Client) -> None:
@@ -58,9 +58,9 @@ class Side:
         self._client = client
         self.revision()
 
-    def ask(self, path: str, **message: Any) -> Mapping[str, Any]:
+    def rpc(self, path: str, **message: Any) -> Mapping[str, Any]:
         """The answer of a method. Raises Refused, V3Missing, ClientError."""
-        return self.call(ask(path, message))
+        return self.call(rpc_call(path, message))
 
     def call(self, call: Call[T]) -> T:
         """Make a call; raises the same, and what it raises."""
@@ -72,19 +72,19 @@ class Side:
             raise V3Missing(f"{self.url} has no v3 API") from None
 
     @property
-    def has_users(self) -> bool:
+    def is_authenticated(self) -> bool:
         """Whether authentication is on there, and we are logged in."""
         return bool(self._client.api.token)
 
     @property
-    def takes_hashes(self) -> bool:
+    def accepts_password_hashes(self) -> bool:
         """Whether it is vard_http, to which a user can be added by the hash of his password."""
         return self._client.request("POST", "/vard/backup").status != HTTPStatus.NOT_FOUND
 
     def download(self, file: BinaryIO) -> None:
         """Write its database to `file`, as `etcdctl snapshot save` does."""
         request = json_request("POST", "/v3/maintenance/snapshot", {})
-        lines = Lines()
+        lines = LineSplitter()
         for piece in self._client.stream(request, self.url):
             for part in map(json.loads, lines.feed(piece)):
                 if "error" in part:
@@ -104,7 +104,7 @@ class Side:
         return self.call(keys.read_page(b"\0", b"", 0)).revision
 
 
-def copy_v3(source: Side, target: Side, *, overwrite: bool = False) -> Sequence[str]:
+def copy_v3(source: V3Server, target: V3Server, *, overwrite: bool = False) -> Sequence[str]:
     """Make `target` contain all keys of `source`, with their leases, and compare both at the end.
 
     Returns what came of it.
@@ -115,8 +115,8 @@ def copy_v3(source: Side, target: Side, *, overwrite: bool = False) -> Sequence[
 
     Raises TransferError: for keys in the way, or if the source changes faster than it is copied.
     """
-    copying = _Copying(source, target, overwrite=overwrite)
-    for _ in range(PASSES):
+    copying = _KeyCopier(source, target, overwrite=overwrite)
+    for _ in range(MAX_PASSES):
         try:
             if report := copying.run():
                 return report
@@ -129,11 +129,11 @@ def copy_v3(source: Side, target: Side, *, overwrite: bool = False) -> Sequence[
 
 
 @dataclass
-class _Copying:
+class _KeyCopier:
     """Passes over both sides; each pass writes the keys that it finds different."""
 
-    source: Side
-    target: Side
+    source: V3Server
+    target: V3Server
     overwrite: bool
     _written: int = 0
     _ours: set[int] = field(default_factory=set)
@@ -177,7 +177,7 @@ class _Copying:
         if in_the_way:
             raise TransferError(
                 f"{len(in_the_way)} keys are different in {target}, and were left alone:"
-                f" {some(in_the_way)}; all others are there. --overwrite gives them the source's"
+                f" {summarize_paths(in_the_way)}; all others are there. --overwrite gives them the source's"
                 " values"
             )
         extra += (theirs is not None) + sum(1 for _ in found)
@@ -186,12 +186,12 @@ class _Copying:
             f" {revision}; {self._written} were written"
         )
         report = [told, f"{extra} more keys are only in {target}"] if extra else [told]
-        return [*report, missing_leases(self._orphans)] if self._orphans else report
+        return [*report, missing_leases_note(self._orphans)] if self._orphans else report
 
     def _find_ended_leases(self) -> None:
         """Note the leases that are gone; an expired one is listed until it is revoked."""
         if missing := {lease for lease, granted in self._leases.items() if not granted}:
-            listed = self.source.ask("kv/lease/leases").get("leases", ())
+            listed = self.source.rpc("kv/lease/leases").get("leases", ())
             self._ended |= missing - {int(lease["ID"]) for lease in listed}
 
     def _put(self, wanted: KeyValue, replaces: int) -> None:
@@ -203,15 +203,15 @@ class _Copying:
             return  # it ends, and the key with it
         self._batch.append((wanted, replaces))
         size = sum(len(kv.key) + len(kv.value) for kv, _ in self._batch)
-        if len(self._batch) == _BATCH_KEYS or size >= _BATCH_BYTES:
+        if len(self._batch) == _MAX_BATCH_KEYS or size >= _MAX_BATCH_BYTES:
             self._flush()
 
     def _flush(self) -> None:
         """Write a batch, unless somebody has changed one of its keys: the next pass sees that."""
         if not self._batch:
             return
-        compare = [keys.changed_at(kv.key, replaces) for kv, replaces in self._batch]
-        wanted = [keys.written(kv.key, kv.value, kv.lease) for kv, _ in self._batch]
+        compare = [keys.compare_mod_revision(kv.key, replaces) for kv, replaces in self._batch]
+        wanted = [keys.put_operation(kv.key, kv.value, kv.lease) for kv, _ in self._batch]
         with contextlib.suppress(Conflict):
             self._ours.add(self.target.call(keys.commit(compare, wanted).repeatable()))
             self._written += len(self._batch)
@@ -221,7 +221,7 @@ class _Copying:
     def _has_lease(self, lease: int) -> bool:
         """Give the target a lease of the source, with its full time; False if it has ended."""
         if lease not in self._leases:
-            left = self.source.ask("kv/lease/timetolive", ID=lease)
+            left = self.source.rpc("kv/lease/timetolive", ID=lease)
             self._leases[lease] = False
             if "grantedTTL" in left:
                 self._grant(lease, int(left["grantedTTL"]))
@@ -229,14 +229,14 @@ class _Copying:
 
     def _grant(self, lease: int, seconds: int) -> None:
         try:
-            self.target.ask("lease/grant", ID=lease, TTL=seconds)
+            self.target.rpc("lease/grant", ID=lease, TTL=seconds)
         except Refused as refusal:
             if not refusal.lease_exists:
                 raise
         self._leases[lease] = True
 
 
-def copy_accounts(source: Side, target: Side, *, overwrite: bool = False) -> Iterator[str]:
+def copy_accounts(source: V3Server, target: V3Server, *, overwrite: bool = False) -> Iterator[str]:
     """Make `target` have the users and roles of `source`, and compare both at the end.
 
     What is there already is passed over. Who has more there than in `source` is left alone, and
@@ -245,9 +245,9 @@ def copy_accounts(source: Side, target: Side, *, overwrite: bool = False) -> Ite
     also if somebody was left alone.
     """
     dear: set[str] = set()
-    for _ in range(PASSES):
-        wanted, found = _read(source), _read(target)
-        steps = list(steps_to(wanted, found, overwrite=overwrite))
+    for _ in range(MAX_PASSES):
+        wanted, found = _read_grants(source), _read_grants(target)
+        steps = list(plan_auth_requests(wanted, found, overwrite=overwrite))
         if not steps:
             break
         stored = _stored_users(source) if any(path == _ADD_USER for path, _ in steps) else {}
@@ -259,11 +259,11 @@ def copy_accounts(source: Side, target: Side, *, overwrite: bool = False) -> Ite
                 # If the hash is not taken, as by an etcd, nobody knows the password.
                 message["password"] = secrets.token_urlsafe()
                 message["hashedPassword"] = user.password.decode()
-                if user.password and not is_taken(user.password):
+                if user.password and not is_importable_hash(user.password):
                     dear.add(user.name)
                 if user.options is not None:
                     message["options"] = {"no_password": user.options.no_password}
-            target.ask(path, **message)
+            target.rpc(path, **message)
     else:
         raise TransferError(f"the users of {source.url} change faster than they can be copied")
     if more := [" ".join(name) for name, has in found.items() if has - wanted.get(name, has)]:
@@ -274,37 +274,39 @@ def copy_accounts(source: Side, target: Side, *, overwrite: bool = False) -> Ite
     if not wanted:
         return
     yield f"{target.url} has all {len(wanted)} users and roles of the v3 API of {source.url}"
-    if not target.takes_hashes:
+    if not target.accepts_password_hashes:
         yield "passwords did not come: `etcdctl user passwd` sets them; then `etcdctl auth enable`"
         return
     if overwrite:
         # That of root last, whose token may end with it.
         for user in sorted(_stored_users(source).values(), key=lambda user: user.name == "root"):
-            if is_taken(user.password):
+            if is_importable_hash(user.password):
                 hashed = user.password.decode()
-                target.ask("auth/user/changepw", name=user.name, hashedPassword=hashed)
+                target.rpc("auth/user/changepw", name=user.name, hashedPassword=hashed)
             elif user.password:
                 dear.add(user.name)
     if dear:
-        yield left_out(dear)
-    if "root" in dear and not target.has_users:
+        yield skipped_passwords_note(dear)
+    if "root" in dear and not target.is_authenticated:
         yield "when root has one, `etcdctl auth enable` has all asked for passwords"
-    elif source.has_users and not target.has_users:
-        target.ask("auth/enable")
+    elif source.is_authenticated and not target.is_authenticated:
+        target.rpc("auth/enable")
         yield f"{target.url} asks for passwords from now on, as {source.url} does"
 
 
-def _read(side: Side) -> Grants:
+def _read_grants(side: V3Server) -> Grants:
     grants = {}
-    for name in side.ask("auth/role/list").get("roles", ()):
-        grants["role", name] = _rights(side.ask("auth/role/get", role=name).get("perm", ()))
-    for name in side.ask("auth/user/list").get("users", ()):
-        granted = side.ask("auth/user/get", name=name).get("roles", ())
+    for name in side.rpc("auth/role/list").get("roles", ()):
+        grants["role", name] = _merge_permissions(
+            side.rpc("auth/role/get", role=name).get("perm", ())
+        )
+    for name in side.rpc("auth/user/list").get("users", ()):
+        granted = side.rpc("auth/user/get", name=name).get("roles", ())
         grants["user", name] = frozenset((role,) for role in granted)
     return grants
 
 
-def _rights(permissions: Sequence[Mapping[str, str]]) -> frozenset[tuple[str, ...]]:
+def _merge_permissions(permissions: Sequence[Mapping[str, str]]) -> frozenset[tuple[str, ...]]:
     """One for each range; etcd may have several, which mean what they allow together."""
     kinds: dict[tuple[str, str], str] = {}
     for one in permissions:
@@ -313,7 +315,7 @@ def _rights(permissions: Sequence[Mapping[str, str]]) -> frozenset[tuple[str, ..
     return frozenset((kind, *bounds) for bounds, kind in kinds.items())
 
 
-def steps_to(wanted: Grants, found: Grants, *, overwrite: bool) -> Iterator[Step]:
+def plan_auth_requests(wanted: Grants, found: Grants, *, overwrite: bool) -> Iterator[AuthRequest]:
     """The requests by which `found` comes to have what is `wanted`, in their order."""
     for (kind, name), grants in wanted.items():
         has = found.get((kind, name), frozenset())
@@ -333,7 +335,7 @@ def steps_to(wanted: Grants, found: Grants, *, overwrite: bool) -> Iterator[Step
                 yield f"auth/{kind}/grant", granted
 
 
-def _stored_users(source: Side) -> Mapping[str, User]:
+def _stored_users(source: V3Server) -> Mapping[str, User]:
     with tempfile.TemporaryFile() as file:
         source.download(file)
         try:

@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 from urllib.parse import quote
 
-from vard_http.client.cluster import listed, parsed
-from vard_http.client.model import Role, User, raise_refusal
+from vard_http.client.cluster import checked_list, json_reader
+from vard_http.client.model import Role, User, raise_for_status
 from vard_http.client.requests import Call, Request, get_request, json_request
 
 T = TypeVar("T")
@@ -19,34 +19,34 @@ T = TypeVar("T")
 
 def auth_enabled() -> Call[bool]:
     """Whether users need a password and a right."""
-    return Call(get_request("/v2/auth/enable"), parsed(lambda body: body["enabled"] is True))
+    return Call(get_request("/v2/auth/enable"), json_reader(lambda body: body["enabled"] is True))
 
 
 def enable_auth() -> Call[None]:
     """Turn authentication on; the user root must exist."""
-    return Call(Request("PUT", "/v2/auth/enable"), raise_refusal, final=True)
+    return Call(Request("PUT", "/v2/auth/enable"), raise_for_status, final=True)
 
 
 def disable_auth() -> Call[None]:
     """Turn authentication off."""
-    return Call(Request("DELETE", "/v2/auth/enable"), raise_refusal, final=True)
+    return Call(Request("DELETE", "/v2/auth/enable"), raise_for_status, final=True)
 
 
 def users() -> Call[tuple[User, ...]]:
     """All users, by name."""
-    read = parsed(lambda body: tuple(_user(each) for each in body["users"] or ()))
+    read = json_reader(lambda body: tuple(_user(each) for each in body["users"] or ()))
     return Call(get_request("/v2/auth/users"), read)
 
 
 def user(name: str) -> Call[User]:
     """One user."""
-    return Call(get_request(_path("user", name)), parsed(_user))
+    return Call(get_request(_path("user", name)), json_reader(_user))
 
 
 def add_user(name: str, password: str, roles: Sequence[str] = ()) -> Call[User]:
     """Make a user. With `roles` one that exists is refused (409); without, etcd takes it for a
     change of the password."""
-    return _put("user", name, {"password": password, "roles": listed(roles)}, _user)
+    return _put("user", name, {"password": password, "roles": checked_list(roles)}, _user)
 
 
 def change_password(name: str, password: str) -> Call[User]:
@@ -56,28 +56,28 @@ def change_password(name: str, password: str) -> Call[User]:
 
 def grant_roles(name: str, roles: Sequence[str]) -> Call[User]:
     """Give a user more roles."""
-    return _put("user", name, {"grant": listed(roles)}, _user)
+    return _put("user", name, {"grant": checked_list(roles)}, _user)
 
 
 def revoke_roles(name: str, roles: Sequence[str]) -> Call[User]:
     """Take roles from a user."""
-    return _put("user", name, {"revoke": listed(roles)}, _user)
+    return _put("user", name, {"revoke": checked_list(roles)}, _user)
 
 
 def remove_user(name: str) -> Call[None]:
     """Remove a user."""
-    return Call(Request("DELETE", _path("user", name)), raise_refusal, final=True)
+    return Call(Request("DELETE", _path("user", name)), raise_for_status, final=True)
 
 
 def roles() -> Call[tuple[Role, ...]]:
     """All roles, by name; root is always there."""
-    read = parsed(lambda body: tuple(_role(each) for each in body["roles"] or ()))
+    read = json_reader(lambda body: tuple(_role(each) for each in body["roles"] or ()))
     return Call(get_request("/v2/auth/roles"), read)
 
 
 def role(name: str) -> Call[Role]:
     """One role."""
-    return Call(get_request(_path("role", name)), parsed(_role))
+    return Call(get_request(_path("role", name)), json_reader(_role))
 
 
 def add_role(name: str, *, read: Sequence[str] = (), write: Sequence[str] = ()) -> Call[Role]:
@@ -101,17 +101,17 @@ def revoke_permissions(
 
 def remove_role(name: str) -> Call[None]:
     """Remove a role. Users keep its name."""
-    return Call(Request("DELETE", _path("role", name)), raise_refusal, final=True)
+    return Call(Request("DELETE", _path("role", name)), raise_for_status, final=True)
 
 
 def _put(kind: str, name: str, change: dict[str, Any], read: Callable[[Any], T]) -> Call[T]:
     """Make or change a "user" or "role"; `read` is for the answer."""
     request = json_request("PUT", _path(kind, name), {kind: name, **change})
-    return Call(request, parsed(read), final=True)
+    return Call(request, json_reader(read), final=True)
 
 
 def _permissions(read: Sequence[str], write: Sequence[str]) -> dict[str, Any]:
-    return {"kv": {"read": listed(read), "write": listed(write)}}
+    return {"kv": {"read": checked_list(read), "write": checked_list(write)}}
 
 
 def _user(raw: Any) -> User:

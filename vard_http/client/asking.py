@@ -12,16 +12,25 @@ from typing import Any, Self, TypeAlias, TypeVar
 from vard_http.client import requests
 from vard_http.client.connections import Connections
 from vard_http.client.endpoints import DEFAULT_ENDPOINTS, Endpoints
-from vard_http.client.exchange import Operation, Reading, exchange
-from vard_http.client.faces import Asynchronous, Blocking, Shared, both, calls, drives, makes, tells
+from vard_http.client.exchange import BodyReader, Operation, exchange
+from vard_http.client.faces import (
+    Asynchronous,
+    Blocking,
+    ClientResource,
+    call_method,
+    coroutine_method,
+    factory_method,
+    operation_method,
+    stream_method,
+)
 from vard_http.client.living import AsyncKept, AsyncMirror, Kept, Mirror
 from vard_http.client.locks import AsyncElection, AsyncLock, Election, Lock
 from vard_http.client.requests import Call, Request
-from vard_http.client.space import Space
+from vard_http.client.space import KeyApi
 
 T = TypeVar("T")
 
-_FOR_EVER = 1e6
+_UNLIMITED_SECONDS = 1e6
 
 Path: TypeAlias = str | os.PathLike[str]
 
@@ -55,7 +64,7 @@ class Tls:
         return context
 
 
-def basic(username: str | None, password: str | None) -> str | None:
+def basic_auth_header(username: str | None, password: str | None) -> str | None:
     """The Authorization field, None without a user. Raises ValueError for a name with a colon."""
     if username is None:
         if password is not None:
@@ -66,7 +75,7 @@ def basic(username: str | None, password: str | None) -> str | None:
     return "Basic " + base64.b64encode(f"{username}:{password or ''}".encode()).decode()
 
 
-class Asking(Shared):
+class BaseClient(ClientResource):
     """A client of one cluster."""
 
     def __init__(
@@ -91,9 +100,14 @@ class Asking(Shared):
         self._endpoints = Endpoints(endpoints)
         context = tls.context() if isinstance(tls, Tls) else tls
         self._connections = Connections(
-            context, basic(username, password), timeout, connect_timeout, on_connection, unix_socket
+            context,
+            basic_auth_header(username, password),
+            timeout,
+            connect_timeout,
+            on_connection,
+            unix_socket,
         )
-        self._space = Space(self._endpoints)
+        self._key_api = KeyApi(self._endpoints)
 
     @classmethod
     def from_env(cls, **options: Any) -> Self:
@@ -121,31 +135,31 @@ class Asking(Shared):
     def endpoints(self) -> tuple[str, ...]:
         return self._endpoints.urls
 
-    request = calls(requests.request)
-    lock = makes(Lock, AsyncLock)
-    election = makes(Election, AsyncElection)
-    keep = makes(Kept, AsyncKept)
-    mirror = makes(Mirror, AsyncMirror)
+    request = call_method(requests.request)
+    lock = factory_method(Lock, AsyncLock)
+    election = factory_method(Election, AsyncElection)
+    keep = factory_method(Kept, AsyncKept)
+    mirror = factory_method(Mirror, AsyncMirror)
 
-    @drives
+    @operation_method
     def sync(self) -> Operation[tuple[str, ...]]:
         """Take the client URLs of all members as endpoints, also for watches that are open, and
         return them. Raises ClusterUnavailable, and ValueError if no member tells one."""
         self._endpoints.replace((yield from self._client_urls()))
         return self._endpoints.urls
 
-    @tells
-    def stream(self, request: Request, endpoint: str | None = None) -> Reading:
+    @stream_method
+    def stream(self, request: Request, endpoint: str | None = None) -> BodyReader:
         """What one endpoint answers, piece by piece, for what is too large to be kept.
 
         Raises ApiError if it refuses; ClusterUnavailable if it does not answer, or not to the end.
         A client that blocks waits a minute for each piece, the other for as long as it takes.
         """
         first = endpoint or self._endpoints.order()[0]
-        patience = 60.0 if isinstance(self, Blocking) else _FOR_EVER
-        return Reading(self._endpoints, first, self._signed(request), patience)
+        patience = 60.0 if isinstance(self, Blocking) else _UNLIMITED_SECONDS
+        return BodyReader(self._endpoints, first, self._with_credentials(request), patience)
 
-    @both
+    @coroutine_method
     async def close(self) -> None:
         """Close all connections."""
         await self._end()
@@ -159,20 +173,20 @@ class Asking(Shared):
     def _exchange(self, call: Call[T]) -> Operation[T]:
         return exchange(call, self._endpoints)
 
-    def _signed(self, request: Request) -> Request:
+    def _with_credentials(self, request: Request) -> Request:
         return request
 
 
-class BlockingAsking(Blocking, Asking):
+class BlockingBaseClient(Blocking, BaseClient):
     def call(self, call: Call[T], timeout: float | None = None) -> T:
         """Make a call, with `timeout` seconds for each endpoint; raises what it raises."""
-        return self._run(self._carry_out(self._exchange(_with_timeout(call, timeout))))
+        return self._run(self._execute(self._exchange(_with_timeout(call, timeout))))
 
 
-class AsynchronousAsking(Asynchronous, Asking):
+class AsyncBaseClient(Asynchronous, BaseClient):
     async def call(self, call: Call[T], timeout: float | None = None) -> T:  # noqa: ASYNC109
         """Make a call, with `timeout` seconds for each endpoint; raises what it raises."""
-        return await self._carry_out(self._exchange(_with_timeout(call, timeout)))
+        return await self._execute(self._exchange(_with_timeout(call, timeout)))
 
 
 def _with_timeout(call: Call[T], timeout: float | None) -> Call[T]:

@@ -24,14 +24,14 @@ from vard_http.client.model import Response
 
 T = TypeVar("T")
 
-_PIECE = 1 << 16
-_MOST_HEAD = 1 << 18
-_BODILESS = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
-_ENDED = "the connection ended within the answer"
-_BROKEN = (OSError, EOFError, ValueError, asyncio.LimitOverrunError)
+_READ_BYTES = 1 << 16
+_MAX_HEADER_BYTES = 1 << 18
+_STATUSES_WITHOUT_BODY = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
+_TRUNCATED_RESPONSE = "the connection ended within the answer"
+_CONNECTION_ERRORS = (OSError, EOFError, ValueError, asyncio.LimitOverrunError)
 
 # Lets the kernel find out within some 25 s that the host of a long poll is gone.
-_KEEPALIVE = (
+_KEEPALIVE_OPTIONS = (
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
     (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 10),
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 5),
@@ -64,7 +64,7 @@ class _Connection(asyncio.StreamReader):
         self.writer.transport.abort()
 
 
-class Answer:
+class IncomingResponse:
     """An answer whose head has come."""
 
     def __init__(
@@ -82,7 +82,7 @@ class Answer:
         self._chunked = "chunked" in self.headers.get("transfer-encoding", "").lower()
         self._trailing = False
         length = float(self.headers.get("content-length", math.inf))
-        bodiless = method == "HEAD" or self.status in _BODILESS
+        bodiless = method == "HEAD" or self.status in _STATUSES_WITHOUT_BODY
         self._left = 0 if bodiless or self._chunked else length
         self._chunked &= not bodiless
         closes = "close" in self.headers.get("connection", "").lower() or version != "HTTP/1.1"
@@ -105,10 +105,12 @@ class Answer:
                 self._trailing = not self._left
             elif self._trailing and not line:
                 self._chunked = False
-        piece = await self._connection.read(int(min(self._left, _PIECE))) if self._left else b""
+        piece = (
+            await self._connection.read(int(min(self._left, _READ_BYTES))) if self._left else b""
+        )
         self._left -= len(piece)
         if not piece and 0 < self._left < math.inf:
-            raise EOFError(_ENDED)
+            raise EOFError(_TRUNCATED_RESPONSE)
         if not piece:
             self._connections.give_back(self._connection, kept=self._kept)
         return piece
@@ -123,9 +125,9 @@ class Answer:
                         return None
         except TimeoutError:
             return None
-        except _BROKEN as error:
+        except _CONNECTION_ERRORS as error:
             self.close()
-            return Failure(_text(error), sent=True)
+            return Failure(_describe_error(error), sent=True)
         except BaseException:
             self.close()
             raise
@@ -155,13 +157,13 @@ class Connections:
     def patience(self, attempt: Attempt) -> float:
         return self.timeout if attempt.timeout is None else attempt.timeout
 
-    async def send(self, attempt: Attempt) -> Answer | Failure:
+    async def send(self, attempt: Attempt) -> IncomingResponse | Failure:
         """The answer once its head is there."""
         connection, sent = None, False
-        message = _message(attempt, self.authorization)
+        message = _encode_request(attempt, self.authorization)
         try:
             async with asyncio.timeout(self.patience(attempt)):
-                connection = await self._take(attempt.endpoint)
+                connection = await self._acquire(attempt.endpoint)
                 transport = connection.writer.transport
                 transport.write(message)
                 # What the kernel did not take in whole the server cannot act on. TLS has buffers of
@@ -170,19 +172,19 @@ class Connections:
                 sent = tls or not transport.get_write_buffer_size()
                 await connection.writer.drain()
                 sent = True
-                answer = await self._begun(connection, attempt.request.method)
-            self._note(attempt.endpoint, True)
+                answer = await self._read_head(connection, attempt.request.method)
+            self._record_reachability(attempt.endpoint, True)
             return answer
         except BaseException as error:
             if connection is not None:
                 connection.cut()
-            if not isinstance(error, _BROKEN):
+            if not isinstance(error, _CONNECTION_ERRORS):
                 raise
             was_kept = connection is not None and connection.kept
             if was_kept and attempt.request.repeatable and not isinstance(error, TimeoutError):
                 return await self.send(attempt)  # the server had just closed it
-            self._note(attempt.endpoint, False)
-            return Failure(_text(error), sent)
+            self._record_reachability(attempt.endpoint, False)
+            return Failure(_describe_error(error), sent)
 
     def give_back(self, connection: _Connection, *, kept: bool) -> None:
         """Keep a connection whose answer was read to its end, unless the server closes it."""
@@ -200,13 +202,13 @@ class Connections:
                 await connection.writer.wait_closed()
         self._idle.clear()
 
-    def _note(self, endpoint: str, answers: bool) -> None:
+    def _record_reachability(self, endpoint: str, answers: bool) -> None:
         before = self._answering.get(endpoint, False)
         self._answering[endpoint] = answers
         if self.on_connection is not None and answers != before:
             self.on_connection(endpoint, answers)
 
-    async def _take(self, endpoint: str) -> _Connection:
+    async def _acquire(self, endpoint: str) -> _Connection:
         """A connection that was open a moment ago, or a new one. Raises OSError."""
         loop = asyncio.get_running_loop()
         if self._loop is not loop:  # those of another loop, or of the process that forked us
@@ -227,34 +229,34 @@ class Connections:
         parts = urlsplit(endpoint)
         assert parts.hostname is not None
         tls = (self.context or ssl.create_default_context()) if parts.scheme == "https" else None
-        reader = _Connection(limit=_MOST_HEAD, loop=loop)
+        reader = _Connection(limit=_MAX_HEADER_BYTES, loop=loop)
         protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
         host, port = parts.hostname, parts.port or (80 if tls is None else 443)
         if path := self.unix_socket:
             transport, _ = await loop.create_unix_connection(lambda: protocol, path)
         else:
             transport, _ = await loop.create_connection(lambda: protocol, host, port, ssl=tls)
-            for option in _KEEPALIVE:
+            for option in _KEEPALIVE_OPTIONS:
                 transport.get_extra_info("socket").setsockopt(*option)
         transport.set_write_buffer_limits(0)  # so that `drain` waits for the last byte
         reader.endpoint = endpoint
         reader.writer = asyncio.StreamWriter(transport, protocol, reader, loop)
         return reader
 
-    async def _begun(self, connection: _Connection, method: str) -> Answer:
+    async def _read_head(self, connection: _Connection, method: str) -> IncomingResponse:
         while True:
             head = await connection.readuntil(b"\r\n\r\n")
-            answer = Answer(self, connection, method, head)
+            answer = IncomingResponse(self, connection, method, head)
             if answer.status >= HTTPStatus.OK:
                 return answer
 
 
-class Line:
+class Executor:
     """Carries out the steps of one operation, or of one after the other."""
 
     def __init__(self, connections: Connections) -> None:
         self._connections = connections
-        self._open: Answer | None = None
+        self._open: IncomingResponse | None = None
         self._some = False
 
     async def perform(self, step: Step) -> Outcome:
@@ -296,7 +298,7 @@ class Line:
         return outcome
 
 
-async def run(operation: Operation[T], line: Line, step: Step | None = None) -> T:
+async def run(operation: Operation[T], line: Executor, step: Step | None = None) -> T:
     """Drive an operation to its end, from `step` on if it has begun.
 
     What interrupts a step is raised in the operation. If it has more to do then, such as to leave a
@@ -315,7 +317,7 @@ async def run(operation: Operation[T], line: Line, step: Step | None = None) -> 
         return result
 
 
-def _message(attempt: Attempt, authorization: str | None) -> bytes:
+def _encode_request(attempt: Attempt, authorization: str | None) -> bytes:
     """The request as it is sent. Raises ValueError for a line break where none belongs."""
     request = attempt.request
     sender = authorization if request.token is None else request.token
@@ -333,14 +335,14 @@ def _message(attempt: Attempt, authorization: str | None) -> bytes:
     return "\r\n".join([*lines, "", ""]).encode("latin-1") + (request.body or b"")
 
 
-def _text(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     """What the system says: asyncio puts addresses around it, or in its place."""
     if isinstance(error, TimeoutError):
         return "timed out"
     if isinstance(error, ConnectionResetError):
         return os.strerror(errno.ECONNRESET)
     if isinstance(error, asyncio.IncompleteReadError):
-        return _ENDED if error.partial else "the connection ended before the answer"
+        return _TRUNCATED_RESPONSE if error.partial else "the connection ended before the answer"
     if isinstance(error, OSError):
         if error.errno and not isinstance(error, ssl.SSLError | socket.gaierror):
             return os.strerror(error.errno)

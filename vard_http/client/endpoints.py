@@ -38,11 +38,11 @@ class Endpoints:
         listed = urls.split(",") if isinstance(urls, str) else urls
         if not listed:
             raise ValueError("at least one endpoint is needed")
-        self.urls: tuple[str, ...] = tuple(dict.fromkeys(map(checked, listed)))
+        self.urls: tuple[str, ...] = tuple(dict.fromkeys(map(normalize_endpoint, listed)))
         self._preferred = self.order()[0]
 
 
-def checked(url: str) -> str:
+def normalize_endpoint(url: str) -> str:
     """`url` as it is compared: no slash at the end. Raises ValueError unless http(s)://host:port."""
     text = url.strip().rstrip("/")
     parts = urlsplit(text)

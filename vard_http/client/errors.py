@@ -105,7 +105,7 @@ class ApiError(ClientError):
 class ClusterUnavailable(ClientError):
     """No endpoint gave an answer. `errors` has one reason an endpoint, in the order of trying."""
 
-    _told = "no endpoint answered"
+    _summary = "no endpoint answered"
 
     def __init__(self, errors: Mapping[str, str]) -> None:
         super().__init__(dict(errors))
@@ -113,7 +113,7 @@ class ClusterUnavailable(ClientError):
 
     def __str__(self) -> str:
         reasons = "; ".join(f"{endpoint}: {reason}" for endpoint, reason in self.errors.items())
-        return f"{self._told}: {reasons}"
+        return f"{self._summary}: {reasons}"
 
 
 class OutcomeUnknown(ClusterUnavailable):
@@ -122,7 +122,7 @@ class OutcomeUnknown(ClusterUnavailable):
     It was not repeated. The last of `errors` is the endpoint that it was sent to.
     """
 
-    _told = "the write may or may not have happened"
+    _summary = "the write may or may not have happened"
 
 
 class InvalidAnswer(ClientError):

@@ -12,9 +12,9 @@ from http import HTTPStatus
 from typing import TypeAlias, TypeVar
 from urllib.parse import urljoin, urlsplit
 
-from vard_http.client.endpoints import Endpoints, checked
+from vard_http.client.endpoints import Endpoints, normalize_endpoint
 from vard_http.client.errors import ClusterUnavailable, EtcdError, OutcomeUnknown
-from vard_http.client.model import Response, refusal
+from vard_http.client.model import Response, error_from_response
 from vard_http.client.requests import Call, Request
 
 T = TypeVar("T")
@@ -87,10 +87,10 @@ class Decision(Enum):
 
 
 # Redirects in one attempt: a path to be cleaned, another member, and some patience.
-_MOST_REDIRECTS = 5
+_MAX_REDIRECTS = 5
 
 # With these causes of error 300 the server refuses before it proposes anything.
-_REFUSED = (
+_REJECTED_BEFORE_PROPOSAL = (
     "etcdserver: too many requests",
     "etcdserver: too many watchers",
     "etcdserver: mvcc: database space exceeded",
@@ -109,7 +109,10 @@ def decide(outcome: Response | Failure, *, repeatable: bool, final: bool = False
         return Decision.FOLLOW
     if outcome.status < 500 or final:
         return Decision.DONE
-    if isinstance(error := refusal(outcome), EtcdError) and error.cause in _REFUSED:
+    if (
+        isinstance(error := error_from_response(outcome), EtcdError)
+        and error.cause in _REJECTED_BEFORE_PROPOSAL
+    ):
         return Decision.DONE
     return Decision.NEXT if repeatable else Decision.UNKNOWN
 
@@ -121,9 +124,11 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
     """
     errors: dict[str, str] = {}
     timeout = call.timeout if timeout is None else timeout
-    order = endpoints.order() if call.endpoint is None else (checked(call.endpoint),)
+    order = endpoints.order() if call.endpoint is None else (normalize_endpoint(call.endpoint),)
     for endpoint in order:
-        outcome = yield from ask(Attempt(endpoint, call.request, timeout), endpoints)
+        outcome = yield from send_with_redirects(
+            Attempt(endpoint, call.request, timeout), endpoints
+        )
         assert not isinstance(outcome, Open)
         decision = decide(outcome, repeatable=call.request.repeatable, final=call.final)
         if decision is Decision.DONE:
@@ -131,26 +136,30 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
             if call.endpoint is None:
                 endpoints.prefer(endpoint)
             return call.read(outcome)
-        errors[endpoint] = outcome.reason if isinstance(outcome, Failure) else str(refusal(outcome))
+        errors[endpoint] = (
+            outcome.reason if isinstance(outcome, Failure) else str(error_from_response(outcome))
+        )
         endpoints.avoid(endpoint)
         if decision is Decision.UNKNOWN:
             raise OutcomeUnknown(errors)
     raise ClusterUnavailable(errors)
 
 
-def ask(attempt: Attempt, endpoints: Endpoints) -> Operation[Response | Failure | Open]:
+def send_with_redirects(
+    attempt: Attempt, endpoints: Endpoints
+) -> Operation[Response | Failure | Open]:
     """The outcome of an attempt and of the redirects that it leads to."""
-    for _ in range(_MOST_REDIRECTS):
+    for _ in range(_MAX_REDIRECTS):
         outcome = yield attempt
         assert outcome is not None
         if isinstance(outcome, Open) or decide(outcome, repeatable=True) is not Decision.FOLLOW:
             return outcome
         assert isinstance(outcome, Response)
         attempt = _redirected(attempt, outcome.headers["location"], endpoints)
-    return Failure(f"more than {_MOST_REDIRECTS} redirects", sent=False)
+    return Failure(f"more than {_MAX_REDIRECTS} redirects", sent=False)
 
 
-class Reading:
+class BodyReader:
     """What `endpoint` answers to a request, piece by piece; after its end another is asked first.
 
     `patience` is for how many seconds nothing may come. Raises ApiError if the endpoint refuses;
@@ -179,7 +188,7 @@ class Reading:
             reason = outcome.reason if isinstance(outcome, Failure) else "timed out"
             raise ClusterUnavailable({endpoint: reason})
         if outcome.status != HTTPStatus.OK:
-            raise refusal(outcome)
+            raise error_from_response(outcome)
         raise StopAsyncIteration
 
 

@@ -19,11 +19,11 @@ from concurrent.futures import CancelledError
 from types import MethodType
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
-from vard_http.client.connections import Connections, Line, run
+from vard_http.client.connections import Connections, Executor, run
 from vard_http.client.exchange import Operation
 from vard_http.client.requests import Call
-from vard_http.client.space import Space
-from vard_http.client.watching import Listening
+from vard_http.client.space import KeyApi
+from vard_http.client.watching import BaseWatcher
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -31,7 +31,7 @@ A = TypeVar("A")
 Item = TypeVar("Item")
 Item_co = TypeVar("Item_co", covariant=True)
 
-SIGNAL_SECONDS = 0.2
+SIGNAL_CHECK_INTERVAL_SECONDS = 0.2
 """Waits wake up this often, or a signal that came just before or to another thread is missed."""
 
 _starting = threading.Lock()
@@ -70,7 +70,7 @@ def wait_for(coroutine: Coroutine[Any, Any, T]) -> T:
         _loop().call_soon_threadsafe(begin)
         while not (tasks and tasks[0].done()):
             with contextlib.suppress(queue.Empty):
-                ended.get(timeout=SIGNAL_SECONDS)
+                ended.get(timeout=SIGNAL_CHECK_INTERVAL_SECONDS)
     except BaseException:
         # Only the loop, which does things in the order it was asked, knows whether it has begun.
         asyncio.run_coroutine_threadsafe(end(), _loop()).result()
@@ -80,27 +80,27 @@ def wait_for(coroutine: Coroutine[Any, Any, T]) -> T:
     return tasks[0].result()
 
 
-class Shared:
+class ClientResource:
     """What both faces are of: an object that may have something to do at the ends of `with`."""
 
-    def __init__(self, client: Shared) -> None:
+    def __init__(self, client: ClientResource) -> None:
         self._connections: Connections = client._connections
-        self._space: Space = client._space
+        self._key_api: KeyApi = client._key_api
 
-    async def _carry_out(self, operation: Operation[T]) -> T:
-        with contextlib.closing(Line(self._connections)) as line:
+    async def _execute(self, operation: Operation[T]) -> T:
+        with contextlib.closing(Executor(self._connections)) as line:
             return await run(operation, line)
 
     async def _begin(self) -> None: ...
 
     async def _end(self) -> None: ...
 
-    async def _leave(self, failed: bool) -> None:
+    async def _exit_block(self, failed: bool) -> None:
         """Called at the end of `with`; `failed` says whether by an exception."""
         await self._end()
 
 
-class Asynchronous(Shared):
+class Asynchronous(ClientResource):
     _new_event = asyncio.Event
 
     def _run(self, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
@@ -111,10 +111,10 @@ class Asynchronous(Shared):
         return self
 
     async def __aexit__(self, error: object, *_: object) -> None:
-        await self._leave(error is not None)
+        await self._exit_block(error is not None)
 
 
-class Blocking(Shared):
+class Blocking(ClientResource):
     _new_event = threading.Event
 
     def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
@@ -125,10 +125,10 @@ class Blocking(Shared):
         return self
 
     def __exit__(self, error: object, *_: object) -> None:
-        wait_for(self._leave(error is not None))
+        wait_for(self._exit_block(error is not None))
 
 
-class Method(Generic[P, T, A]):
+class DualMethod(Generic[P, T, A]):
     """A method that returns T of a blocking object, and A of an asynchronous one."""
 
     def __init__(self, method: Callable[..., Any], stated: Any, result: str = "") -> None:
@@ -158,49 +158,57 @@ class Method(Generic[P, T, A]):
         return self._method if owner is None else MethodType(self._method, owner)
 
 
-Done = Method[P, T, Coroutine[Any, Any, T]]
+AwaitableMethod = DualMethod[P, T, Coroutine[Any, Any, T]]
 
 
-def both(stated: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Done[P, T]:
+def coroutine_method(
+    stated: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
+) -> AwaitableMethod[P, T]:
     """The method that a coroutine function is."""
-    return Method(lambda self, /, *args, **named: self._run(stated(self, *args, **named)), stated)
+    return DualMethod(
+        lambda self, /, *args, **named: self._run(stated(self, *args, **named)), stated
+    )
 
 
-def calls(stated: Callable[P, Call[T]]) -> Done[P, T]:
+def call_method(stated: Callable[P, Call[T]]) -> AwaitableMethod[P, T]:
     """A client's method that makes the call which a function describes."""
-    return Method(lambda self, /, *args, **named: self.call(stated(*args, **named)), stated)
+    return DualMethod(lambda self, /, *args, **named: self.call(stated(*args, **named)), stated)
 
 
-def drives(stated: Callable[Concatenate[Any, P], Operation[T]]) -> Done[P, T]:
+def operation_method(stated: Callable[Concatenate[Any, P], Operation[T]]) -> AwaitableMethod[P, T]:
     """A method that carries out an operation of its object."""
 
     def method(self: Any, /, *args: P.args, **named: P.kwargs) -> Any:
-        return self._run(self._carry_out(stated(self, *args, **named)))
+        return self._run(self._execute(stated(self, *args, **named)))
 
-    return Method(method, stated)
+    return DualMethod(method, stated)
 
 
-def makes(blocking: Callable[Concatenate[Any, P], T], other: type[A]) -> Method[P, T, A]:
+def factory_method(
+    blocking: Callable[Concatenate[Any, P], T], other: type[A]
+) -> DualMethod[P, T, A]:
     """A client's method that makes an object with the client's own face."""
 
     def method(self: Any, /, *args: P.args, **named: P.kwargs) -> Any:
         kind: Any = blocking if isinstance(self, Blocking) else other
         return kind(self, *args, **named)
 
-    return Method(method, blocking, blocking.__name__)
+    return DualMethod(method, blocking, blocking.__name__)
 
 
-def tells(stated: Callable[Concatenate[Any, P], Telling[T]]) -> Method[P, Watch[T], AsyncWatch[T]]:
+def stream_method(
+    stated: Callable[Concatenate[Any, P], EventSource[T]],
+) -> DualMethod[P, Watch[T], AsyncWatch[T]]:
     """A method whose items are for `for`, or for `async for`."""
 
     def method(self: Any, /, *args: P.args, **named: P.kwargs) -> Any:
         kind = Watch if isinstance(self, Blocking) else AsyncWatch
         return kind(stated(self, *args, **named), self._connections)
 
-    return Method(method, stated, "Watch")
+    return DualMethod(method, stated, "Watch")
 
 
-class Telling(Protocol[Item_co]):
+class EventSource(Protocol[Item_co]):
     """What tells items by operations, one after the other."""
 
     def start(self) -> Operation[None]:
@@ -210,12 +218,12 @@ class Telling(Protocol[Item_co]):
         """The next item, however long it takes."""
 
 
-class Stream(Shared, Generic[Item]):
+class Stream(ClientResource, Generic[Item]):
     """Items that are told, until `close`. One task or thread at a time may wait for them."""
 
-    def __init__(self, told: Telling[Item], connections: Connections) -> None:
+    def __init__(self, told: EventSource[Item], connections: Connections) -> None:
         self._told = told
-        self._line = Line(connections)
+        self._line = Executor(connections)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._closed = False
         self._waiting: asyncio.Task[Any] | None = None
@@ -227,9 +235,9 @@ class Stream(Shared, Generic[Item]):
     @property
     def index(self) -> int:
         """Of a watch of keys: up to which etcd index, or revision, every event has been told."""
-        return cast(Listening[Item], self._told).after
+        return cast(BaseWatcher[Item], self._told).after
 
-    @both
+    @coroutine_method
     async def close(self) -> None:
         """End it, also for who waits for the next item."""
         await self._end()
@@ -266,7 +274,7 @@ class Stream(Shared, Generic[Item]):
 class Watch(Blocking, Stream[Item], Iterator[Item]):
     """What comes next is waited for; `close` ends it, also from another thread."""
 
-    def __init__(self, told: Telling[Item], connections: Connections) -> None:
+    def __init__(self, told: EventSource[Item], connections: Connections) -> None:
         super().__init__(told, connections)
         wait_for(self._begin())
 

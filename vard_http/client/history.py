@@ -23,7 +23,7 @@ class Change(NamedTuple):
 def changes(key: str | bytes, *, before: int | None = None, api: int = 2) -> Call[list[Change]]:
     """The latest changes of a key, some 30, the last first; of those before a revision if given."""
     more = {} if before is None else {"before": before}
-    return _ask(key, api, _read_changes, whole=True, **more)
+    return _history_call(key, api, _read_changes, whole=True, **more)
 
 
 def was(
@@ -31,10 +31,10 @@ def was(
 ) -> Call[dict[bytes, bytes | None]]:
     """What has changed since, as it was, of a key and all below it (v3: if it ends with "/")."""
     moment = {"at": int(at * 1000)} if revision is None else {"then": revision}
-    return _ask(key, api, _read_keys, below=api == 2 or raw(key).endswith(b"/"), **moment)
+    return _history_call(key, api, _read_keys, below=api == 2 or raw(key).endswith(b"/"), **moment)
 
 
-def _ask(key: str | bytes, api: int, read: Any, **more: object) -> Call[Any]:
+def _history_call(key: str | bytes, api: int, read: Any, **more: object) -> Call[Any]:
     body = {"key": b64encode(raw(key)).decode(), "api": api, **more}
     request = json_request("POST", "/vard/history", body)
     return Call(request, lambda response: response.read(read)).repeatable()

@@ -8,54 +8,60 @@ from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 
 from vard_http.client.errors import ClientError, KeyNotFound
 from vard_http.client.exchange import Operation, Pause
-from vard_http.client.faces import Asynchronous, Blocking, Shared, both, drives
-from vard_http.client.queueing import patiently
+from vard_http.client.faces import (
+    Asynchronous,
+    Blocking,
+    ClientResource,
+    coroutine_method,
+    operation_method,
+)
+from vard_http.client.queueing import retry_while_unavailable
 from vard_http.client.requests import Data, raw
 from vard_http.client.space import Lease
 
 
-class Keeping(Shared):
+class BaseKeepAlive(ClientResource):
     """A key that exists while we do: `with client.keep(key, value, ttl=10):`, or `async with`.
 
     When we die it goes after `ttl` seconds. If it was lost, because no member could be reached for
     so long or somebody deleted it, it is written again.
     """
 
-    def __init__(self, client: Shared, key: Data, value: Data, ttl: int) -> None:
+    def __init__(self, client: ClientResource, key: Data, value: Data, ttl: int) -> None:
         super().__init__(client)
         self._key, self._value = _text(key), _text(value)
         self._lease = Lease(ttl)
         self._written: str | None = None
 
-    @drives
+    @operation_method
     def set(self, value: Data) -> Operation[None]:
         """Give the key another value. If that raises, it is tried again in the background."""
         self._value = _text(value)
         return self._write()
 
     async def _begin(self) -> None:
-        await self._carry_out(self._write())
-        self._task = asyncio.create_task(self._carry_out(self._keep()))
+        await self._execute(self._write())
+        self._task = asyncio.create_task(self._execute(self._keep()))
 
     async def _end(self) -> None:
         self._task.cancel()
         with contextlib.suppress(ClientError):  # it goes with its time
-            await self._carry_out(self._space.remove(self._key, self._lease))
+            await self._execute(self._key_api.remove(self._key, self._lease))
 
     def _write(self) -> Operation[None]:
         self._written, value = None, self._value
-        yield from self._space.write(self._key, value, self._lease)
+        yield from self._key_api.write(self._key, value, self._lease)
         self._written = value
 
     def _keep(self) -> Operation[None]:
         while True:
             yield Pause(self._lease.ttl / 3)
             with contextlib.suppress(ClientError):
-                yield from patiently(self._refresh)
+                yield from retry_while_unavailable(self._refresh)
 
     def _refresh(self) -> Operation[None]:
         try:
-            yield from self._space.refresh(self._key, self._lease, self._lease.ttl / 3)
+            yield from self._key_api.refresh(self._key, self._lease, self._lease.ttl / 3)
         except KeyNotFound:
             self._written = None
         if self._written != self._value:
@@ -66,16 +72,16 @@ def _text(data: Data) -> str:
     return raw(data).decode(errors="surrogateescape")
 
 
-class Mirroring(Shared, Mapping[str, str]):
+class BaseMirror(ClientResource, Mapping[str, str]):
     """The keys below a directory as a mapping: `with client.mirror("/config") as config:`.
 
     `config["colour"]` is the value of `/config/colour`, as text. It follows the cluster, also over
     lost connections and lost events, and is read without asking anybody; `wait` for changes.
     """
 
-    def __init__(self, client: Shared, directory: str) -> None:
+    def __init__(self, client: ClientResource, directory: str) -> None:
         super().__init__(client)
-        self._prefix = self._space.prefix(directory)
+        self._prefix = self._key_api.prefix(directory)
         self._values: dict[str, str] = {}
         self._changed = asyncio.Event()
         self.revision = 0
@@ -98,7 +104,7 @@ class Mirroring(Shared, Mapping[str, str]):
         """Those of this moment."""
         return self._values.copy().values()
 
-    @both
+    @coroutine_method
     async def wait(self) -> None:
         """Wait until something has changed since the last `wait`, or since the beginning.
 
@@ -110,22 +116,22 @@ class Mirroring(Shared, Mapping[str, str]):
         self._changed.clear()
 
     async def _begin(self) -> None:
-        await self._carry_out(self._load())
-        self._task = asyncio.create_task(self._carry_out(self._follow()))
+        await self._execute(self._load())
+        self._task = asyncio.create_task(self._execute(self._follow()))
         self._task.add_done_callback(lambda task: self._changed.set())
 
     async def _end(self) -> None:
         self._task.cancel()
 
     def _load(self) -> Operation[None]:
-        nodes, revision = yield from self._space.read(self._prefix, deep=True)
+        nodes, revision = yield from self._key_api.read(self._prefix, deep=True)
         self._values = {node.key[len(self._prefix) :]: node.value or "" for node in nodes}
         self.revision = revision
 
     def _follow(self) -> Operation[None]:
         while True:
-            watch = self._space.watch(self._prefix, self.revision)
-            while (node := (yield from self._space.change(watch))) is not None:
+            watch = self._key_api.watch(self._prefix, self.revision)
+            while (node := (yield from self._key_api.change(watch))) is not None:
                 name = node.key[len(self._prefix) :]
                 if node.value is None:
                     self._values.pop(name, None)
@@ -133,17 +139,17 @@ class Mirroring(Shared, Mapping[str, str]):
                     self._values[name] = node.value
                 self.revision = watch.after
                 self._changed.set()
-            yield from patiently(self._load)
+            yield from retry_while_unavailable(self._load)
             self._changed.set()
 
 
-class Kept(Blocking, Keeping): ...
+class Kept(Blocking, BaseKeepAlive): ...
 
 
-class AsyncKept(Asynchronous, Keeping): ...
+class AsyncKept(Asynchronous, BaseKeepAlive): ...
 
 
-class Mirror(Blocking, Mirroring): ...
+class Mirror(Blocking, BaseMirror): ...
 
 
-class AsyncMirror(Asynchronous, Mirroring): ...
+class AsyncMirror(Asynchronous, BaseMirror): ...

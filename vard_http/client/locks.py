@@ -11,11 +11,17 @@ from dataclasses import replace
 from typing import Any
 
 from vard_http.client.exchange import Operation
-from vard_http.client.faces import Asynchronous, Blocking, Shared, drives, tells
-from vard_http.client.queueing import Leader, Observing, Place, Queue, now
+from vard_http.client.faces import (
+    Asynchronous,
+    Blocking,
+    ClientResource,
+    operation_method,
+    stream_method,
+)
+from vard_http.client.queueing import Leader, LeaderObserver, Queue, QueueEntry, now
 
 
-class Holding(Shared):
+class BaseLock(ClientResource):
     """A lock of the cluster: `with client.lock("name", ttl=10) as lock:`, or `async with`.
 
     While it is held its key is refreshed. `lost` is set when the lock is lost before it was
@@ -32,7 +38,7 @@ class Holding(Shared):
 
     def __init__(
         self,
-        client: Shared,
+        client: ClientResource,
         name: str,
         *,
         ttl: int,
@@ -43,11 +49,11 @@ class Holding(Shared):
             raise ValueError("a lock or election needs a name")
         super().__init__(client)
         if prefix is None:
-            self._queue = Queue(self._space, self._space.prefix(name, self._kind))
+            self._queue = Queue(self._key_api, self._key_api.prefix(name, self._kind))
         else:
-            self._queue = Queue(self._space, self._space.prefix(f"{prefix.rstrip('/')}/{name}"))
+            self._queue = Queue(self._key_api, self._key_api.prefix(f"{prefix.rstrip('/')}/{name}"))
         self._text = text or f"{socket.gethostname()}:{os.getpid()}"
-        self._place = Place(self._queue, self._text, ttl, self._connections.timeout)
+        self._place = QueueEntry(self._queue, self._text, ttl, self._connections.timeout)
         self._keeping: asyncio.Task[None] | None = None
         self._busy = False
         self.lost = self._new_event()
@@ -76,12 +82,12 @@ class Holding(Shared):
         """The lock's key. Raises NotHeld."""
         return self._place.first.key
 
-    @drives
+    @operation_method
     def holder(self) -> Operation[Leader | None]:
         """Who holds it now, by its `text`; None if nobody does. It need not be acquired."""
-        return Observing(self._queue).next()
+        return LeaderObserver(self._queue).next()
 
-    @drives
+    @operation_method
     def acquire(self, timeout: float | None = None) -> Operation[bool]:
         """Wait for the lock; False if `timeout` seconds were not enough.
 
@@ -90,16 +96,16 @@ class Holding(Shared):
         """
         return self._acquire(self._text, timeout)
 
-    @drives
+    @operation_method
     def release(self) -> Operation[None]:
         """Give the lock to the next. If no member can be reached it goes with its TTL."""
         return self._release()
 
     async def _begin(self) -> None:
-        await self._carry_out(self._acquire(self._text, None))
+        await self._execute(self._acquire(self._text, None))
 
     async def _end(self) -> None:
-        await self._carry_out(self._release())
+        await self._execute(self._release())
 
     def _acquire(self, text: str, timeout: float | None) -> Operation[bool]:
         if self._busy:
@@ -108,7 +114,7 @@ class Holding(Shared):
         self._place = place = replace(self._place, text=text)
         try:
             if (yield from place.enter(None if timeout is None else now() + timeout)):
-                self._keeping = asyncio.create_task(self._carry_out(self._keep(place)))
+                self._keeping = asyncio.create_task(self._execute(self._keep(place)))
         finally:
             if self._keeping is None:
                 self._busy = False
@@ -121,7 +127,7 @@ class Holding(Shared):
             self._keeping, self._busy = None, False
             yield from self._place.leave()
 
-    def _keep(self, place: Place) -> Operation[None]:
+    def _keep(self, place: QueueEntry) -> Operation[None]:
         """Refresh the lock's key until the lock is lost, and tell that."""
         try:
             self.reason = yield from place.keep()
@@ -130,7 +136,7 @@ class Holding(Shared):
         self.lost.set()
 
 
-class Standing(Holding):
+class BaseElection(BaseLock):
     """An election: those who `campaign` lead one after the other, each while it holds the lock.
 
     `with client.election("name", ttl=10) as election:`, or `async with`, resigns at the end.
@@ -138,7 +144,7 @@ class Standing(Holding):
 
     _kind = "_elections"
 
-    @drives
+    @operation_method
     def campaign(self, value: str, timeout: float | None = None) -> Operation[bool]:
         """Wait to be elected; observers see `value`. False after `timeout` seconds.
 
@@ -146,36 +152,36 @@ class Standing(Holding):
         """
         return self._acquire(value, timeout)
 
-    @drives
+    @operation_method
     def resign(self) -> Operation[None]:
         """Let the next one lead."""
         return self._release()
 
-    @drives
+    @operation_method
     def leader(self) -> Operation[Leader | None]:
         """The leader now, None without one. Raises ClusterUnavailable."""
-        return Observing(self._queue).next()
+        return LeaderObserver(self._queue).next()
 
-    @tells
-    def observe(self) -> Observing:
+    @stream_method
+    def observe(self) -> LeaderObserver:
         """The leader now, and then whenever it changes; None stands for nobody.
 
         One that leads only for a moment may be left out. Raises ClusterUnavailable at first only.
         """
-        return Observing(self._queue)
+        return LeaderObserver(self._queue)
 
     async def _begin(self) -> None: ...
 
 
-class Lock(Blocking, Holding):
+class Lock(Blocking, BaseLock):
     lost: threading.Event
 
 
-class AsyncLock(Asynchronous, Holding):
+class AsyncLock(Asynchronous, BaseLock):
     lost: asyncio.Event
 
 
-class Election(Standing, Lock): ...
+class Election(BaseElection, Lock): ...
 
 
-class AsyncElection(Standing, AsyncLock): ...
+class AsyncElection(BaseElection, AsyncLock): ...

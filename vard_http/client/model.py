@@ -28,7 +28,7 @@ class Response:
     def read(self, read: Callable[[Any], T], *, refusals: bool = True) -> T:
         """What `read` makes of its JSON. Raises refusals, and InvalidAnswer for another shape."""
         if refusals:
-            raise_refusal(self)
+            raise_for_status(self)
         try:
             return read(json.loads(self.body))
         except (AttributeError, KeyError, TypeError, ValueError, RecursionError):
@@ -141,13 +141,13 @@ def read_result(response: Response) -> Result:
     )
 
 
-def raise_refusal(response: Response) -> None:
+def raise_for_status(response: Response) -> None:
     """Raises EtcdError or ApiError if the server refused."""
     if response.status >= 300:
-        raise refusal(response)
+        raise error_from_response(response)
 
 
-def refusal(response: Response) -> ClientError:
+def error_from_response(response: Response) -> ClientError:
     """The exception for an answer with a status of 300 or more."""
     try:
         body = json.loads(response.body)
@@ -171,11 +171,11 @@ def _node(raw: dict[str, Any]) -> Node:
         created_index=raw.get("createdIndex", 0),
         modified_index=raw.get("modifiedIndex", 0),
         ttl=raw.get("ttl"),
-        expiration=None if expiration is None else _moment(expiration),
+        expiration=None if expiration is None else _parse_time(expiration),
     )
 
 
-def _moment(text: str) -> datetime.datetime | None:
+def _parse_time(text: str) -> datetime.datetime | None:
     """RFC 3339; Go gives up to 9 digits, Python keeps 6. Years Python cannot hold give None."""
     try:
         return datetime.datetime.fromisoformat(text)

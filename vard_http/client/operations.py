@@ -3,49 +3,49 @@
 from __future__ import annotations
 
 from vard_http.client import accounts, cluster, keys
-from vard_http.client.asking import Asking, AsynchronousAsking, BlockingAsking
+from vard_http.client.asking import AsyncBaseClient, BaseClient, BlockingBaseClient
 from vard_http.client.exchange import Operation
-from vard_http.client.faces import calls, tells
-from vard_http.client.watching import OnGap, Watching
+from vard_http.client.faces import call_method, stream_method
+from vard_http.client.watching import OnGap, Watcher
 
 
-class Operations(Asking):
-    get = calls(keys.get)
-    set = calls(keys.set)
-    refresh = calls(keys.refresh)
-    make_directory = calls(keys.make_directory)
-    create_in_order = calls(keys.create_in_order)
-    delete = calls(keys.delete)
+class Operations(BaseClient):
+    get = call_method(keys.get)
+    set = call_method(keys.set)
+    refresh = call_method(keys.refresh)
+    make_directory = call_method(keys.make_directory)
+    create_in_order = call_method(keys.create_in_order)
+    delete = call_method(keys.delete)
 
-    members = calls(cluster.members)
-    leader = calls(cluster.leader)
-    add_member = calls(cluster.add_member)
-    update_member = calls(cluster.update_member)
-    remove_member = calls(cluster.remove_member)
-    health = calls(cluster.health)
-    version = calls(cluster.version)
-    store_stats = calls(cluster.store_stats)
-    self_stats = calls(cluster.self_stats)
-    leader_stats = calls(cluster.leader_stats)
+    members = call_method(cluster.members)
+    leader = call_method(cluster.leader)
+    add_member = call_method(cluster.add_member)
+    update_member = call_method(cluster.update_member)
+    remove_member = call_method(cluster.remove_member)
+    health = call_method(cluster.health)
+    version = call_method(cluster.version)
+    store_stats = call_method(cluster.store_stats)
+    self_stats = call_method(cluster.self_stats)
+    leader_stats = call_method(cluster.leader_stats)
 
-    auth_enabled = calls(accounts.auth_enabled)
-    enable_auth = calls(accounts.enable_auth)
-    disable_auth = calls(accounts.disable_auth)
-    users = calls(accounts.users)
-    user = calls(accounts.user)
-    add_user = calls(accounts.add_user)
-    change_password = calls(accounts.change_password)
-    grant_roles = calls(accounts.grant_roles)
-    revoke_roles = calls(accounts.revoke_roles)
-    remove_user = calls(accounts.remove_user)
-    roles = calls(accounts.roles)
-    role = calls(accounts.role)
-    add_role = calls(accounts.add_role)
-    grant_permissions = calls(accounts.grant_permissions)
-    revoke_permissions = calls(accounts.revoke_permissions)
-    remove_role = calls(accounts.remove_role)
+    auth_enabled = call_method(accounts.auth_enabled)
+    enable_auth = call_method(accounts.enable_auth)
+    disable_auth = call_method(accounts.disable_auth)
+    users = call_method(accounts.users)
+    user = call_method(accounts.user)
+    add_user = call_method(accounts.add_user)
+    change_password = call_method(accounts.change_password)
+    grant_roles = call_method(accounts.grant_roles)
+    revoke_roles = call_method(accounts.revoke_roles)
+    remove_user = call_method(accounts.remove_user)
+    roles = call_method(accounts.roles)
+    role = call_method(accounts.role)
+    add_role = call_method(accounts.add_role)
+    grant_permissions = call_method(accounts.grant_permissions)
+    revoke_permissions = call_method(accounts.revoke_permissions)
+    remove_role = call_method(accounts.remove_role)
 
-    @tells
+    @stream_method
     def watch(
         self,
         key: str,
@@ -53,7 +53,7 @@ class Operations(Asking):
         recursive: bool = False,
         after_index: int | None = None,
         on_gap: OnGap = "resync",
-    ) -> Watching:
+    ) -> Watcher:
         """Events of a file or directory (`recursive`: and all below), none lost, none twice.
 
         They begin behind `after_index`, such as the `etcd_index` of a `get`; without it, behind
@@ -63,7 +63,7 @@ class Operations(Asking):
 
         Raises ClusterUnavailable if nobody answers at the start.
         """
-        return Watching(
+        return Watcher(
             self._endpoints, key, recursive=recursive, after_index=after_index, on_gap=on_gap
         )
 
@@ -72,9 +72,9 @@ class Operations(Asking):
         return [url for member in members for url in member.client_urls]
 
 
-class Client(BlockingAsking, Operations):
+class Client(BlockingBaseClient, Operations):
     """A client of etcd's v2 API that blocks. Threads may share one."""
 
 
-class AsyncClient(AsynchronousAsking, Operations):
+class AsyncClient(AsyncBaseClient, Operations):
     """A client of etcd's v2 API for asyncio. It belongs to one event loop."""

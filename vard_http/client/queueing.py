@@ -18,8 +18,8 @@ from typing import TypeVar
 from vard_http.client import errors
 from vard_http.client.exchange import Operation, Pause
 from vard_http.client.model import Node
-from vard_http.client.space import Lease, Space
-from vard_http.client.watching import CHECK_SECONDS
+from vard_http.client.space import KeyApi, Lease
+from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS
 
 T = TypeVar("T")
 
@@ -43,7 +43,7 @@ class Leader:
 class Queue:
     """The keys that begin with `prefix`."""
 
-    space: Space
+    space: KeyApi
     prefix: str
 
     def read(self) -> Operation[tuple[list[Node], int]]:
@@ -52,7 +52,7 @@ class Queue:
         return sorted(places, key=lambda place: place.created_index), index
 
 
-def patiently(
+def retry_while_unavailable(
     ask: Callable[[], Operation[T]], deadline: float | None = None, clock: Callable[[], float] = now
 ) -> Operation[T | None]:
     """Ask again and again while nobody answers; None if `deadline` came before.
@@ -71,7 +71,7 @@ def patiently(
 
 
 @dataclass
-class Place:
+class QueueEntry:
     """Our place in a queue. It is used once: `enter`, `keep`, `leave`.
 
     `ttl` is in whole seconds; `timeout` is the client's, for one request.
@@ -111,13 +111,13 @@ class Place:
         token = f"/{self._lease.id:x}"
         yield from self._post()
         while True:
-            queue = yield from patiently(self.queue.read, deadline, self.clock)
+            queue = yield from retry_while_unavailable(self.queue.read, deadline, self.clock)
             if queue is None:
                 return False
             places, index = queue
             position = next((at for at, one in enumerate(places) if one.key.endswith(token)), None)
             if position is None:
-                yield from patiently(self._post, deadline, self.clock)
+                yield from retry_while_unavailable(self._post, deadline, self.clock)
             elif position:
                 yield from self._wait_for(places[position - 1], index, deadline)
             elif self.clock() < self._due() or (yield from self._refresh()):
@@ -173,7 +173,7 @@ class Place:
         ends = math.inf if deadline is None else deadline
         while not self._lost and (at := self.clock()) < ends:
             if at < self._due():
-                seconds = min(self._due() - at, ends - at, CHECK_SECONDS)
+                seconds = min(self._due() - at, ends - at, LEADER_CHECK_INTERVAL_SECONDS)
                 if (yield from watch.poll(seconds)) is not None:
                     return
             elif not (yield from self._refresh()):
@@ -208,7 +208,7 @@ class Place:
 
 
 @dataclass
-class Observing:
+class LeaderObserver:
     """The leaders of an election, one after the other."""
 
     queue: Queue
@@ -225,7 +225,7 @@ class Observing:
         before, space = self._leader, self.queue.space
         while self._leader == before:
             yield from space.change(space.watch(self.queue.prefix, self._index))
-            yield from patiently(self._read)
+            yield from retry_while_unavailable(self._read)
         return self._leader
 
     def _read(self) -> Operation[Leader | None]:

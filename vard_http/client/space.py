@@ -1,4 +1,4 @@
-"""What locks, kept keys and mirrors need of an API, as v2 does it; v3 has a `LeasedSpace`."""
+"""What locks, kept keys and mirrors need of an API, as v2 does it; v3 has a `V3KeyApi`."""
 
 import contextlib
 import uuid
@@ -10,7 +10,7 @@ from vard_http.client.endpoints import Endpoints
 from vard_http.client.exchange import Operation, exchange
 from vard_http.client.model import Node
 from vard_http.client.requests import clean_key
-from vard_http.client.watching import Listening, Resync, Watching
+from vard_http.client.watching import BaseWatcher, Resync, Watcher
 
 
 class Lease:
@@ -24,7 +24,7 @@ class Lease:
 
 
 @dataclass
-class Space:
+class KeyApi:
     """Keys as texts. Each key that is written here has one writer, who may send a write twice."""
 
     endpoints: Endpoints
@@ -62,11 +62,11 @@ class Space:
     def remove(self, key: str, lease: Lease) -> Operation[None]:
         yield from exchange(keys.delete(key).repeatable(), self.endpoints)
 
-    def watch(self, key: str, index: int) -> Listening[Any]:
+    def watch(self, key: str, index: int) -> BaseWatcher[Any]:
         """What happens after `index` to a key, or below it if it ends with a slash."""
-        return Watching(self.endpoints, key, recursive=key.endswith("/"), after_index=index)
+        return Watcher(self.endpoints, key, recursive=key.endswith("/"), after_index=index)
 
-    def change(self, watch: Listening[Any]) -> Operation[Node | None]:
+    def change(self, watch: BaseWatcher[Any]) -> Operation[Node | None]:
         """The next key that changes, without a value if it went; None if many may have."""
         item = yield from watch.next()
         return None if isinstance(item, Resync) or item.node.dir else item.node

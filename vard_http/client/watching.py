@@ -20,13 +20,21 @@ from typing import Generic, Literal, TypeAlias, TypeVar
 
 from vard_http.client import errors
 from vard_http.client.endpoints import Endpoints
-from vard_http.client.exchange import Attempt, Listen, Open, Operation, Pause, ask, exchange
-from vard_http.client.model import Node, Response, Result, read_result, refusal
+from vard_http.client.exchange import (
+    Attempt,
+    Listen,
+    Open,
+    Operation,
+    Pause,
+    exchange,
+    send_with_redirects,
+)
+from vard_http.client.model import Node, Response, Result, error_from_response, read_result
 from vard_http.client.requests import Call, Request, clean_key, get_request, key_path
 
 T = TypeVar("T")
 
-CHECK_SECONDS = 10.0
+LEADER_CHECK_INTERVAL_SECONDS = 10.0
 _LEAST_PAUSE, _MOST_PAUSE = 0.05, 1.0
 
 # "The event in requested index is outdated and cleared", "watcher is cleared due to etcd recovery".
@@ -53,7 +61,7 @@ _State: TypeAlias = tuple[Node | None, int, str | None]
 """The watched key, at which index, and of which cluster."""
 
 
-class Listening(Generic[T]):
+class BaseWatcher(Generic[T]):
     """Listens to one member after the other. `start` first, then `next` again and again."""
 
     def __init__(self, endpoints: Endpoints, after: int) -> None:
@@ -72,14 +80,18 @@ class Listening(Generic[T]):
     def next(self) -> Operation[T]:
         """The next event or gap. Raises refusals, but never for want of an answer."""
         while True:
-            item = yield from self.poll(CHECK_SECONDS)
+            item = yield from self.poll(LEADER_CHECK_INTERVAL_SECONDS)
             if item is not None:
                 return item
 
     def _listen(self, request: Request, seconds: float) -> Operation[Response | Open | None]:
         """What comes of the open answer, or else of `request`; None if the member has failed."""
         attempt = Attempt(self._asked(), replace(request, repeatable=True, hold=seconds))
-        came = (yield Listen(seconds)) if self._open else (yield from ask(attempt, self._endpoints))
+        came = (
+            (yield Listen(seconds))
+            if self._open
+            else (yield from send_with_redirects(attempt, self._endpoints))
+        )
         if isinstance(came, Open):
             self._open, self._quiet = came, 0.0 if came.head.body else self._quiet + seconds
             return came
@@ -106,7 +118,7 @@ class Listening(Generic[T]):
             yield Pause(min(_LEAST_PAUSE * 2 ** min(rounds - 1, 10), _MOST_PAUSE))
 
 
-class Watching(Listening[Item]):
+class Watcher(BaseWatcher[Item]):
     """The state of one watch."""
 
     def __init__(
@@ -139,12 +151,16 @@ class Watching(Listening[Item]):
         query = {"wait": True, "waitIndex": self.after + 1, "recursive": self._recursive or None}
         outcome = yield from self._listen(get_request(self._path, query), seconds)
         if isinstance(outcome, Open):
-            return (yield from self._check(outcome)) if self._quiet >= CHECK_SECONDS else None
+            return (
+                (yield from self._check(outcome))
+                if self._quiet >= LEADER_CHECK_INTERVAL_SECONDS
+                else None
+            )
         return None if outcome is None else (yield from self._judge(outcome))
 
     def _judge(self, response: Response) -> Operation[Item | None]:
         if response.status >= 300:
-            error = refusal(response)
+            error = error_from_response(response)
             if isinstance(error, errors.EtcdError) and error.code in _CLEARED:
                 return (yield from self._gap(error.cause))
             raise error
@@ -185,7 +201,7 @@ class Watching(Listening[Item]):
         if self._seems_behind and (yield from self._is_set_back()):
             return (yield from self._gap(_SET_BACK))
         leader = Attempt(self._asked(), get_request("/v2/members/leader"))
-        outcome = yield from ask(leader, self._endpoints)
+        outcome = yield from send_with_redirects(leader, self._endpoints)
         if isinstance(outcome, Response) and outcome.status < 500:
             self._fruitless = 0
         else:

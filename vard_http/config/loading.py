@@ -22,22 +22,22 @@ from vard_http.config.setting import (
     DURATION,
     TEXT,
     ConfigError,
-    Given,
     InformationRequested,
+    RawValue,
     Setting,
-    failed_verification,
-    parse_given,
+    parse_value,
+    verification_error,
 )
 from vard_http.config.table import ETCD_SETTINGS, VARD_SETTINGS
 from vard_http.config.urls import is_ip
-from vard_http.config.validation import advice, may_be_proxy, validate
+from vard_http.config.validation import collect_warnings, may_be_proxy, validate
 from vard_http.gocompat.govalues import parse_bool, parse_unsigned, quote
 
 _DEFAULTS = Config()
 
-Values = Mapping[str, Given]
+Values = Mapping[str, RawValue]
 
-Flags = dict[str, list[Given]]
+Flags = dict[str, list[RawValue]]
 """The values of each flag given, in the order given; the last one counts."""
 
 _SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
@@ -62,13 +62,13 @@ def load(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
     variables = {name: environ[name] for name in sorted(environ) if name.startswith(PREFIXES)}
     # The one setting that may have both: the flag goes first.
     files = [*flags.get("config-file", ())[-1:]]
-    files += [Given(text, name) for name, text in variables.items() if name[5:] == "CONFIG_FILE"]
+    files += [RawValue(text, name) for name, text in variables.items() if name[5:] == "CONFIG_FILE"]
     if file := next((one for one in files if one.text), None):
         return _from_file(file, [*(f"--{name}" for name in flags), *variables])
     return _from_flags_and_variables(flags, variables)
 
 
-def _from_file(file: Given, others: Sequence[str]) -> Config:
+def _from_file(file: RawValue, others: Sequence[str]) -> Config:
     """What `file` says, and a warning if there are other flags and variables."""
     path = file.text
     try:
@@ -76,12 +76,12 @@ def _from_file(file: Given, others: Sequence[str]) -> Config:
             given, warnings = _read_document(yaml.safe_load(opened), path)
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
-        raise failed_verification(f"open {path}: {reason} ({file.where} names the file)") from None
+        raise verification_error(f"open {path}: {reason} ({file.source} names the file)") from None
     except (yaml.YAMLError, ValueError, RecursionError) as error:
         # ValueError is for what is no UTF-8, and for numbers of thousands of digits.
         reason = " ".join(str(error).split())
-        raise failed_verification(f"{path}: error converting YAML: {reason}") from None
-    if names := ", ".join(one for one in others if one not in ("--config-file", file.where)):
+        raise verification_error(f"{path}: error converting YAML: {reason}") from None
+    if names := ", ".join(one for one in others if one not in ("--config-file", file.source)):
         told = f"all other command line flags and environment variables are ignored, here {names}"
         warnings.insert(0, f"the configuration file {path} is used: {told}")
     return _finish(_parsed(given), given, warnings)
@@ -93,10 +93,10 @@ def _from_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Con
     for name, told in _from_vards_flags(flags).items():
         # vard's own form and etcd's flags may meet only where they mean the same.
         setting, other = ETCD_SETTINGS[name], given.get(name, told)
-        if parse_given(setting, told) != parse_given(setting, other):
-            raise failed_verification(
-                f"{told.where} and {other.where} contradict each other: {told.where} makes {name}"
-                f" {quote(told.text)}, but {other.where} is {quote(other.text)}; give one of them"
+        if parse_value(setting, told) != parse_value(setting, other):
+            raise verification_error(
+                f"{told.source} and {other.source} contradict each other: {told.source} makes {name}"
+                f" {quote(told.text)}, but {other.source} is {quote(other.text)}; give one of them"
             )
         given[name] = told
     config = _parsed(given)
@@ -111,7 +111,7 @@ def _parsed(given: Values) -> Config:
     fields: dict[str, Any] = {}
     for name, setting in ETCD_SETTINGS.items():
         if name in given:
-            value = parse_given(setting, given[name])
+            value = parse_value(setting, given[name])
             if not setting.no_effect:
                 fields[name.replace("-", "_")] = value
     config = Config(**fields)
@@ -131,14 +131,14 @@ def _finish(config: Config, given: Values, warnings: list[str]) -> Config:
         config,
         data_dir=f"{config.name}.vard" if default_directory else config.data_dir,
         snapshot_count=config.snapshot_count or _DEFAULTS.snapshot_count,
-        warnings=(*warnings, *_without_effect(given), *advice(config)),
+        warnings=(*warnings, *_without_effect(given), *collect_warnings(config)),
     )
 
 
 def _without_effect(given: Values) -> Iterator[str]:
     for name, setting in table.VARIABLE_SETTINGS.items():
         if name in given and setting.no_effect:
-            yield f"{given[name].where} has no effect: {setting.no_effect}"
+            yield f"{given[name].source} has no effect: {setting.no_effect}"
         elif name in given and name in table.IGNORED_SETTINGS:
             yield f'flag "-{name}" is no longer supported - ignoring.'
 
@@ -158,14 +158,14 @@ def parse_command_line(argv: Sequence[str]) -> Flags:
                 break
             setting, value = _read_flag(text, rest)
             dashes = "-" if setting.name in table.VARD_SETTINGS else "--"
-            given = Given(value, f"{dashes}{setting.name}")
+            given = RawValue(value, f"{dashes}{setting.name}")
             if not setting.late_status:
-                parse_given(setting, given, by_flag_parser=True)
+                parse_value(setting, given, by_flag_parser=True)
             flags.setdefault(setting.name, []).append(given)
     except ConfigError as error:
         raise ConfigError(str(error), error.exit_code, usage=table.USAGE_LINE) from None
     if rest:
-        raise failed_verification(f"'{rest[0]}' is not a valid flag")
+        raise verification_error(f"'{rest[0]}' is not a valid flag")
     return flags
 
 
@@ -182,19 +182,21 @@ def _read_flag(text: str, rest: list[str]) -> tuple[Setting, str]:
     if equals or bool in setting.kind.yaml_types:  # a switch may stand without a value
         return setting, value if equals else "true"
     if not rest:
-        raise ConfigError(f"flag needs an argument: -{name} ({setting.takes})", exit_code=2)
+        raise ConfigError(
+            f"flag needs an argument: -{name} ({setting.allowed_description})", exit_code=2
+        )
     return setting, rest.pop(0)
 
 
 def settings_from_variables(
     variables: Mapping[str, str], flags: Container[str]
-) -> tuple[dict[str, Given], list[str]]:
+) -> tuple[dict[str, RawValue], list[str]]:
     """The values of `ETCD_NAME` or `VARD_NAME` by setting name, and a warning for each unknown one.
 
     An empty variable counts as unset. Raises ConfigError if a setting has a flag and a variable,
     or two variables that differ.
     """
-    found: dict[str, Given] = {}
+    found: dict[str, RawValue] = {}
     warnings = []
     by_suffix = {setting.variable_suffix: name for name, setting in table.VARIABLE_SETTINGS.items()}
     for variable, text in variables.items():
@@ -211,17 +213,17 @@ def settings_from_variables(
                 f'conflicting environment variable "{variable}" is shadowed by corresponding'
                 " command-line flag (either unset environment variable or disable flag)"
             )
-        elif text and found.setdefault(name, Given(text, variable)).text != text:
-            raise failed_verification(
-                f"the variables {found[name].where} and {variable} both set {name}, to different"
+        elif text and found.setdefault(name, RawValue(text, variable)).text != text:
+            raise verification_error(
+                f"the variables {found[name].source} and {variable} both set {name}, to different"
                 " values; unset one of them"
             )
     return found, warnings
 
 
-def _read_document(document: object, path: str) -> tuple[dict[str, Given], list[str]]:
+def _read_document(document: object, path: str) -> tuple[dict[str, RawValue], list[str]]:
     """The values by setting name, and a warning about each key without a meaning."""
-    found: dict[str, Given | None] = {}
+    found: dict[str, RawValue | None] = {}
     warnings: list[str] = []
     for key, value in _entries(document, path):
         at = f"{path}: {key}"
@@ -232,7 +234,7 @@ def _read_document(document: object, path: str) -> tuple[dict[str, Given], list[
                     found[setting.name] = _given(setting, inner, f"{at}.{name}")
                 elif inner not in (None, ""):
                     # A server must not run without a security setting that it was given.
-                    raise failed_verification(
+                    raise verification_error(
                         f"{at}: unknown key {name} ({key} takes {', '.join(_SECTION_KEYS)}; other"
                         " TLS settings have the names of their flags and stand outside)"
                     )
@@ -246,12 +248,12 @@ def _read_document(document: object, path: str) -> tuple[dict[str, Given], list[
 def _entries(mapping: object, at: str) -> Iterator[tuple[str, object]]:
     """Keys are compared without case, as Go's decoder does."""
     if mapping is not None and not isinstance(mapping, dict):
-        raise failed_verification(f"{at}: what is needed is a mapping of keys to values")
+        raise verification_error(f"{at}: what is needed is a mapping of keys to values")
     for key, value in (mapping or {}).items():
         yield str(key).lower(), value
 
 
-def _given(setting: Setting, value: object, at: str) -> Given | None:
+def _given(setting: Setting, value: object, at: str) -> RawValue | None:
     """What the flag would be given; None where nothing is said. Raises ConfigError."""
     takes = setting.kind.yaml_types
     if value is None or (value == "" and setting.kind is not TEXT and str in takes):
@@ -260,31 +262,31 @@ def _given(setting: Setting, value: object, at: str) -> Given | None:
     if type(value) not in takes or not all(isinstance(item, str) for item in items):
         wanted = " or ".join(_TYPES[one] for one in takes)
         advice = "; quote it to make it text" if str in takes else ""
-        raise failed_verification(
-            f"{at}: expected {wanted}, not {type(value).__name__}{advice} ({setting.takes})"
+        raise verification_error(
+            f"{at}: expected {wanted}, not {type(value).__name__}{advice} ({setting.allowed_description})"
         )
     if isinstance(value, list):
-        return Given(",".join(value), at)
+        return RawValue(",".join(value), at)
     if isinstance(value, bool):
-        return Given("true" if value else "false", at)
+        return RawValue("true" if value else "false", at)
     unit = "ns" if setting.kind is DURATION and isinstance(value, int) else ""
-    return Given(f"{value}{unit}", at)
+    return RawValue(f"{value}{unit}", at)
 
 
-def _from_vards_flags(given: Mapping[str, Sequence[Given]]) -> dict[str, Given]:
+def _from_vards_flags(given: Mapping[str, Sequence[RawValue]]) -> dict[str, RawValue]:
     """The etcd settings that vard's flags stand for; `given` is by flag name, last value last.
 
     Raises ConfigError where the flags do not make one member.
     """
-    nodes: dict[int, tuple[str, int, Given]] = {}
+    nodes: dict[int, tuple[str, int, RawValue]] = {}
     for one in given.get("node", ()):
         number, host, peer_port = VARD_SETTINGS["node"].kind.parse(one.text)
         if number in nodes:
-            raise failed_verification(f"-node gives id {number} twice")
+            raise verification_error(f"-node gives id {number} twice")
         nodes[number] = host, peer_port, one
     last = {name: values[-1] for name, values in given.items()}
     me, dbpath, port = last.get("me"), last.get("dbpath"), last.get("port")
-    told: list[tuple[str, str, Given]] = []
+    told: list[tuple[str, str, RawValue]] = []
     own_host = ""
     if me is not None:
         number = parse_unsigned(me.text)
@@ -300,7 +302,7 @@ def _from_vards_flags(given: Mapping[str, Sequence[Given]]) -> dict[str, Given]:
             ]
     if nodes and not own_host:
         ids = ", ".join(map(str, nodes))
-        raise failed_verification(f"-me has to name one of the ids that -node gives: {ids}")
+        raise verification_error(f"-me has to name one of the ids that -node gives: {ids}")
     if dbpath is not None:
         told.append(("data-dir", dbpath.text, dbpath))
     if port is not None:
@@ -311,7 +313,7 @@ def _from_vards_flags(given: Mapping[str, Sequence[Given]]) -> dict[str, Given]:
             ("listen-client-urls", _url(listen_on, number), port),
             ("advertise-client-urls", _url(own_host or "localhost", number), port),
         ]
-    return {name: Given(text, f"{one.where} {one.text}") for name, text, one in told}
+    return {name: RawValue(text, f"{one.source} {one.text}") for name, text, one in told}
 
 
 def _url(host: str, port: int) -> str:

@@ -138,12 +138,12 @@ class TlsSettings:
     cipher_suites: tuple[str, ...] = ()
 
     @property
-    def wants_certificates(self) -> bool:
+    def requires_client_cert(self) -> bool:
         """Whether callers need a certificate; a CA alone is enough to ask for one, as in etcd."""
         return self.client_cert_auth or bool(self.trusted_ca_file)
 
 
-def tls_for_clients(config: Config) -> TlsSettings:
+def client_tls_settings(config: Config) -> TlsSettings:
     """For the listeners that clients use."""
     return TlsSettings(
         cert_file=config.cert_file,
@@ -157,7 +157,7 @@ def tls_for_clients(config: Config) -> TlsSettings:
     )
 
 
-def tls_among_peers(config: Config) -> TlsSettings:
+def peer_tls_settings(config: Config) -> TlsSettings:
     """For both ends of the connections between peers."""
     return TlsSettings(
         cert_file=config.peer_cert_file,

@@ -8,7 +8,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final, Generic, TypeVar
 
-from vard_http.config.urls import host_and_port, parse_urls
+from vard_http.config.urls import parse_urls, split_host_port
 from vard_http.gocompat.govalues import (
     parse_bool,
     parse_duration,
@@ -42,7 +42,7 @@ class InformationRequested(Exception):
         self.text = text
 
 
-def failed_verification(reason: str, exit_code: int = 1) -> ConfigError:
+def verification_error(reason: str, exit_code: int = 1) -> ConfigError:
     """The error for a configuration that parses but may not be used, worded as etcd's log line."""
     return ConfigError(f"error verifying flags, {reason}. See 'vard-http --help'.", exit_code)
 
@@ -126,7 +126,7 @@ def _parse_port(text: str) -> int:
 def _parse_node(text: str) -> tuple[int, str, int]:
     """Id, host (IPv6 without brackets) and peer port."""
     number, comma, address = text.partition(",")
-    host, port = host_and_port(address) if comma else ("", "")
+    host, port = split_host_port(address) if comma else ("", "")
     if not host:
         raise ValueError("parse error")
     return parse_unsigned(number), host, _parse_port(port)
@@ -210,7 +210,7 @@ class Setting:
     late_status: int = 0
 
     @property
-    def takes(self) -> str:
+    def allowed_description(self) -> str:
         """The sentence that says what is allowed."""
         return f"{self.name} takes {self.allowed or self.kind.allowed}"
 
@@ -221,21 +221,21 @@ class Setting:
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class RawValue:
     """The text of a value and where it stood: `--name`, `ETCD_NAME`, `FILE:LINE: name`, `-me 0`."""
 
     text: str
-    where: str
+    source: str
 
 
-def parse_given(setting: Setting, given: Given, *, by_flag_parser: bool = False) -> object:
+def parse_value(setting: Setting, given: RawValue, *, by_flag_parser: bool = False) -> object:
     """The typed value, or ConfigError with setting, origin, text and what is allowed."""
     if setting.kind.empty_is_default and not given.text:
         return setting.kind.parse(setting.default)
     try:
         return setting.kind.parse(given.text)
     except ValueError as error:
-        told = f"invalid value {quote(given.text)} for {given.where}: {error} ({setting.takes})"
+        told = f"invalid value {quote(given.text)} for {given.source}: {error} ({setting.allowed_description})"
         if by_flag_parser:
             raise ConfigError(told, exit_code=2) from None
-        raise failed_verification(told, setting.late_status or 1) from None
+        raise verification_error(told, setting.late_status or 1) from None

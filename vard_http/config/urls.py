@@ -39,12 +39,12 @@ def address_of(url: str) -> str:
     return _authority(url.partition("://")[2])[0].rpartition("@")[2]
 
 
-def resolved(urls: Iterable[str], resolve: Callable[[str], str]) -> list[str]:
+def resolve_urls(urls: Iterable[str], resolve: Callable[[str], str]) -> list[str]:
     """`urls` with what `resolve` makes of their `host:port`, sorted."""
     return sorted(url.replace(address_of(url), resolve(address_of(url))) for url in urls)
 
 
-def host_and_port(address: str) -> tuple[str, str]:
+def split_host_port(address: str) -> tuple[str, str]:
     """Host without brackets and port of `host:port`; ValueError if it has another form."""
     host, colon, port = address.rpartition(":")
     if host.startswith("["):
@@ -66,9 +66,9 @@ def is_ip(host: str) -> bool:
     return "%" not in host
 
 
-def why_not_bound(url: str) -> str:
+def bind_error(url: str) -> str:
     """Why no server may listen on `url`; empty for an IP or localhost with a possible port."""
-    host, port = host_and_port(address_of(url))
+    host, port = split_host_port(address_of(url))
     if scheme_of(url) in ("unix", "unixs"):
         return ""
     if host != "localhost" and not is_ip(host):
@@ -94,7 +94,7 @@ def _parse_url(text: str, schemes: Sequence[str]) -> str:
         shown = ", ".join(schemes[:-1]) + "," * (len(schemes) > 2)
         raise ValueError(f"URL scheme must be {shown} or {schemes[-1]}: {text}")
     try:
-        host_and_port(address)
+        split_host_port(address)
     except ValueError:
         raise ValueError(f'URL address does not have the form "host:port": {text}') from None
     if tail.startswith("/"):

@@ -2,13 +2,13 @@
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from vard_http.config.model import Config, TlsSettings, tls_among_peers, tls_for_clients
-from vard_http.config.setting import ConfigError, Given, failed_verification
+from vard_http.config.model import Config, TlsSettings, client_tls_settings, peer_tls_settings
+from vard_http.config.setting import ConfigError, RawValue, verification_error
 from vard_http.config.table import ETCD_SETTINGS
-from vard_http.config.urls import address_of, host_and_port, resolved, scheme_of, why_not_bound
+from vard_http.config.urls import address_of, bind_error, resolve_urls, scheme_of, split_host_port
 from vard_http.gocompat.govalues import quote
 
-MAX_ELECTION_TIMEOUT = 50_000
+MAX_ELECTION_TIMEOUT_MS = 50_000
 """Milliseconds; etcd refuses longer election timeouts."""
 
 _LISTENED = ("listen-peer-urls", "listen-client-urls", "listen-metrics-urls", "listen-vard-urls")
@@ -19,12 +19,12 @@ Broken = tuple[str, ...]
 """What is wrong, then the settings that are to blame."""
 
 
-def validate(config: Config, given: Mapping[str, Given]) -> None:
+def validate(config: Config, given: Mapping[str, RawValue]) -> None:
     """Raises ConfigError for the first broken rule, in etcd's order."""
     if broken := next(_broken_rules(config), None):
         reason, *names = broken
         details = "; ".join(_origin(name, given) for name in names)
-        raise failed_verification(f"{reason} ({details})")
+        raise verification_error(f"{reason} ({details})")
 
 
 def may_be_proxy(config: Config) -> bool:
@@ -33,7 +33,7 @@ def may_be_proxy(config: Config) -> bool:
     return config.proxy != "off" or falls_back
 
 
-def advice(config: Config) -> Iterator[str]:
+def collect_warnings(config: Config) -> Iterator[str]:
     """Warnings about settings that are right but hardly meant."""
     yield from _ignored_tls(config)
     if config.listen_vard_urls and config.proxy != "off":
@@ -48,10 +48,10 @@ def advice(config: Config) -> Iterator[str]:
             )
 
 
-def _origin(name: str, given: Mapping[str, Given]) -> str:
+def _origin(name: str, given: Mapping[str, RawValue]) -> str:
     setting = ETCD_SETTINGS[name]
     if name in given:
-        return f"{given[name].where} is {quote(given[name].text)}; {setting.takes}"
+        return f"{given[name].source} is {quote(given[name].text)}; {setting.allowed_description}"
     return f"{name} is {quote(setting.default)} by default"
 
 
@@ -79,8 +79,8 @@ def _broken_rules(config: Config) -> Iterator[Broken]:
     if 5 * heartbeat > election:
         reason = f"should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"
         yield f"--election-timeout[{election}ms] {reason}", "election-timeout", "heartbeat-interval"
-    if election > MAX_ELECTION_TIMEOUT:
-        reason = f"is too long, and should be set less than {MAX_ELECTION_TIMEOUT}ms"
+    if election > MAX_ELECTION_TIMEOUT_MS:
+        reason = f"is too long, and should be set less than {MAX_ELECTION_TIMEOUT_MS}ms"
         yield f"--election-timeout[{election}ms] {reason}", "election-timeout"
     if not config.advertise_client_urls and not may_be_proxy(config):
         reason = "--advertise-client-urls is required when --listen-client-urls is set explicitly"
@@ -99,11 +99,11 @@ def _urls(config: Config, name: str) -> Sequence[str]:
 def _broken_urls(config: Config) -> Iterator[Broken]:
     for name in _LISTENED:
         for url in _urls(config, name):
-            if reason := why_not_bound(url):
+            if reason := bind_error(url):
                 yield reason, name
     for name in _ADVERTISED:
         for url in (urls := _urls(config, name)):
-            if not host_and_port(address_of(url))[0]:
+            if not split_host_port(address_of(url))[0]:
                 reason = f'must be "host:port" (unexpected empty host ({url}))'
                 yield f"--{name} {quote(','.join(urls))} {reason}", name
     for name in ("listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"):
@@ -130,7 +130,7 @@ def _ignored_tls(config: Config) -> Iterator[str]:
         if tls.auto and (tls.cert_file or tls.key_file):
             yield f"ignoring {name} auto TLS since certs given"
         elif tls.auto and (
-            tls.wants_certificates or tls.crl_file or tls.allowed_cn or tls.allowed_hostname
+            tls.requires_client_cert or tls.crl_file or tls.allowed_cn or tls.allowed_hostname
         ):
             yield (
                 f"--{prefix}auto-tls verifies nobody: the settings of the {name} side"
@@ -146,8 +146,8 @@ def _ignored_tls(config: Config) -> Iterator[str]:
 
 def _sides(config: Config) -> Iterator[tuple[str, str, TlsSettings, Sequence[str]]]:
     """Peers and clients: name, prefix of the flags, TLS, and the flags that list their URLs."""
-    yield "peer", "peer-", tls_among_peers(config), _LISTENED[:1]
-    yield "client", "", tls_for_clients(config), _LISTENED[1:]
+    yield "peer", "peer-", peer_tls_settings(config), _LISTENED[:1]
+    yield "client", "", client_tls_settings(config), _LISTENED[1:]
 
 
 def check_bootstrap(config: Config, resolve: Callable[[str], str] = str) -> None:
@@ -174,7 +174,7 @@ def check_bootstrap(config: Config, resolve: Callable[[str], str] = str) -> None
     if (
         config.initial_cluster_state == "new"
         and listed != advertised
-        and resolved(listed, resolve) != resolved(advertised, resolve)
+        and resolve_urls(listed, resolve) != resolve_urls(advertised, resolve)
     ):
         raise ConfigError(
             f"--initial-cluster has {_pairs(config.name, listed)}, but"

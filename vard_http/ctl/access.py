@@ -7,21 +7,21 @@ from typing import Any, NamedTuple
 
 import click
 
-from vard_http.backup.tree import path_of, readable, text_of
+from vard_http.backup.tree import path_of, printable_path, text_of
 from vard_http.client import ClientError, Response, accounts
-from vard_http.client.model import raise_refusal
+from vard_http.client.model import raise_for_status
 from vard_http.client.requests import Call
 from vard_http.client.v3 import Refused, V3Missing
-from vard_http.client.v3.keys import end_of
-from vard_http.client.v3.messages import NO_USERS, ask
+from vard_http.client.v3.keys import prefix_range_end
+from vard_http.client.v3.messages import AUTH_NOT_ENABLED, rpc_call
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.console import Exit, Failed, ask_password, say
+from vard_http.ctl.console import CommandError, ExitCode, echo, prompt_password
 from vard_http.ctl.goflags import GoGroup
-from vard_http.ctl.options import go_command, only, own_command
+from vard_http.ctl.options import exact_arguments, go_command, native_command
 from vard_http.ctl.session import Session
 
-_the_user = only("Please provide a username")
-_the_role = only("Please provide a role name")
+_the_user = exact_arguments("Please provide a username")
+_the_role = exact_arguments("Please provide a role name")
 
 _KINDS = ("read", "write")
 _ROOT = "root"
@@ -36,22 +36,22 @@ role = GoGroup("role", help="Add, show, change and remove roles.")
 @go_command("enable", below=auth)
 def enable(session: Session) -> None:
     """Insist on users and their passwords; there must be a user root."""
-    session.ask(accounts.enable_auth())
-    say("Authentication Enabled")
+    session.admin_call(accounts.enable_auth())
+    echo("Authentication Enabled")
 
 
 @go_command("disable", below=auth)
 def disable(session: Session) -> None:
     """Let everybody do everything."""
-    session.ask(accounts.disable_auth())
-    say("Authentication Disabled")
+    session.admin_call(accounts.disable_auth())
+    echo("Authentication Disabled")
 
 
 @go_command("get USER", _the_user, "name", below=user)
 def get_user(session: Session, name: str) -> None:
     """Show a user's roles."""
-    found = session.ask(accounts.user(name))
-    say(f"User: {found.name}\nRoles: {' '.join(found.roles)}")
+    found = session.admin_call(accounts.user(name))
+    echo(f"User: {found.name}\nRoles: {' '.join(found.roles)}")
 
 
 @go_command("add USER[:PASSWORD]", _the_user, "given", below=user)
@@ -59,23 +59,25 @@ def add_user(session: Session, given: str) -> None:
     """Add a user; the password is asked for if it is not given."""
     name, colon, password = given.partition(":")
     if not colon:
-        password = ask_password("New password: ")
-    session.ask(accounts.add_user(name, password))
-    say(f"User {name} created")
+        password = prompt_password("New password: ")
+    session.admin_call(accounts.add_user(name, password))
+    echo(f"User {name} created")
 
 
 @go_command("passwd USER", _the_user, "name", below=user)
 def passwd(session: Session, name: str) -> None:
     """Change a user's password, which is asked for."""
-    change = accounts.change_password(name, ask_password("New password: ")).request
-    if not session.ask(Call(change, _is_changed, final=True)):
-        raise Failed(Exit.BAD_ARGUMENTS, "")  # as etcdctl does when it has made a user of that name
-    say("Password updated")
+    change = accounts.change_password(name, prompt_password("New password: ")).request
+    if not session.admin_call(Call(change, _is_changed, final=True)):
+        raise CommandError(
+            ExitCode.BAD_ARGUMENTS, ""
+        )  # as etcdctl does when it has made a user of that name
+    echo("Password updated")
 
 
 def _is_changed(response: Response) -> bool:
     """Whether there was a user. Raises ApiError."""
-    raise_refusal(response)
+    raise_for_status(response)
     return response.status == HTTPStatus.OK
 
 
@@ -85,10 +87,10 @@ def _changes_roles(
     @go_command(f"{name} USER", below=user, table="user", help=help)
     def command(session: Session, roles: tuple[str, ...], arguments: tuple[str, ...]) -> None:
         if not roles:
-            raise Failed(Exit.BAD_ARGUMENTS, "No roles specified; please use `--roles`")
+            raise CommandError(ExitCode.BAD_ARGUMENTS, "No roles specified; please use `--roles`")
         name = _the_user(arguments)
-        session.ask(change(name, roles))
-        say(f"User {name} updated")
+        session.admin_call(change(name, roles))
+        echo(f"User {name} updated")
 
 
 _changes_roles("grant", accounts.grant_roles, "Give a user roles.")
@@ -98,19 +100,19 @@ _changes_roles("revoke", accounts.revoke_roles, "Take roles from a user.")
 @go_command("get ROLE", _the_role, "name", below=role)
 def get_role(session: Session, name: str) -> None:
     """Show what a role may do."""
-    found = session.ask(accounts.role(name))
-    say(f"Role: {found.name}")
+    found = session.admin_call(accounts.role(name))
+    echo(f"Role: {found.name}")
     for title, paths in (("Read", found.read), ("Write", found.write)):
-        say("\n\t".join([f"KV {title}:", *paths]))
+        echo("\n\t".join([f"KV {title}:", *paths]))
 
 
 @go_command("add ROLE", _the_role, "name", below=role)
 def add_role(session: Session, name: str) -> None:
     """Add a role that may do nothing yet."""
-    if name in [each.name for each in session.ask(accounts.roles())]:
-        raise Failed(Exit.BAD_ARGUMENTS, f"Role {name} already exists")
-    session.ask(accounts.add_role(name))
-    say(f"Role {name} created")
+    if name in [each.name for each in session.admin_call(accounts.roles())]:
+        raise CommandError(ExitCode.BAD_ARGUMENTS, f"Role {name} already exists")
+    session.admin_call(accounts.add_role(name))
+    echo(f"Role {name} created")
 
 
 def _changes_permissions(name: str, change: Callable[..., Call[Any]], done: str, help: str) -> None:
@@ -124,22 +126,22 @@ def _changes_permissions(name: str, change: Callable[..., Call[Any]], done: str,
         arguments: tuple[str, ...],
     ) -> None:
         if not path:
-            raise Failed(Exit.BAD_ARGUMENTS, "No path specified; please use `--path`")
+            raise CommandError(ExitCode.BAD_ARGUMENTS, "No path specified; please use `--path`")
         canonical = text_of(path_of(path))
         if path.endswith("/") and canonical != "/":
             canonical += "/"
         if canonical != path:
             reason = f"Not canonical path; please use `--path={canonical}`"
-            raise Failed(Exit.BAD_ARGUMENTS, reason)
+            raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
         if [read, write, readwrite].count(True) != 1:
             reason = "Please specify exactly one of --read, --write or --readwrite"
-            raise Failed(Exit.BAD_ARGUMENTS, reason)
+            raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
         name = _the_role(arguments)
-        before = session.ask(accounts.role(name))
+        before = session.admin_call(accounts.role(name))
         reads, writes = [path] * (read or readwrite), [path] * (write or readwrite)
-        if session.ask(change(name, read=reads, write=writes)) == before:
-            say(f"Role unchanged; already {done}", end="")
-        say(f"Role {name} updated")
+        if session.admin_call(change(name, read=reads, write=writes)) == before:
+            echo(f"Role unchanged; already {done}", end="")
+        echo(f"Role {name} updated")
 
 
 _changes_permissions(
@@ -161,13 +163,13 @@ def _lists_and_removes(
 
     @go_command("list", below=group, help=f"List the {kind}s.")
     def list_(session: Session) -> None:
-        for each in session.ask(listing(), told):
-            say(each.name)
+        for each in session.admin_call(listing(), told):
+            echo(each.name)
 
     @go_command(f"remove {metavar}", the_one, "name", below=group, help=f"Remove a {kind}.")
     def remove(session: Session, name: str) -> None:
-        session.ask(removal(name))
-        say(f"{metavar.capitalize()} {name} removed")
+        session.admin_call(removal(name))
+        echo(f"{metavar.capitalize()} {name} removed")
 
 
 _lists_and_removes(user, "USER", accounts.users, accounts.remove_user, told=range(600))
@@ -183,7 +185,7 @@ class Rule(NamedTuple):
     holds: bool
 
 
-@own_command
+@native_command
 @click.argument("key", shell_complete=complete_key)
 def why(session: Session, key: str, user: str) -> int:
     """Show which rule lets USER read and write KEY, or that none does.
@@ -195,13 +197,13 @@ def why(session: Session, key: str, user: str) -> int:
     for api, explain in (("v2", _v2), ("v3", _v3)):
         try:
             for line in explain(session, key, user):
-                say(f"{api}  {line}")
+                echo(f"{api}  {line}")
             told = True
         except V3Missing:
             continue
         except ClientError as error:
-            say(f"{api}  {error}")
-    return Exit.SUCCESS if told else Exit.SERVER_ERROR
+            echo(f"{api}  {error}")
+    return ExitCode.SUCCESS if told else ExitCode.SERVER_ERROR
 
 
 def _v2(session: Session, key: str, user: str) -> Iterator[str]:
@@ -222,12 +224,12 @@ def _v2(session: Session, key: str, user: str) -> Iterator[str]:
 
 def _v3(session: Session, key: str, user: str) -> Iterator[str]:
     def tell(method: str, token: str | None = None, **message: str) -> Mapping[str, Any]:
-        return session.v3.call(ask(f"auth/{method}", message, token))
+        return session.v3.call(rpc_call(f"auth/{method}", message, token))
 
     try:
         tell("authenticate", "")
     except Refused as refusal:
-        if refusal.code == NO_USERS:
+        if refusal.code == AUTH_NOT_ENABLED:
             yield _EVERYBODY
             return
     roles = tell("user/get", name=user).get("roles", ()) if user else ()
@@ -248,10 +250,10 @@ def _v3(session: Session, key: str, user: str) -> Iterator[str]:
 def _range(first: bytes, end: bytes) -> str:
     """The keys of a permission, in words that are as short as those of v2 where that can be."""
     if not end:
-        return readable(first)
-    if end == end_of(first):
-        return f"{readable(first)}*"
-    return f"from {readable(first)}" + (f" to {readable(end)}" if end != b"\0" else "")
+        return printable_path(first)
+    if end == prefix_range_end(first):
+        return f"{printable_path(first)}*"
+    return f"from {printable_path(first)}" + (f" to {printable_path(end)}" if end != b"\0" else "")
 
 
 def _verdicts(user: str, roles: Sequence[str], rules: Sequence[Rule]) -> Iterator[str]:

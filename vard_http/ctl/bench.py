@@ -16,8 +16,8 @@ from typing import Final
 from vard_http.client import AsyncClient, ClientError, KeyNotFound, Result
 from vard_http.client import keys as calls
 from vard_http.client.requests import Call, clean_key
-from vard_http.ctl.bench_report import Results, as_text, document
-from vard_http.ctl.console import Exit, complain, failed, say, spinner
+from vard_http.ctl.bench_report import Results, build_report, format_report
+from vard_http.ctl.console import ExitCode, command_error, echo, echo_error, spinner
 from vard_http.ctl.options import go_command
 from vard_http.ctl.session import Session
 
@@ -77,23 +77,25 @@ def bench(
         ("--duration", duration, 0.001),
     ):
         if given is not None and given < least:
-            raise failed(Exit.BAD_ARGUMENTS, f"{name} must be at least {least:g}")
+            raise command_error(ExitCode.BAD_ARGUMENTS, f"{name} must be at least {least:g}")
     shares = {"write": writes, "read": reads, "quorum read": quorum_reads}
     shares = {kind: share for kind, share in shares.items() if share > 0}
     if not shares:
-        raise failed(Exit.BAD_ARGUMENTS, "one of --writes, --reads and --quorum-reads must be > 0")
+        raise command_error(
+            ExitCode.BAD_ARGUMENTS, "one of --writes, --reads and --quorum-reads must be > 0"
+        )
     try:
         directory = clean_key(f"{prefix.strip('/')}-{secrets.token_hex(4)}")
     except ValueError as error:
-        raise failed(Exit.BAD_ARGUMENTS, f"--prefix: {error}") from error
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"--prefix: {error}") from error
     seconds = _DEFAULT_SECONDS if requests is None and duration is None else duration
     load = Load(shares, connections, keys, "x" * value_size, directory, requests, seconds)
     targets = _targets(session)
     with spinner("writing the keys, then measuring"):
         results = asyncio.run(_run(session, load, targets))
-    report = document(results, connections=connections, keys=keys, value_size=value_size)
+    report = build_report(results, connections=connections, keys=keys, value_size=value_size)
     as_json = (output or session.options.output) == "json"
-    say(json.dumps(report, indent=2) if as_json else as_text(report))
+    echo(json.dumps(report, indent=2) if as_json else format_report(report))
     return int(bool(results.errors))
 
 
@@ -106,9 +108,11 @@ def _targets(session: Session) -> list[str]:
                 client.request("GET", "/version", endpoint=url)
                 targets.append(url)
             except ClientError as error:
-                complain(f"{url} is left out: {error}")
+                echo_error(f"{url} is left out: {error}")
     if not targets:
-        raise failed(Exit.BAD_CONNECTION, f"nobody answers at {', '.join(session.endpoints)}")
+        raise command_error(
+            ExitCode.BAD_CONNECTION, f"nobody answers at {', '.join(session.endpoints)}"
+        )
     return targets
 
 
@@ -198,7 +202,7 @@ async def _own_directory(client: AsyncClient, directory: str) -> AsyncIterator[N
         except KeyNotFound:
             pass  # an earlier attempt removed it, and its response was lost
         except ClientError as error:
-            complain(f"{directory} is still there, for a day at most: {error}")
+            echo_error(f"{directory} is still there, for a day at most: {error}")
         for parent in new_parents:
             with contextlib.suppress(ClientError):  # somebody else uses it by now
                 await client.delete(parent, dir=True)

@@ -38,7 +38,9 @@ class Results:
         self.errors[error] += 1
 
 
-def document(results: Results, *, connections: int, keys: int, value_size: int) -> dict[str, Any]:
+def build_report(
+    results: Results, *, connections: int, keys: int, value_size: int
+) -> dict[str, Any]:
     """Return the report for JSON; times are in seconds."""
     everything = sorted(chain(*results.latencies.values()))
     return {
@@ -85,7 +87,7 @@ def _histogram(ordered: Sequence[float]) -> list[dict[str, float]]:
     return buckets
 
 
-def as_text(report: Mapping[str, Any]) -> str:
+def format_report(report: Mapping[str, Any]) -> str:
     """Return a `document` as a table with a row for each kind of request."""
     summaries = dict(report["kinds"])
     if len(summaries) > 1:
@@ -94,7 +96,9 @@ def as_text(report: Mapping[str, Any]) -> str:
     for kind, summary in summaries.items():
         counts = (f"{summary[name]:.0f}" for name in ("requests", "failed", "perSecond"))
         times = summary["latency"].values()
-        rows.append([kind, *counts, *(metrics.seconds(one) if one else "-" for one in times)])
+        rows.append(
+            [kind, *counts, *(metrics.format_seconds(one) if one else "-" for one in times)]
+        )
     first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
     members = "1 member" if len(report["targets"]) == 1 else f"{len(report['targets'])} members"
     lines = [

@@ -9,12 +9,12 @@ from click.core import ParameterSource
 from click.shell_completion import CompletionItem, get_completion_class
 
 from vard_http.client import Client
-from vard_http.ctl.console import say
-from vard_http.ctl.contexts import options_of
+from vard_http.ctl.console import echo
+from vard_http.ctl.contexts import resolve_options
 from vard_http.ctl.goflags import GoCommand
 from vard_http.ctl.session import Session
 
-PATIENCE: Final = 1.0
+COMPLETION_TIMEOUT_SECONDS: Final = 1.0
 """Seconds; nobody waits longer at a prompt."""
 
 
@@ -31,7 +31,7 @@ def completion(ctx: click.Context, shell: str) -> None:
     """
     kind = get_completion_class(shell)
     assert kind is not None
-    say(kind(ctx.find_root().command, {}, "vardctl", "_VARDCTL_COMPLETE").source(), end="")
+    echo(kind(ctx.find_root().command, {}, "vardctl", "_VARDCTL_COMPLETE").source(), end="")
 
 
 def complete_key(
@@ -48,10 +48,12 @@ def complete_key(
         return []
     found: list[str] = []
     with contextlib.suppress(Exception):  # nobody to tell
-        written = options_of(ctx.find_root())  # as far as the line is
+        written = resolve_options(ctx.find_root())  # as far as the line is
         if written.username and ":" not in written.username:
             return []
-        options = replace(written, timeout=PATIENCE, total_timeout=PATIENCE)
+        options = replace(
+            written, timeout=COMPLETION_TIMEOUT_SECONDS, total_timeout=COMPLETION_TIMEOUT_SECONDS
+        )
         with Session(options).client as client:
             found = _keys(client, "/" + incomplete.lstrip("/"))
             if len(found) == 1 and found[0].endswith("/"):

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from rich.status import Status
 
 
-class Exit(IntEnum):
+class ExitCode(IntEnum):
     """etcdctl's exit statuses."""
 
     SUCCESS = 0
@@ -28,7 +28,7 @@ class Exit(IntEnum):
     UNHEALTHY = 5
 
 
-class Failed(Exception):
+class CommandError(Exception):
     """Ends the command: `message` is a line for standard error, `status` is for the shell."""
 
     def __init__(self, status: int, message: str | None = None) -> None:
@@ -37,13 +37,16 @@ class Failed(Exception):
         self.message = message
 
 
-def failed(status: int, reason: object) -> Failed:
+def command_error(status: int, reason: object) -> CommandError:
     """A failure that is told as etcdctl tells it: `Error:  100: Key not found (/a) [7]`."""
-    return Failed(status, f"Error:  {reason}")
+    return CommandError(status, f"Error:  {reason}")
 
 
-def failure_of(error: ClientError, unreached: int = Exit.BAD_CONNECTION) -> Failed:
-    """The failure that an error of the client is; with status `unreached` if nobody answered.
+def from_client_error(
+    error: ClientError, unavailable_status: int = ExitCode.BAD_CONNECTION
+) -> CommandError:
+    """The failure that an error of the client is; with status `unavailable_status` if nobody
+    answered.
 
     A full disk is told in more words than the server has for it.
     """
@@ -53,10 +56,13 @@ def failure_of(error: ClientError, unreached: int = Exit.BAD_CONNECTION) -> Fail
             ": there is no room for writes, as the disk is nearly full or holds as much as"
             " --quota-backend-bytes allows; reads and deletes go on"
         )
-    return failed(unreached if isinstance(error, ClusterUnavailable) else Exit.SERVER_ERROR, reason)
+    return command_error(
+        unavailable_status if isinstance(error, ClusterUnavailable) else ExitCode.SERVER_ERROR,
+        reason,
+    )
 
 
-def say(text: str = "", *, end: str = "\n", err: bool = False) -> None:
+def echo(text: str = "", *, end: str = "\n", err: bool = False) -> None:
     """A line on standard output, or on standard error.
 
     A terminal gets control characters escaped; a pipe gets all bytes as they were.
@@ -64,17 +70,17 @@ def say(text: str = "", *, end: str = "\n", err: bool = False) -> None:
     write(text, end=end, err=err)
 
 
-def complain(text: str) -> None:
-    say(text, err=True)
+def echo_error(text: str) -> None:
+    echo(text, err=True)
 
 
-def ask_password(prompt: str) -> str:
+def prompt_password(prompt: str) -> str:
     """One line: from the terminal, where it does not show, or from standard input."""
     if sys.stdin.isatty():
         return getpass.getpass(prompt)
-    say(prompt, end="")
+    echo(prompt, end="")
     password = sys.stdin.readline().rstrip("\n")
-    say()
+    echo()
     return password
 
 

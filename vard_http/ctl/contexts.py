@@ -8,7 +8,7 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
-from vard_http.ctl.console import Exit, failed, say
+from vard_http.ctl.console import ExitCode, command_error, echo
 from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.session import DEFAULT_ENDPOINTS, Options, Session, pass_session
 
@@ -35,7 +35,7 @@ class Contexts:
         except FileNotFoundError:
             return cls()
         except (OSError, ValueError, TypeError) as error:
-            raise failed(Exit.BAD_ARGUMENTS, f"{cls.path()}: {error}") from error
+            raise command_error(ExitCode.BAD_ARGUMENTS, f"{cls.path()}: {error}") from error
 
     def write(self) -> None:
         self.path().parent.mkdir(parents=True, exist_ok=True)
@@ -45,11 +45,13 @@ class Contexts:
         """Raises Failed."""
         if name not in self.kept:
             known = ", ".join(sorted(self.kept)) or "none"
-            raise failed(Exit.BAD_ARGUMENTS, f"there is no context {name}; there are: {known}")
+            raise command_error(
+                ExitCode.BAD_ARGUMENTS, f"there is no context {name}; there are: {known}"
+            )
         return self.kept[name]
 
 
-def options_of(ctx: click.Context) -> Options:
+def resolve_options(ctx: click.Context) -> Options:
     """The global options of a command line. Raises Failed for a context that is not kept.
 
     A context overrides variables, but not flags. The one in use applies only if neither a flag
@@ -109,7 +111,7 @@ def list_() -> None:
     for name, kept in sorted(contexts.kept.items()):
         who = f"  as {kept['username']}" if kept["username"] else ""
         where = kept["discovery_srv"] or kept["endpoints"]
-        say(f"{'*' if name == contexts.in_use else ' '} {name}  {where}{who}")
+        echo(f"{'*' if name == contexts.in_use else ' '} {name}  {where}{who}")
 
 
 @context.command("remove")

@@ -6,7 +6,7 @@ from typing import Any, Final, Literal
 import msgspec
 import yaml
 
-from vard_http.backup.tree import Tree, TreeEntry, clean, is_within, parents, readable
+from vard_http.backup.tree import Tree, TreeEntry, clean_path, is_within, parents, printable_path
 
 try:
     from yaml import CBaseLoader as _BaseLoader
@@ -15,14 +15,14 @@ except ImportError:  # PyYAML was built without libyaml: the same, but ten times
     from yaml import BaseLoader as _BaseLoader  # type: ignore[assignment]  # same interface
     from yaml import SafeDumper as _SafeDumper  # type: ignore[assignment]  # same interface
 
-Form = Literal["json", "yaml"]
+FileFormat = Literal["json", "yaml"]
 
 FORMAT: Final = "vardctl-dump"
 VERSION: Final = 1
 
 _UNSET: Final = msgspec.UNSET
-_Text = str | msgspec.UnsetType
-_Base64 = bytes | msgspec.UnsetType
+_OptionalText = str | msgspec.UnsetType
+_OptionalBase64 = bytes | msgspec.UnsetType
 
 
 class DocumentError(Exception):
@@ -43,11 +43,11 @@ class Document(msgspec.Struct, frozen=True):
     exact: bool = True
 
 
-def write_document(document: Document, form: Form) -> bytes:
+def write_document(document: Document, form: FileFormat) -> bytes:
     """The file, UTF-8 text with one node after the other, parents first."""
-    head = {"format": FORMAT, "version": VERSION, **_shown("key", document.key)}
+    head = {"format": FORMAT, "version": VERSION, **_encode_field("key", document.key)}
     head |= {"index": document.index, "taken": document.taken, "exact": document.exact}
-    nodes = [_record(path, document.tree[path]) for path in sorted(document.tree)]
+    nodes = [_encode_node(path, document.tree[path]) for path in sorted(document.tree)]
     if form == "yaml":
         return yaml.dump(
             {**head, "nodes": nodes},
@@ -63,13 +63,13 @@ def write_document(document: Document, form: Form) -> bytes:
     return msgspec.json.encode(head)[:-1] + b',"nodes":[' + between + lines + between + b"]}\n"
 
 
-def _record(path: bytes, entry: TreeEntry) -> dict[str, Any]:
-    record = _shown("key", path)
-    record |= {"dir": True} if entry.value is None else _shown("value", entry.value)
+def _encode_node(path: bytes, entry: TreeEntry) -> dict[str, Any]:
+    record = _encode_field("key", path)
+    record |= {"dir": True} if entry.value is None else _encode_field("value", entry.value)
     return record if entry.ttl is None else {**record, "ttl": entry.ttl}
 
 
-def _shown(name: str, content: bytes) -> dict[str, Any]:
+def _encode_field(name: str, content: bytes) -> dict[str, Any]:
     """A field with a text, or with the Base64 of what is not UTF-8."""
     try:
         return {name: content.decode()}
@@ -91,19 +91,19 @@ def _represent_text(dumper: _Dumper, text: str) -> yaml.ScalarNode:
 _Dumper.add_representer(str, _represent_text)
 
 
-class _Keyed(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    key: _Text = _UNSET
-    key_base64: _Base64 = _UNSET
+class _KeyFields(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    key: _OptionalText = _UNSET
+    key_base64: _OptionalBase64 = _UNSET
 
 
-class _Node(_Keyed):
+class _Node(_KeyFields):
     dir: bool = False
-    value: _Text = _UNSET
-    value_base64: _Base64 = _UNSET
+    value: _OptionalText = _UNSET
+    value_base64: _OptionalBase64 = _UNSET
     ttl: int | None = None
 
 
-class _File(_Keyed):
+class _File(_KeyFields):
     format: str
     version: int
     index: int = 0
@@ -112,7 +112,7 @@ class _File(_Keyed):
     nodes: list[_Node] = msgspec.field(default_factory=list)
 
 
-def read_document(text: bytes, form: Form | None = None) -> Document:
+def read_document(text: bytes, form: FileFormat | None = None) -> Document:
     """The content of a file; without a `form` its first character tells JSON from YAML.
 
     In YAML every plain scalar is taken as text, so that `value: 8080` means those four characters.
@@ -131,41 +131,41 @@ def read_document(text: bytes, form: Form | None = None) -> Document:
         raise DocumentError(f"not a dump: its format is {file.format!r}, not {FORMAT!r}")
     if file.version != VERSION:
         raise DocumentError(f"of version {file.version}; this program knows version {VERSION}")
-    key = _path("the file", file)
-    return Document(key, _tree(key, file.nodes), file.index, file.taken, file.exact)
+    key = _decode_path("the file", file)
+    return Document(key, _build_tree(key, file.nodes), file.index, file.taken, file.exact)
 
 
-def _tree(top: bytes, nodes: list[_Node]) -> Tree:
+def _build_tree(top: bytes, nodes: list[_Node]) -> Tree:
     tree: Tree = {}
     for number, node in enumerate(nodes, 1):
-        path = _path(f"node {number}", node)
-        where = f"node {number}, {readable(path)},"
+        path = _decode_path(f"node {number}", node)
+        where = f"node {number}, {printable_path(path)},"
         if path == b"/":
             raise DocumentError(f"{where} is the root, which is always there: leave it out")
         if not is_within(path, top):
-            raise DocumentError(f"{where} is not below {readable(top)}, the key of the file")
+            raise DocumentError(f"{where} is not below {printable_path(top)}, the key of the file")
         if path in tree:
             raise DocumentError(f"{where} is there twice")
-        tree[path] = _entry(where, node)
+        tree[path] = _decode_entry(where, node)
     for path in tree:
         for parent in parents(path):
             if parent in tree and not tree[parent].is_directory:
-                raise DocumentError(f"{readable(parent)} has a value, and nodes below it")
+                raise DocumentError(f"{printable_path(parent)} has a value, and nodes below it")
     return tree
 
 
-def _path(where: str, record: _Keyed) -> bytes:
-    key = _either(where, "key", record.key, record.key_base64)
+def _decode_path(where: str, record: _KeyFields) -> bytes:
+    key = _decode_field(where, "key", record.key, record.key_base64)
     if key is None:
         raise DocumentError(f"{where} has no key")
-    if (path := clean(key)) != key:
-        shown = f"{readable(key)}, which is not written as keys are: {readable(path)}"
+    if (path := clean_path(key)) != key:
+        shown = f"{printable_path(key)}, which is not written as keys are: {printable_path(path)}"
         raise DocumentError(f"{where} has the key {shown}")
     return path
 
 
-def _entry(where: str, node: _Node) -> TreeEntry:
-    value = _either(where, "value", node.value, node.value_base64)
+def _decode_entry(where: str, node: _Node) -> TreeEntry:
+    value = _decode_field(where, "value", node.value, node.value_base64)
     if node.dir and value is not None:
         raise DocumentError(f"{where} is a directory with a value")
     if not node.dir and value is None:
@@ -175,7 +175,9 @@ def _entry(where: str, node: _Node) -> TreeEntry:
     return TreeEntry(value, node.ttl)
 
 
-def _either(where: str, name: str, text: _Text, base64: _Base64) -> bytes | None:
+def _decode_field(
+    where: str, name: str, text: _OptionalText, base64: _OptionalBase64
+) -> bytes | None:
     if text is not _UNSET and base64 is not _UNSET:
         raise DocumentError(f"{where} has both {name} and {name}_base64")
     if base64 is not _UNSET:

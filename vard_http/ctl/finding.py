@@ -8,12 +8,12 @@ from collections.abc import Iterator
 
 import click
 
-from vard_http.backup.tree import path_of, readable, text_of, tree_of
+from vard_http.backup.tree import path_of, printable_path, text_of, tree_of
 from vard_http.client import ClientError, KeyNotFound
 from vard_http.client.v3 import V3Missing
-from vard_http.ctl.console import Exit, Failed, complain, failure_of, say
-from vard_http.ctl.drawing import PIPE_WIDTH, shortened
-from vard_http.ctl.options import own_command
+from vard_http.ctl.console import CommandError, ExitCode, echo, echo_error, from_client_error
+from vard_http.ctl.drawing import PIPE_WIDTH, shorten
+from vard_http.ctl.options import native_command
 from vard_http.ctl.session import Session
 from vard_http.terminal import Styled, write
 
@@ -21,7 +21,7 @@ Keys = Iterator[tuple[bytes, bytes]]
 """Names with their values."""
 
 
-@own_command
+@native_command
 @click.argument("text")
 def find(session: Session, text: str, under: str) -> int:
     """List the keys that have TEXT in their name or value, in capitals or not.
@@ -41,11 +41,15 @@ def find(session: Session, text: str, under: str) -> int:
         except (KeyNotFound, V3Missing):
             continue
         except ClientError as error:
-            failures.append(failure_of(error))
-            complain(f"{api}: {error}")
+            failures.append(from_client_error(error))
+            echo_error(f"{api}: {error}")
     if not found:
-        raise failures[0] if len(failures) == 2 else Failed(Exit.SERVER_ERROR, "nothing found")
-    return Exit.SUCCESS
+        raise (
+            failures[0]
+            if len(failures) == 2
+            else CommandError(ExitCode.SERVER_ERROR, "nothing found")
+        )
+    return ExitCode.SUCCESS
 
 
 def _v2(session: Session, under: str) -> Keys:
@@ -60,15 +64,15 @@ def _v3(session: Session, under: str) -> Keys:
 def _show(session: Session, api: str, key: bytes, value: bytes, text: str) -> None:
     if session.options.output == "json":
         record = {"api": api, "key": text_of(key), "value": text_of(value)}
-        say(json.dumps(record, ensure_ascii=False))
+        echo(json.dumps(record, ensure_ascii=False))
         return
     sought = text.encode(errors="surrogateescape").lower()
     lines = value.splitlines() or [b""]
     line = next((each for each in lines if sought in each.lower()), lines[0])
-    name = f"{api}  {readable(key)} = "
+    name = f"{api}  {printable_path(key)} = "
     width = shutil.get_terminal_size().columns if sys.stdout.isatty() else PIPE_WIDTH
     behind = max(line.lower().find(sought) - width // 4, 0)  # so that what was sought is seen
-    part = shortened(line[behind:].strip(), max(width - len(name) - 3, 20))
+    part = shorten(line[behind:].strip(), max(width - len(name) - 3, 20))
     shown = name + "..." * bool(behind) + part
     # With a group in the pattern, the matches are the pieces at odd positions.
     pieces = re.split(f"({re.escape(text)})", shown, flags=re.I)

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 import click
 
-from vard_http.ctl.console import Failed, say
+from vard_http.ctl.console import CommandError, echo
 from vard_http.gocompat.govalues import parse_bool, parse_duration, parse_signed, quote
 
 T = TypeVar("T")
@@ -69,16 +69,16 @@ def _help(ctx: click.Context, topic: tuple[str, ...]) -> None:
         if command is None:
             raise _no_help_topic(name, group, shown)
         shown = click.Context(command, info_name=name, parent=shown)
-    say(shown.get_help())
+    echo(shown.get_help())
 
 
-def _no_help_topic(name: str, group: click.Command, ctx: click.Context) -> Failed:
+def _no_help_topic(name: str, group: click.Command, ctx: click.Context) -> CommandError:
     """On a terminal with the command that may have been meant."""
     message = f"No help topic for '{name}'"
     if isinstance(group, click.Group) and sys.stderr.isatty():
         near = difflib.get_close_matches(name, group.list_commands(ctx), n=1)
         message += f"\nDid you mean {near[0]}?" if near else ""
-    return Failed(_NO_SUCH_TOPIC, message)
+    return CommandError(_NO_SUCH_TOPIC, message)
 
 
 class GoValue(click.ParamType[T]):

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from vard_http.client import Client, ClientError
-from vard_http.ctl.console import Exit, Failed, complain, failure_of, say
+from vard_http.ctl.console import CommandError, ExitCode, echo, echo_error, from_client_error
 from vard_http.ctl.options import go_command
 from vard_http.ctl.session import Session
 
@@ -27,14 +27,14 @@ def import_(session: Session, snap: str, hidden: Sequence[str], clients: int) ->
     To move from etcd 2 or 3, use `vard-http import`.
     """
     if not snap:
-        say("no snapshot file provided (use --snap)")
-        raise Failed(Exit.BAD_ARGUMENTS)
+        echo("no snapshot file provided (use --snap)")
+        raise CommandError(ExitCode.BAD_ARGUMENTS)
     keys = _read(Path(snap), hidden)
-    say(f"starting to import snapshot {snap} with {clients} clients")
+    echo(f"starting to import snapshot {snap} with {clients} clients")
     with ThreadPoolExecutor(max(clients, 1)) as pool:
         # The first failure, or Ctrl-C, cancels the copies that have not started.
         list(pool.map(partial(_copy, session.cluster), keys))
-    say(f"finished importing {len(keys)} keys")
+    echo(f"finished importing {len(keys)} keys")
 
 
 def _read(file: Path, hidden: Sequence[str]) -> "list[MigratedKey]":
@@ -44,21 +44,21 @@ def _read(file: Path, hidden: Sequence[str]) -> "list[MigratedKey]":
     try:
         return read_migration(file, hidden, time.time_ns())
     except OSError as error:
-        say(f"cannot read snapshot file {file}")
-        raise Failed(Exit.BAD_ARGUMENTS, error.strerror) from error
+        echo(f"cannot read snapshot file {file}")
+        raise CommandError(ExitCode.BAD_ARGUMENTS, error.strerror) from error
     except TransferError as error:
-        raise Failed(Exit.BAD_ARGUMENTS, str(error)) from error
+        raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error
 
 
 def _copy(client: Client, key: "MigratedKey") -> None:
-    complain(f"copying key: {key.path}")
+    echo_error(f"copying key: {key.path}")
     ttl = key.ttl
     if ttl is not None and ttl < _SHORTEST_TTL_SECONDS:
         ttl = _SHORTEST_TTL_SECONDS
-        complain(f"extending key {key.path}'s ttl to {ttl} seconds")
+        echo_error(f"extending key {key.path}'s ttl to {ttl} seconds")
     try:
         client.set(key.path, key.value, ttl=ttl)
     except ClientError as error:
-        raise failure_of(error, unreached=Exit.SERVER_ERROR) from error
+        raise from_client_error(error, unavailable_status=ExitCode.SERVER_ERROR) from error
     except ValueError as error:  # a name such as ".."
-        raise Failed(Exit.BAD_ARGUMENTS, str(error)) from error
+        raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error

@@ -8,9 +8,16 @@ from typing import Any
 import click
 
 from vard_http.client import ClientError, Result, keys
-from vard_http.client.model import raise_refusal
+from vard_http.client.model import raise_for_status
 from vard_http.client.requests import Call
-from vard_http.ctl.console import Exit, Failed, complain, failed, failure_of, say
+from vard_http.ctl.console import (
+    CommandError,
+    ExitCode,
+    command_error,
+    echo,
+    echo_error,
+    from_client_error,
+)
 from vard_http.ctl.options import first_key, go_command, value_of
 from vard_http.ctl.session import Session
 
@@ -31,26 +38,28 @@ class KeyEvent:
     index: int
 
 
-class Nothing(Failed):
+class EmptyResponse(CommandError):
     """The answer is empty, as when the server ends a watch without an event."""
 
 
-def ask(session: Session, call: Call[Result]) -> KeyEvent:
+def send_key_request(session: Session, call: Call[Result]) -> KeyEvent:
     """What the cluster answers. Raises Failed, with status 4 as etcdctl has it without answer."""
     try:
         response = session.cluster.call(Call(call.request, lambda response: response))
-        raise_refusal(response)
+        raise_for_status(response)
         if not response.body.strip():
-            raise Nothing(Exit.SERVER_ERROR, "Error:  the answer is empty")
+            raise EmptyResponse(ExitCode.SERVER_ERROR, "Error:  the answer is empty")
         body, index = response.json(), response.number("x-etcd-index")
         return KeyEvent(body["action"], body["node"], body.get("prevNode"), index)
     except ClientError as error:
-        raise failure_of(error, unreached=Exit.SERVER_ERROR) from error
+        raise from_client_error(error, unavailable_status=ExitCode.SERVER_ERROR) from error
     except (KeyError, TypeError, AttributeError) as error:
-        raise failed(Exit.SERVER_ERROR, f"not an event: {response.body[:200]!r}") from error
+        raise command_error(
+            ExitCode.SERVER_ERROR, f"not an event: {response.body[:200]!r}"
+        ) from error
 
 
-def show(session: Session, event: KeyEvent) -> None:
+def print_event(session: Session, event: KeyEvent) -> None:
     """What was done to a key, or what it is, on standard output.
 
     A directory has no value, which is all that the simple form shows.
@@ -59,24 +68,24 @@ def show(session: Session, event: KeyEvent) -> None:
     if form == "simple":
         if not node.get("dir"):
             is_deleted = event.action == "delete"
-            say(f"PrevNode.Value: {_value(event.prev_node or {})}" if is_deleted else _value(node))
+            echo(f"PrevNode.Value: {_value(event.prev_node or {})}" if is_deleted else _value(node))
     elif form == "extended":
-        say(f"Key: {node.get('key', '')}")
-        say(f"Created-Index: {node.get('createdIndex', 0)}")
-        say(f"Modified-Index: {node.get('modifiedIndex', 0)}")
+        echo(f"Key: {node.get('key', '')}")
+        echo(f"Created-Index: {node.get('createdIndex', 0)}")
+        echo(f"Modified-Index: {node.get('modifiedIndex', 0)}")
         if event.prev_node is not None:
-            say(f"PrevNode.Value: {_value(event.prev_node)}")
-        say(f"TTL: {node.get('ttl', 0)}")
-        say(f"Index: {event.index}")
+            echo(f"PrevNode.Value: {_value(event.prev_node)}")
+        echo(f"TTL: {node.get('ttl', 0)}")
+        echo(f"Index: {event.index}")
         if event.action != "delete":
-            say(f"\n{_value(node)}")
+            echo(f"\n{_value(node)}")
     elif form == "json":
         prev_node = None if event.prev_node is None else _shown(event.prev_node)
         whole = {"action": event.action, "node": _shown(node), "prevNode": prev_node}
         text = json.dumps(whole, ensure_ascii=False, separators=(",", ":"))
-        say(text.translate(_ESCAPES))
+        echo(text.translate(_ESCAPES))
     else:
-        complain(f"Unsupported output format: {form}")
+        echo_error(f"Unsupported output format: {form}")
 
 
 def _shown(node: Node) -> Node:
@@ -101,27 +110,29 @@ def _value(node: Node) -> str:
 @go_command("get KEY", first_key, "key")
 def get(session: Session, sort: bool, quorum: bool, key: str) -> None:
     """Show the value of a key."""
-    event = ask(session, keys.get(key, sorted=sort, quorum=quorum))
+    event = send_key_request(session, keys.get(key, sorted=sort, quorum=quorum))
     if event.node.get("dir"):
-        raise Failed(Exit.BAD_ARGUMENTS, f"{event.node.get('key', '')}: is a directory")
-    show(session, event)
+        raise CommandError(ExitCode.BAD_ARGUMENTS, f"{event.node.get('key', '')}: is a directory")
+    print_event(session, event)
 
 
 @go_command("ls [KEY]", lambda arguments: first_key(arguments or "/"), "key")
 def ls(session: Session, sort: bool, recursive: bool, slash: bool, quorum: bool, key: str) -> None:
     """List a directory."""
-    event = ask(session, keys.get(key, recursive=recursive, sorted=sort, quorum=quorum))
+    event = send_key_request(
+        session, keys.get(key, recursive=recursive, sorted=sort, quorum=quorum)
+    )
     if session.options.output != "simple":
-        show(session, event)
+        print_event(session, event)
     elif event.node.get("dir"):
         _list(event.node.get("nodes") or (), slash)
     else:
-        say(event.node["key"])
+        echo(event.node["key"])
 
 
 def _list(nodes: Sequence[Node], slash: bool) -> None:
     for node in nodes:
-        say(node["key"] + ("/" if slash and node.get("dir") else ""))
+        echo(node["key"] + ("/" if slash and node.get("dir") else ""))
         _list(node.get("nodes") or (), slash)
 
 
@@ -149,7 +160,9 @@ def mk(session: Session, in_order: bool, ttl: int, arguments: Sequence[str]) -> 
         _write(session, arguments, ttl, prev_exist=False)
         return
     key, value = first_key(arguments), value_of(arguments)
-    show(session, ask(session, keys.create_in_order(key, value, ttl=_given(ttl))))
+    print_event(
+        session, send_key_request(session, keys.create_in_order(key, value, ttl=_given(ttl)))
+    )
 
 
 @go_command("update KEY [VALUE]")
@@ -163,13 +176,16 @@ def update(session: Session, ttl: int, arguments: Sequence[str]) -> None:
 
 def _write(session: Session, arguments: Sequence[str], ttl: int, **conditions: Any) -> None:
     call = keys.set(first_key(arguments), value_of(arguments), ttl=_given(ttl), **conditions)
-    show(session, ask(session, call))
+    print_event(session, send_key_request(session, call))
 
 
 def _makes_directory(name: str, exists: bool | None, help: str) -> click.Command:
     @go_command(f"{name} KEY", first_key, "key", table="mkdir", help=help)
     def command(session: Session, ttl: int, key: str) -> None:
-        show(session, ask(session, keys.make_directory(key, ttl=_given(ttl), prev_exist=exists)))
+        print_event(
+            session,
+            send_key_request(session, keys.make_directory(key, ttl=_given(ttl), prev_exist=exists)),
+        )
 
     return command
 
@@ -185,13 +201,16 @@ def rm(
 ) -> None:
     """Remove a key or a directory."""
     only_if: dict[str, Any] = {"prev_value": value or None, "prev_index": _unsigned(index)}
-    show(session, ask(session, keys.delete(key, recursive=recursive, dir=directory, **only_if)))
+    print_event(
+        session,
+        send_key_request(session, keys.delete(key, recursive=recursive, dir=directory, **only_if)),
+    )
 
 
 @go_command("rmdir KEY", first_key, "key")
 def rmdir(session: Session, key: str) -> None:
     """Remove a key or an empty directory."""
-    show(session, ask(session, keys.delete(key, dir=True)))
+    print_event(session, send_key_request(session, keys.delete(key, dir=True)))
 
 
 def _given(ttl: int) -> int | None:

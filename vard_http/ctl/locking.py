@@ -11,14 +11,14 @@ from enum import IntEnum
 import click
 
 from vard_http.client import ClientError, Lock
-from vard_http.client.faces import SIGNAL_SECONDS
-from vard_http.ctl.console import Exit, complain, failed, say
-from vard_http.ctl.options import own_command
-from vard_http.ctl.processes import Signalled, Signals
+from vard_http.client.faces import SIGNAL_CHECK_INTERVAL_SECONDS
+from vard_http.ctl.console import ExitCode, command_error, echo, echo_error
+from vard_http.ctl.options import native_command
+from vard_http.ctl.processes import SignalForwarder, Signalled
 from vard_http.ctl.session import Session
 
 
-class Ended(IntEnum):
+class LockExitCode(IntEnum):
     """Statuses beside those of the command; the last two are those of shells."""
 
     LOST = 75
@@ -27,7 +27,7 @@ class Ended(IntEnum):
     NOT_FOUND = 127
 
 
-@own_command
+@native_command
 @click.argument("name")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
 def lock(
@@ -51,24 +51,24 @@ def lock(
     """
     if command and shutil.which(command[0]) is None:  # what cannot be run needs no lock
         if os.path.exists(command[0]):
-            raise failed(Ended.NOT_EXECUTABLE, f"{command[0]}: cannot be executed")
-        raise failed(Ended.NOT_FOUND, f"{command[0]}: no such command")
+            raise command_error(LockExitCode.NOT_EXECUTABLE, f"{command[0]}: cannot be executed")
+        raise command_error(LockExitCode.NOT_FOUND, f"{command[0]}: no such command")
     held = session.client.lock(_named(name), ttl=ttl)
     if who or sys.stderr.isatty():
         holder = held.holder()
         if who:
-            say(holder.value if holder else "-")
-            return Exit.SUCCESS
+            echo(holder.value if holder else "-")
+            return ExitCode.SUCCESS
         if holder:
-            complain(f"waiting: {holder.value} holds the lock {name}")
-    with Signals() as signals:
+            echo_error(f"waiting: {holder.value} holds the lock {name}")
+    with SignalForwarder() as signals:
         try:
             if not held.acquire(timeout):
                 reason = f"the lock {name} was not had in {timeout:g} s"
                 with contextlib.suppress(ClientError):  # it may be for want of answers
                     if holder := held.holder():
                         reason += f": {holder.value} holds it"
-                raise failed(Ended.TIMED_OUT, reason)
+                raise command_error(LockExitCode.TIMED_OUT, reason)
             if command:
                 return _run(held, command, signals, grace)
             return _hold(held, held.key, "the lock")
@@ -76,7 +76,7 @@ def lock(
             held.release()
 
 
-@own_command
+@native_command
 @click.argument("name")
 @click.argument("value", required=False)
 def elect(
@@ -91,15 +91,15 @@ def elect(
     leads.
     """
     if listen == (value is not None):
-        raise failed(Exit.BAD_ARGUMENTS, "give either VALUE, to lead, or --listen")
+        raise command_error(ExitCode.BAD_ARGUMENTS, "give either VALUE, to lead, or --listen")
     election = session.client.election(_named(name), ttl=ttl)
     if value is None:
         for leader in election.observe():
-            say("-" if leader is None else f"{leader.fencing_index} {leader.value}")
-        return Exit.SUCCESS
-    with Signals(), election:
+            echo("-" if leader is None else f"{leader.fencing_index} {leader.value}")
+        return ExitCode.SUCCESS
+    with SignalForwarder(), election:
         if not election.campaign(value, timeout):
-            raise failed(Ended.TIMED_OUT, f"not elected in {timeout:g} s")
+            raise command_error(LockExitCode.TIMED_OUT, f"not elected in {timeout:g} s")
         return _hold(election, value, "the leadership")
 
 
@@ -107,35 +107,37 @@ def _named(name: str) -> str:
     """The name of a lock or an election. Raises Failed for one that names none."""
     parts = [part for part in name.split("/") if part]
     if not parts or "." in parts or ".." in parts:
-        raise failed(Exit.BAD_ARGUMENTS, f"{name!r} names nothing")
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"{name!r} names nothing")
     return "/".join(parts)
 
 
 def _hold(held: Lock, told: str, what: str) -> int:
     """Until a signal comes. Raises Failed if it is lost before."""
     try:
-        say(f"{held.fencing_index} {told}")
-        while not held.lost.wait(SIGNAL_SECONDS):
+        echo(f"{held.fencing_index} {told}")
+        while not held.lost.wait(SIGNAL_CHECK_INTERVAL_SECONDS):
             pass
     except Signalled:
-        return Exit.SUCCESS
-    raise failed(Ended.LOST, f"{what} is lost: {held.reason}")
+        return ExitCode.SUCCESS
+    raise command_error(LockExitCode.LOST, f"{what} is lost: {held.reason}")
 
 
-def _run(held: Lock, arguments: Sequence[str], signals: Signals, grace: float) -> int:
+def _run(held: Lock, arguments: Sequence[str], signals: SignalForwarder, grace: float) -> int:
     index, key = str(held.fencing_index), held.key
     environment = {**os.environ, "VARD_LOCK_INDEX": index, "VARD_LOCK_KEY": key}
     try:
         command = signals.start(arguments, environment)
     except OSError as error:
-        raise failed(Ended.NOT_EXECUTABLE, f"{arguments[0]}: {error.strerror}") from error
+        raise command_error(
+            LockExitCode.NOT_EXECUTABLE, f"{arguments[0]}: {error.strerror}"
+        ) from error
     lost = held.lost
 
     def end_when_lost() -> None:
         lost.wait()
-        complain(f"Error:  the lock is lost: {held.reason}")
-        command.end(grace)
+        echo_error(f"Error:  the lock is lost: {held.reason}")
+        command.terminate(grace)
 
     threading.Thread(target=end_when_lost, daemon=True).start()
     status = command.wait(grace)
-    return Ended.LOST if lost.is_set() else status
+    return LockExitCode.LOST if lost.is_set() else status

@@ -18,8 +18,8 @@ import click
 
 from vard_http import __version__
 from vard_http.client import ClientError
-from vard_http.ctl.console import Exit, Failed, complain, failure_of, say
-from vard_http.ctl.contexts import options_of
+from vard_http.ctl.console import CommandError, ExitCode, echo, echo_error, from_client_error
+from vard_http.ctl.contexts import resolve_options
 from vard_http.ctl.goflags import GoCommand, GoGroup
 from vard_http.ctl.options import options
 from vard_http.ctl.session import Session
@@ -52,7 +52,7 @@ _MODULES: Final[Mapping[str, str]] = {
 }
 
 
-class Table(GoGroup):
+class LazyGroup(GoGroup):
     """The commands of `SECTIONS`."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -87,7 +87,7 @@ def _with_examples(command: click.Command, name: str) -> click.Command:
 
 
 @click.group(
-    cls=Table,
+    cls=LazyGroup,
     params=options("vardctl"),
     context_settings={"help_option_names": ["--help", "-h"]},
     epilog="To begin: `vardctl check`, `vardctl tree`, `vardctl find TEXT`. The page of each"
@@ -99,7 +99,7 @@ def _with_examples(command: click.Command, name: str) -> click.Command:
 @click.pass_context
 def vardctl(ctx: click.Context, /, **_: Any) -> None:
     """Asks and changes a cluster of vard_http, or of etcd with its v2 API."""
-    ctx.obj = Session(options_of(ctx))
+    ctx.obj = Session(resolve_options(ctx))
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -110,34 +110,34 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _INTERRUPTED
     except OSError as error:
         if not isinstance(error, BrokenPipeError):
-            complain(f"Error:  {error}")
+            echo_error(f"Error:  {error}")
         # Drop what could not be written, or Python complains of it at its end.
         with contextlib.suppress(OSError):  # standard output may have no descriptor
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return Exit.BAD_ARGUMENTS
+        return ExitCode.BAD_ARGUMENTS
 
 
 def _run(argv: Sequence[str] | None) -> int:
     try:
         status = vardctl.main(argv, prog_name="vardctl", standalone_mode=False)
     except click.exceptions.NoArgsIsHelpError as error:
-        say(error.ctx.get_help())
-        return Exit.SUCCESS
+        echo(error.ctx.get_help())
+        return ExitCode.SUCCESS
     except click.UsageError as error:
         # etcdctl's commands show their help page with a command line that cannot be read.
         if error.ctx is not None and isinstance(error.ctx.command, GoCommand):
             mark = "." if isinstance(error.ctx.command, GoGroup) else ":"
-            say(f"Incorrect Usage{mark} {error.message}\n\n{error.ctx.get_help()}")
-            complain(error.message)
+            echo(f"Incorrect Usage{mark} {error.message}\n\n{error.ctx.get_help()}")
+            echo_error(error.message)
         else:
             error.show()
-        return Exit.BAD_ARGUMENTS
+        return ExitCode.BAD_ARGUMENTS
     except click.ClickException as error:
-        complain(f"Error:  {error.format_message()}")
-        return Exit.BAD_ARGUMENTS
-    except (ClientError, Failed) as error:
-        failure = error if isinstance(error, Failed) else failure_of(error)
+        echo_error(f"Error:  {error.format_message()}")
+        return ExitCode.BAD_ARGUMENTS
+    except (ClientError, CommandError) as error:
+        failure = error if isinstance(error, CommandError) else from_client_error(error)
         if failure.message is not None:
-            complain(failure.message)
+            echo_error(failure.message)
         return failure.status
-    return status if isinstance(status, int) else Exit.SUCCESS
+    return status if isinstance(status, int) else ExitCode.SUCCESS

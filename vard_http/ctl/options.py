@@ -13,7 +13,7 @@ import click
 
 from vard_http.backup.tree import path_of, text_of
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.console import Exit, Failed, failed
+from vard_http.ctl.console import CommandError, ExitCode, command_error
 from vard_http.ctl.goflags import GO_DURATION, GO_INT, GoCommand
 from vard_http.ctl.session import Options, pass_session
 
@@ -47,7 +47,7 @@ def options(table: str) -> list[click.Parameter]:
     return made
 
 
-def own_command(function: Callable[..., Any]) -> click.Command:
+def native_command(function: Callable[..., Any]) -> click.Command:
     """A command of our own, which is given its Session and the options of its name."""
     made = click.command(pass_session(function))
     made.params += options(function.__name__)
@@ -70,7 +70,7 @@ def go_command(
     """
     name, _, metavar = usage.partition(" ")
     if not metavar:
-        read = only("No arguments accepted", 0)
+        read = exact_arguments("No arguments accepted", 0)
     arguments = click.Argument(
         [parameter],
         nargs=-1,
@@ -85,12 +85,12 @@ def go_command(
     return lambda function: make(pass_session(function))
 
 
-def only(complaint: str, count: int = 1) -> Callable[[Sequence[str]], Any]:
+def exact_arguments(complaint: str, count: int = 1) -> Callable[[Sequence[str]], Any]:
     """The one argument, or `count` of them; if there are not so many `complaint` says so."""
 
     def read(arguments: Sequence[str]) -> str | Sequence[str]:
         if len(arguments) != count:
-            raise Failed(Exit.BAD_ARGUMENTS, complaint)
+            raise CommandError(ExitCode.BAD_ARGUMENTS, complaint)
         return arguments[0] if count == 1 else arguments
 
     return read
@@ -102,7 +102,7 @@ def first_key(arguments: Sequence[str]) -> str:
     `.` and `..` are steps in its path, as Go takes them.
     """
     if not arguments:
-        raise failed(Exit.BAD_ARGUMENTS, "key required")
+        raise command_error(ExitCode.BAD_ARGUMENTS, "key required")
     return text_of(path_of(arguments[0]))
 
 
@@ -112,5 +112,5 @@ def value_of(arguments: Sequence[str]) -> str:
         return arguments[1]
     value = sys.stdin.buffer.read().decode(errors="surrogateescape")
     if not value:
-        raise failed(Exit.BAD_ARGUMENTS, "value required")
+        raise command_error(ExitCode.BAD_ARGUMENTS, "value required")
     return value

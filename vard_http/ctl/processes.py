@@ -14,15 +14,15 @@ from typing import Final, Self
 
 import click
 
-from vard_http.client.faces import SIGNAL_SECONDS
+from vard_http.client.faces import SIGNAL_CHECK_INTERVAL_SECONDS
 
-FORWARDED: Final = (
+FORWARDED_SIGNALS: Final = (
     *(signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT),
     *(signal.SIGUSR1, signal.SIGUSR2),
 )
 """What is passed on. The first four end processes, and go to all that the command started."""
 
-ENDING: Final = FORWARDED[:4]
+TERMINATING_SIGNALS: Final = FORWARDED_SIGNALS[:4]
 _TYPED: Final = (signal.SIGINT, signal.SIGQUIT)
 
 _PR_SET_PDEATHSIG: Final = 1
@@ -30,7 +30,7 @@ _PR_SET_CHILD_SUBREAPER: Final = 36
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 
-class Command:
+class ChildProcess:
     """A command that runs; it is killed when this process dies, however that comes about.
 
     What it started becomes our child when its parent ends, and so stays known.
@@ -56,20 +56,20 @@ class Command:
         Returns the status as shells tell it: 128 and the number of a signal that ended it.
         """
         while (status := self._process.poll()) is None:
-            _all_end([self._descriptor], SIGNAL_SECONDS)
+            _all_end([self._descriptor], SIGNAL_CHECK_INTERVAL_SECONDS)
         _all_end(self._told, grace)
         return status if status >= 0 else 128 - status
 
-    def pass_on(self, number: int) -> None:
+    def forward_signal(self, number: int) -> None:
         """Sends it a signal that we were sent."""
         if number in _TYPED and _is_foreground():
             return  # the terminal has sent it to the command too
-        if number in ENDING:
+        if number in TERMINATING_SIGNALS:
             self._tell_all(number)
         else:
             self._process.send_signal(number)
 
-    def end(self, grace: float) -> None:
+    def terminate(self, grace: float) -> None:
         """SIGTERM to it and to all that it started, and after `grace` seconds SIGKILL."""
         self._tell_all(signal.SIGTERM)
         if not _all_end(self._told, grace):
@@ -113,16 +113,16 @@ class Signalled(click.exceptions.Exit):
     """A signal that ends processes has come, and there is no command to pass it on to."""
 
 
-class Signals:
+class SignalForwarder:
     """Takes signals during a `with` block: they go to the command, or raise Signalled."""
 
     def __init__(self) -> None:
-        self._command: Command | None = None
+        self._command: ChildProcess | None = None
         self._waiting: list[int] | None = None
 
     def __enter__(self) -> Self:
         # What was ignored when we were started, as with nohup, stays ignored.
-        heard = (each for each in FORWARDED if signal.getsignal(each) != signal.SIG_IGN)
+        heard = (each for each in FORWARDED_SIGNALS if signal.getsignal(each) != signal.SIG_IGN)
         self._before = {number: signal.signal(number, self._take) for number in heard}
         return self
 
@@ -130,13 +130,13 @@ class Signals:
         for number, handler in self._before.items():
             signal.signal(number, handler)
 
-    def start(self, arguments: Sequence[str], environment: Mapping[str, str]) -> Command:
+    def start(self, arguments: Sequence[str], environment: Mapping[str, str]) -> ChildProcess:
         """Start a command that gets the signals from then on. Raises OSError."""
         # Blocking them would not do: another thread would take them.
         waiting: list[int] = []
         self._waiting = waiting
         try:
-            self._command = command = Command(arguments, environment)
+            self._command = command = ChildProcess(arguments, environment)
         finally:
             self._waiting = None
             for number in waiting:
@@ -147,8 +147,8 @@ class Signals:
         if self._waiting is not None:
             self._waiting.append(number)
         elif self._command is not None:
-            self._command.pass_on(number)
-        elif number in ENDING:
+            self._command.forward_signal(number)
+        elif number in TERMINATING_SIGNALS:
             raise Signalled(128 + number)
 
 

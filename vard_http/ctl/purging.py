@@ -9,11 +9,11 @@ from typing import Any, Final
 
 import click
 
-from vard_http.backup.tree import readable
+from vard_http.backup.tree import printable_path
 from vard_http.client import Client, ClientError
 from vard_http.client.requests import Call, get_request, json_request
 from vard_http.ctl import values
-from vard_http.ctl.console import Exit, complain, failed, say
+from vard_http.ctl.console import ExitCode, command_error, echo, echo_error
 from vard_http.ctl.session import Session, pass_session
 
 _PATH: Final = "/vard/history/purge"
@@ -39,16 +39,18 @@ def purge(session: Session, prefix: str | None, yes: bool, wait: float) -> None:
     defragmentation. With auth on, only root may purge.
     """
     if prefix == "":
-        raise failed(Exit.BAD_ARGUMENTS, "PREFIX is empty; leave it out to purge all history")
+        raise command_error(
+            ExitCode.BAD_ARGUMENTS, "PREFIX is empty; leave it out to purge all history"
+        )
     raw = os.fsencode(prefix or "")
-    which = f"the keys that begin with {readable(raw)}" if raw else "all keys"
+    which = f"the keys that begin with {printable_path(raw)}" if raw else "all keys"
     if not yes:
         _confirm(which)
     request = json_request("POST", _PATH, {"prefix": b64encode(raw).decode()})
     told = session.client.call(Call(request, _read).repeatable())
-    say(f"purged the history of {which}")
+    echo(f"purged the history of {which}")
     if told["revision"] > max(1, told["compacted"]):
-        complain(
+        echo_error(
             f"v3 is at revision {told['revision']} and compacted at {told['compacted']}: the values"
             " in between stay until you compact and purge again"
         )
@@ -62,13 +64,13 @@ def _read(response: Any) -> Any:
 
 def _confirm(which: str) -> None:
     if not sys.stdin.isatty():
-        raise failed(
-            Exit.BAD_ARGUMENTS,
+        raise command_error(
+            ExitCode.BAD_ARGUMENTS,
             f"add --yes to purge the history of {which};"
             " `vardctl history -- purge` shows the key of that name",
         )
     if not click.confirm(f"Purge the history of {which}, for good?"):
-        raise failed(Exit.BAD_ARGUMENTS, "nothing was purged")
+        raise command_error(ExitCode.BAD_ARGUMENTS, "nothing was purged")
 
 
 def _await_erasure(client: Client, index: int, members: list[Any], deadline: float) -> None:
@@ -76,17 +78,19 @@ def _await_erasure(client: Client, index: int, members: list[Any], deadline: flo
     while True:
         waiting = []
         for member in members:
-            name = readable(member["name"].encode())
+            name = printable_path(member["name"].encode())
             if reason := _not_erased(client, index, member["clientURLs"]):
-                waiting.append((member, f"{name}: {readable(reason.encode())}"))
+                waiting.append((member, f"{name}: {printable_path(reason.encode())}"))
             else:
-                say(f"{name}: erased")
+                echo(f"{name}: erased")
         if not waiting:
             return
         if time.monotonic() >= deadline:
             for _, line in waiting:
-                complain(line)
-            raise failed(Exit.UNHEALTHY, "these members will erase it as soon as they can")
+                echo_error(line)
+            raise command_error(
+                ExitCode.UNHEALTHY, "these members will erase it as soon as they can"
+            )
         members = [member for member, _ in waiting]
         time.sleep(_POLL_SECONDS)
 

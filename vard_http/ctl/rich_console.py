@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.segment import Segment
 
-from vard_http.terminal import escaped
+from vard_http.terminal import escape_controls
 
 
 class EscapingConsole(Console):
@@ -18,4 +18,4 @@ class EscapingConsole(Console):
             if segment.control or not self.is_terminal:
                 yield segment
             else:
-                yield Segment(escaped(segment.text), segment.style)
+                yield Segment(escape_controls(segment.text), segment.style)

@@ -13,7 +13,7 @@ import click
 from vard_http.client import ApiError, Client, ClientError, ClusterUnavailable, Tls, v3
 from vard_http.client.exchange import Operation
 from vard_http.client.requests import Call
-from vard_http.ctl.console import Exit, Failed, ask_password, complain, failed
+from vard_http.ctl.console import CommandError, ExitCode, command_error, echo_error, prompt_password
 from vard_http.gocompat.govalues import quote
 
 DEFAULT_ENDPOINTS: Final = "http://127.0.0.1:2379,http://127.0.0.1:4001"
@@ -68,13 +68,13 @@ class Session:
         """Who asks, and the password, which may have to be typed."""
         name, colon, password = self.options.username.partition(":")
         if name and not colon:
-            password = ask_password("Password: ")
+            password = prompt_password("Password: ")
         return (name, password) if name else None
 
     @cached_property
     def client(self) -> Client:
         """The client of the v2 API. Raises Failed."""
-        return self.new_client(_ToldClient if self.options.debug else Client)
+        return self.new_client(_DebugClient if self.options.debug else Client)
 
     @cached_property
     def v3(self) -> v3.Client:
@@ -90,14 +90,14 @@ class Session:
             except ClusterUnavailable as error:
                 # etcdctl ends here for want of connections, and else lets the command find out.
                 if _OF_THE_SYSTEM.issuperset(error.errors.values()):
-                    raise failed(Exit.BAD_CONNECTION, error) from error
+                    raise command_error(ExitCode.BAD_CONNECTION, error) from error
             except ValueError as error:
-                raise failed(Exit.SERVER_ERROR, f"{error}; try --no-sync") from error
+                raise command_error(ExitCode.SERVER_ERROR, f"{error}; try --no-sync") from error
             except ClientError:
                 pass  # it lists no members, but may have keys
         return self.client
 
-    def ask(self, call: Call[T], told: Container[int] = range(600), what: str = "") -> T:
+    def admin_call(self, call: Call[T], told: Container[int] = range(600), what: str = "") -> T:
         """What the cluster answers to a question about members, users and roles.
 
         Raises Failed with status 1, and with the server's words if the answer's status is `told`;
@@ -110,7 +110,7 @@ class Session:
             if isinstance(error, ApiError):
                 unexpected = f"unexpected status code {error.status}"
                 reason = error.message if error.status in told else unexpected
-            raise Failed(Exit.BAD_ARGUMENTS, what + reason) from error
+            raise CommandError(ExitCode.BAD_ARGUMENTS, what + reason) from error
 
     def new_client(self, kind: Callable[..., T]) -> T:
         """With this run's endpoints, credentials and certificates. Raises Failed."""
@@ -126,10 +126,10 @@ class Session:
             reason = str(error)
             if isinstance(error, OSError) and error.filename:
                 reason = f"open {error.filename}: {(error.strerror or reason).lower()}"
-            raise Failed(Exit.BAD_ARGUMENTS, reason) from error
+            raise CommandError(ExitCode.BAD_ARGUMENTS, reason) from error
 
 
-class _ToldClient(Client):
+class _DebugClient(Client):
     """Shows each request as a cURL command."""
 
     def _exchange(self, call: Call[T]) -> Operation[T]:
@@ -137,7 +137,7 @@ class _ToldClient(Client):
         line = f"cURL Command: curl -X {request.method} {quote(endpoint + request.target)}"
         if request.body is not None:
             line += f" -d {quote(request.body.decode(errors='replace'))}"
-        complain(line)
+        echo_error(line)
         return super()._exchange(call)
 
 
@@ -149,7 +149,7 @@ def _tls(options: Options) -> Tls | None:
     ca, cert, key = options.ca_file, options.cert_file, options.key_file
     if bool(cert) != bool(key):
         reason = f"KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
-        raise Failed(Exit.BAD_ARGUMENTS, reason)
+        raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
     if not (ca or cert):
         return None  # loading the system's certificates takes longer than most commands
     return Tls(ca or None, cert or None, key or None)
@@ -177,6 +177,8 @@ def _discovered(options: Options) -> Iterator[str]:
             if scheme == "https" or options.insecure_discovery:
                 yield url
             else:
-                complain(f"ignoring discovered insecure endpoint {quote(url)}")
+                echo_error(f"ignoring discovered insecure endpoint {quote(url)}")
     if len(failures) == 2:
-        raise Failed(Exit.BAD_ARGUMENTS, f"dns lookup errors: {failures[0]} and {failures[1]}")
+        raise CommandError(
+            ExitCode.BAD_ARGUMENTS, f"dns lookup errors: {failures[0]} and {failures[1]}"
+        )

@@ -12,16 +12,30 @@ import click
 import msgspec
 
 from vard_http.backup import tree as trees
-from vard_http.backup.plan import Mode, Plan, Step, Tried, carry_out, make_plan
-from vard_http.backup.tree import Tree, TreeEntry, counted, path_of, readable, text_of
+from vard_http.backup.plan import Mode, Plan, Step, StepResult, execute_phases, make_plan
+from vard_http.backup.tree import Tree, TreeEntry, path_of, pluralize, printable_path, text_of
 from vard_http.client import ApiError, Client, InvalidAnswer, KeyNotFound, Response
 from vard_http.client.requests import Call, Request
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.console import Exit, Failed, complain, console, failed, say, spinner
-from vard_http.ctl.document import Document, DocumentError, Form, read_document, write_document
-from vard_http.ctl.options import own_command
+from vard_http.ctl.console import (
+    CommandError,
+    ExitCode,
+    command_error,
+    console,
+    echo,
+    echo_error,
+    spinner,
+)
+from vard_http.ctl.document import (
+    Document,
+    DocumentError,
+    FileFormat,
+    read_document,
+    write_document,
+)
+from vard_http.ctl.options import native_command
 from vard_http.ctl.session import Session
-from vard_http.files import replacing
+from vard_http.files import atomic_write
 
 Source = Literal["auto", "backup", "listing"]
 
@@ -40,14 +54,14 @@ _NO_BACKUP: Final = {
 class Subtree(msgspec.Struct, frozen=True):
     """A subtree as it was at the etcd index `index`.
 
-    `why_not_exact` is empty if the tree is all there is, byte by byte. Otherwise it is why the
+    `inexact_reason` is empty if the tree is all there is, byte by byte. Otherwise it is why the
     server could only list: hidden nodes that were not asked for are missing, and bytes that are not
     UTF-8 came as U+FFFD.
     """
 
     tree: Tree
     index: int
-    why_not_exact: str = ""
+    inexact_reason: str = ""
 
 
 def read_subtree(
@@ -103,12 +117,12 @@ def _server_time(answer: Response) -> int:
     return int((now if abs(there - now) < _SKEW_SECONDS else there) * 1e9)
 
 
-@own_command
+@native_command
 @click.argument("key", default="/", shell_complete=complete_key)
 def dump(
     session: Session,
     key: str,
-    form: Form | None,
+    form: FileFormat | None,
     output: Path | None,
     source: Source,
     hidden: Sequence[str],
@@ -123,38 +137,45 @@ def dump(
     top, named = path_of(key), [path_of(each) for each in hidden]
     for path in named:
         if not trees.is_within(path, top):
-            reason = f"--hidden {readable(path)} is not below {readable(top)}"
-            raise failed(Exit.BAD_ARGUMENTS, reason)
-    with spinner(f"reading {readable(top)}"):
+            reason = f"--hidden {printable_path(path)} is not below {printable_path(top)}"
+            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+    with spinner(f"reading {printable_path(top)}"):
         reading = read_subtree(session.client, top, source=source, hidden=named)
         taken = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        exact = not reading.why_not_exact
+        exact = not reading.inexact_reason
         text = write_document(Document(top, reading.tree, reading.index, taken, exact), form)
     if output is None:
-        say(text_of(text), end="")
+        echo(text_of(text), end="")
     else:
         try:
-            with replacing(output) as file:
+            with atomic_write(output) as file:
                 file.write(text)
         except OSError as error:
-            raise failed(Exit.BAD_ARGUMENTS, f"{output}: {error.strerror}") from error
-        complain(f"{output}: {counted(len(reading.tree), 'node', 'nodes')} of {readable(top)}")
+            raise command_error(ExitCode.BAD_ARGUMENTS, f"{output}: {error.strerror}") from error
+        echo_error(
+            f"{output}: {pluralize(len(reading.tree), 'node', 'nodes')} of {printable_path(top)}"
+        )
     if not exact:
-        complain(
-            f"Not exact, as {reading.why_not_exact}: hidden nodes, whose names begin with _, are"
+        echo_error(
+            f"Not exact, as {reading.inexact_reason}: hidden nodes, whose names begin with _, are"
             " missing but for those named with --hidden"
         )
-        if paths := trees.doubtful(reading.tree):
-            complain(
-                f"{counted(len(paths), 'node holds', 'nodes hold')} U+FFFD, which servers show for"
-                f" bytes that are not UTF-8: {trees.some(paths)}"
+        if paths := trees.possibly_mangled_paths(reading.tree):
+            echo_error(
+                f"{pluralize(len(paths), 'node holds', 'nodes hold')} U+FFFD, which servers show for"
+                f" bytes that are not UTF-8: {trees.summarize_paths(paths)}"
             )
 
 
-@own_command
+@native_command
 @click.argument("file", type=click.File("rb"), default="-")
 def load(
-    session: Session, file: BinaryIO, to: str | None, mode: Mode, form: Form | None, dry_run: bool
+    session: Session,
+    file: BinaryIO,
+    to: str | None,
+    mode: Mode,
+    form: FileFormat | None,
+    dry_run: bool,
 ) -> None:
     """Put what `vardctl dump` wrote to FILE into the cluster.
 
@@ -166,27 +187,27 @@ def load(
     try:
         document = read_document(file.read(), form)
     except DocumentError as error:
-        raise failed(Exit.BAD_ARGUMENTS, f"{file.name}: {error}") from error
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"{file.name}: {error}") from error
     top = document.key if to is None else path_of(to)
     wanted = _moved(document, top)
-    with spinner(f"reading {readable(top)}"):
+    with spinner(f"reading {printable_path(top)}"):
         try:
-            there = read_subtree(session.client, top, hidden=trees.hidden_tops(wanted))
+            there = read_subtree(session.client, top, hidden=trees.hidden_roots(wanted))
         except KeyNotFound:
             there = Subtree({}, 0)
     found = there.tree if document.exact else _without_unknown(there.tree, wanted)
     plan = make_plan(wanted, found, mode)
     _say_plan(plan, dry_run=dry_run)
-    if mode == "replace" and (there.why_not_exact or not document.exact):
-        reason = there.why_not_exact or "the file was made of a listing, which does not have them"
-        complain(f"Hidden nodes that the file does not name stay: {reason}")
+    if mode == "replace" and (there.inexact_reason or not document.exact):
+        reason = there.inexact_reason or "the file was made of a listing, which does not have them"
+        echo_error(f"Hidden nodes that the file does not name stay: {reason}")
     if plan.conflicts:
         advice = {
             "create": "; --mode overwrite changes values and TTLs",
             "overwrite": "; --mode replace removes what is in the way",
         }.get(mode, "")
-        number = counted(len(plan.conflicts), "node is", "nodes are")
-        raise failed(Exit.SERVER_ERROR, f"{number} in the way, nothing written{advice}")
+        number = pluralize(len(plan.conflicts), "node is", "nodes are")
+        raise command_error(ExitCode.SERVER_ERROR, f"{number} in the way, nothing written{advice}")
     if not dry_run and any(plan.phases):
         _write(session.client, plan)
 
@@ -196,16 +217,20 @@ def _moved(document: Document, top: bytes) -> Tree:
     here = document.tree.get(document.key)
     if top == b"/" and here is not None:
         if not here.is_directory:
-            raise failed(Exit.BAD_ARGUMENTS, "the file holds one key: --to must name a key")
+            raise command_error(
+                ExitCode.BAD_ARGUMENTS, "the file holds one key: --to must name a key"
+            )
         if here.ttl is not None:
-            complain(f"The TTL of {readable(document.key)} is left out: the root cannot have one")
-    return trees.moved(document.tree, document.key, top)
+            echo_error(
+                f"The TTL of {printable_path(document.key)} is left out: the root cannot have one"
+            )
+    return trees.move_subtree(document.tree, document.key, top)
 
 
 def _without_unknown(found: Tree, wanted: Tree) -> Tree:
     """Without the hidden nodes that a file cannot know, and the directories they keep alive."""
     unknown = {
-        path for path in found if path not in wanted and trees.hidden_tops({path: found[path]})
+        path for path in found if path not in wanted and trees.hidden_roots({path: found[path]})
     }
     unknown.update(above for path in list(unknown) for above in trees.parents(path))
     return {p: entry for p, entry in found.items() if p in wanted or p not in unknown}
@@ -215,15 +240,15 @@ def _say_plan(plan: Plan, *, dry_run: bool) -> None:
     """What will be done; on standard output if saying it is all that is wanted."""
     if dry_run:
         for step in plan.steps:
-            say(_named(step))
+            echo(_named(step))
     for conflict in plan.conflicts:
-        complain(f"in the way: {readable(conflict.path)} {conflict.reason}")
+        echo_error(f"in the way: {printable_path(conflict.path)} {conflict.reason}")
     counts = Counter(step.action for step in plan.steps)
     parts = [f"{counts[action]} to {action}" for action in ("create", "change", "remove")]
     parts.append(f"{len(plan.unchanged)} there already")
     if plan.extra:
         parts.append(f"{plan.extra} only in the cluster")
-    complain(", ".join(parts))
+    echo_error(", ".join(parts))
 
 
 def _write(client: Client, plan: Plan) -> None:
@@ -231,28 +256,28 @@ def _write(client: Client, plan: Plan) -> None:
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeRemainingColumn
 
     total = sum(map(len, plan.phases))
-    tried: list[Tried] = []
+    tried: list[StepResult] = []
     columns = (BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
     screen = console(stderr=True)
     try:
         with Progress(*columns, console=screen, disable=not screen.is_terminal) as progress:
             task = progress.add_task("", total=total)
-            for each in carry_out(client, plan.phases):
+            for each in execute_phases(client, plan.phases):
                 tried.append(each)
                 progress.advance(task)
     except KeyboardInterrupt:
-        complain("Interrupted; what was being written may be there. Load it again to go on")
+        echo_error("Interrupted; what was being written may be there. Load it again to go on")
         raise
     finally:
         failures = [each for each in tried if each.error is not None]
         for each in failures:
-            complain(f"{_named(each.step)}: {readable(str(each.error).encode())}")
+            echo_error(f"{_named(each.step)}: {printable_path(str(each.error).encode())}")
         counts = {"failed": len(failures), "not tried": total - len(tried)}
         parts = [f"{count} {what}" for what, count in counts.items() if count]
-        complain(", ".join([f"{len(tried) - len(failures)} done", *parts]))
+        echo_error(", ".join([f"{len(tried) - len(failures)} done", *parts]))
     if parts:
-        raise Failed(Exit.SERVER_ERROR)
+        raise CommandError(ExitCode.SERVER_ERROR)
 
 
 def _named(step: Step) -> str:
-    return f"{step.action} {readable(step.path)}"
+    return f"{step.action} {printable_path(step.path)}"

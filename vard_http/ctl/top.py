@@ -9,11 +9,11 @@ import click
 
 from vard_http.client import AsyncClient
 from vard_http.ctl import status
-from vard_http.ctl.console import Exit, console, failed, say
+from vard_http.ctl.console import ExitCode, command_error, console, echo
 from vard_http.ctl.options import go_command
 from vard_http.ctl.session import Session
-from vard_http.health.poll import Observer, Questions
-from vard_http.health.snapshot import Sample, Snapshot
+from vard_http.health.poll import Observer, Prober
+from vard_http.health.snapshot import ClusterSnapshot, Sample
 
 _SHORTEST_INTERVAL_SECONDS: Final = 0.1
 
@@ -32,7 +32,9 @@ def top(session: Session, once: bool, interval: float, output: str | None) -> No
     Rates and latencies are on the page at /ui and in /metrics.
     """
     if interval < _SHORTEST_INTERVAL_SECONDS:
-        raise failed(Exit.BAD_ARGUMENTS, f"an interval is at least {_SHORTEST_INTERVAL_SECONDS:g}s")
+        raise command_error(
+            ExitCode.BAD_ARGUMENTS, f"an interval is at least {_SHORTEST_INTERVAL_SECONDS:g}s"
+        )
     as_json = (output or session.options.output) == "json"
     if not (once or as_json) and console().is_terminal and not console().is_dumb_terminal:
         context = click.get_current_context()
@@ -40,23 +42,23 @@ def top(session: Session, once: bool, interval: float, output: str | None) -> No
         context.invoke(status.status, watch=True, interval=interval)
         return
     snapshot = asyncio.run(_poll(session))
-    if snapshot.nobody:
-        raise failed(Exit.BAD_CONNECTION, snapshot.nobody)
+    if snapshot.unreachable_message:
+        raise command_error(ExitCode.BAD_CONNECTION, snapshot.unreachable_message)
     if as_json:
         members = [_member(snapshot, member.id) for member in snapshot.members]
-        say(json.dumps({"cluster": _cluster(snapshot), "members": members}, indent=2))
+        echo(json.dumps({"cluster": _cluster(snapshot), "members": members}, indent=2))
     else:
-        console().print(status.table(snapshot))
+        console().print(status.format_table(snapshot))
 
 
-async def _poll(session: Session) -> Snapshot:
+async def _poll(session: Session) -> ClusterSnapshot:
     timeout = session.options.timeout or session.options.total_timeout
     async with session.new_client(AsyncClient) as client:
-        return await Observer(Questions(client, timeout), session.endpoints).poll()
+        return await Observer(Prober(client, timeout), session.endpoints).poll()
 
 
-def _cluster(snapshot: Snapshot) -> dict[str, Any]:
-    answered = [figures for _, figures in snapshot.figures()]
+def _cluster(snapshot: ClusterSnapshot) -> dict[str, Any]:
+    answered = [figures for _, figures in snapshot.named_metrics()]
     voters = len(snapshot.members) - sum(figures.role == "learner" for figures in answered)
     oldest = min(answered, key=lambda figures: figures.started or 0.0, default=None)
     return {
@@ -70,9 +72,9 @@ def _cluster(snapshot: Snapshot) -> dict[str, Any]:
     }
 
 
-def _member(snapshot: Snapshot, member_id: str) -> dict[str, Any]:
-    answer = snapshot.answers[member_id]
-    figures = answer.figures if isinstance(answer, Sample) else None
+def _member(snapshot: ClusterSnapshot, member_id: str) -> dict[str, Any]:
+    answer = snapshot.results[member_id]
+    figures = answer.metrics if isinstance(answer, Sample) else None
     return {
         "name": snapshot.name(member_id),
         "role": figures.role if figures else status.UNREACHABLE,

@@ -17,14 +17,14 @@ from typing import Any, Final, NamedTuple
 
 import click
 
-from vard_http.backup.tree import REPLACEMENT, counted, path_of, readable, text_of
+from vard_http.backup.tree import REPLACEMENT_CHARACTER, path_of, pluralize, printable_path, text_of
 from vard_http.client import Client, CompareFailed, KeyNotFound, NodeExists, v3
 from vard_http.client import history as calls
-from vard_http.client.v3.keys import changed_at, commit, span
+from vard_http.client.v3.keys import commit, compare_mod_revision, key_range
 from vard_http.ctl.completion import complete_key
-from vard_http.ctl.console import Exit, complain, failed, say
-from vard_http.ctl.drawing import shortened
-from vard_http.ctl.options import own_command
+from vard_http.ctl.console import ExitCode, command_error, echo, echo_error
+from vard_http.ctl.drawing import shorten
+from vard_http.ctl.options import native_command
 from vard_http.ctl.session import Session
 from vard_http.gocompat.govalues import parse_duration
 from vard_http.terminal import Styled, write
@@ -38,7 +38,7 @@ _HEAD: Final = ("INDEX", "WHEN", "BY", "CHANGE", "VALUE")
 _of_v3 = click.option("--v3", "of_v3", is_flag=True, help="KEY is one of the v3 API.")
 
 
-@own_command
+@native_command
 @click.argument("key", shell_complete=complete_key)
 def edit(session: Session, key: str, ttl: int | None, force: bool, of_v3: bool) -> None:
     """Edit the value of KEY in $VISUAL or $EDITOR.
@@ -51,10 +51,12 @@ def edit(session: Session, key: str, ttl: int | None, force: bool, of_v3: bool) 
     client = session.v3 if of_v3 else session.client
     base = _look_up(client, key)
     if base.is_directory:
-        raise failed(Exit.SERVER_ERROR, f"{key} is a directory, which has no value to edit")
-    if REPLACEMENT in base.text and not force and not of_v3:
-        raise failed(
-            Exit.SERVER_ERROR,
+        raise command_error(
+            ExitCode.SERVER_ERROR, f"{key} is a directory, which has no value to edit"
+        )
+    if REPLACEMENT_CHARACTER in base.text and not force and not of_v3:
+        raise command_error(
+            ExitCode.SERVER_ERROR,
             f"{key} has U+FFFD in its value, which servers show in place of bytes that are not"
             " UTF-8; those would be lost. --force edits what is shown",
         )
@@ -63,10 +65,10 @@ def edit(session: Session, key: str, ttl: int | None, force: bool, of_v3: bool) 
         file.write(base.text)
     path = Path(file.name)
     try:
-        say(f"{key}: {_edited(client, key, ttl, base, path)}")
+        echo(f"{key}: {_edited(client, key, ttl, base, path)}")
     except BaseException:
         if path.read_bytes() != base.text:
-            complain(f"Your text is kept in {path}")
+            echo_error(f"Your text is kept in {path}")
         else:
             path.unlink()
         raise
@@ -134,11 +136,11 @@ def _edited(client: Client | v3.Client, key: str, ttl: int | None, base: Found, 
         index = _swap(client, key, base, text.removesuffix(b"\n"), ttl)
     except _CONFLICTS as conflict:
         message = f"{key}: somebody else changed it meanwhile ({conflict})"
-        raise failed(Exit.SERVER_ERROR, message) from None
+        raise command_error(ExitCode.SERVER_ERROR, message) from None
     return f"{'written' if base.index else 'created'}, index {index}"
 
 
-@own_command
+@native_command
 @click.argument("key", shell_complete=complete_key)
 @click.option("-n", "count", type=click.IntRange(min=1), default=20, help="So many. [default: 20]")
 @_of_v3
@@ -155,23 +157,25 @@ def history(session: Session, key: str, count: int, of_v3: bool) -> None:
         told += more
         before = more[-1].revision
     if not told:
-        raise failed(Exit.SERVER_ERROR, f"nothing is known of {readable(name.encode())}")
+        raise command_error(
+            ExitCode.SERVER_ERROR, f"nothing is known of {printable_path(name.encode())}"
+        )
     if session.options.output == "json":
         for one in told[:count]:
             value = None if one.value is None else text_of(one.value)
-            say(json.dumps({**one._asdict(), "value": value}, ensure_ascii=False))
+            echo(json.dumps({**one._asdict(), "value": value}, ensure_ascii=False))
         return
     rows = [_HEAD, *map(_row, told[:count])]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
-        say("  ".join(map(str.ljust, row, widths)).rstrip())
+        echo("  ".join(map(str.ljust, row, widths)).rstrip())
 
 
 def _row(one: calls.Change) -> tuple[str, ...]:
     when = datetime.fromtimestamp(one.at).strftime("%Y-%m-%d %H:%M:%S") if one.at else "earlier"
-    value = "" if one.value is None else shortened(one.value, _SHOWN)
+    value = "" if one.value is None else shorten(one.value, _SHOWN)
     by = one.by or ("the cluster" if one.at else "")
-    return str(one.revision), when, readable(by.encode()), one.action, value
+    return str(one.revision), when, printable_path(by.encode()), one.action, value
 
 
 class _Then(NamedTuple):
@@ -182,7 +186,7 @@ class _Then(NamedTuple):
     now: Found
 
 
-@own_command
+@native_command
 @click.argument("moment", metavar="KEY@WHEN", shell_complete=complete_key)
 @_of_v3
 def diff(session: Session, moment: str, of_v3: bool) -> None:
@@ -195,7 +199,7 @@ def diff(session: Session, moment: str, of_v3: bool) -> None:
         _show(one.key, one.was, one.now.value, moment.rpartition("@")[2], "now")
 
 
-@own_command
+@native_command
 @click.argument("moment", metavar="KEY@WHEN", shell_complete=complete_key)
 @click.option("--yes", "-y", is_flag=True, help="Do not ask.")
 @click.option("--dry-run", is_flag=True, help="Only say what would be done.")
@@ -212,25 +216,29 @@ def restore(session: Session, moment: str, yes: bool, dry_run: bool, of_v3: bool
         return
     if not yes:
         if not sys.stdin.isatty():
-            raise failed(Exit.BAD_ARGUMENTS, "there is nobody to ask: give --yes, or --dry-run")
-        click.confirm(f"Restore {counted(len(found), 'key', 'keys')}?", abort=True, err=True)
+            raise command_error(
+                ExitCode.BAD_ARGUMENTS, "there is nobody to ask: give --yes, or --dry-run"
+            )
+        click.confirm(f"Restore {pluralize(len(found), 'key', 'keys')}?", abort=True, err=True)
     missed = 0
     for one in found:
         try:
             _put_back(session.v3 if of_v3 else session.client, one)
         except _CONFLICTS:
             missed += 1
-            complain(f"{readable(one.key)}: somebody has changed it meanwhile, nothing written")
+            echo_error(
+                f"{printable_path(one.key)}: somebody has changed it meanwhile, nothing written"
+            )
     if missed:
-        raise failed(Exit.SERVER_ERROR, f"{missed} of {len(found)} not restored")
-    complain(f"{counted(len(found), 'key', 'keys')} restored")
+        raise command_error(ExitCode.SERVER_ERROR, f"{missed} of {len(found)} not restored")
+    echo_error(f"{pluralize(len(found), 'key', 'keys')} restored")
 
 
 def _changed(session: Session, moment: str, of_v3: bool) -> Iterator[_Then]:
     """The keys whose values differ now. Raises Failed for a moment that cannot be read."""
     key, at, when = moment.rpartition("@")
     if not (key and at and when):
-        raise failed(Exit.BAD_ARGUMENTS, "say since when: KEY@INDEX, KEY@TIME or KEY@1h")
+        raise command_error(ExitCode.BAD_ARGUMENTS, "say since when: KEY@INDEX, KEY@TIME or KEY@1h")
     client, api = (session.v3, 3) if of_v3 else (session.client, 2)
     name = key if of_v3 else text_of(path_of(key))
     for path, was in client.call(calls.was(name, **_read(when), api=api)).items():
@@ -246,22 +254,22 @@ def _read(when: str) -> Mapping[str, Any]:
         return {"at": datetime.fromisoformat(when).timestamp()}
     with suppress(ValueError):
         return {"at": time.time() - parse_duration(when) / 1e9}
-    raise failed(Exit.BAD_ARGUMENTS, f"{when!r} is no index, time or duration")
+    raise command_error(ExitCode.BAD_ARGUMENTS, f"{when!r} is no index, time or duration")
 
 
 def _put_back(client: Client | v3.Client, one: _Then) -> None:
     if one.was is not None:
         _swap(client, text_of(one.key), one.now, one.was, ttl=None)
     elif isinstance(client, v3.Client):
-        wanted = {"request_delete_range": span(one.key, False)}
-        client.call(commit([changed_at(one.key, one.now.index)], [wanted]))
+        wanted = {"request_delete_range": key_range(one.key, False)}
+        client.call(commit([compare_mod_revision(one.key, one.now.index)], [wanted]))
     else:
         client.delete(text_of(one.key), prev_index=one.now.index)
 
 
 def _show(key: bytes, old: bytes | None, new: bytes | None, old_at: str, new_at: str) -> None:
     """The difference of two values, as `diff -u` has it."""
-    name = readable(key)
+    name = printable_path(key)
     (before, was), (after, now) = (
         ("/dev/null", []) if value is None else (f"{name}@{at}", text_of(value).split("\n"))
         for value, at in ((old, old_at), (new, new_at))

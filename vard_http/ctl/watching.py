@@ -10,9 +10,16 @@ from typing import Final
 
 from vard_http.client.model import read_result
 from vard_http.client.requests import Call, Request, key_path, with_query
-from vard_http.ctl.console import Exit, Failed, complain, failed, interruptible, say
-from vard_http.ctl.drawing import shortened
-from vard_http.ctl.keys import KeyEvent, Nothing, ask, show
+from vard_http.ctl.console import (
+    CommandError,
+    ExitCode,
+    command_error,
+    echo,
+    echo_error,
+    interruptible,
+)
+from vard_http.ctl.drawing import shorten
+from vard_http.ctl.keys import EmptyResponse, KeyEvent, print_event, send_key_request
 from vard_http.ctl.options import first_key, go_command
 from vard_http.ctl.session import Session
 from vard_http.gocompat.govalues import quote
@@ -29,8 +36,8 @@ def _events(session: Session, key: str, after_index: int, recursive: bool) -> It
         query = {"wait": True, "waitIndex": next_index, "recursive": recursive or None}
         request = Request("GET", with_query(key_path(key), query), repeatable=True, hold=_LONGEST)
         try:
-            event = ask(session, Call(request, read_result))
-        except Nothing:
+            event = send_key_request(session, Call(request, read_result))
+        except EmptyResponse:
             continue
         yield event
         index = event.node["modifiedIndex"]
@@ -49,13 +56,13 @@ def watch(session: Session, forever: bool, after_index: int, recursive: bool, ke
         for event in _events(session, key, after_index, recursive):
             begun = event.index if begun < 0 else begun
             if for_people:
-                say(_line(event, begun))
+                echo(_line(event, begun))
             if event.node.get("dir"):
                 continue
             if not for_people:
                 if recursive:
-                    say(f"[{event.action}] {event.node['key']}")
-                show(session, event)
+                    echo(f"[{event.action}] {event.node['key']}")
+                print_event(session, event)
             if not forever:
                 return
 
@@ -66,7 +73,7 @@ def _line(event: KeyEvent, begun: int) -> str:
     moment = time.strftime("%H:%M:%S") if node["modifiedIndex"] > begun else "earlier "
     width = shutil.get_terminal_size().columns // 3
     value, old = (
-        None if each.get("value") is None else shortened(each["value"].encode(), width)
+        None if each.get("value") is None else shorten(each["value"].encode(), width)
         for each in (node, before)
     )
     line = f"{moment}  {event.action:<6}  {node['key']}" + "/" * bool(node.get("dir"))
@@ -84,7 +91,7 @@ def exec_watch(
     also be the last argument, without `--`.
     """
     if len(arguments) < 2:
-        raise failed(Exit.BAD_ARGUMENTS, "key and command to exec required")
+        raise command_error(ExitCode.BAD_ARGUMENTS, "key and command to exec required")
     if "--" in arguments[1:]:
         key, command = arguments[:1], arguments[2:]
     else:
@@ -94,7 +101,7 @@ def exec_watch(
         for event in _events(session, first_key(key), after_index, recursive):
             node = event.node
             if node.get("dir"):
-                complain(f"Ignored dir {node.get('key', '')} change")
+                echo_error(f"Ignored dir {node.get('key', '')} change")
                 continue
             environment = {
                 **os.environ,
@@ -115,4 +122,4 @@ def _start(command: Sequence[str], environment: dict[str, str]) -> subprocess.Po
         reason = f"fork/exec {program}: {(error.strerror or str(error)).lower()}"
         if isinstance(error, FileNotFoundError) and "/" not in program:
             reason = f"exec: {quote(program)}: executable file not found in $PATH"
-        raise Failed(Exit.BAD_ARGUMENTS, reason) from error
+        raise CommandError(ExitCode.BAD_ARGUMENTS, reason) from error

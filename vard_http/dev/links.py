@@ -17,7 +17,7 @@ from typing import Final
 
 from vard_http.dev.plan import Endpoint
 from vard_http.dev.view import Link, LinkMatrix
-from vard_http.peer.handshake import MAX_HEAD, HandshakeRefused, parse_request
+from vard_http.peer.handshake import MAX_HEAD_BYTES, HandshakeRejected, parse_request
 
 _PIECE: Final = 1 << 16
 _STRANGER: Final = 0
@@ -51,7 +51,7 @@ class Links:
         with contextlib.suppress(*_ENDS), contextlib.ExitStack() as end:
             end.callback(writer.transport.abort)
             head = await reader.readuntil(b"\r\n\r\n")
-            if len(head) > MAX_HEAD:
+            if len(head) > MAX_HEAD_BYTES:
                 return
             link = self._source(head), endpoint.number
             if self._matrix.is_cut(*link):
@@ -69,7 +69,7 @@ class Links:
     def _source(self, head: bytes) -> int:
         try:
             urls = parse_request(head).urls
-        except HandshakeRefused:
+        except HandshakeRejected:
             return _STRANGER
         return self._numbers.get(urls[0], _STRANGER) if urls else _STRANGER
 

@@ -14,7 +14,7 @@ from typing import BinaryIO, Final
 from vard_http.dev.plan import Endpoint, environment
 from vard_http.dev.view import NodeView, Process
 
-TERM_SECONDS: Final = 5.0
+TERMINATE_TIMEOUT_SECONDS: Final = 5.0
 """How long a node that was asked to end may take before it is killed."""
 
 TERMINATE: Final = (signal.SIGTERM, signal.SIGCONT)
@@ -22,7 +22,7 @@ TERMINATE: Final = (signal.SIGTERM, signal.SIGCONT)
 
 _PR_SET_PDEATHSIG: Final = 1
 _LIBC: Final = ctypes.CDLL(None)
-_LONGEST_LINE: Final = 1 << 24
+_MAX_LINE_BYTES: Final = 1 << 24
 
 
 @dataclass(kw_only=True)
@@ -39,9 +39,9 @@ class MemberProcess(NodeView):
     pid: int = 0
     status: int = 0
     """How the last process ended: its exit status, or minus the signal."""
-    asked: bool = False
+    stop_requested: bool = False
     """Whether the end of the process was asked for."""
-    _life: asyncio.Task[None] | None = None
+    _monitor_task: asyncio.Task[None] | None = None
     _restarting: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def start(self) -> None:
@@ -52,16 +52,16 @@ class MemberProcess(NodeView):
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
-            limit=_LONGEST_LINE,
+            limit=_MAX_LINE_BYTES,
             env=environment(os.environ),
             start_new_session=True,  # or Ctrl-C would reach it before us
             preexec_fn=partial(_die_with, os.getpid()),
         )
-        self.pid, self.asked = child.pid, False
-        self.turned(Process.RUNNING)
-        self._life = asyncio.create_task(self._follow(child, log))
+        self.pid, self.stop_requested = child.pid, False
+        self.set_process(Process.RUNNING)
+        self._monitor_task = asyncio.create_task(self._monitor(child, log))
 
-    def send(self, *numbers: signal.Signals) -> None:
+    def send_signals(self, *numbers: signal.Signals) -> None:
         """Send signals to the process if there is one; a paused one takes SIGTERM with SIGCONT."""
         if self.process is Process.DOWN:
             return
@@ -69,31 +69,31 @@ class MemberProcess(NodeView):
             for number in numbers:
                 os.kill(self.pid, number)
         if numbers == (signal.SIGSTOP,):
-            self.turned(Process.PAUSED)
+            self.set_process(Process.PAUSED)
         elif numbers == (signal.SIGCONT,):
-            self.turned(Process.RUNNING)
+            self.set_process(Process.RUNNING)
         else:
-            self.asked = True
+            self.stop_requested = True
 
-    async def end(self) -> None:
+    async def stop(self) -> None:
         """Terminate the process if there is one, kill it if that takes long, and see its end."""
-        if self._life is not None:
-            self.send(*TERMINATE)
-            await asyncio.wait([self._life], timeout=TERM_SECONDS)
-            self.send(signal.SIGKILL)
-            await asyncio.wait([self._life])
+        if self._monitor_task is not None:
+            self.send_signals(*TERMINATE)
+            await asyncio.wait([self._monitor_task], timeout=TERMINATE_TIMEOUT_SECONDS)
+            self.send_signals(signal.SIGKILL)
+            await asyncio.wait([self._monitor_task])
 
     async def restart(self) -> None:
         """End the process if there is one, and start it again on its data. Raises OSError."""
         async with self._restarting:
-            await self.end()
+            await self.stop()
             await self.start()
 
-    def turned(self, process: Process) -> None:
-        super().turned(process)
+    def set_process(self, process: Process) -> None:
+        super().set_process(process)
         self.on_change(self)
 
-    async def _follow(self, child: asyncio.subprocess.Process, log: BinaryIO) -> None:
+    async def _monitor(self, child: asyncio.subprocess.Process, log: BinaryIO) -> None:
         """Keep what it writes, pass it on line by line, and see its end."""
         assert child.stdout is not None
         with log:
@@ -102,7 +102,7 @@ class MemberProcess(NodeView):
                     log.write(line)
                 self.on_line(self, line.decode(errors="replace").removesuffix("\n"))
         self.status = await child.wait()
-        self.turned(Process.DOWN)
+        self.set_process(Process.DOWN)
 
 
 def _die_with(parent: int) -> None:

@@ -17,9 +17,9 @@ from vard_http.config.identity import format_id, member_id
 MAX_NODES: Final = 9
 """One digit chooses a node."""
 
-PORTS_OF_A_NODE: Final = 4
+PORTS_PER_NODE: Final = 4
 _LAST_PORT: Final = 65535
-_BETWEEN_CLUSTERS: Final = 100
+_MIN_PORTS_BETWEEN_CLUSTERS: Final = 100
 
 
 class PlanError(Exception):
@@ -65,7 +65,7 @@ class Plan(msgspec.Struct, frozen=True):
 
     def __post_init__(self) -> None:
         """Raises PlanError."""
-        last = self.base_port + (self.nodes - 1) * self.step + PORTS_OF_A_NODE - 1
+        last = self.base_port + (self.nodes - 1) * self.step + PORTS_PER_NODE - 1
         if last > _LAST_PORT:
             raise PlanError(f"ports {self.base_port} to {last}: 1 to {_LAST_PORT} are possible")
 
@@ -73,7 +73,7 @@ class Plan(msgspec.Struct, frozen=True):
     def endpoints(self) -> tuple[Endpoint, ...]:
         firsts = (self.base_port + n * self.step for n in range(self.nodes))
         return tuple(
-            Endpoint(number, *range(first, first + PORTS_OF_A_NODE))
+            Endpoint(number, *range(first, first + PORTS_PER_NODE))
             for number, first in enumerate(firsts, 1)
         )
 
@@ -102,38 +102,39 @@ def environment(environ: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def reserve(wishes: Mapping[str, int], data_dir: Path) -> tuple[Plan, list[socket.socket]]:
+def reserve(requested: Mapping[str, int], data_dir: Path) -> tuple[Plan, list[socket.socket]]:
     """The plan, and a listening socket for each node's peer port, in the order of the nodes.
 
-    `wishes` are fields of Plan. What they leave open is as it was the last time in `data_dir`; in a
+    `requested` are fields of Plan. What they leave open is as it was the last time in
+    `data_dir`; in a
     new one the ports are the first that are free. Raises PlanError if ports are taken, or if the
     cluster in `data_dir` is another one.
     """
     noted = data_dir / "dev.json"
     if noted.exists():
         plan = msgspec.json.decode(noted.read_bytes(), type=Plan)
-        if any(getattr(plan, field) != wish for field, wish in wishes.items()):
+        if any(getattr(plan, field) != wish for field, wish in requested.items()):
             raise PlanError(
                 f"the cluster in {data_dir} was made with --nodes {plan.nodes} --base-port"
                 f" {plan.base_port} --port-step {plan.step}: leave these out, or give another"
                 " directory"
             )
-        return plan, _take(plan)
-    plan = Plan(**wishes)
+        return plan, _bind_peer_ports(plan)
+    plan = Plan(**requested)
     while True:
         try:
-            sockets = _take(plan)
+            sockets = _bind_peer_ports(plan)
             break
         except PlanError:
-            if "base_port" in wishes:
+            if "base_port" in requested:
                 raise
-            following = plan.base_port + max(_BETWEEN_CLUSTERS, plan.nodes * plan.step)
+            following = plan.base_port + max(_MIN_PORTS_BETWEEN_CLUSTERS, plan.nodes * plan.step)
             plan = Plan(plan.nodes, following, plan.step)
     noted.write_bytes(msgspec.json.encode(plan))
     return plan, sockets
 
 
-def _take(plan: Plan) -> list[socket.socket]:
+def _bind_peer_ports(plan: Plan) -> list[socket.socket]:
     """Sockets that listen on the peer ports. The nodes themselves take the other ports.
 
     Two commands that look for ports at the same time cannot both get these, and so neither the
@@ -141,7 +142,7 @@ def _take(plan: Plan) -> list[socket.socket]:
     """
     listening: list[socket.socket] = []
     for endpoint in plan.endpoints:
-        for port in range(endpoint.client_port, endpoint.client_port + PORTS_OF_A_NODE):
+        for port in range(endpoint.client_port, endpoint.client_port + PORTS_PER_NODE):
             try:
                 bound = socket.create_server(("127.0.0.1", port))
             except OSError as error:

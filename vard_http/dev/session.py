@@ -19,9 +19,17 @@ from vard_http.client import AsyncClient, ClientError
 from vard_http.dev import view
 from vard_http.dev.links import Links
 from vard_http.dev.member import TERMINATE, MemberProcess
-from vard_http.dev.plan import MAX_NODES, PORTS_OF_A_NODE, Plan, PlanError, reserve
+from vard_http.dev.plan import MAX_NODES, PORTS_PER_NODE, Plan, PlanError, reserve
 from vard_http.dev.view import ClusterView, Process
-from vard_http.dev.words import HELP, HINT, LEVELS, OF_NODES, NotUnderstood, chosen, words_of
+from vard_http.dev.words import (
+    HELP,
+    HINT,
+    LEVELS,
+    NODE_COMMANDS,
+    CommandError,
+    parse_command,
+    select_nodes,
+)
 from vard_http.dev.writer import KEY, WRITES_PER_SECOND, Writer
 from vard_http.health.metrics import RaftStatus
 from vard_http.terminal import Styled, write
@@ -32,10 +40,10 @@ COLOURS: Final = (
 )
 """Of node 1, node 2, ...; red is for what is wrong."""
 
-_LAST_WORDS: Final = 5
-_LOOK_SECONDS: Final = 0.2
-_LOOK_SECONDS_IN_DOUBT: Final = 0.03
-_PATIENCE_SECONDS: Final = 2.0
+_LOG_TAIL_LINES: Final = 5
+_POLL_INTERVAL_SECONDS: Final = 0.2
+_LEADERLESS_POLL_INTERVAL_SECONDS: Final = 0.03
+_POLL_TIMEOUT_SECONDS: Final = 2.0
 
 _SIGNALS: Final = {
     "kill": (signal.SIGKILL,),
@@ -51,7 +59,7 @@ def on_signals(act: Callable[[], None]) -> None:
         asyncio.get_running_loop().add_signal_handler(number, act)
 
 
-class _Ended(Exception):
+class _StopRequested(Exception):
     """Somebody wants all to end."""
 
 
@@ -83,8 +91,8 @@ class Session:
                 endpoint=one,
                 command=plan.command(one, data_dir, flags),
                 log=data_dir / f"{one.name}.log",
-                on_line=self._line,
-                on_change=self._turned,
+                on_line=self._on_log_line,
+                on_change=self._on_process_change,
             )
             for one in plan.endpoints
         }
@@ -95,7 +103,7 @@ class Session:
         self._ready = False
         self._was_ready = False
         """Whether the cluster has been ready at any time."""
-        self._work = asyncio.TaskGroup()
+        self._tasks = asyncio.TaskGroup()
         self._writing: tuple[Writer, asyncio.Task[None]] | None = None
         self._failed = False
 
@@ -104,33 +112,33 @@ class Session:
 
         `sockets` are those of `plan.reserve`.
         """
-        on_signals(self.end)
+        on_signals(self.request_stop)
         nodes = "1 node" if self._plan.nodes == 1 else f"{self._plan.nodes} nodes"
-        self._say(f"Starting {nodes}; data and logs: {self._data_dir}/")
+        self._report(f"Starting {nodes}; data and logs: {self._data_dir}/")
         members = self._members.values()
         try:
             await self._links.open(dict(zip(self._plan.endpoints, sockets, strict=True)))
             for member in members:
                 await member.start()
-            async with self._work:
+            async with self._tasks:
                 for member in members:
-                    self._work.create_task(self._ask(member))
+                    self._tasks.create_task(self._poll_status(member))
                 signal.signal(signal.SIGTTIN, signal.SIG_IGN)  # the terminal may be somebody else's
-                reading = (asyncio.get_running_loop(), self._typed)
+                reading = (asyncio.get_running_loop(), self._on_input)
                 threading.Thread(target=_read_stdin, args=reading, daemon=True).start()
                 await self._stop.wait()
-                raise _Ended
+                raise _StopRequested
         except BaseExceptionGroup as group:
-            _, trouble = group.split(_Ended)
+            _, trouble = group.split(_StopRequested)
             if trouble is not None:
                 raise trouble.exceptions[0] from None
         finally:
             self._stop.set()
-            self._say("Ending all nodes.")
-            await asyncio.gather(*(member.end() for member in members))
+            self._report("Ending all nodes.")
+            await asyncio.gather(*(member.stop() for member in members))
         return 1 if self._failed else 0
 
-    def end(self) -> None:
+    def request_stop(self) -> None:
         """End all nodes in good order; a second call kills them."""
         if self._stop.is_set():
             self.kill()
@@ -138,11 +146,11 @@ class Session:
 
     def kill(self) -> None:
         for member in self._members.values():
-            member.send(signal.SIGKILL)
+            member.send_signals(signal.SIGKILL)
 
-    async def _ask(self, member: MemberProcess) -> None:
+    async def _poll_status(self, member: MemberProcess) -> None:
         """Ask a node for its Raft state until cancelled, more eagerly while nobody leads."""
-        async with AsyncClient(member.endpoint.client_url, timeout=_PATIENCE_SECONDS) as client:
+        async with AsyncClient(member.endpoint.client_url, timeout=_POLL_TIMEOUT_SECONDS) as client:
             while True:
                 pid = member.pid
                 if member.process is Process.RUNNING:
@@ -151,15 +159,21 @@ class Session:
                     except (ClientError, ValueError):
                         raft = None
                     # The answer of a process that is gone or being ended is out of date.
-                    if member.process is Process.RUNNING and member.pid == pid and not member.asked:
+                    if (
+                        member.process is Process.RUNNING
+                        and member.pid == pid
+                        and not member.stop_requested
+                    ):
                         member.raft = raft
-                        self._news()
+                        self._report_changes()
                 in_doubt = self._view.leader is None
-                await asyncio.sleep(_LOOK_SECONDS_IN_DOUBT if in_doubt else _LOOK_SECONDS)
+                await asyncio.sleep(
+                    _LEADERLESS_POLL_INTERVAL_SECONDS if in_doubt else _POLL_INTERVAL_SECONDS
+                )
 
     # What happens
 
-    def _say(self, text: str, colour: str | None = None) -> None:
+    def _report(self, text: str, colour: str | None = None) -> None:
         self._print(Styled(text, colour, bold=True))
 
     def _print(self, *parts: Styled) -> None:
@@ -169,13 +183,13 @@ class Session:
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
             self._stop.set()
 
-    def _line(self, member: MemberProcess, text: str) -> None:
+    def _on_log_line(self, member: MemberProcess, text: str) -> None:
         text, serious = view.log_line(text, self._names)
         if self._level == "info" or (self._level == "warnings" and serious):
             name = Styled(f"{member.endpoint.name} | ", COLOURS[member.endpoint.number - 1])
             self._print(name, Styled(text, "red" if serious else None))
 
-    def _turned(self, member: MemberProcess) -> None:
+    def _on_process_change(self, member: MemberProcess) -> None:
         """A process has begun, paused, gone on or ended."""
         if self._stop.is_set():
             return
@@ -185,51 +199,53 @@ class Session:
         match member.process:
             case Process.PAUSED:
                 self._paused.add(name)
-                self._say(f"{name} paused")
+                self._report(f"{name} paused")
             case Process.DOWN:
                 status = member.status
                 how = f"by signal {-status}" if status < 0 else f"with status {status}"
-                ended = "ended" if member.asked else "ended by itself,"
-                self._say(f"{name} {ended} {how}", None if member.asked else "red")
-                if not (member.asked or self._was_ready):
-                    for line in member.log.read_text(errors="replace").splitlines()[-_LAST_WORDS:]:
-                        self._say(f"  {line}", "red")
+                ended = "ended" if member.stop_requested else "ended by itself,"
+                self._report(f"{name} {ended} {how}", None if member.stop_requested else "red")
+                if not (member.stop_requested or self._was_ready):
+                    for line in member.log.read_text(errors="replace").splitlines()[
+                        -_LOG_TAIL_LINES:
+                    ]:
+                        self._report(f"  {line}", "red")
                     self._failed = True
                     self._stop.set()
             case Process.RUNNING if self._was_ready and self._plain:
                 how = "goes on" if was_paused else f"started again, process {member.pid}"
-                self._say(f"{name} {how}")
+                self._report(f"{name} {how}")
             case Process.RUNNING if self._was_ready:
-                self._say(f"{name} runs, process {member.pid}")
-        self._news()
+                self._report(f"{name} runs, process {member.pid}")
+        self._report_changes()
 
-    def _news(self) -> None:
+    def _report_changes(self) -> None:
         """Tell what has changed since the last call."""
         leader = self._view.leader
         if change := self._leadership.update(time.monotonic(), leader):
-            self._say(change, "green" if leader else "red")
+            self._report(change, "green" if leader else "red")
         before, self._ready = self._ready, self._view.ready
         if before or not self._ready:
             return
         if self._was_ready:
-            self._say(f"all nodes are healthy; {view.summary(self._view)}", "green")
+            self._report(f"all nodes are healthy; {view.summary(self._view)}", "green")
             return
         self._was_ready = True
         processes = [member.pid for member in self._members.values()]
         for line in (*view.welcome(self._plan, processes), HINT):
-            self._say(line)
+            self._report(line)
 
     # What is typed
 
-    def _typed(self, line: str) -> None:
+    def _on_input(self, line: str) -> None:
         if self._stop.is_set():
             return
         try:
-            self._obey(words_of(line))
-        except NotUnderstood as error:
-            self._say(str(error), "red")
+            self._execute(parse_command(line))
+        except CommandError as error:
+            self._report(str(error), "red")
 
-    def _obey(self, words: Sequence[str]) -> None:
+    def _execute(self, words: Sequence[str]) -> None:
         """Raises NotUnderstood."""
         match words:
             case []:
@@ -237,60 +253,62 @@ class Session:
             case ["quit"]:
                 self._stop.set()
             case ["help"]:
-                self._say(HELP)
+                self._report(HELP)
             case ["status"]:
-                self._say(view.summary(self._view))
+                self._report(view.summary(self._view))
                 for endpoint in self._plan.endpoints:
-                    self._say("  " + view.row(self._view, endpoint))
+                    self._report("  " + view.row(self._view, endpoint))
                 if self._writing is not None:
-                    self._say(self._writing[0].summary())
+                    self._report(self._writing[0].summary())
             case ["write"]:
-                self._write(on=self._writing is None)
+                self._switch_writer(on=self._writing is None)
             case ["write", "on" | "off" as switch]:
-                self._write(on=switch == "on")
+                self._switch_writer(on=switch == "on")
             case ["logs"]:
-                self._obey(["logs", LEVELS[(LEVELS.index(self._level) + 1) % len(LEVELS)]])
+                self._execute(["logs", LEVELS[(LEVELS.index(self._level) + 1) % len(LEVELS)]])
             case ["logs", level] if level in LEVELS:
                 self._level = level
-                self._say(f"log lines shown: {level}")
-            case [word, *names] if word in OF_NODES:
+                self._report(f"log lines shown: {level}")
+            case [word, *names] if word in NODE_COMMANDS:
                 leader = self._view.leader
-                nodes = chosen(word, names, list(self._members), leader[0] if leader else None)
-                self._do(word, nodes)
+                nodes = select_nodes(
+                    word, names, list(self._members), leader[0] if leader else None
+                )
+                self._execute_node_command(word, nodes)
             case _:
-                raise NotUnderstood(f"no command {' '.join(words)!r}; `help` lists them")
+                raise CommandError(f"no command {' '.join(words)!r}; `help` lists them")
 
-    def _write(self, *, on: bool) -> None:
+    def _switch_writer(self, *, on: bool) -> None:
         """Start the writer, or stop it."""
         if on and self._writing is None:
-            writer = Writer([one.client_url for one in self._plan.endpoints], self._say)
-            self._writing = writer, self._work.create_task(writer.run())
-            self._say(f"writing to {KEY}, {WRITES_PER_SECOND} times a second")
+            writer = Writer([one.client_url for one in self._plan.endpoints], self._report)
+            self._writing = writer, self._tasks.create_task(writer.run())
+            self._report(f"writing to {KEY}, {WRITES_PER_SECOND} times a second")
         elif not on and self._writing is not None:
             (writer, task), self._writing = self._writing, None
             task.cancel()
-            self._say(f"no more writes; {writer.summary()}")
+            self._report(f"no more writes; {writer.summary()}")
 
-    def _do(self, word: str, nodes: Sequence[int]) -> None:
-        """Do something to nodes; what becomes of their processes `_turned` tells."""
+    def _execute_node_command(self, word: str, nodes: Sequence[int]) -> None:
+        """Do something to nodes; what becomes of their processes `_on_process_change` tells."""
         matrix, told = self._view.matrix, view.names(nodes)
         if word == "partition":
             others = [number for number in self._members if number not in nodes]
             matrix.partition(nodes)
-            self._say(f"{told} cut off from {view.names(others) or 'nobody'}")
+            self._report(f"{told} cut off from {view.names(others) or 'nobody'}")
         elif word == "cut":
             matrix.cut(*nodes)
-            self._say("node{1} does not hear node{0} any more".format(*nodes))
+            self._report("node{1} does not hear node{0} any more".format(*nodes))
         elif word == "heal":
             matrix.heal(nodes or self._members)
-            self._say(f"the links of {told or 'all'} are whole")
+            self._report(f"the links of {told or 'all'} are whole")
         for member in (self._members[number] for number in nodes):
             if word == "restart":
-                self._work.create_task(member.restart())
+                self._tasks.create_task(member.restart())
             elif word in _SIGNALS:
                 if member.process is Process.DOWN:
-                    self._say(f"{member.endpoint.name} is down")
-                member.send(*_SIGNALS[word])
+                    self._report(f"{member.endpoint.name} is down")
+                member.send_signals(*_SIGNALS[word])
         self._links.follow()
 
 
@@ -317,7 +335,7 @@ def _read_stdin(loop: asyncio.AbstractEventLoop, typed: Callable[[str], None]) -
 )
 @click.option(
     *("--port-step", "step"),
-    type=click.IntRange(PORTS_OF_A_NODE, 30000),
+    type=click.IntRange(PORTS_PER_NODE, 30000),
     metavar="N",
     help="The ports of each node are so many after those of the one before (default: 10).",
 )
@@ -355,7 +373,11 @@ def _dev(
 
 
 async def _run(
-    wishes: dict[str, int], data_dir: Path | None, level: str, flags: tuple[str, ...], plain: bool
+    requested: dict[str, int],
+    data_dir: Path | None,
+    level: str,
+    flags: tuple[str, ...],
+    plain: bool,
 ) -> int:
     stop = asyncio.Event()
     on_signals(stop.set)
@@ -364,7 +386,7 @@ async def _run(
             made = tempfile.TemporaryDirectory(prefix="vard-http-dev-")
             data_dir = Path(end.enter_context(made))
         data_dir.mkdir(parents=True, exist_ok=True)
-        plan, sockets = reserve(wishes, data_dir)
+        plan, sockets = reserve(requested, data_dir)
         return await Session(plan, data_dir, level, flags, stop, plain).run(sockets)
 
 

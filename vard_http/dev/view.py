@@ -17,7 +17,7 @@ from vard_http.health.metrics import RaftStatus
 _CAPNSLOG: Final = re.compile(r"\d{4}-\d\d-\d\d (\d\d:\d\d:\d\d\.\d{3})\d* ([A-Z]) \| (.*)")
 _ZAP: Final = re.compile(r'\{"level":"([a-z]+)"')
 _ID: Final = re.compile(r"=([0-9a-f]{8,16})\b")
-_HARMLESS: Final = frozenset({"T", "D", "I", "N", "debug", "info"})
+_ROUTINE_LEVELS: Final = frozenset({"T", "D", "I", "N", "debug", "info"})
 
 Link = tuple[int, int]
 """Source and target, by number; what the source says to the target."""
@@ -70,7 +70,7 @@ class NodeView:
     process: Process = Process.DOWN
     raft: RaftStatus | None = None
 
-    def turned(self, process: Process) -> None:
+    def set_process(self, process: Process) -> None:
         """Note the new state of its process, which makes its last answer out of date."""
         self.process, self.raft = process, None
 
@@ -82,7 +82,7 @@ class ClusterView:
         self.nodes = nodes
         self.matrix = LinkMatrix(len(nodes))
 
-    def that_are(self, process: Process) -> list[int]:
+    def nodes_in_state(self, process: Process) -> list[int]:
         return [number for number, node in self.nodes.items() if node.process is process]
 
     def partitioned(self) -> list[int]:
@@ -103,7 +103,7 @@ class ClusterView:
     @property
     def leader(self) -> tuple[int, int] | None:
         """Who leads a majority, and its term; of several, the newest."""
-        running = self.that_are(Process.RUNNING)
+        running = self.nodes_in_state(Process.RUNNING)
         claims = [
             (node.raft.term, number)
             for number, node in self.nodes.items()
@@ -132,9 +132,9 @@ def log_line(written: str, members: Mapping[str, str]) -> tuple[str, bool]:
     line = _ID.sub(lambda found: "=" + members.get(found[1], found[1]), written)
     if found := _CAPNSLOG.fullmatch(line):
         moment, level, text = found.groups()
-        return f"{moment} {level} {text}", level not in _HARMLESS
+        return f"{moment} {level} {text}", level not in _ROUTINE_LEVELS
     zap = _ZAP.match(line)
-    return line, zap is None or zap[1] not in _HARMLESS
+    return line, zap is None or zap[1] not in _ROUTINE_LEVELS
 
 
 def names(numbers: Iterable[int]) -> str:
@@ -150,7 +150,7 @@ def summary(view: ClusterView) -> str:
         number, term = view.leader
         state = "ready" if view.ready else f"{len(view.healthy())} of {len(view.nodes)} healthy"
         parts = [state, f"leader node{number}, term {term}, commit index {view.commit_index}"]
-    troubled = {state.value: view.that_are(state) for state in (Process.DOWN, Process.PAUSED)}
+    troubled = {state.value: view.nodes_in_state(state) for state in (Process.DOWN, Process.PAUSED)}
     troubled["partitioned"] = view.partitioned()
     parts += [f"{what}: {names(which)}" for what, which in troubled.items() if which]
     return "; ".join(parts)

@@ -6,11 +6,20 @@ from typing import Final
 
 LEVELS: Final = ("info", "warnings", "none")
 
-OF_NODES: Final = ("kill", "terminate", "pause", "continue", "restart", "partition", "cut", "heal")
-_WORDS: Final = (*OF_NODES[:-1], "help", "heal", "logs", "status", "quit", "write")
+NODE_COMMANDS: Final = (
+    "kill",
+    "terminate",
+    "pause",
+    "continue",
+    "restart",
+    "partition",
+    "cut",
+    "heal",
+)
+_COMMANDS: Final = (*NODE_COMMANDS[:-1], "help", "heal", "logs", "status", "quit", "write")
 """A letter alone is the first of them that begins with it."""
 
-_LETTERS: Final = {word[0]: word for word in reversed(_WORDS)} | {"x": "partition", "?": "help"}
+_LETTERS: Final = {word[0]: word for word in reversed(_COMMANDS)} | {"x": "partition", "?": "help"}
 _SYNONYMS: Final = {
     "term": "terminate",
     "stop": "terminate",
@@ -37,37 +46,39 @@ status           what is known of the cluster       quit            end all
 N is a node's number, `leader` or `all`. The first letter of a word will do, x for partition."""
 
 
-class NotUnderstood(Exception):
+class CommandError(Exception):
     """Says what is wrong with what was typed."""
 
 
-def words_of(line: str) -> list[str]:
+def parse_command(line: str) -> list[str]:
     """What was typed in small letters, the first word written out."""
     first, *rest = line.lower().replace(",", " ").split() or [""]
     return [(_LETTERS | _SYNONYMS).get(first, first), *rest] if first else []
 
 
-def chosen(word: str, names: Sequence[str], nodes: Sequence[int], leader: int | None) -> list[int]:
+def select_nodes(
+    word: str, names: Sequence[str], nodes: Sequence[int], leader: int | None
+) -> list[int]:
     """The nodes that a word of OF_NODES is about. Raises NotUnderstood.
 
     `nodes` are the numbers there are, `leader` is who leads now.
     """
-    found = dict.fromkeys(number for name in names for number in _named(name, nodes, leader))
+    found = dict.fromkeys(number for name in names for number in _resolve_name(name, nodes, leader))
     if not found and word != "heal":
-        raise NotUnderstood(f"{word} which node?")
+        raise CommandError(f"{word} which node?")
     if word == "cut" and len(found) != 2:
-        raise NotUnderstood("cut needs two nodes: who is not heard, and by whom")
+        raise CommandError("cut needs two nodes: who is not heard, and by whom")
     return list(found)
 
 
-def _named(name: str, nodes: Sequence[int], leader: int | None) -> Sequence[int]:
+def _resolve_name(name: str, nodes: Sequence[int], leader: int | None) -> Sequence[int]:
     if name == "all":
         return nodes
     if name == "leader":
         if leader is None:
-            raise NotUnderstood("there is no leader now")
+            raise CommandError("there is no leader now")
         return [leader]
     found = _NODE.fullmatch(name)
     if found is None or int(found[1]) not in nodes:
-        raise NotUnderstood(f"no node {name!r}: there are {', '.join(map(str, nodes))}")
+        raise CommandError(f"no node {name!r}: there are {', '.join(map(str, nodes))}")
     return [int(found[1])]

@@ -12,7 +12,7 @@ KEY: Final = "/vard-http-dev"
 WRITES_PER_SECOND: Final = 50
 
 _TIMEOUT_SECONDS: Final = 3.0
-_GAP_SECONDS: Final = 0.25
+_MIN_REPORTED_GAP_SECONDS: Final = 0.25
 """A longer time between two acknowledgements is reported."""
 
 
@@ -50,7 +50,7 @@ class Writer:
         self._acknowledged += 1
         self._longest_gap = max(self._longest_gap, gap)
         self._last_acknowledgement, self._failed_before_gap = now, self._failed
-        if gap >= _GAP_SECONDS:
+        if gap >= _MIN_REPORTED_GAP_SECONDS:
             self._report(
                 f"writes are acknowledged again, after a gap of {gap * 1000:.0f} ms"
                 f" in which {failed} failed"

@@ -18,10 +18,10 @@ _PLAIN: Final = bytes(
 _ESCAPED_BY_GO_ONLY: Final = tuple(
     (character, character.encode(), b"\\u%04x" % ord(character)) for character in "<>&\u2028\u2029"
 )
-_UNUSUAL: Final = re.compile('[\x00-\x1f"\\\\<>&\u2028\u2029\udc80-\udcff]')
-_SHORT: Final = {'"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
+_NEEDS_ESCAPE: Final = re.compile('[\x00-\x1f"\\\\<>&\u2028\u2029\udc80-\udcff]')
+_SHORT_ESCAPES: Final = {'"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
 
-_NANOSECONDS: Final = 1_000_000_000
+_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 _EPOCH: Final = datetime(1970, 1, 1)
 
 
@@ -68,19 +68,19 @@ def _escape_slowly(value: bytes) -> bytes:
     # surrogateescape turns each undecodable byte into one code point of U+DC80..U+DCFF, which
     # valid UTF-8 cannot contain.
     text = value.decode("utf-8", "surrogateescape")
-    return _UNUSUAL.sub(_escape_character, text).encode()
+    return _NEEDS_ESCAPE.sub(_escape_character, text).encode()
 
 
 def _escape_character(match: re.Match[str]) -> str:
     character = match[0]
     if "\udc80" <= character <= "\udcff":
         return "\\ufffd"
-    return _SHORT.get(character) or f"\\u{ord(character):04x}"
+    return _SHORT_ESCAPES.get(character) or f"\\u{ord(character):04x}"
 
 
 def rfc3339(nanoseconds: int) -> bytes:
     """UTC time of `nanoseconds` since 1970 (negative before), fraction without trailing zeros."""
-    seconds, fraction = divmod(nanoseconds, _NANOSECONDS)
+    seconds, fraction = divmod(nanoseconds, _NANOSECONDS_PER_SECOND)
     if not fraction:
         return b"%bZ" % _date_time(seconds)
     return b"%b%bZ" % (_date_time(seconds), (b".%09d" % fraction).rstrip(b"0"))

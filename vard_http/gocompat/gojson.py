@@ -13,7 +13,7 @@ from vard_http.gocompat.govalues import quote
 
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _PEER_URLS_TYPE: Final = r'struct { PeerURLs []string "json:\"peerURLs\"" }'
-_WHERE: Final = {
+_GO_SYNTAX_ERRORS: Final = {
     "Expecting value": "looking for beginning of value",
     "Expecting property name enclosed in double quotes": (
         "looking for beginning of object key string"
@@ -29,20 +29,20 @@ class GoJsonError(ValueError):
     """The text is refused; the message is Go's, or near it."""
 
 
-class Members(list[tuple[str, Any]]):
+class JsonObject(list[tuple[str, Any]]):
     """A JSON object: its members in order, a name perhaps more than once."""
 
 
-def _no_constant(name: str) -> NoReturn:
+def _reject_constant(name: str) -> NoReturn:
     raise ValueError(f"{name} is not JSON")
 
 
 _decoder: Final = json.JSONDecoder(
-    object_pairs_hook=Members, parse_int=float, parse_constant=_no_constant
+    object_pairs_hook=JsonObject, parse_int=float, parse_constant=_reject_constant
 )
 
 
-def in_gos_words(error: Exception, at_end: str = "unexpected end of JSON input") -> GoJsonError:
+def to_go_error(error: Exception, at_end: str = "unexpected end of JSON input") -> GoJsonError:
     """What Go says where Python's decoder has raised `error`; `at_end` if the text is cut off."""
     if isinstance(error, RecursionError):
         return GoJsonError("exceeded max depth")
@@ -53,15 +53,17 @@ def in_gos_words(error: Exception, at_end: str = "unexpected end of JSON input")
     byte = error.doc[error.pos].encode("utf-8", "surrogateescape")[:1]
     # Go quotes the character that has the number of the byte.
     shown = {b"'": r"\'", b'"': '"'}.get(byte) or quote(byte.decode("latin-1"))[1:-1]
-    return GoJsonError(f"invalid character '{shown}' {_WHERE.get(error.msg, 'in a value')}")
+    return GoJsonError(
+        f"invalid character '{shown}' {_GO_SYNTAX_ERRORS.get(error.msg, 'in a value')}"
+    )
 
 
-def whole_value(text: str, decoder: json.JSONDecoder = _decoder) -> object:
+def decode_value(text: str, decoder: json.JSONDecoder = _decoder) -> object:
     """What a text says that is one JSON value. Raises GoJsonError."""
     try:
         return decoder.decode(text)
     except (RecursionError, ValueError) as error:
-        raise in_gos_words(error) from None
+        raise to_go_error(error) from None
 
 
 def read_peer_urls(text: bytes) -> Sequence[str]:
@@ -69,31 +71,31 @@ def read_peer_urls(text: bytes) -> Sequence[str]:
 
     Raises GoJsonError.
     """
-    whole = whole_value(text.decode("utf-8", "surrogateescape"))
-    if whole is not None and not isinstance(whole, Members):
-        raise mismatch(whole, f"value of type {_PEER_URLS_TYPE}")
+    whole = decode_value(text.decode("utf-8", "surrogateescape"))
+    if whole is not None and not isinstance(whole, JsonObject):
+        raise type_mismatch(whole, f"value of type {_PEER_URLS_TYPE}")
     urls: list[str] = []
-    for name, given in members(whole):
+    for name, given in object_fields(whole):
         if name == "peerurls":
             if given is not None and type(given) is not list:
-                raise mismatch(given, "struct field .peerURLs of type []string")
+                raise type_mismatch(given, "struct field .peerURLs of type []string")
             urls = []
             for one in given or ():
                 if one is not None and not isinstance(one, str):
-                    raise mismatch(one, "struct field .peerURLs of type string")
+                    raise type_mismatch(one, "struct field .peerURLs of type string")
                 urls.append(_SURROGATE.sub("\ufffd", one or ""))
     return urls
 
 
-def mismatch(value: object, target: str) -> GoJsonError:
+def type_mismatch(value: object, target: str) -> GoJsonError:
     """For a value that does not go into `target`."""
-    names = {Members: "object", dict: "object", list: "array", str: "string", bool: "bool"}
+    names = {JsonObject: "object", dict: "object", list: "array", str: "string", bool: "bool"}
     return GoJsonError(
         f"json: cannot unmarshal {names.get(type(value), 'number')} into Go {target}"
     )
 
 
-def first_value(text: bytes) -> object:
+def decode_first_value(text: bytes) -> object:
     """What `text` begins with; whatever comes behind it is ignored. Raises ValueError."""
     # surrogateescape keeps undecodable bytes apart, one character each, as Go does.
     decoded = text.decode("utf-8", "surrogateescape").lstrip(" \t\r\n")
@@ -103,11 +105,11 @@ def first_value(text: bytes) -> object:
         raise ValueError("nested too deeply") from None
 
 
-def members(value: object) -> Iterator[tuple[str, object]]:
+def object_fields(value: object) -> Iterator[tuple[str, object]]:
     """Members of an object with folded names; none of null. Raises ValueError."""
     if value is None:
         return
-    if not isinstance(value, Members):
+    if not isinstance(value, JsonObject):
         raise ValueError("not an object")
     for name, member in value:
         yield name.lower().replace("ſ", "s"), member

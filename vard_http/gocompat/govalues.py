@@ -13,7 +13,7 @@ _OLD_OCTAL = re.compile(r"0(_?[0-7])*")
 """Go's one form of a number that is none of Python's."""
 
 _DURATION_PART = re.compile(r"([0-9]+\.?[0-9]*|\.[0-9]+)([^0-9.]*)")
-_NANOSECONDS = {
+_NANOSECONDS_PER_UNIT = {
     "ns": 1,
     "us": 10**3,
     "\u00b5s": 10**3,
@@ -39,7 +39,7 @@ def parse_bool(text: str) -> bool:
 
 def parse_unsigned(text: str) -> int:
     """A whole number in Go's literal syntax: `10`, `0x0a`, `0b1010`, `012`, `1_000`."""
-    number = _integer(text)
+    number = _parse_integer(text)
     if number >= 1 << 64:
         raise ValueError("value out of range")
     return number
@@ -48,7 +48,7 @@ def parse_unsigned(text: str) -> int:
 def parse_signed(text: str) -> int:
     """As `parse_unsigned`, with an optional sign."""
     negative = text.startswith("-")
-    magnitude = _integer(text[1:] if text.startswith(("+", "-")) else text)
+    magnitude = _parse_integer(text[1:] if text.startswith(("+", "-")) else text)
     if magnitude >= (1 << 63) + negative:
         raise ValueError("value out of range")
     return -magnitude if negative else magnitude
@@ -62,10 +62,10 @@ def parse_duration(text: str) -> int:
     total, position = 0, 0
     while position < len(body):
         part = _DURATION_PART.match(body, position)
-        if part is None or part[2] not in _NANOSECONDS:
+        if part is None or part[2] not in _NANOSECONDS_PER_UNIT:
             raise ValueError("parse error")
         whole, _, fraction = part[1].partition(".")
-        total += int(whole + fraction) * _NANOSECONDS[part[2]] // 10 ** len(fraction)
+        total += int(whole + fraction) * _NANOSECONDS_PER_UNIT[part[2]] // 10 ** len(fraction)
         position = part.end()
     if position == 0 or total > _MAX_INT64:
         raise ValueError("parse error")
@@ -74,11 +74,11 @@ def parse_duration(text: str) -> int:
 
 def quote(text: str) -> str:
     """`text` in double quotes, control characters escaped, as Go's %q prints it."""
-    escaped = (_ESCAPES.get(one) or _shown(one) for one in text)
+    escaped = (_ESCAPES.get(one) or _escape_character(one) for one in text)
     return f'"{"".join(escaped)}"'
 
 
-def _integer(text: str) -> int:
+def _parse_integer(text: str) -> int:
     if _OLD_OCTAL.fullmatch(text):
         return int(text, 8)
     if _INTEGER.fullmatch(text):
@@ -86,7 +86,7 @@ def _integer(text: str) -> int:
     raise ValueError("parse error")
 
 
-def _shown(character: str) -> str:
+def _escape_character(character: str) -> str:
     code = ord(character)
     if 0xDC80 <= code <= 0xDCFF:
         return f"\\x{code - 0xDC00:02x}"  # a byte that is no character, by surrogateescape

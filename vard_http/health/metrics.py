@@ -12,7 +12,7 @@ from typing import Final, Literal, Self
 
 from prometheus_client.parser import text_string_to_metric_families
 
-FSYNCS: Final = 20
+MIN_HISTOGRAM_SAMPLES: Final = 20
 """With fewer observations the 99th percentile means nothing."""
 
 
@@ -35,7 +35,7 @@ class Exposition:
                 return sum(value for _, value in self._lines[name])
         return None
 
-    def by(self, name: str, label: str) -> dict[str, float]:
+    def sums_by_label(self, name: str, label: str) -> dict[str, float]:
         """The sums of the lines by what `label` says in them."""
         sums: defaultdict[str, float] = defaultdict(float)
         for labels, value in self._lines.get(name, ()):
@@ -44,13 +44,13 @@ class Exposition:
 
     def label(self, name: str, label: str) -> str:
         """What `label` says in the one line of `name`; empty without that."""
-        return next(iter(self.by(name, label)), "")
+        return next(iter(self.sums_by_label(name, label)), "")
 
-    def slowest(self, name: str) -> float | None:
+    def p99(self, name: str) -> float | None:
         """The 99th percentile of the histogram `name`, by Prometheus's rule; see FSYNCS."""
-        counts = self.by(f"{name}_bucket", "le")
+        counts = self.sums_by_label(f"{name}_bucket", "le")
         buckets = sorted((float(bound), count) for bound, count in counts.items())
-        if not buckets or buckets[-1][1] < FSYNCS:
+        if not buckets or buckets[-1][1] < MIN_HISTOGRAM_SAMPLES:
             return None
         rank = 0.99 * buckets[-1][1]
         place = next(place for place, (_, count) in enumerate(buckets) if count >= rank)
@@ -60,7 +60,7 @@ class Exposition:
 
 Role = Literal["leader", "follower", "candidate", "learner"]
 
-NOBODY = ""
+NO_LEADER = ""
 """The leader's id while there is none."""
 
 _ROLES: Mapping[str, Role] = {
@@ -98,7 +98,7 @@ class RaftStatus:
                 term=int(status["term"]),
                 commit=int(status["commit"]),
                 applied=int(status["applied"]),
-                leader=NOBODY if status["lead"] == "0" else status["lead"],
+                leader=NO_LEADER if status["lead"] == "0" else status["lead"],
                 role=_ROLES.get(status["raftState"], "follower"),
                 match={id: int(one["match"]) for id, one in progress.items()},
             )
@@ -107,7 +107,7 @@ class RaftStatus:
 
 
 @dataclass(frozen=True)
-class Figures(RaftStatus):
+class MemberMetrics(RaftStatus):
     """With those of /metrics: bytes, seconds, and counts since the process started.
 
     `fsync_seconds` is what 99 % of them take at most; `connected` is by the id of the other member.
@@ -136,18 +136,18 @@ class Figures(RaftStatus):
     """These three are the outcome of a leader's last comparison of the members' v3 data."""
 
 
-def figures(metrics: Exposition, raft: RaftStatus) -> Figures:
+def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
     """Raft's status together with the metrics."""
     if metrics.value("etcd_server_is_learner"):
         raft = replace(raft, role="learner")
-    peers = metrics.by("etcd_network_active_peers", "Remote")
+    peers = metrics.sums_by_label("etcd_network_active_peers", "Remote")
     own = metrics.label("vard_build_info", "version")
     etcd = metrics.label("etcd_server_version", "server_version")
-    compared = metrics.by("vard_hash_check_members", "result")
-    return Figures(
+    compared = metrics.sums_by_label("vard_hash_check_members", "result")
+    return MemberMetrics(
         **vars(raft),
         leader_changes=metrics.value("etcd_server_leader_changes_seen_total"),
-        fsync_seconds=metrics.slowest("etcd_disk_wal_fsync_duration_seconds"),
+        fsync_seconds=metrics.p99("etcd_disk_wal_fsync_duration_seconds"),
         started=metrics.value("process_start_time_seconds"),
         database=metrics.value("vard_database_size_bytes", "etcd_mvcc_db_total_size_in_bytes"),
         stored=metrics.value("vard_store_size_bytes", "etcd_mvcc_db_total_size_in_bytes"),
@@ -160,7 +160,7 @@ def figures(metrics: Exposition, raft: RaftStatus) -> Figures:
         version=f"vard_http {own}" if own else f"etcd {etcd}" if etcd else "",
         cluster_version=metrics.label("etcd_cluster_version", "cluster_version"),
         connected={id: bool(active) for id, active in peers.items()},
-        corrupt=tuple(metrics.by("vard_corrupt_alarm", "member")),
+        corrupt=tuple(metrics.sums_by_label("vard_corrupt_alarm", "member")),
         equal_members=_count(compared.get("equal")),
         different_members=_count(compared.get("different")),
         compared_revision=_count(metrics.value("vard_hash_check_revision")),
@@ -176,12 +176,12 @@ UNKNOWN: Final = "-"
 _SIZES: Final = "BKMGTP"
 
 
-def seconds(value: float) -> str:
+def format_seconds(value: float) -> str:
     """`0.21ms`, `3.4ms`, `120ms`, `1.5s`."""
     return f"{_three(value * 1000)}ms" if value < 0.9995 else f"{_three(value)}s"
 
 
-def size(value: float | None) -> str:
+def format_size(value: float | None) -> str:
     """Bytes in binary units: `512B`, `1.5K`, `24M`."""
     if value is None:
         return UNKNOWN

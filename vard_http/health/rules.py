@@ -13,27 +13,27 @@ from pathlib import Path
 from typing import Any, Final
 
 from vard_http.health import metrics as shown
-from vard_http.health.metrics import NOBODY, Figures
-from vard_http.health.snapshot import Observed, Sample, Silence, largest_skew
+from vard_http.health.metrics import NO_LEADER, MemberMetrics
+from vard_http.health.snapshot import Observation, PollFailure, Sample, largest_skew
 
-LAG_ENTRIES: Final = 1000
+LAG_WARN_ENTRIES: Final = 1000
 """A member that lacks more entries than this is behind."""
 
-SNAPSHOT_ENTRIES: Final = 5000
+LAG_FAIL_ENTRIES: Final = 5000
 """A member that lacks more than this may need a whole snapshot: so many entries are kept for it."""
 
-CHANGES: Final = 3
-CHANGES_AN_HOUR: Final = 3.0
+MAX_LEADER_CHANGES: Final = 3
+MAX_LEADER_CHANGES_PER_HOUR: Final = 3.0
 """More changes of leader than both, for a member's whole life, are no accidents any more."""
 
-SKEW_SECONDS: Final = (0.5, 5.0)
+SKEW_THRESHOLDS_SECONDS: Final = (0.5, 5.0)
 """An expiry is set by the clock of the member that is asked and carried out by the leader's, so
 TTLs are wrong by as much as the clocks differ."""
 
-FSYNC_SECONDS: Final = (0.010, 0.100)
+FSYNC_THRESHOLDS_SECONDS: Final = (0.010, 0.100)
 """etcd's guide wants 99 % of the fsyncs below 10 ms; 100 ms is a whole heartbeat interval."""
 
-FULL: Final = (0.8, 0.95)
+USAGE_THRESHOLDS: Final = (0.8, 0.95)
 """Parts of a limit (quota, open files)."""
 
 RESERVE_BYTES: Final = 32 << 20
@@ -65,7 +65,7 @@ class Finding:
 _TABLE = tomllib.loads(Path(__file__).with_name("findings.toml").read_text("utf-8"))
 
 
-def found(
+def make_finding(
     check: str, what: str, member: str = "", /, level: Level | None = None, **facts: object
 ) -> Finding:
     """A finding of findings.toml with its `facts`; `level` stands in place of the table's."""
@@ -74,14 +74,14 @@ def found(
     return Finding(level, check, text.format(**facts), advice.format(**facts), member)
 
 
-def worst(findings: Iterable[Finding]) -> Level:
+def worst_level(findings: Iterable[Finding]) -> Level:
     """The level of the whole; OK without findings."""
     return max((one.level for one in findings), default=Level.OK)
 
 
-def document(findings: Sequence[Finding]) -> dict[str, Any]:
+def findings_to_json(findings: Sequence[Finding]) -> dict[str, Any]:
     return {
-        "level": worst(findings).name.lower(),
+        "level": worst_level(findings).name.lower(),
         "findings": [
             {
                 "level": one.level.name.lower(),
@@ -95,263 +95,269 @@ def document(findings: Sequence[Finding]) -> dict[str, Any]:
     }
 
 
-def health(seen: Observed) -> Iterator[Finding]:
+def check_health(seen: Observation) -> Iterator[Finding]:
     """Each member answers, and can have a read agreed on."""
-    if seen.after.nobody:
-        yield found("health", "nobody", reason=seen.after.nobody)
+    if seen.after.unreachable_message:
+        yield make_finding("health", "nobody", reason=seen.after.unreachable_message)
         return
     sick = []
     for member in seen.after.members:
-        name, answer = seen.after.name(member.id), seen.after.answers[member.id]
+        name, answer = seen.after.name(member.id), seen.after.results[member.id]
         told = seen.health.get(member.id)
         if not member.client_urls:
-            sick.append(found("health", "not-started", name))
-        elif isinstance(answer, Silence):
-            sick.append(found("health", "unreachable", name, reason=answer.reason))
+            sick.append(make_finding("health", "not-started", name))
+        elif isinstance(answer, PollFailure):
+            sick.append(make_finding("health", "unreachable", name, reason=answer.reason))
         elif told is None or not told.healthy:
             reason = told.reason if told else "no answer to /health"
-            sick.append(found("health", "sick", name, reason=reason))
-    yield from sick or [found("health", "all", count=len(seen.after.members))]
+            sick.append(make_finding("health", "sick", name, reason=reason))
+    yield from sick or [make_finding("health", "all", count=len(seen.after.members))]
 
 
-def quorum(seen: Observed) -> Iterator[Finding]:
+def check_quorum(seen: Observation) -> Iterator[Finding]:
     """How many voters may still be lost."""
     samples = seen.after.samples()
-    learners = {id for id, one in samples.items() if one.figures.role == "learner"}
+    learners = {id for id, one in samples.items() if one.metrics.role == "learner"}
     voters = [one.id for one in seen.after.members if one.id not in learners]
     if not voters:
         return
     needed = len(voters) // 2 + 1
     # A member that answers here but does not follow the leader may be cut off from it.
-    followed = [samples[id].figures.leader for id in voters if id in samples]
-    here = sum(seen.after.leader in (NOBODY, one) for one in followed)
+    followed = [samples[id].metrics.leader for id in voters if id in samples]
+    here = sum(seen.after.leader in (NO_LEADER, one) for one in followed)
     margin = here - needed
     what = "lost" if margin < 0 else "bare" if margin == 0 and len(voters) > 1 else "there"
-    yield found("quorum", what, here=here, voters=len(voters), needed=needed, margin=margin)
+    yield make_finding("quorum", what, here=here, voters=len(voters), needed=needed, margin=margin)
 
 
-def leader(seen: Observed) -> Iterator[Finding]:
+def check_leader(seen: Observation) -> Iterator[Finding]:
     """All who answer follow the same leader."""
     shot = seen.after
-    followed = {id: one.figures.leader for id, one in shot.samples().items()}
+    followed = {id: one.metrics.leader for id, one in shot.samples().items()}
     if not followed:
         return
-    if shot.leader == NOBODY:
-        yield found("leader", "none")
+    if shot.leader == NO_LEADER:
+        yield make_finding("leader", "none")
         return
     name = shot.name(shot.leader)
     others = {id: one for id, one in followed.items() if one != shot.leader}
     for id, other in others.items():
         told = shot.name(other) if other else "nobody"
-        yield found("leader", "other", shot.name(id), other=told, leader=name)
+        yield make_finding("leader", "other", shot.name(id), other=told, leader=name)
     if not others:
-        yield found("leader", "one" if shot.leader in followed else "silent", leader=name)
+        yield make_finding("leader", "one" if shot.leader in followed else "silent", leader=name)
 
 
-def term(seen: Observed) -> Iterator[Finding]:
+def check_term(seen: Observation) -> Iterator[Finding]:
     """The term is one and stays; elections are rare."""
-    terms = {id: one.figures.term for id, one in seen.after.samples().items()}
+    terms = {id: one.metrics.term for id, one in seen.after.samples().items()}
     if not terms:
         return
     before, latest, seconds = seen.before.term, seen.after.term, seen.after.at - seen.before.at
     if before not in (None, latest):
-        yield found("term", "moved", before=before, term=latest, seconds=seconds)
+        yield make_finding("term", "moved", before=before, term=latest, seconds=seconds)
     elif len(set(terms.values())) > 1:
         told = ", ".join(f"{seen.after.name(id)} {value}" for id, value in terms.items())
-        yield found("term", "differs", terms=told)
+        yield make_finding("term", "differs", terms=told)
     else:
-        yield found("term", "stays", term=latest, seconds=seconds)
+        yield make_finding("term", "stays", term=latest, seconds=seconds)
     for id, one in seen.after.samples().items():
-        changes, started = one.figures.leader_changes, one.figures.started
+        changes, started = one.metrics.leader_changes, one.metrics.started
         if changes is None or started is None:
             continue
         hours = max(one.time - started, 1.0) / 3600
-        if changes > CHANGES and changes / hours > CHANGES_AN_HOUR:
-            yield found("term", "elections", seen.after.name(id), changes=changes, hours=hours)
+        if changes > MAX_LEADER_CHANGES and changes / hours > MAX_LEADER_CHANGES_PER_HOUR:
+            yield make_finding(
+                "term", "elections", seen.after.name(id), changes=changes, hours=hours
+            )
 
 
-def raft_lag(seen: Observed) -> Iterator[Finding]:
+def check_lag(seen: Observation) -> Iterator[Finding]:
     """Who answers has nearly all of the leader's log, and has applied what is committed."""
     most = 0
-    for name, one in seen.after.figures():
+    for name, one in seen.after.named_metrics():
         missing, unapplied = seen.after.lag(one), one.commit - one.applied
         most = max(most, missing, unapplied)
-        if missing > LAG_ENTRIES:
-            level = Level.FAIL if missing > SNAPSHOT_ENTRIES else Level.WARN
-            yield found("lag", "lacks", name, level=level, missing=missing)
-        if unapplied > LAG_ENTRIES:
-            yield found("lag", "unapplied", name, unapplied=unapplied)
-    if seen.after.samples() and most <= LAG_ENTRIES:
-        yield found("lag", "small", most=most)
+        if missing > LAG_WARN_ENTRIES:
+            level = Level.FAIL if missing > LAG_FAIL_ENTRIES else Level.WARN
+            yield make_finding("lag", "lacks", name, level=level, missing=missing)
+        if unapplied > LAG_WARN_ENTRIES:
+            yield make_finding("lag", "unapplied", name, unapplied=unapplied)
+    if seen.after.samples() and most <= LAG_WARN_ENTRIES:
+        yield make_finding("lag", "small", most=most)
 
 
-def peers(seen: Observed) -> Iterator[Finding]:
+def check_peers(seen: Observation) -> Iterator[Finding]:
     """Members that answer here are connected to each other."""
     name, answering = seen.after.name, seen.after.samples()
     pairs = {
         (id, other): connected
         for id, one in answering.items()
-        for other, connected in one.figures.connected.items()
+        for other, connected in one.metrics.connected.items()
         if other != id and other in answering
     }
     for (id, other), connected in pairs.items():
         if not connected:
-            yield found("peers", "cut", name(id), other=name(other))
+            yield make_finding("peers", "cut", name(id), other=name(other))
     if pairs and all(pairs.values()):
-        yield found("peers", "all")
+        yield make_finding("peers", "all")
 
 
-def data(seen: Observed) -> Iterator[Finding]:
+def check_data(seen: Observation) -> Iterator[Finding]:
     """No member has a CORRUPT alarm, and the leader has found the members' v3 data equal."""
     shot = seen.after
     # The leader's alarms are current; a member that lags may still have one that was disarmed.
     leading = shot.samples().get(shot.leader)
-    told = [leading.figures] if leading else [one for _, one in shot.figures()]
+    told = [leading.metrics] if leading else [one for _, one in shot.named_metrics()]
     alarmed = sorted({id for one in told for id in one.corrupt})
     for id in alarmed:
         if id == _UNKNOWN_MEMBER:
-            yield found("data", "no-majority")
-        elif id in shot.answers:
+            yield make_finding("data", "no-majority")
+        elif id in shot.results:
             name = shot.name(id)
             urls = next(",".join(one.peer_urls) for one in shot.members if one.id == id)
-            yield found("data", "corrupt", name, id=id, name=name, urls=urls)
+            yield make_finding("data", "corrupt", name, id=id, name=name, urls=urls)
         else:
-            yield found("data", "removed", id=id)
+            yield make_finding("data", "removed", id=id)
     if leading and not alarmed:
-        last = leading.figures
+        last = leading.metrics
         if last.different_members:
-            yield found("data", "undecided", revision=last.compared_revision)
+            yield make_finding("data", "undecided", revision=last.compared_revision)
         elif last.equal_members > 1:
             equal, count = last.equal_members, len(shot.members)
-            yield found("data", "equal", equal=equal, count=count, revision=last.compared_revision)
+            yield make_finding(
+                "data", "equal", equal=equal, count=count, revision=last.compared_revision
+            )
 
 
-def lists(seen: Observed) -> Iterator[Finding]:
+def check_member_lists(seen: Observation) -> Iterator[Finding]:
     """All members list the same members, of the same cluster."""
-    ids = Counter(one.cluster_id for one in seen.listings.values() if one.cluster_id)
-    views = Counter(one.members for one in seen.listings.values())
+    ids = Counter(one.cluster_id for one in seen.member_lists.values() if one.cluster_id)
+    views = Counter(one.members for one in seen.member_lists.values())
     if not views:
         return
     usual_id = ids.most_common(1)[0][0] if ids else ""
     usual = views.most_common(1)[0][0]
     wrong = []
-    for id, listing in seen.listings.items():
+    for id, listing in seen.member_lists.items():
         name, cluster = seen.after.name(id), listing.cluster_id
         if cluster and cluster != usual_id:
-            wrong.append(found("members", "foreign", name, cluster=cluster, usual=usual_id))
+            wrong.append(make_finding("members", "foreign", name, cluster=cluster, usual=usual_id))
         elif listing.members != usual:
             level = Level.FAIL if cluster != usual_id else Level.WARN
-            wrong.append(found("members", "others", name, level=level))
+            wrong.append(make_finding("members", "others", name, level=level))
     for name, count in Counter(one.name for one in usual if one.name).items():
         if count > 1:
-            wrong.append(found("members", "namesakes", count=count, name=name))
-    yield from wrong or [found("members", "same", count=len(usual))]
+            wrong.append(make_finding("members", "namesakes", count=count, name=name))
+    yield from wrong or [make_finding("members", "same", count=len(usual))]
 
 
-def urls(seen: Observed) -> Iterator[Finding]:
+def check_urls(seen: Observation) -> Iterator[Finding]:
     """Each advertised client URL leads to its member."""
     wrong = []
     for member in seen.after.members:
         name, answering = seen.after.name(member.id), seen.after.samples().get(member.id)
         for url in member.client_urls:
             answer = seen.urls.get(url)
-            if isinstance(answer, Sample) and answer.figures.id != member.id:
-                other = seen.after.name(answer.figures.id) or "something else"
-                wrong.append(found("urls", "elsewhere", name, url=url, other=other))
-            elif isinstance(answer, Silence) and answering is not None:
+            if isinstance(answer, Sample) and answer.metrics.id != member.id:
+                other = seen.after.name(answer.metrics.id) or "something else"
+                wrong.append(make_finding("urls", "elsewhere", name, url=url, other=other))
+            elif isinstance(answer, PollFailure) and answering is not None:
                 reason, address = answer.reason, answering.address
-                wrong.append(found("urls", "silent", name, url=url, reason=reason, address=address))
+                wrong.append(
+                    make_finding("urls", "silent", name, url=url, reason=reason, address=address)
+                )
     for url in seen.endpoints:
         answer = seen.urls.get(url)
-        if isinstance(answer, Sample) and answer.figures.id not in seen.after.answers:
-            wrong.append(found("urls", "stranger", url=url))
+        if isinstance(answer, Sample) and answer.metrics.id not in seen.after.results:
+            wrong.append(make_finding("urls", "stranger", url=url))
     yield from wrong
     if seen.after.samples() and not wrong:
-        yield found("urls", "right")
+        yield make_finding("urls", "right")
 
 
-def learners(seen: Observed) -> Iterator[Finding]:
+def check_learners(seen: Observation) -> Iterator[Finding]:
     """Nobody stays a learner."""
-    for name, one in seen.after.figures():
+    for name, one in seen.after.named_metrics():
         if one.role == "learner":
-            yield found("members", "learner", name)
+            yield make_finding("members", "learner", name)
 
 
-def versions(seen: Observed) -> Iterator[Finding]:
+def check_versions(seen: Observation) -> Iterator[Finding]:
     """All run the same version."""
-    told = [(name, one) for name, one in seen.after.figures() if one.version]
+    told = [(name, one) for name, one in seen.after.named_metrics() if one.version]
     if len({one.version for _, one in told}) > 1:
         mix = sorted(f"{name} {one.version}" for name, one in told)
-        yield found("version", "differs", mix=", ".join(mix))
+        yield make_finding("version", "differs", mix=", ".join(mix))
     elif told:
         _, one = told[0]
-        yield found("version", "same", version=one.version, cluster=one.cluster_version)
+        yield make_finding("version", "same", version=one.version, cluster=one.cluster_version)
 
 
-def clocks(seen: Observed) -> Iterator[Finding]:
+def check_clocks(seen: Observation) -> Iterator[Finding]:
     """The members' clocks agree."""
     skew = largest_skew(seen.offsets)
     if skew is not None:
-        level = _level(skew.least, SKEW_SECONDS)
-        yield found(
+        level = _level(skew.minimum, SKEW_THRESHOLDS_SECONDS)
+        yield make_finding(
             *("clock", "apart" if level else "together"),
             level=level,
-            one=seen.after.name(skew.one),
-            other=seen.after.name(skew.other),
-            estimate=shown.seconds(skew.estimate),
-            error=shown.seconds(skew.error),
+            one=seen.after.name(skew.first),
+            other=seen.after.name(skew.second),
+            estimate=shown.format_seconds(skew.estimate),
+            error=shown.format_seconds(skew.error),
         )
 
 
-def disk(seen: Observed) -> Iterator[Finding]:
+def check_disk(seen: Observation) -> Iterator[Finding]:
     """The log becomes durable fast."""
-    told = seen.after.figures()
+    told = seen.after.named_metrics()
     fsyncs = sorted((p99, name) for name, one in told if (p99 := one.fsync_seconds) is not None)
     for p99, name in fsyncs:
-        if level := _level(p99, FSYNC_SECONDS):
-            yield found("disk", "slow", name, level=level, time=shown.seconds(p99))
-    if fsyncs and not _level(fsyncs[-1][0], FSYNC_SECONDS):
+        if level := _level(p99, FSYNC_THRESHOLDS_SECONDS):
+            yield make_finding("disk", "slow", name, level=level, time=shown.format_seconds(p99))
+    if fsyncs and not _level(fsyncs[-1][0], FSYNC_THRESHOLDS_SECONDS):
         p99, name = fsyncs[-1]
-        yield found("disk", "fast", time=shown.seconds(p99), name=name)
+        yield make_finding("disk", "fast", time=shown.format_seconds(p99), name=name)
 
 
-def room(seen: Observed) -> Iterator[Finding]:
+def check_space(seen: Observation) -> Iterator[Finding]:
     """There is room for more data, in the quota and on the disk."""
-    told = seen.after.figures()
+    told = seen.after.named_metrics()
     wanting = [finding for name, one in told for finding in _room(one, name)]
     yield from wanting
     if told and not wanting:
         most = max((one.stored for _, one in told if one.stored is not None), default=None)
-        yield found("space", "left", stored=shown.size(most))
+        yield make_finding("space", "left", stored=shown.format_size(most))
 
 
-def _room(one: Figures, name: str) -> Iterator[Finding]:
+def _room(one: MemberMetrics, name: str) -> Iterator[Finding]:
     if one.no_space:
-        yield found("space", "none", name)
+        yield make_finding("space", "none", name)
     elif one.quota and one.quota_used is not None:
         part = one.quota_used / one.quota
-        if level := _level(part, FULL):
-            told, quota = f"{part:.0%}", shown.size(one.quota)
-            yield found("space", "quota", name, level=level, part=told, quota=quota)
+        if level := _level(part, USAGE_THRESHOLDS):
+            told, quota = f"{part:.0%}", shown.format_size(one.quota)
+            yield make_finding("space", "quota", name, level=level, part=told, quota=quota)
     if one.disk_free is not None:
         needed = RESERVE_BYTES + (one.stored or 0.0)
         if one.disk_free < 4 * needed:
             level = Level.FAIL if one.disk_free < needed else Level.WARN
-            free, least = shown.size(one.disk_free), shown.size(needed)
-            yield found("space", "disk", name, level=level, free=free, least=least)
+            free, least = shown.format_size(one.disk_free), shown.format_size(needed)
+            yield make_finding("space", "disk", name, level=level, free=free, least=least)
 
 
-def files(seen: Observed) -> Iterator[Finding]:
+def check_open_files(seen: Observation) -> Iterator[Finding]:
     """There are file descriptors left for connections."""
     parts = []
-    for name, one in seen.after.figures():
+    for name, one in seen.after.named_metrics():
         if one.open_files is not None and one.max_files:
             parts.append(one.open_files / one.max_files)
-            if level := _level(parts[-1], FULL):
-                yield found("files", "many", name, level=level, part=f"{parts[-1]:.0%}")
+            if level := _level(parts[-1], USAGE_THRESHOLDS):
+                yield make_finding("files", "many", name, level=level, part=f"{parts[-1]:.0%}")
     most = max(parts, default=0.0)
-    if parts and not _level(most, FULL):
-        yield found("files", "few", most=math.ceil(most * 100))
+    if parts and not _level(most, USAGE_THRESHOLDS):
+        yield make_finding("files", "few", most=math.ceil(most * 100))
 
 
 def _level(value: float, bounds: tuple[float, float]) -> Level:
@@ -359,11 +365,19 @@ def _level(value: float, bounds: tuple[float, float]) -> Level:
     return Level.FAIL if value > fail else Level.WARN if value > warn else Level.OK
 
 
-_OF_AGREEMENT: Final = (health, quorum, leader, term, raft_lag, peers, data)
-_OF_MEMBERS: Final = (lists, learners, urls, versions)
-_OF_MACHINES: Final = (clocks, disk, room, files)
+_OF_AGREEMENT: Final = (
+    check_health,
+    check_quorum,
+    check_leader,
+    check_term,
+    check_lag,
+    check_peers,
+    check_data,
+)
+_OF_MEMBERS: Final = (check_member_lists, check_learners, check_urls, check_versions)
+_OF_MACHINES: Final = (check_clocks, check_disk, check_space, check_open_files)
 RULES: Final = (*_OF_AGREEMENT, *_OF_MEMBERS, *_OF_MACHINES)
 
 
-def judge(seen: Observed) -> list[Finding]:
+def run_checks(seen: Observation) -> list[Finding]:
     return [finding for rule in RULES for finding in rule(seen)]

@@ -15,50 +15,50 @@ from itertools import combinations
 from typing import NamedTuple
 
 from vard_http.client import Health, Member
-from vard_http.health.metrics import NOBODY, Figures
+from vard_http.health.metrics import NO_LEADER, MemberMetrics
 
 
 @dataclass(frozen=True, slots=True)
-class Offset:
+class ClockOffset:
     """The member's clock minus ours, in seconds, is between `low` and `high`."""
 
     low: float = -math.inf
     high: float = math.inf
 
-    def narrowed(self, sent: float, received: float, date: float) -> "Offset":
+    def narrowed(self, sent: float, received: float, date: float) -> "ClockOffset":
         """With what one more answer tells; all in seconds since 1970, `date` whole.
 
         If the answers contradict each other, as when a clock was set meanwhile, the new one counts.
         """
         low, high = date - received, date + 1 - sent
         if low > self.high or high < self.low:
-            return Offset(low, high)
-        return Offset(max(low, self.low), min(high, self.high))
+            return ClockOffset(low, high)
+        return ClockOffset(max(low, self.low), min(high, self.high))
 
 
-class Skew(NamedTuple):
+class ClockSkew(NamedTuple):
     """Two members' clocks are `least` seconds apart for certain, by estimate so many ± `error`."""
 
-    least: float
+    minimum: float
     estimate: float
     error: float
-    one: str
-    other: str
+    first: str
+    second: str
 
 
-def largest_skew(offsets: Mapping[str, Offset]) -> Skew | None:
+def largest_skew(offsets: Mapping[str, ClockOffset]) -> ClockSkew | None:
     """Of the two members that are furthest apart for certain, or else by estimate."""
     found = []
     for one, other in combinations(sorted(offsets), 2):
         low = offsets[one].low - offsets[other].high
         high = offsets[one].high - offsets[other].low
         least = max(0.0, low, -high)
-        found.append(Skew(least, abs(low + high) / 2, (high - low) / 2, one, other))
+        found.append(ClockSkew(least, abs(low + high) / 2, (high - low) / 2, one, other))
     return max(found, key=lambda skew: skew[:2], default=None)
 
 
 @dataclass(frozen=True, slots=True)
-class Listing:
+class MemberList:
     """The members as one of them lists them, by name, and the id of its cluster."""
 
     cluster_id: str
@@ -74,55 +74,55 @@ class Sample:
 
     time: float
     address: str
-    figures: Figures
-    listing: Listing | None = None
+    metrics: MemberMetrics
+    member_list: MemberList | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Silence:
+class PollFailure:
     """Why there is no sample of a member."""
 
     reason: str
 
 
-Answer = Sample | Silence
+PollResult = Sample | PollFailure
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class ClusterSnapshot:
     """`answers` has one for the id of each of `members`; `cluster_id` is empty if nobody said.
 
-    While no members are known, `nobody_at` has why nobody answers, by URL.
+    While no members are known, `endpoint_errors` has why nobody answers, by URL.
     """
 
     at: float
     cluster_id: str
     members: tuple[Member, ...]
-    answers: Mapping[str, Answer]
-    nobody_at: Mapping[str, str] = field(default_factory=dict)
+    results: Mapping[str, PollResult]
+    endpoint_errors: Mapping[str, str] = field(default_factory=dict)
 
     def samples(self) -> dict[str, Sample]:
         """Of the members that answered, by id, in their order."""
-        return {id: answer for id, answer in self.answers.items() if isinstance(answer, Sample)}
+        return {id: answer for id, answer in self.results.items() if isinstance(answer, Sample)}
 
-    def figures(self) -> list[tuple[str, Figures]]:
+    def named_metrics(self) -> list[tuple[str, MemberMetrics]]:
         """The name and the figures of each member that answered."""
-        return [(self.name(id), one.figures) for id, one in self.samples().items()]
+        return [(self.name(id), one.metrics) for id, one in self.samples().items()]
 
     def name(self, id: str) -> str:
         """What to call the member `id`: its name, or its id before it has one."""
         return next((one.name for one in self.members if one.id == id and one.name), id)
 
     @property
-    def nobody(self) -> str:
+    def unreachable_message(self) -> str:
         """That nobody answers, and why; empty if members are known."""
-        places = "; ".join(f"{url}: {reason}" for url, reason in self.nobody_at.items())
+        places = "; ".join(f"{url}: {reason}" for url, reason in self.endpoint_errors.items())
         return f"nobody answers at {places}" if places else ""
 
     @property
     def term(self) -> int | None:
         """The highest that a member told."""
-        return max((one.figures.term for one in self.samples().values()), default=None)
+        return max((one.metrics.term for one in self.samples().values()), default=None)
 
     @property
     def leader(self) -> str:
@@ -130,14 +130,14 @@ class Snapshot:
 
         That is the member that says it leads, else the one that most others follow.
         """
-        newest = [one for _, one in self.figures() if one.term == self.term]
+        newest = [one for _, one in self.named_metrics() if one.term == self.term]
         for figures in newest:
             if figures.role == "leader":
                 return figures.id
         named = Counter(figures.leader for figures in newest if figures.leader)
-        return named.most_common(1)[0][0] if named else NOBODY
+        return named.most_common(1)[0][0] if named else NO_LEADER
 
-    def lag(self, member: Figures) -> int:
+    def lag(self, member: MemberMetrics) -> int:
         """How many committed entries a member lacks; 0 if no leader answered.
 
         The leader's count is preferred to the member's own: then both numbers are of one moment.
@@ -145,11 +145,11 @@ class Snapshot:
         leader = self.samples().get(self.leader)
         if leader is None or member.id == self.leader:
             return 0
-        return max(0, leader.figures.commit - leader.figures.match.get(member.id, member.commit))
+        return max(0, leader.metrics.commit - leader.metrics.match.get(member.id, member.commit))
 
 
 @dataclass(frozen=True, slots=True)
-class Observed:
+class Observation:
     """Two looks at the cluster, and what its members said beside.
 
     `health`, `listings` and `offsets` are by member id, without those that did not
@@ -157,9 +157,9 @@ class Observed:
     """
 
     endpoints: Sequence[str]
-    before: Snapshot
-    after: Snapshot
+    before: ClusterSnapshot
+    after: ClusterSnapshot
     health: Mapping[str, Health]
-    listings: Mapping[str, Listing]
-    offsets: Mapping[str, Offset]
-    urls: Mapping[str, Answer]
+    member_lists: Mapping[str, MemberList]
+    offsets: Mapping[str, ClockOffset]
+    urls: Mapping[str, PollResult]

@@ -15,11 +15,11 @@ from aiohttp.http import HttpVersion11, RawRequestMessage
 from multidict import CIMultiDict, CIMultiDictProxy
 from yarl import URL
 
-from vard_http.httpapi.routes import Keys, Route, route
-from vard_http.net import Head, Reply
+from vard_http.httpapi.routes import KeysRoute, Route, route
+from vard_http.net import Head, ResponseWriter
 from vard_http.net.urls import escape_non_ascii, escape_path
 from vard_http.v2.api.keys import MAX_FORM_BYTES
-from vard_http.v2.api.request import Answer, Request, message
+from vard_http.v2.api.request import Request, Response, message_response
 from vard_http.v2.api.service import Service
 
 Router = Callable[[Service, bytes, bytes, bytes | None], Route]
@@ -33,8 +33,8 @@ def make_app(service: Service, route: Router = route) -> web.Application:
     async def handle(request: web.Request) -> web.StreamResponse:
         method, headers = request.method.encode(), request.headers
         to = route(service, method, _bytes(request.raw_path), _bytes(headers.get("Host", "")))
-        if isinstance(to, Answer):
-            return Answered(to)
+        if isinstance(to, Response):
+            return AiohttpResponse(to)
         asked = Request(
             method,
             to.path,
@@ -44,35 +44,37 @@ def make_app(service: Service, route: Router = route) -> web.Application:
             request.get(PEER_NAMES, ()),
             request.remote or "",
         )
-        if not isinstance(to, Keys):
-            return Answered(await to.handler(service, asked))
-        answer = await service.ask_keys(asked)
-        return Answered(answer if isinstance(answer, Answer) else message(501, "No watches here"))
+        if not isinstance(to, KeysRoute):
+            return AiohttpResponse(await to.handler(service, asked))
+        answer = await service.handle_keys_async(asked)
+        return AiohttpResponse(
+            answer if isinstance(answer, Response) else message_response(501, "No watches here")
+        )
 
     app = web.Application(client_max_size=MAX_FORM_BYTES + 1)
     app.router.add_route("*", "/{path:(?s:.*)}", handle)
     return app
 
 
-class Answered(web.Response):
+class AiohttpResponse(web.Response):
     """An answer as aiohttp sends it; the door takes `answer`, and writes it as Go would."""
 
-    def __init__(self, answer: Answer) -> None:
+    def __init__(self, answer: Response) -> None:
         headers = CIMultiDict((_text(name), _text(value)) for name, value in answer.pairs)
-        if answer.guessed:
-            headers["Content-Type"] = _text(answer.guessed)
-        body = answer.body if answer.parts is None else _in_turns(answer.parts)
+        if answer.sniffed_type:
+            headers["Content-Type"] = _text(answer.sniffed_type)
+        body = answer.body if answer.parts is None else _iterate_async(answer.parts)
         body = body if answer.lines is None else answer.lines
         super().__init__(status=answer.status, headers=headers, body=body)
-        self.answer = answer
+        self.original = answer
 
 
-async def _in_turns(parts: Iterator[bytes]) -> AsyncIterator[bytes]:
+async def _iterate_async(parts: Iterator[bytes]) -> AsyncIterator[bytes]:
     for part in parts:
         yield part
 
 
-class _Line(BaseProtocol):
+class _StubProtocol(BaseProtocol):
     """What aiohttp wants to know of a request's connection."""
 
     ssl_context = None
@@ -96,7 +98,9 @@ class Application:
         await runner.setup()
         return cls(runner)
 
-    async def ask(self, head: Head, path: bytes, query: bytes, body: bytes, reply: Reply) -> Answer:
+    async def dispatch(
+        self, head: Head, path: bytes, query: bytes, body: bytes, reply: ResponseWriter
+    ) -> Response:
         """What the application answers to a whole request; `path` is decoded and clean."""
         fields = {name: value for name, value in head.fields.headers.items() if name != b"expect"}
         received = RawRequestMessage(
@@ -111,14 +115,14 @@ class Application:
             chunked=False,
             url=URL.build(path=_text(escape_path(path)), encoded=True),
         )
-        line = _Line(self._loop)
+        line = _StubProtocol(self._loop)
         line.peername = reply.address
         payload = StreamReader(line, 2 * MAX_FORM_BYTES, loop=self._loop)
         payload.feed_data(body)
         payload.feed_eof()
         request = self._make_request(received, payload, line, None, None)
         request[PEER_NAMES] = reply.peer_names
-        return cast(Answered, await self._handle(request)).answer
+        return cast(AiohttpResponse, await self._handle(request)).original
 
 
 def _bytes(text: str) -> bytes:

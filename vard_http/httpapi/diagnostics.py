@@ -13,12 +13,20 @@ import orjson
 import structlog
 
 from vard_http.config.identity import format_id
-from vard_http.gocompat.gojson import first_value, members, string_or
+from vard_http.gocompat.gojson import decode_first_value, object_fields, string_or
 from vard_http.logs import Level, set_level
-from vard_http.net.urls import parameters
+from vard_http.net.urls import parse_parameters
 from vard_http.raft import NOBODY, Raft
 from vard_http.replica import Latency, Rate
-from vard_http.v2.api.request import CONTENT_JSON, JSON, TEXT, Answer, Request, message, plain_error
+from vard_http.v2.api.request import (
+    CONTENT_JSON,
+    JSON,
+    TEXT,
+    Request,
+    Response,
+    message_response,
+    plain_error,
+)
 from vard_http.v2.api.service import Service
 
 log = structlog.get_logger("api")
@@ -34,64 +42,64 @@ _CONTENT_TYPE = (b"Content-Type", JSON + b"; charset=utf-8")
 _NANOSECONDS = 1_000_000_000
 
 
-async def version(service: Service, _: Request) -> Answer:
+async def version(service: Service, _: Request) -> Response:
     """GET /version: the etcd whose API this is."""
     cluster = service.backend.cluster.version or "not_decided"
     body = {"etcdserver": service.backend.claimed_version, "etcdcluster": cluster}
-    return Answer(200, (CONTENT_JSON,), orjson.dumps(body))
+    return Response(200, (CONTENT_JSON,), orjson.dumps(body))
 
 
-async def health(service: Service, request: Request) -> Answer:
+async def health(service: Service, request: Request) -> Response:
     """GET /health: no alarm, a leader, and a linearizable read that ends within a second.
 
     `exclude=NOSPACE` in the query passes over that alarm, the only one there is.
     """
-    with_room = (b"exclude", b"NOSPACE") not in parameters(request.query)
-    is_well = await service.backend.is_well(with_room=with_room)
-    service.health[is_well] += 1
+    with_room = (b"exclude", b"NOSPACE") not in parse_parameters(request.query)
+    is_well = await service.backend.is_healthy(check_space=with_room)
+    service.health_counts[is_well] += 1
     if not is_well:
         return plain_error(503, b'{"health":"false"}')
-    return Answer(200, (), b'{"health":"true"}', guessed=TEXT)
+    return Response(200, (), b'{"health":"true"}', sniffed_type=TEXT)
 
 
-async def config_log(_: Service, request: Request) -> Answer:
+async def config_log(_: Service, request: Request) -> Response:
     """PUT /config/local/log: from now on only lines of this level or above are written."""
     try:
         wanted = read_level(request.body)
     except ValueError:
-        return message(400, "Invalid json body")
+        return message_response(400, "Invalid json body")
     level = _LEVELS.get(wanted.upper())
     if level is None:
-        return message(400, f"Invalid log level {wanted}")
+        return message_response(400, f"Invalid log level {wanted}")
     log.info(f'globalLogLevel set to "{level.name}"', notice=True)
     set_level(level)
-    return Answer(204, ())
+    return Response(204, ())
 
 
 def read_level(body: bytes) -> str:
     """`Level` of the JSON value that the body begins with; the last one wins. Raises ValueError."""
     level = b""
-    for name, given in members(first_value(body)):
+    for name, given in object_fields(decode_first_value(body)):
         if name == "level":
             level = string_or(given, level)
     return level.decode()
 
 
-async def debug_vars(service: Service, _: Request) -> Answer:
+async def debug_vars(service: Service, _: Request) -> Response:
     """GET /debug/vars: one member a line."""
     variables = {
         "cmdline": sys.argv,
         "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
-        "memstats": _memory(),
+        "memstats": _memory_stats(),
         "raft.status": raft_status(service.replica.raft),
     }
     lines = ",\n".join(
         f'"{name}": {orjson.dumps(value).decode()}' for name, value in variables.items()
     )
-    return Answer(200, (_CONTENT_TYPE,), f"{{\n{lines}\n}}\n".encode())
+    return Response(200, (_CONTENT_TYPE,), f"{{\n{lines}\n}}\n".encode())
 
 
-def _memory() -> dict[str, object]:
+def _memory_stats() -> dict[str, object]:
     """What Python knows of its memory, under Go's names; the rest of Go's are left out."""
     pages = Path("/proc/self/statm").read_text(encoding="ascii").split()
     return {
@@ -127,7 +135,7 @@ def raft_status(raft: Raft) -> dict[str, object]:
     }
 
 
-async def stats_self(service: Service, _: Request) -> Answer:
+async def stats_self(service: Service, _: Request) -> Response:
     """GET /v2/stats/self (contract 12)."""
     node = service.replica
     leader, traffic = node.leader, node.traffic
@@ -135,69 +143,69 @@ async def stats_self(service: Service, _: Request) -> Answer:
         "name": node.settings.name,
         "id": format_id(node.me),
         "state": "StateLeader" if node.is_leader else "StateFollower",
-        "startTime": local_time(node.started),
+        "startTime": format_local_time(node.started),
         "leaderInfo": {
             "leader": format_id(leader) if leader != NOBODY else "",
-            "uptime": duration(max(0, time.time_ns() - node.leadership.noticed)),
-            "startTime": local_time(node.leadership.noticed),
+            "uptime": format_duration(max(0, time.time_ns() - node.leadership.elected_at_ns)),
+            "startTime": format_local_time(node.leadership.elected_at_ns),
         },
         "recvAppendRequestCnt": traffic.received,
         **_rates("recv", traffic.received_rate),
         "sendAppendRequestCnt": traffic.sent,
         **_rates("send", traffic.sent_rate),
     }
-    return Answer(200, (CONTENT_JSON,), orjson.dumps(body))
+    return Response(200, (CONTENT_JSON,), orjson.dumps(body))
 
 
 def _rates(way: str, rate: Rate) -> dict[str, orjson.Fragment]:
     """Messages and bytes a second; what is zero is left out."""
     messages, size = rate.per_second(time.monotonic())
     named = {f"{way}PkgRate": messages, f"{way}BandwidthRate": size}
-    return {name: go_float(value) for name, value in named.items() if value}
+    return {name: format_float(value) for name, value in named.items() if value}
 
 
-async def stats_leader(service: Service, _: Request) -> Answer:
+async def stats_leader(service: Service, _: Request) -> Response:
     """GET /v2/stats/leader: how fast each other member answers, told by the leader alone."""
     node = service.replica
     if not node.is_leader:
-        return message(403, "not current leader")
+        return message_response(403, "not current leader")
     others = sorted((format_id(id), id) for id in node.cluster.members if id != node.me)
-    followers = {name: _follower(node.traffic.latency(id)) for name, id in others}
+    followers = {name: _follower_stats(node.traffic.latency(id)) for name, id in others}
     body = {"leader": format_id(node.me), "followers": followers}
-    return Answer(200, (CONTENT_JSON,), orjson.dumps(body))
+    return Response(200, (CONTENT_JSON,), orjson.dumps(body))
 
 
-def _follower(latency: Latency) -> dict[str, object]:
+def _follower_stats(latency: Latency) -> dict[str, object]:
     return {
         "latency": {
-            "current": go_float(latency.current),
-            "average": go_float(latency.average),
-            "standardDeviation": go_float(latency.standard_deviation),
-            "minimum": go_float(latency.minimum),
-            "maximum": go_float(latency.maximum),
+            "current": format_float(latency.current),
+            "average": format_float(latency.average),
+            "standardDeviation": format_float(latency.standard_deviation),
+            "minimum": format_float(latency.minimum),
+            "maximum": format_float(latency.maximum),
         },
         "counts": {"fail": latency.fail, "success": latency.success},
     }
 
 
-async def stats_store(service: Service, _: Request) -> Answer:
-    return Answer(200, (CONTENT_JSON,), service.store.stats_json())
+async def stats_store(service: Service, _: Request) -> Response:
+    return Response(200, (CONTENT_JSON,), service.store.stats_json())
 
 
-def go_float(value: float) -> orjson.Fragment:
+def format_float(value: float) -> orjson.Fragment:
     """The shortest digits that read back as `value`; an exponent below 1e-6 and from 1e21 on."""
     form = "f" if not value or 1e-6 <= abs(value) < 1e21 else "e"
     return orjson.Fragment(format(Decimal(repr(value)).normalize(), form))
 
 
-def local_time(nanoseconds: int) -> str:
+def format_local_time(nanoseconds: int) -> str:
     """RFC 3339 in the local zone, the fraction without trailing zeros."""
     seconds, fraction = divmod(nanoseconds, _NANOSECONDS)
     moment = datetime.fromtimestamp(seconds).astimezone().isoformat().replace("+00:00", "Z")
     return moment[:19] + _decimal(fraction, _NANOSECONDS).removeprefix("0") + moment[19:]
 
 
-def duration(nanoseconds: int) -> str:
+def format_duration(nanoseconds: int) -> str:
     """`512.5µs`, `5.128673ms`, `6.5s`, `1m2.5s`, `1h0m3s`."""
     if nanoseconds < 1000:
         return f"{nanoseconds}ns" if nanoseconds else "0s"

@@ -10,94 +10,119 @@ from typing import Final
 import structlog
 
 from vard_http.httpapi.app import Application, Router, make_app
-from vard_http.httpapi.key_history import when_free
-from vard_http.httpapi.routes import Keys, Other, Route, route
-from vard_http.net import BadRequest, BrokenBody, Crowd, Head, Http1Connection, Reply, Site
-from vard_http.net.limits import Successor
-from vard_http.net.listeners import Bound, serve
-from vard_http.net.tls import Security
+from vard_http.httpapi.key_history import read_when_storage_idle
+from vard_http.httpapi.routes import EndpointRoute, KeysRoute, Route, route
+from vard_http.net import (
+    BadRequest,
+    BrokenBody,
+    ConnectionLimiter,
+    Head,
+    Http1Connection,
+    RequestHandler,
+    ResponseWriter,
+)
+from vard_http.net.limits import UpgradedProtocol
+from vard_http.net.listeners import BoundSocket, serve
+from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import UrlError
 from vard_http.replica import ServerReplica
 from vard_http.v2.api.authorizer import Credentials
-from vard_http.v2.api.keys import MAX_FORM_BYTES, Asked, Watch, understand, wants_form
-from vard_http.v2.api.request import TOO_LARGE, Answer, Request, bare, message, not_found
+from vard_http.v2.api.keys import MAX_FORM_BYTES, KeysRequest, Watch, parse_keys_head, wants_form
+from vard_http.v2.api.request import (
+    TOO_LARGE,
+    Request,
+    Response,
+    message_response,
+    not_found,
+    without_cors,
+)
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import Event, StoreError
 
-STALLED_SECONDS: Final = 60.0
+SEND_TIMEOUT_SECONDS: Final = 60.0
 """A client that takes nothing of a long body for so long is left."""
 
 log = structlog.get_logger("api")
 
-MAX_BACKLOG: Final = 100
+MAX_BACKLOG_EVENTS: Final = 100
 """Events that may wait for a client that does not read, as in etcd."""
 
-MAX_UNSENT: Final = 16 << 20
+MAX_UNSENT_BYTES: Final = 16 << 20
 """Bytes; events may be large, and a hundred of them too many. etcd only counts events."""
 
-FAIR_UNSENT: Final = 1 << 20
+MAX_UNSENT_BYTES_UNDER_PRESSURE: Final = 1 << 20
 """So much may wait for one client while too much waits for all together."""
 
-_MONITORED: Final = (b"/metrics", b"/health")
+_MONITORING_PATHS: Final = (b"/metrics", b"/health")
 
 
-class MemberSite(Site):
+class ClientHandler(RequestHandler):
     """Answers for one node; `application` has to find the same as `route`."""
 
     def __init__(self, service: Service, application: Application, route: Router = route) -> None:
-        super().__init__(service.cors, service.clock, by_certificate=service.client_cert_auth)
+        super().__init__(service.cors, service.clock, client_cert_auth=service.client_cert_auth)
         self._service = service
         self._application = application
         self._route = route
 
-    def find(self, head: Head, *, secure: bool) -> Answer | Asked | Other:
+    def find_route(self, head: Head, *, secure: bool) -> Response | KeysRequest | EndpointRoute:
         """Site.find; on TLS no Host is refused."""
         host = None if secure else head.fields.get(b"host")
         try:
             to = self._route(self._service, head.method, head.target, host)
         except UrlError as error:
             raise BadRequest("400 Bad Request") from error
-        if isinstance(to, Keys):
-            return understand(head.method, to.path, to.query, head.fields.content_type)
+        if isinstance(to, KeysRoute):
+            return parse_keys_head(head.method, to.path, to.query, head.fields.content_type)
         return to
 
-    def wants(self, head: Head, place: Asked | Other) -> int:
-        if isinstance(place, Other):
+    def body_limit(self, head: Head, place: KeysRequest | EndpointRoute) -> int:
+        if isinstance(place, EndpointRoute):
             return place.max_body if head.method in (b"PUT", b"POST") else 0
         return MAX_FORM_BYTES if wants_form(head.method, head.fields.content_type) else 0
 
     def serve(
-        self, head: Head, place: Asked | Other, body: bytes | BrokenBody, reply: Reply
+        self,
+        head: Head,
+        place: KeysRequest | EndpointRoute,
+        body: bytes | BrokenBody,
+        reply: ResponseWriter,
     ) -> None:
-        if isinstance(place, Asked):
+        if isinstance(place, KeysRequest):
             sender = Credentials(head.fields.authorization, reply.peer_names, reply.address)
-            self._service.keys(place, body, sender, reply.respond, lambda w: self._watch(w, reply))
+            self._service.handle_keys(
+                place, body, sender, reply.respond, lambda w: self._watch(w, reply)
+            )
         else:
-            self._serve_other(head, place, body if isinstance(body, bytes) else b"", reply)
+            self._serve_endpoint(head, place, body if isinstance(body, bytes) else b"", reply)
 
-    def _serve_other(self, head: Head, to: Other, body: bytes, reply: Reply) -> None:
+    def _serve_endpoint(
+        self, head: Head, to: EndpointRoute, body: bytes, reply: ResponseWriter
+    ) -> None:
         def handle() -> None:
-            self.work(self._ask(head, to, body, reply), reply)
+            self.spawn(self._call_endpoint(head, to, body, reply), reply)
 
-        quick = self._service.quick.get(head.target)
+        quick = self._service.fast_paths.get(head.target)
         if quick is None or not quick(head, body, reply, handle):
             handle()
 
-    async def _ask(self, head: Head, to: Other, body: bytes, reply: Reply) -> None:
+    async def _call_endpoint(
+        self, head: Head, to: EndpointRoute, body: bytes, reply: ResponseWriter
+    ) -> None:
         """Have the application answer."""
         try:
-            if len(body) > to.max_body and self.wants(head, to):
-                answer = message(413, TOO_LARGE)
-            elif to.often:
+            if len(body) > to.max_body and self.body_limit(head, to):
+                answer = message_response(413, TOO_LARGE)
+            elif to.direct:
                 headers = head.fields.headers
                 names, address = reply.peer_names, reply.address
                 asked = Request(head.method, to.path, to.query, headers, body, names, address)
                 answer = await to.handler(self._service, asked)
             else:
-                answer = await self._application.ask(head, to.path, to.query, body, reply)
+                answer = await self._application.dispatch(head, to.path, to.query, body, reply)
         except Exception:
             log.exception("a request failed")
-            answer = message(500, "Internal Server Error")
+            answer = message_response(500, "Internal Server Error")
             answer.close = True
         if answer.parts is not None:
             await _pour(reply, answer, answer.parts, self._service.replica)
@@ -106,7 +131,7 @@ class MemberSite(Site):
         else:
             reply.respond(answer)
 
-    def _watch(self, watch: Watch, reply: Reply) -> None:
+    def _watch(self, watch: Watch, reply: ResponseWriter) -> None:
         service = self._service
         stream = EventStream(reply, watch.stream)
         try:
@@ -119,23 +144,23 @@ class MemberSite(Site):
                 ended=reply.end,
             )
         except StoreError as error:
-            reply.respond(service.watch_refused(error))
+            reply.respond(service.watch_error_response(error))
             return
-        reply.gone = watcher.cancel
+        reply.on_disconnect = watcher.cancel
         reply.begin(service.success_headers(service.backend.store.index))
         stream.begin()
 
 
-async def _stream(reply: Reply, answer: Answer, lines: AsyncIterator[bytes]) -> None:
+async def _stream(reply: ResponseWriter, answer: Response, lines: AsyncIterator[bytes]) -> None:
     """Send a body as it comes about; what fails halfway ends the connection."""
     if answer.finite:
-        reply.gone = None  # a client that only stops sending gets all of it
+        reply.on_disconnect = None  # a client that only stops sending gets all of it
     reply.begin(answer.block, cors=answer.cors)
     try:
         async for line in lines:
             reply.send(line)
             await reply.drained()
-            if reply.lost:
+            if reply.disconnected:
                 return
     except Exception as error:
         log.warning("an answer was cut short", error=repr(error))
@@ -144,17 +169,19 @@ async def _stream(reply: Reply, answer: Answer, lines: AsyncIterator[bytes]) -> 
         reply.end()
 
 
-async def _pour(reply: Reply, answer: Answer, parts: Iterator[bytes], node: ServerReplica) -> None:
+async def _pour(
+    reply: ResponseWriter, answer: Response, parts: Iterator[bytes], node: ServerReplica
+) -> None:
     """Send a body as fast as the client takes it; what fails halfway ends the connection."""
-    reply.gone = None  # a client that only stops sending gets all of it
+    reply.on_disconnect = None  # a client that only stops sending gets all of it
     reply.begin(answer.block, cors=answer.cors)
     try:
-        while (part := await when_free(node, partial(next, parts, None))) is not None:
+        while (part := await read_when_storage_idle(node, partial(next, parts, None))) is not None:
             reply.send(part)
-            async with asyncio.timeout(STALLED_SECONDS):
+            async with asyncio.timeout(SEND_TIMEOUT_SECONDS):
                 await reply.drained()
             await asyncio.sleep(0)
-            if reply.lost:
+            if reply.disconnected:
                 return
     except Exception as error:
         log.warning("an answer was cut short", error=repr(error))
@@ -170,7 +197,7 @@ class EventStream:
     A client that falls too far behind silently gets no more events (contract 10.6).
     """
 
-    _reply: Reply
+    _reply: ResponseWriter
     _stream: bool
     _backlog: int = 0
     _early: list[Event] | None = field(default_factory=list)
@@ -191,10 +218,12 @@ class EventStream:
             # The one event ends the answer; while much is unsent no further request is read.
             reply.end(event.to_json())
             return True
-        self._backlog = self._backlog + 1 if reply.slow else 0
-        if self._backlog > MAX_BACKLOG:
+        self._backlog = self._backlog + 1 if reply.write_paused else 0
+        if self._backlog > MAX_BACKLOG_EVENTS:
             return False
-        if self._backlog and reply.unsent > (FAIR_UNSENT if reply.crowded else MAX_UNSENT):
+        if self._backlog and reply.unsent_bytes > (
+            MAX_UNSENT_BYTES_UNDER_PRESSURE if reply.under_memory_pressure else MAX_UNSENT_BYTES
+        ):
             return False
         reply.send(event.to_json())
         return True
@@ -202,24 +231,25 @@ class EventStream:
 
 async def serve_clients(
     service: Service,
-    listening: Iterable[Bound],
-    security: Security,
-    crowd: Crowd,
+    listening: Iterable[BoundSocket],
+    security: TlsContexts,
+    limiter: ConnectionLimiter,
     route: Router = route,
-    http2: Callable[[Crowd], Successor] | None = None,
+    http2_factory: Callable[[ConnectionLimiter], UpgradedProtocol] | None = None,
 ) -> AsyncExitStack:
     """Serve the clients that connect, or already have, to `listening`.
 
-    `http2` makes what takes over the connections that speak it, which count as part of `crowd`.
+    `http2_factory` makes what takes over the connections that speak it, which count as part of
+    `limiter`.
     The result closes the listeners and all connections at once, open watches too (contract 1.5).
     """
     application = await Application.start(make_app(service, route))
-    site = MemberSite(service, application, route)
-    site.http2 = http2
+    site = ClientHandler(service, application, route)
+    site.http2_factory = http2_factory
     serving = AsyncExitStack()
     serving.push_async_callback(application.close)
-    serving.callback(crowd.close)
-    for server in await serve(listening, partial(Http1Connection, site, crowd), security):
+    serving.callback(limiter.close)
+    for server in await serve(listening, partial(Http1Connection, site, limiter), security):
         serving.callback(server.close)
     return serving
 
@@ -230,13 +260,13 @@ def monitoring_route(service: Service, method: bytes, target: bytes, host: bytes
     As on the client port, but without CORS, for which OPTIONS is, and whatever the host is.
     """
     to = route(service, b"POST" if method == b"OPTIONS" else method, target, None)
-    if isinstance(to, Answer) and to.status in (301, 400, 405):
-        return bare(to)
-    if not isinstance(to, Other) or to.path not in _MONITORED:
-        return bare(not_found())
+    if isinstance(to, Response) and to.status in (301, 400, 405):
+        return without_cors(to)
+    if not isinstance(to, EndpointRoute) or to.path not in _MONITORING_PATHS:
+        return without_cors(not_found())
     handler = to.handler
 
-    async def answer(service: Service, request: Request) -> Answer:
-        return bare(await handler(service, request))
+    async def answer(service: Service, request: Request) -> Response:
+        return without_cors(await handler(service, request))
 
-    return Other(answer, to.path, to.query, to.max_body)
+    return EndpointRoute(answer, to.path, to.query, to.max_body)

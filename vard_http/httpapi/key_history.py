@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from vard_http.replica import ServerReplica, outcome_of
-from vard_http.v2.api.request import CONTENT_JSON, Answer, Request, message, not_found
+from vard_http.replica import ServerReplica, await_callback
+from vard_http.v2.api.request import CONTENT_JSON, Request, Response, message_response, not_found
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import Node, StoreError, errors
 from vard_http.v3.mvcc.deferred import read_batches
@@ -25,33 +25,33 @@ from vard_http.v3.mvcc.readers import Pause
 from vard_http.v3.mvcc.revisions import FIRST_REVISION, Revisions
 from vard_http.v3.mvcc.stamps import is_deletion, size_of
 
-SHOWN_BYTES: Final = 160
+VALUE_PREVIEW_BYTES: Final = 160
 """Of a value in a list."""
 
-MOST: Final = 30
+MAX_CHANGES_PER_RESPONSE: Final = 30
 """Changes of an answer."""
 
-MOST_BYTES: Final = 4 << 20
+MAX_VALUE_BYTES_PER_RESPONSE: Final = 4 << 20
 """Of the values of an answer, unless one is longer."""
 
-MOST_THEN: Final = 32 << 20
+MAX_POINT_IN_TIME_BYTES: Final = 32 << 20
 """Of all that is told of a moment."""
 
-_BEGINNING: Final = {V2: 64, V3: FIRST_REVISION + 1}
+_FIRST_USER_REVISION: Final = {V2: 64, V3: FIRST_REVISION + 1}
 """No change was missed if the first is as early as that; v2 counts the names of members, too."""
 
 _TOO_MUCH: Final = "Too much has changed since"
 _COMPACTED_MEANWHILE: Final = "The keys were compacted while their history was read: try again"
 
-_ALL: Final = 1 << 62
-_MILLISECOND: Final = 1_000_000
+_UNLIMITED: Final = 1 << 62
+_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 _SETTLE_POLL_SECONDS: Final = 0.001
 
-_asking = asyncio.Semaphore(1)
+_one_query_at_a_time = asyncio.Semaphore(1)
 T = TypeVar("T")
 
 
-class Inquiry(msgspec.Struct):
+class HistoryQuery(msgspec.Struct):
     """A key of `api` 2 or 3, in base64: of v2 such as `/app/flag`.
 
     Its changes before revision `before` are wanted (of v2, etcd's index), with `whole` all of their
@@ -61,7 +61,7 @@ class Inquiry(msgspec.Struct):
 
     key: bytes
     api: int = V3
-    before: int = _ALL
+    before: int = _UNLIMITED
     whole: bool = False
     then: int | None = None
     at: int | None = None
@@ -79,7 +79,7 @@ class KeyState(NamedTuple):
     version: int = 0
 
 
-async def history(service: Service, request: Request) -> Answer:
+async def history(service: Service, request: Request) -> Response:
     """Who may read the key may know its past; others get what a read answers them.
 
     {"changes": [{"revision": 7, "at": MILLISECONDS SINCE 1970, "by": "USER@ADDRESS" or "ADDRESS" or
@@ -94,48 +94,54 @@ async def history(service: Service, request: Request) -> Answer:
     or purged, they are left out, and "unknown" lists their prefixes.
     """
     try:
-        asked = msgspec.json.decode(request.body, type=Inquiry)
+        asked = msgspec.json.decode(request.body, type=HistoryQuery)
         if asked.api not in (V2, V3) or (asked.api == V2 and not service.v2):
             raise ValueError
     except (msgspec.DecodeError, RecursionError, ValueError):
-        return message(400, 'The body is to be JSON: {"key": "IN BASE64", "api": 2 or 3}')
+        return message_response(400, 'The body is to be JSON: {"key": "IN BASE64", "api": 2 or 3}')
     if asked.api == V2:
         asked.key = b"/" + asked.key.strip(b"/")
-    if (refused := await _refusal(service, request, asked)) is not None:
+    if (refused := await _check_read_permission(service, request, asked)) is not None:
         return refused
-    async with _asking:
-        await settled(service.replica)
+    async with _one_query_at_a_time:
+        await flush_history(service.replica)
         if asked.then is None and asked.at is None:
-            told = await _past(service, asked)
+            told = await _list_changes(service, asked)
         else:
-            found = await _then(service, asked)
+            found = await _values_at(service, asked)
             if isinstance(found, str):
-                return message(404, found)
+                return message_response(404, found)
             values, unknown = found
             keys = sorted(key for key in values if not key.startswith(unknown))
             told = {"keys": [{"key": key, "value": values[key]} for key in keys]}
             if unknown:
                 told["unknown"] = unknown
-    return Answer(
+    return Response(
         200, ((b"Cache-Control", b"no-store"), CONTENT_JSON), msgspec.json.encode(told), cors=False
     )
 
 
-async def _refusal(service: Service, request: Request, asked: Inquiry) -> Answer | None:
+async def _check_read_permission(
+    service: Service, request: Request, asked: HistoryQuery
+) -> Response | None:
     """What a read of the same keys is answered, if they may not be read."""
     if asked.api == V2:
-        if not service.guard.accounts.seen_enabled:
+        if not service.authorizer.accounts.enabled_uncounted:
             return None
-        ask = partial(service.guard.keys, b"GET", asked.key, recursive=asked.below)
+        ask = partial(service.authorizer.authorize, b"GET", asked.key, recursive=asked.below)
         try:
-            if await outcome_of(lambda done: ask(credentials=request.credentials, verdict=done)):
+            if await await_callback(
+                lambda done: ask(credentials=request.credentials, verdict=done)
+            ):
                 return None
         except StoreError as error:
-            return service.refused(error)
-        return service.refused(StoreError(errors.UNAUTHORIZED, b"Insufficient credentials", 0))
-    if (mounted := service.mounted(b"/v3/kv/range")) is None:
+            return service.error_response(error)
+        return service.error_response(
+            StoreError(errors.UNAUTHORIZED, b"Insufficient credentials", 0)
+        )
+    if (mounted := service.find_mount(b"/v3/kv/range")) is None:
         return not_found()
-    end = _bounds(asked)[1] if asked.below else b""
+    end = _key_range(asked)[1] if asked.below else b""
     body = msgspec.json.encode({"key": asked.key, "range_end": end, "count_only": True})
     # To v3 its own tokens count, not certificates.
     read = msgspec.structs.replace(request, path=b"/v3/kv/range", body=body, peer_names=())
@@ -143,20 +149,20 @@ async def _refusal(service: Service, request: Request, asked: Inquiry) -> Answer
     return None if answer.status == 200 else answer
 
 
-async def settled(node: ServerReplica) -> None:
+async def flush_history(node: ServerReplica) -> None:
     """Wait until all changes that were made are on disk, unless the disk is full."""
-    while not (node.quota.disk_full or node.storage.settle_history()):
+    while not (node.quota.disk_full or node.storage.request_history_flush()):
         node.schedule()
-        if not node.storage.worker.is_elsewhere:
+        if not node.storage.worker.is_busy_in_other_thread:
             await asyncio.sleep(_SETTLE_POLL_SECONDS)  # the write may be postponed for want of room
-        await outcome_of(node.when_free)
+        await await_callback(node.when_free)
 
 
-async def when_free(node: ServerReplica, read: Callable[[], T]) -> T:
+async def read_when_storage_idle(node: ServerReplica, read: Callable[[], T]) -> T:
     """What `read` returns, which is called at a moment when the storage is free for it."""
 
     def attempt(done: Callable[[T | Exception], None]) -> None:
-        if node.storage.worker.is_elsewhere:
+        if node.storage.worker.is_busy_in_other_thread:
             node.when_free(lambda _: attempt(done))
             return
         try:
@@ -164,11 +170,11 @@ async def when_free(node: ServerReplica, read: Callable[[], T]) -> T:
         except Exception as error:
             done(error)
 
-    result: T = await outcome_of(attempt)
+    result: T = await await_callback(attempt)
     return result
 
 
-def _bounds(asked: Inquiry) -> tuple[bytes, bytes]:
+def _key_range(asked: HistoryQuery) -> tuple[bytes, bytes]:
     """From which key on, and before which one, all are that may be meant."""
     if not asked.below:
         return asked.key, asked.key + b"\0"
@@ -176,11 +182,13 @@ def _bounds(asked: Inquiry) -> tuple[bytes, bytes]:
     return asked.key, start[:-1] + bytes([start[-1] + 1]) if start else b"\0"
 
 
-async def _kept(node: ServerReplica, asked: Inquiry) -> AsyncIterator[Change]:
+async def _stored_changes(node: ServerReplica, asked: HistoryQuery) -> AsyncIterator[Change]:
     """The changes that are kept of the keys, the last first."""
     kept, inside = node.storage.history, asked.key.rstrip(b"/") + b"/"
-    for span in reversed(await when_free(node, kept.spans)):
-        for change in await when_free(node, partial(kept.read, span, asked.api, *_bounds(asked))):
+    for span in reversed(await read_when_storage_idle(node, kept.spans)):
+        for change in await read_when_storage_idle(
+            node, partial(kept.read, span, asked.api, *_key_range(asked))
+        ):
             if asked.api == V3 or change.key == asked.key or change.key.startswith(inside):
                 yield change
         await asyncio.sleep(0)
@@ -189,23 +197,27 @@ async def _kept(node: ServerReplica, asked: Inquiry) -> AsyncIterator[Change]:
 # One key, change by change.
 
 
-async def _past(service: Service, asked: Inquiry) -> dict[str, Any]:
+async def _list_changes(service: Service, asked: HistoryQuery) -> dict[str, Any]:
     told: list[dict[str, Any]] = []
     size, more = 0, False
-    async for state in _states(service, asked):
+    async for state in _key_states(service, asked):
         if state.revision >= asked.before:
             continue
-        if len(told) == MOST or size > MOST_BYTES:
+        if len(told) == MAX_CHANGES_PER_RESPONSE or size > MAX_VALUE_BYTES_PER_RESPONSE:
             more = True
             break
-        told.append(_shown(state, _ALL if asked.whole else SHOWN_BYTES))
+        told.append(_state_to_json(state, _UNLIMITED if asked.whole else VALUE_PREVIEW_BYTES))
         size += len(state.value or b"")
     compacted = service.replica.v3.store.revisions.compacted if asked.api == V3 else 0
     return {"changes": told, "more": more, "compacted": compacted}
 
 
-def _shown(state: KeyState, most: int) -> dict[str, Any]:
-    told = {"revision": state.revision, "at": state.at // _MILLISECOND, "by": state.by}
+def _state_to_json(state: KeyState, most: int) -> dict[str, Any]:
+    told = {
+        "revision": state.revision,
+        "at": state.at // _NANOSECONDS_PER_MILLISECOND,
+        "by": state.by,
+    }
     told["action"] = state.action
     if state.value is None:
         return {**told, "deleted": True}
@@ -213,7 +225,7 @@ def _shown(state: KeyState, most: int) -> dict[str, Any]:
     return {**told, "version": state.version, "bytes": len(state.value), "value": value}
 
 
-async def _states(service: Service, asked: Inquiry) -> AsyncIterator[KeyState]:
+async def _key_states(service: Service, asked: HistoryQuery) -> AsyncIterator[KeyState]:
     """What a key was, the last state first.
 
     A change that is kept tells who made the state after it, and what the state before it was.
@@ -225,13 +237,15 @@ async def _states(service: Service, asked: Inquiry) -> AsyncIterator[KeyState]:
     else:
         revisions = node.v3.store.revisions
         before = asked.before
-        while rows := await when_free(node, partial(_rows, revisions, asked.key, before)):
+        while rows := await read_when_storage_idle(
+            node, partial(_read_v3_states, revisions, asked.key, before)
+        ):
             for state in rows:
                 yield state
             before = rows[-1].revision
         revision = revisions.oldest(asked.key)
         told = revision > 0
-    async for change in _kept(node, asked):
+    async for change in _stored_changes(node, asked):
         if change.revision > revision > 0:
             continue  # it came twice, from this member and from a leader
         # A value may be newer than its change: to give it a new TTL only is none.
@@ -242,7 +256,7 @@ async def _states(service: Service, asked: Inquiry) -> AsyncIterator[KeyState]:
         yield KeyState(revision, value)
 
 
-def _rows(revisions: Revisions, key: bytes, before: int) -> list[KeyState]:
+def _read_v3_states(revisions: Revisions, key: bytes, before: int) -> list[KeyState]:
     """What the next rows of a key of v3 tell."""
     told: list[KeyState] = []
     size = 0
@@ -254,7 +268,7 @@ def _rows(revisions: Revisions, key: bytes, before: int) -> list[KeyState]:
             put = KeyState(row.revision, fields.value, row.at, row.by, "put", fields.version)
             told.append(put)
         size += len(row.kv)
-        if len(told) > MOST or size > MOST_BYTES:
+        if len(told) > MAX_CHANGES_PER_RESPONSE or size > MAX_VALUE_BYTES_PER_RESPONSE:
             break
     return told
 
@@ -262,22 +276,24 @@ def _rows(revisions: Revisions, key: bytes, before: int) -> list[KeyState]:
 # Many keys, as they were.
 
 
-async def _oldest(node: ServerReplica, api: int) -> Change | None:
+async def _oldest_change(node: ServerReplica, api: int) -> Change | None:
     """The oldest change that is kept of an API."""
     kept = node.storage.history
-    for span in await when_free(node, kept.spans):
-        changes = await when_free(node, partial(kept.read, span))
+    for span in await read_when_storage_idle(node, kept.spans):
+        changes = await read_when_storage_idle(node, partial(kept.read, span))
         if found := next((one for one in reversed(changes) if one.api == api), None):
             return found
         await asyncio.sleep(0)
     return None
 
 
-def _gaps(node: ServerReplica, asked: Inquiry) -> tuple[bytes, ...]:
+def _prefixes_without_history(node: ServerReplica, asked: HistoryQuery) -> tuple[bytes, ...]:
     """The prefixes of asked keys whose changes since the asked moment are excluded or purged."""
     kept = node.storage.history
     if asked.then is None:
-        purges = [one for one in kept.purges if one.at > (asked.at or 0) * _MILLISECOND]
+        purges = [
+            one for one in kept.purges if one.at > (asked.at or 0) * _NANOSECONDS_PER_MILLISECOND
+        ]
     else:
         purges = [one for one in kept.purges if one.last(asked.api) > asked.then]
     return tuple(
@@ -287,8 +303,8 @@ def _gaps(node: ServerReplica, asked: Inquiry) -> tuple[bytes, ...]:
     )
 
 
-async def _then(
-    service: Service, asked: Inquiry
+async def _values_at(
+    service: Service, asked: HistoryQuery
 ) -> tuple[dict[bytes, bytes | None], tuple[bytes, ...]] | str:
     """What has changed since, as it was, and the prefixes below which that is not known.
 
@@ -296,37 +312,40 @@ async def _then(
     """
     node, v3 = service.replica, asked.api == V3
     revisions, kept = node.v3.store.revisions, node.storage.history
-    at, then = (asked.at or 0) * _MILLISECOND, asked.then or 0
+    at, then = (asked.at or 0) * _NANOSECONDS_PER_MILLISECOND, asked.then or 0
     by_time, compacted = asked.then is None, revisions.compacted
     if by_time and v3:
-        then = await when_free(node, lambda: revisions.revision_at(at))
+        then = await read_when_storage_idle(node, lambda: revisions.revision_at(at))
     unknown: tuple[bytes, ...] = ()
     if not (v3 and then >= revisions.compacted):
-        unknown = _gaps(node, asked)
+        unknown = _prefixes_without_history(node, asked)
         if asked.key.startswith(unknown):
             return "The history of this key was purged, or is not kept: see --history-exclude"
-        if not kept.wanted:
+        if not kept.is_enabled:
             return "This member keeps no history: see --history-bytes"
-        first = await _oldest(node, asked.api)
+        first = await _oldest_change(node, asked.api)
         if (
             first is not None
-            and first.revision > _BEGINNING[asked.api]
+            and first.revision > _FIRST_USER_REVISION[asked.api]
             and (first.at > at if by_time else first.revision > then + 1)
         ):
             return f"The history does not reach back so far: it begins at {first.revision}"
     found: dict[bytes, bytes | None] = {}
     size = 0
-    async for change in _kept(node, asked):
+    async for change in _stored_changes(node, asked):
         if change.at > at if by_time else change.revision > then:
             found[change.key] = change.before
             size += len(change.key) + len(change.before or b"")
-        if size > MOST_THEN:
+        if size > MAX_POINT_IN_TIME_BYTES:
             return _TOO_MUCH
     if v3:
         if revisions is not node.v3.store.revisions or revisions.compacted != compacted:
             return _COMPACTED_MEANWHILE
-        changed = dict(revisions.changed_since(*_bounds(asked), then))
-        if size + sum(len(key) + size_of(stamp) for key, stamp in changed.items()) > MOST_THEN:
+        changed = dict(revisions.changed_since(*_key_range(asked), then))
+        if (
+            size + sum(len(key) + size_of(stamp) for key, stamp in changed.items())
+            > MAX_POINT_IN_TIME_BYTES
+        ):
             return _TOO_MUCH
         try:
             await _read_values(node, changed, found)
@@ -347,7 +366,9 @@ async def _read_values(
     # Nothing more is swept meanwhile: some of these rows may be compacted already.
     with closing(revisions.readers.open(revisions.swept_to)) as reader:
         batches = read_batches(revisions, reader, stored)
-        while (batch := await when_free(node, partial(next, batches, None))) is not None:
+        while (
+            batch := await read_when_storage_idle(node, partial(next, batches, None))
+        ) is not None:
             if isinstance(batch, Pause):
                 await asyncio.sleep(0)
             else:

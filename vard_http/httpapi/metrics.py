@@ -19,7 +19,7 @@ from vard_http import __version__
 from vard_http.config.identity import format_id
 from vard_http.raft import NOBODY
 from vard_http.replica import Histogram, ServerReplica
-from vard_http.v2.api.request import Answer, Request
+from vard_http.v2.api.request import Request, Response
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import Store
 from vard_http.v3.pb.messages import AlarmType
@@ -31,10 +31,10 @@ Labelled = Mapping[Any, Value]
 _CONTENT_TYPE: Final = (b"Content-Type", b"text/plain; version=0.0.4; charset=utf-8")
 _GZIP: Final = (b"Content-Encoding", b"gzip")
 
-_WHOLE: Final = re.compile(rb"\.0$", re.MULTILINE)
+_TRAILING_POINT_ZERO: Final = re.compile(rb"\.0$", re.MULTILINE)
 """What Python writes after a whole number, and Go does not: some scripts take numbers as text."""
 
-_TABLE: Final = {
+_DEFINITIONS: Final = {
     name: (kind, text)
     for line in Path(__file__).with_name("metrics.txt").read_text("utf-8").splitlines()
     for name, kind, text in [line.split(" ", 2)]
@@ -48,25 +48,31 @@ _KINDS: Final = {
 }
 
 
-async def metrics(service: Service, request: Request) -> Answer:
+async def metrics(service: Service, request: Request) -> Response:
     """Any method on /metrics."""
     node = service.replica
-    parts = [_store(node.store), _disk(node), _requests(service), _network(node), _server(service)]
-    families = chain(*parts, own_families(node), *(more() for more in service.more_metrics))
+    parts = [
+        _store_metrics(node.store),
+        _disk_metrics(node),
+        _request_metrics(service),
+        _network_metrics(node),
+        _server_metrics(service),
+    ]
+    families = chain(*parts, vard_metrics(node), *(more() for more in service.metric_sources))
     return exposition(families, request.headers.get(b"accept-encoding", b""))
 
 
-def exposition(families: Iterable[Metric], accepted_codings: bytes) -> Answer:
+def exposition(families: Iterable[Metric], accepted_codings: bytes) -> Response:
     """What is known of the process, and then `families`, for Prometheus."""
-    collector: Any = SimpleNamespace(collect=lambda: chain(_process(), families))
-    body = _WHOLE.sub(b"", generate_latest(collector))
+    collector: Any = SimpleNamespace(collect=lambda: chain(_process_metrics(), families))
+    body = _TRAILING_POINT_ZERO.sub(b"", generate_latest(collector))
     codings = [coding.strip() for coding in accepted_codings.split(b",")]
     if any(coding == b"gzip" or coding.startswith(b"gzip;") for coding in codings):
-        return Answer(200, (_GZIP, _CONTENT_TYPE), gzip.compress(body, 1))
-    return Answer(200, (_CONTENT_TYPE,), body)
+        return Response(200, (_GZIP, _CONTENT_TYPE), gzip.compress(body, 1))
+    return Response(200, (_CONTENT_TYPE,), body)
 
 
-def _process() -> Iterator[Metric]:
+def _process_metrics() -> Iterator[Metric]:
     """What the library knows of processes and of Python, and the limits that etcd adds."""
     for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         yield from collector.collect()
@@ -79,7 +85,7 @@ def _process() -> Iterator[Metric]:
 
 def family(name: str, values: Value | Labelled, *labels: str) -> Metric:
     """A metric of metrics.txt: of one value, or of values by those of their `labels`."""
-    kind, text = _TABLE[name]
+    kind, text = _DEFINITIONS[name]
     made: Any = _KINDS[kind](name, text, labels=labels)
     for labelled, value in (values if isinstance(values, Mapping) else {(): values}).items():
         if isinstance(value, Histogram):
@@ -91,7 +97,7 @@ def family(name: str, values: Value | Labelled, *labels: str) -> Metric:
     return cast(Metric, made)
 
 
-def _store(store: Store) -> Iterator[Metric]:
+def _store_metrics(store: Store) -> Iterator[Metric]:
     stats = store.stats
     gets = stats.gets_success + stats.gets_fail
     reads = {"get": gets - store.recursive_gets, "getRecursive": store.recursive_gets}
@@ -104,13 +110,13 @@ def _store(store: Store) -> Iterator[Metric]:
         "update": stats.update_success + stats.update_fail,
     }
     yield family("etcd_debugging_store_expires_total", stats.expire_count)
-    yield family("etcd_debugging_store_reads_total", _used(reads), "action")
+    yield family("etcd_debugging_store_reads_total", _nonzero_by_label(reads), "action")
     yield family("etcd_debugging_store_watch_requests_total", store.watch_requests)
     yield family("etcd_debugging_store_watchers", store.watchers)
-    yield family("etcd_debugging_store_writes_total", _used(writes), "action")
+    yield family("etcd_debugging_store_writes_total", _nonzero_by_label(writes), "action")
 
 
-def _disk(node: ServerReplica) -> Iterator[Metric]:
+def _disk_metrics(node: ServerReplica) -> Iterator[Metric]:
     """The database's file, in which v3's store is, too."""
     counted, file_bytes = node.metrics, node.storage.file_bytes
     in_use = min(file_bytes, node.machine.snapshot_bytes)
@@ -122,16 +128,16 @@ def _disk(node: ServerReplica) -> Iterator[Metric]:
     yield family("etcd_disk_wal_fsync_duration_seconds", counted.wal_fsync)
 
 
-def _requests(service: Service) -> Iterator[Metric]:
+def _request_metrics(service: Service) -> Iterator[Metric]:
     failed = {(str(code), method.decode()): n for (method, code), n in service.failed.items()}
     received = {method.decode(): count for method, count in service.received.items()}
-    seconds = {(method.decode(),): took for method, took in sorted(service.seconds.items())}
+    seconds = {(method.decode(),): took for method, took in sorted(service.durations.items())}
     yield family("etcd_http_failed_total", failed, "code", "method")
-    yield family("etcd_http_received_total", _used(received), "method")
+    yield family("etcd_http_received_total", _nonzero_by_label(received), "method")
     yield family("etcd_http_successful_duration_seconds", seconds, "method")
 
 
-def _network(node: ServerReplica) -> Iterator[Metric]:
+def _network_metrics(node: ServerReplica) -> Iterator[Metric]:
     transport, me = node.transport, format_id(node.me)
     peers = {format_id(id): peer for id, peer in sorted(transport.peers.items())}
     active = {(me, to): float(peer.active_since is not None) for to, peer in peers.items()}
@@ -148,7 +154,7 @@ def _network(node: ServerReplica) -> Iterator[Metric]:
     yield family("etcd_network_peer_sent_failures_total", failures, "To")
 
 
-def _server(service: Service) -> Iterator[Metric]:
+def _server_metrics(service: Service) -> Iterator[Metric]:
     node, counted = service.replica, service.replica.metrics
     version = (node.cluster.version or "").rpartition(".")[0]
     yield family("etcd_cluster_version", {(version,): 1} if version else {}, "cluster_version")
@@ -158,8 +164,8 @@ def _server(service: Service) -> Iterator[Metric]:
     yield family("etcd_server_proposals_applied_total", node.applied)
     yield family("etcd_server_proposals_committed_total", node.raft.commit_index)
     yield family("etcd_server_proposals_pending", len(node.proposals.pending))
-    yield family("etcd_server_health_failures", service.health[False])
-    yield family("etcd_server_health_success", service.health[True])
+    yield family("etcd_server_health_failures", service.health_counts[False])
+    yield family("etcd_server_health_success", service.health_counts[True])
     yield family("etcd_server_leader_changes_seen_total", counted.leader_changes)
     yield family("etcd_server_proposals_failed_total", counted.proposals_failed)
     yield family("etcd_server_read_indexes_failed_total", counted.reads_failed)
@@ -167,7 +173,7 @@ def _server(service: Service) -> Iterator[Metric]:
     yield family("etcd_server_version", {(node.settings.claimed_version,): 1}, "server_version")
 
 
-def own_families(node: ServerReplica) -> Iterator[Metric]:
+def vard_metrics(node: ServerReplica) -> Iterator[Metric]:
     """What an operator needs beside etcd's metrics."""
     yield family("vard_build_info", {(__version__,): 1}, "version")
     corrupt = sorted(node.v3.store.alarms.members(AlarmType.CORRUPT))
@@ -181,6 +187,6 @@ def own_families(node: ServerReplica) -> Iterator[Metric]:
     yield family("vard_store_size_bytes", v2 + v3)
 
 
-def _used(counts: Mapping[str, float]) -> Labelled:
+def _nonzero_by_label(counts: Mapping[str, float]) -> Labelled:
     """By one label; like etcd's, a label is there from the first count on."""
     return {(label,): count for label, count in sorted(counts.items()) if count}

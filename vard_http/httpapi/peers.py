@@ -8,78 +8,82 @@ import orjson
 
 from vard_http.config.identity import format_id
 from vard_http.httpapi.scans import scan
-from vard_http.net import BrokenBody, Cors, Head, Reply, Site
+from vard_http.net import BrokenBody, Cors, Head, RequestHandler, ResponseWriter
 from vard_http.replica import ServerReplica
 from vard_http.v2.api.request import (
     CONTENT_JSON,
-    Answer,
+    Response,
     method_not_allowed,
     not_found,
     plain_error,
 )
 from vard_http.v3.mvcc.errors import StatusError
 
-MAX_POSTED: Final = 1 << 20
+MAX_POST_BODY_BYTES: Final = 1 << 20
 """Bytes of what a member may post."""
 
-Taker = Callable[[bytes], Awaitable[Answer]]
+PostHandler = Callable[[bytes], Awaitable[Response]]
 
 
-class PeerSite(Site):
+class PeerHandler(RequestHandler):
     """Who is a member, versions, and the state's digest. Its places are paths."""
 
     def __init__(self, node: ServerReplica) -> None:
         super().__init__(Cors(()))
-        self._node = node
-        self._one_at_a_time = asyncio.Lock()
-        self._places = {
+        self._replica = node
+        self._digest_lock = asyncio.Lock()
+        self._get_handlers = {
             b"/members": self._members,
             b"/version": self._version,
             b"/vard/state": self._state,
         }
-        self._takers: dict[bytes, Taker] = {}
+        self._post_handlers: dict[bytes, PostHandler] = {}
 
-    def mount(self, path: bytes, taker: Taker) -> None:
+    def mount(self, path: bytes, taker: PostHandler) -> None:
         """Have `taker` answer what is posted to `path`."""
-        self._takers[path] = taker
+        self._post_handlers[path] = taker
 
-    def find(self, head: Head, *, secure: bool) -> Answer | bytes:
+    def find_route(self, head: Head, *, secure: bool) -> Response | bytes:
         path = head.target.partition(b"?")[0]
-        if path in self._takers:
+        if path in self._post_handlers:
             return path if head.method == b"POST" else method_not_allowed(b"POST")
-        if path not in self._places:
+        if path not in self._get_handlers:
             return not_found()
         return path if head.method in (b"GET", b"HEAD") else method_not_allowed(b"GET")
 
-    def wants(self, head: Head, place: bytes) -> int:
-        return MAX_POSTED if place in self._takers else 0
+    def body_limit(self, head: Head, place: bytes) -> int:
+        return MAX_POST_BODY_BYTES if place in self._post_handlers else 0
 
-    def serve(self, head: Head, place: bytes, body: bytes | BrokenBody, reply: Reply) -> None:
-        self.work(self._answer(place, b"" if isinstance(body, BrokenBody) else body, reply), reply)
+    def serve(
+        self, head: Head, place: bytes, body: bytes | BrokenBody, reply: ResponseWriter
+    ) -> None:
+        self.spawn(
+            self._respond(place, b"" if isinstance(body, BrokenBody) else body, reply), reply
+        )
 
-    async def _answer(self, place: bytes, body: bytes, reply: Reply) -> None:
-        taker = self._takers.get(place)
-        reply.respond(await (self._places[place]() if taker is None else taker(body)))
+    async def _respond(self, place: bytes, body: bytes, reply: ResponseWriter) -> None:
+        taker = self._post_handlers.get(place)
+        reply.respond(await (self._get_handlers[place]() if taker is None else taker(body)))
 
-    async def _members(self) -> Answer:
+    async def _members(self) -> Response:
         listed = []
-        for member in self._node.cluster.members.values():
+        for member in self._replica.cluster.members.values():
             entry: dict[str, object] = {"id": member.id, "peerURLs": member.peer_urls}
             if member.name:
                 entry |= {"name": member.name, "clientURLs": member.client_urls}
             listed.append(entry)
-        cluster = (b"X-Etcd-Cluster-Id", format_id(self._node.cluster_id).encode())
-        return Answer(200, (CONTENT_JSON, cluster), orjson.dumps(listed) + b"\n")
+        cluster = (b"X-Etcd-Cluster-Id", format_id(self._replica.cluster_id).encode())
+        return Response(200, (CONTENT_JSON, cluster), orjson.dumps(listed) + b"\n")
 
-    async def _version(self) -> Answer:
-        cluster = self._node.cluster.version or "not_decided"
-        version = self._node.settings.claimed_version
+    async def _version(self) -> Response:
+        cluster = self._replica.cluster.version or "not_decided"
+        version = self._replica.settings.claimed_version
         body = orjson.dumps({"etcdserver": version, "etcdcluster": cluster})
-        return Answer(200, (CONTENT_JSON,), body)
+        return Response(200, (CONTENT_JSON,), body)
 
-    async def _state(self) -> Answer:
-        node = self._node
-        async with self._one_at_a_time:
+    async def _state(self) -> Response:
+        node = self._replica
+        async with self._digest_lock:
             raft = {"raft_index": node.applied, "raft_term": node.term}
             position = {**raft, "etcd_index": node.store.index}
             try:
@@ -88,4 +92,4 @@ class PeerSite(Site):
                 )
             except StatusError as error:
                 return plain_error(503, error.text.encode())
-        return Answer(200, (CONTENT_JSON,), orjson.dumps({**position, "digest": digest}))
+        return Response(200, (CONTENT_JSON,), orjson.dumps({**position, "digest": digest}))

@@ -12,30 +12,30 @@ from vard_http.httpapi import diagnostics
 from vard_http.httpapi.backup import backup
 from vard_http.httpapi.key_history import history
 from vard_http.httpapi.metrics import metrics
-from vard_http.net.urls import clean, escape_non_ascii, escape_path, split_target, without_port
+from vard_http.net.urls import clean_path, escape_non_ascii, escape_path, split_target, without_port
 from vard_http.v2.api.auth import enable, roles, users
 from vard_http.v2.api.keys import MAX_FORM_BYTES
 from vard_http.v2.api.keys import METHODS as KEYS_METHODS
 from vard_http.v2.api.members import machines, members
 from vard_http.v2.api.request import (
-    Answer,
     Handler,
-    bare,
+    Response,
     method_not_allowed,
     not_found,
     plain_error,
+    without_cors,
 )
 from vard_http.v2.api.service import Service
 
 
-class Keys(msgspec.Struct, frozen=True):
+class KeysRoute(msgspec.Struct, frozen=True):
     """A request of /v2/keys; `path` is the whole decoded path."""
 
     path: bytes
     query: bytes
 
 
-class Other(msgspec.Struct, frozen=True):
+class EndpointRoute(msgspec.Struct, frozen=True):
     """A request of any other endpoint, which takes a body of `max_body` bytes.
 
     What is asked `often` is not worth the way through the application, which would ask the same
@@ -46,10 +46,10 @@ class Other(msgspec.Struct, frozen=True):
     path: bytes
     query: bytes
     max_body: int = MAX_FORM_BYTES
-    often: bool = False
+    direct: bool = False
 
 
-Route = Answer | Keys | Other
+Route = Response | KeysRoute | EndpointRoute
 
 _MISDIRECTED = b"""
 etcd received your request, but the Host header was unrecognized.
@@ -65,8 +65,8 @@ This requirement has been added to help prevent "DNS Rebinding" attacks (CVE-201
 _PLAIN_KEY = re.compile(rb"/v2/keys(?:/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)+")
 """Targets of keys that are their own decoded and cleaned path."""
 
-GENERAL_OPTIONS: Final = Answer(200, ((b"Content-Length", b"0"),), cors=False)
-BAD_ASTERISK: Final = Answer(400, ((b"Connection", b"close"),), close=True)
+GENERAL_OPTIONS: Final = Response(200, ((b"Content-Length", b"0"),), cors=False)
+BAD_ASTERISK: Final = Response(400, ((b"Connection", b"close"),), close=True)
 
 
 def route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:
@@ -76,36 +76,36 @@ def route(service: Service, method: bytes, target: bytes, host: bytes | None) ->
     """
     if host is not None and service.is_misdirected(host):
         shown = quote(without_port(host).decode("utf-8", "replace")).encode()
-        return bare(plain_error(421, _MISDIRECTED % shown))
+        return without_cors(plain_error(421, _MISDIRECTED % shown))
     if service.v2 and method in KEYS_METHODS and _PLAIN_KEY.fullmatch(target):
-        return Keys(target, b"")
+        return KeysRoute(target, b"")
     if target == b"*":
         return GENERAL_OPTIONS if method == b"OPTIONS" else BAD_ASTERISK
     if method == b"CONNECT" and not target.startswith(b"/"):
         return not_found()
     path, query = split_target(target)
-    mounted = None if path.startswith(b"//") else service.mounted(path)
+    mounted = None if path.startswith(b"//") else service.find_mount(path)
     if method == b"OPTIONS" and mounted is None:
-        return Answer(200, ())
-    cleaned = clean(path)
+        return Response(200, ())
+    cleaned = clean_path(path)
     if cleaned != path:
         return redirect(method, cleaned, query)
     if mounted is not None:
         handler, max_body, often = mounted
-        return Other(handler, path, query, max_body, often)
+        return EndpointRoute(handler, path, query, max_body, often)
     if service.v2 and (path == b"/v2/keys" or path.startswith(b"/v2/keys/")):
         if method not in KEYS_METHODS:
             return method_not_allowed(b",".join(KEYS_METHODS))
-        return Keys(path, query)
+        return KeysRoute(path, query)
     endpoint = find_endpoint(path, v2=service.v2)
     if endpoint is None:
         return not_found()
     if endpoint.methods and method not in endpoint.methods:
         return method_not_allowed(b",".join(endpoint.methods))
-    return Other(endpoint.handler, path, query, endpoint.max_body)
+    return EndpointRoute(endpoint.handler, path, query, endpoint.max_body)
 
 
-def redirect(method: bytes, cleaned: bytes, query: bytes) -> Answer:
+def redirect(method: bytes, cleaned: bytes, query: bytes) -> Response:
     """To the same place under its cleaned path; for GET with a page that links to it."""
     location = escape_path(cleaned) + (b"?" + query if query else b"")
     headers = [(b"Location", escape_non_ascii(location))]
@@ -113,7 +113,7 @@ def redirect(method: bytes, cleaned: bytes, query: bytes) -> Answer:
         headers.insert(0, (b"Content-Type", b"text/html; charset=utf-8"))
     link = escape(location.decode("latin-1")).replace("&quot;", "&#34;").replace("&#x27;", "&#39;")
     page = f'<a href="{link}">Moved Permanently</a>.\n\n' if method == b"GET" else ""
-    return Answer(301, tuple(headers), page.encode("latin-1"))
+    return Response(301, tuple(headers), page.encode("latin-1"))
 
 
 class Endpoint(msgspec.Struct, frozen=True):
@@ -128,25 +128,25 @@ class Endpoint(msgspec.Struct, frozen=True):
 
 
 _GET: Final = (b"GET",)
-_ANY: Final = ()
-_MAX_AUTH: Final = 1 << 20
-_MEMBERS: Final = (b"GET", b"POST", b"DELETE", b"PUT")
+_ANY_METHOD: Final = ()
+_MAX_AUTH_BODY_BYTES: Final = 1 << 20
+_MEMBERS_METHODS: Final = (b"GET", b"POST", b"DELETE", b"PUT")
 
 ENDPOINTS: Final[Mapping[bytes, Endpoint]] = {
-    b"/v2/members": Endpoint(_MEMBERS, members),
-    b"/v2/members/": Endpoint(_MEMBERS, members),
+    b"/v2/members": Endpoint(_MEMBERS_METHODS, members),
+    b"/v2/members/": Endpoint(_MEMBERS_METHODS, members),
     b"/v2/machines": Endpoint((b"GET", b"HEAD"), machines),
     b"/v2/stats/self": Endpoint(_GET, diagnostics.stats_self),
     b"/v2/stats/leader": Endpoint(_GET, diagnostics.stats_leader),
     b"/v2/stats/store": Endpoint(_GET, diagnostics.stats_store),
-    b"/v2/auth/users": Endpoint(_ANY, users, _MAX_AUTH),
-    b"/v2/auth/users/": Endpoint(_ANY, users, _MAX_AUTH),
-    b"/v2/auth/roles": Endpoint(_ANY, roles, _MAX_AUTH),
-    b"/v2/auth/roles/": Endpoint(_ANY, roles, _MAX_AUTH),
+    b"/v2/auth/users": Endpoint(_ANY_METHOD, users, _MAX_AUTH_BODY_BYTES),
+    b"/v2/auth/users/": Endpoint(_ANY_METHOD, users, _MAX_AUTH_BODY_BYTES),
+    b"/v2/auth/roles": Endpoint(_ANY_METHOD, roles, _MAX_AUTH_BODY_BYTES),
+    b"/v2/auth/roles/": Endpoint(_ANY_METHOD, roles, _MAX_AUTH_BODY_BYTES),
     b"/v2/auth/enable": Endpoint((b"GET", b"PUT", b"DELETE"), enable),
     b"/version": Endpoint(_GET, diagnostics.version),
     b"/health": Endpoint(_GET, diagnostics.health),
-    b"/metrics": Endpoint(_ANY, metrics),
+    b"/metrics": Endpoint(_ANY_METHOD, metrics),
     b"/debug/vars": Endpoint(_GET, diagnostics.debug_vars),
     b"/config/local/log": Endpoint((b"PUT",), diagnostics.config_log),
     b"/vard/backup": Endpoint(_GET, backup),
@@ -154,7 +154,7 @@ ENDPOINTS: Final[Mapping[bytes, Endpoint]] = {
 }
 """By path; one with a final slash stands for all that is below it too."""
 
-_TREES: Final = tuple(path for path in ENDPOINTS if path.endswith(b"/"))
+_SUBTREE_PATHS: Final = tuple(path for path in ENDPOINTS if path.endswith(b"/"))
 
 
 def find_endpoint(path: bytes, *, v2: bool) -> Endpoint | None:
@@ -162,4 +162,6 @@ def find_endpoint(path: bytes, *, v2: bool) -> Endpoint | None:
     if not v2 and path.startswith(b"/v2/"):
         return None
     found = ENDPOINTS.get(path)
-    return found or next((ENDPOINTS[above] for above in _TREES if path.startswith(above)), None)
+    return found or next(
+        (ENDPOINTS[above] for above in _SUBTREE_PATHS if path.startswith(above)), None
+    )

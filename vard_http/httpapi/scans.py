@@ -9,7 +9,7 @@ from contextlib import closing, contextmanager
 from functools import partial
 from typing import Final, TypeVar
 
-from vard_http.httpapi.key_history import when_free
+from vard_http.httpapi.key_history import read_when_storage_idle
 from vard_http.replica import ServerReplica
 from vard_http.v3.mvcc.errors import UNAVAILABLE, Status
 from vard_http.v3.mvcc.store import MvccStore
@@ -18,13 +18,13 @@ T = TypeVar("T")
 
 REPLACED: Final = Status(UNAVAILABLE, "the leader has replaced this member's data")
 
-DOWNLOAD_SECONDS: Final = 600.0
+DOWNLOAD_BASE_SECONDS: Final = 600.0
 DOWNLOAD_BYTES_PER_SECOND: Final = 1 << 20
 
 
-def download_seconds(size: int) -> float:
+def download_timeout_seconds(size: int) -> float:
     """Return how long a client may take for `size` bytes: compacted rows stay meanwhile."""
-    return DOWNLOAD_SECONDS + size / DOWNLOAD_BYTES_PER_SECOND
+    return DOWNLOAD_BASE_SECONDS + size / DOWNLOAD_BYTES_PER_SECOND
 
 
 @contextmanager
@@ -59,6 +59,6 @@ async def scan(node: ServerReplica, slices: Iterator[T]) -> AsyncIterator[T]:
     does not poll a storage that is busy.
     """
     step = partial(next, unless_replaced(node, slices), None)
-    while (found := await when_free(node, step)) is not None:
+    while (found := await read_when_storage_idle(node, step)) is not None:
         yield found
         await asyncio.sleep(0)

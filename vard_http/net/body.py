@@ -6,11 +6,11 @@ from typing import Final
 
 import msgspec
 
-MAX_CHUNK_LINE: Final = 4096
-MAX_TRAILER: Final = 4096
+MAX_CHUNK_LINE_BYTES: Final = 4096
+MAX_TRAILER_BYTES: Final = 4096
 """Bytes behind the last chunk, which nobody wants."""
 
-BURST: Final = 100
+MAX_CHUNKS_PER_FEED: Final = 100
 """Chunks that are read at a time."""
 
 _HEX = re.compile(rb"[0-9A-Fa-f]+")
@@ -23,27 +23,27 @@ class BrokenBody(msgspec.Struct, frozen=True):
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class Body:
+class BodyReader:
     """Collects a body as its bytes arrive, up to `limit` of them; the rest is only counted.
 
     `more` says that `feed` has left chunks in the buffer, so that others have their turn. `error`
     is Go's text for what breaks the chunked coding, or for the lack of an end.
     """
 
-    left: int | None
+    remaining: int | None
     limit: int
     data: bytearray = field(default_factory=bytearray)
     overflow: int = 0
-    more: bool = False
+    has_more_chunks: bool = False
     error: str | None = None
-    _chunk_left: int = 0
-    _trailer: int = 0
+    _chunk_remaining: int = 0
+    _trailer_bytes: int = 0
     _state: str = "size"
 
     @property
     def complete(self) -> bool:
         """Whether the body has ended as it should."""
-        return self.left == 0
+        return self.remaining == 0
 
     @property
     def full(self) -> bool:
@@ -53,37 +53,37 @@ class Body:
     @property
     def chunked(self) -> bool:
         """Whether its length is not known beforehand."""
-        return self.left is None
+        return self.remaining is None
 
     def feed(self, buffer: bytearray) -> None:
         """Take what belongs to the body off the front of `buffer`."""
-        if self.left is not None:
-            taken = min(self.left, len(buffer))
-            self._keep(buffer, taken)
-            self.left -= taken
+        if self.remaining is not None:
+            taken = min(self.remaining, len(buffer))
+            self._consume(buffer, taken)
+            self.remaining -= taken
             return
-        for _ in range(BURST):
-            self.more = self._step(buffer)
-            if not self.more:
+        for _ in range(MAX_CHUNKS_PER_FEED):
+            self.has_more_chunks = self._read_chunk(buffer)
+            if not self.has_more_chunks:
                 break
 
-    def cut(self) -> None:
+    def feed_eof(self) -> None:
         """The client has stopped sending."""
         self.error = "unexpected EOF"
 
-    def _keep(self, buffer: bytearray, count: int) -> None:
+    def _consume(self, buffer: bytearray, count: int) -> None:
         room = min(count, self.limit - len(self.data))
         self.data += buffer[:room]
         self.overflow += count - room
         del buffer[:count]
 
-    def _step(self, buffer: bytearray) -> bool:
+    def _read_chunk(self, buffer: bytearray) -> bool:
         """One chunk, or a part of it; False if there is nothing to go on with."""
         if self._state == "data":
-            taken = min(self._chunk_left, len(buffer))
-            self._keep(buffer, taken)
-            self._chunk_left -= taken
-            if self._chunk_left:
+            taken = min(self._chunk_remaining, len(buffer))
+            self._consume(buffer, taken)
+            self._chunk_remaining -= taken
+            if self._chunk_remaining:
                 return False
             self._state = "end"
         if self._state == "end":
@@ -96,21 +96,21 @@ class Body:
             self._state = "size"
         end = buffer.find(b"\n")
         if end < 0:
-            if len(buffer) > MAX_CHUNK_LINE:
+            if len(buffer) > MAX_CHUNK_LINE_BYTES:
                 self.error = "header line too long"
             return False
         line = bytes(buffer[:end]).rstrip(b"\r")
         del buffer[: end + 1]
-        self._line(line)
-        return self.left is None and self.error is None
+        self._parse_line(line)
+        return self.remaining is None and self.error is None
 
-    def _line(self, line: bytes) -> None:
+    def _parse_line(self, line: bytes) -> None:
         """The size of a chunk, or a line of the trailer, which is not kept."""
         if self._state == "trailer":
-            self._trailer += len(line)
+            self._trailer_bytes += len(line)
             if not line:
-                self.left = 0
-            elif self._trailer > MAX_TRAILER:
+                self.remaining = 0
+            elif self._trailer_bytes > MAX_TRAILER_BYTES:
                 self.error = "http: suspiciously long trailer after chunked body"
             return
         size = line.partition(b";")[0].rstrip(b" \t")
@@ -119,5 +119,5 @@ class Body:
         elif len(size) > 16:
             self.error = "http chunk length too large"
         else:
-            self._chunk_left = int(size, 16)
-            self._state = "data" if self._chunk_left else "trailer"
+            self._chunk_remaining = int(size, 16)
+            self._state = "data" if self._chunk_remaining else "trailer"

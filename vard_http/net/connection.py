@@ -2,7 +2,7 @@
 
 Every connection of every port that speaks HTTP is one of these from beginning to end, so all its
 requests are read by the same rules, whatever they ask. What is asked, and what the answer is, is
-the `Site`'s affair. The connection is in one of these states:
+the `RequestHandler`'s affair. The connection is in one of these states:
 
 | state    | what there is                        | bytes that come     | what ends it             |
 | -------- | -------------------------------------| ------------------- | ------------------------ |
@@ -20,7 +20,8 @@ one that breaks the rules; that an answer is written after the connection is los
 to an earlier request; that a client makes us keep bytes, or wait for him, without a limit
 (`memory.py`); that one connection has all the turns (BURST).
 
-The site sees no more of a connection than `Reply` (`site.py`), so that one of another protocol can
+The site sees no more of a connection than `ResponseWriter` (`site.py`), so that one of another
+protocol can
 stand in this one's place. Which protocol it is shows before the first request.
 """
 
@@ -31,33 +32,33 @@ from typing import Any, Final, cast
 
 import structlog
 
-from vard_http.net.body import Body, BrokenBody
-from vard_http.net.handler import PIECE_BYTES, Reply, Site, pour
-from vard_http.net.http1 import MAX_DISCARDED, BadRequest, Head, find_head
+from vard_http.net.body import BodyReader, BrokenBody
+from vard_http.net.handler import WRITE_SLICE_BYTES, RequestHandler, ResponseWriter, write_in_slices
+from vard_http.net.http1 import MAX_DISCARDED_BYTES, BadRequest, Head, find_head_end
 from vard_http.net.http2 import PREFACE
-from vard_http.net.limits import Crowd, Successor
+from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
 from vard_http.net.render import CONTINUE, LAST_CHUNK, chunk, render, render_stream, render_success
-from vard_http.net.responses import Answer, Success
-from vard_http.net.tls import caller_names
+from vard_http.net.responses import Response, SuccessResponse
+from vard_http.net.tls import peer_common_names
 
 log = structlog.get_logger("wire")
 
-MAX_AHEAD: Final = 256 << 10
+MAX_READ_AHEAD_BYTES: Final = 256 << 10
 """Bytes of later requests that are taken in while one is being answered."""
 
-LARGE: Final = 64 << 10
+LARGE_WRITE_BYTES: Final = 64 << 10
 """Bytes; a client that reads takes fewer at once."""
 
-MAX_SMALL: Final = 1 << 20
+MAX_UNCHECKED_CHUNK_BYTES: Final = 1 << 20
 """Bytes of a stream's part that a client who has read all gets in any case."""
 
-BURST: Final = 64
+MAX_REQUESTS_PER_ITERATION: Final = 64
 """Requests of one connection that are answered before others get their turn."""
 
-HEAD_SECONDS: Final = 30.0
+HEAD_TIMEOUT_SECONDS: Final = 30.0
 """For a whole head, from its first byte on; etcd waits for ever."""
 
-BODY_SECONDS: Final = 60.0
+BODY_TIMEOUT_SECONDS: Final = 60.0
 """Between two pieces of a body."""
 
 LINGER_SECONDS: Final = 0.5
@@ -76,73 +77,75 @@ class State(enum.Enum):
 _HEAD, _BODY, _ANSWER, _STREAM, _FAREWELL = State
 
 
-class Http1Connection(asyncio.Protocol, Reply):
+class Http1Connection(asyncio.Protocol, ResponseWriter):
     """One client's connection, one of the `crowd` if that lets it in."""
 
-    def __init__(self, site: Site, crowd: Crowd) -> None:
+    def __init__(self, handler: RequestHandler, limiter: ConnectionLimiter) -> None:
         self.address = ""
         self.peer_names: tuple[bytes, ...] = ()
-        self.slow = False
-        self.gone: Callable[[], object] | None = None
-        self._site = site
-        self._crowd = crowd
+        self.write_paused = False
+        self.on_disconnect: Callable[[], object] | None = None
+        self._handler = handler
+        self._limiter = limiter
         self._transport: asyncio.Transport | None = None
         self._secure = False
         self._state = _HEAD
         self._buffer = bytearray()
         self._scanned = 0
-        self._first = True
+        self._is_first_request = True
         self._after_post = False
         self._head: Head | None = None
-        self._place: Any = None
-        self._body: Body | None = None
-        self._close = False
+        self._route: Any = None
+        self._body: BodyReader | None = None
+        self._must_close = False
         self._drained: asyncio.Future[None] | None = None
-        self._holds = False
-        self._working = False
+        self._has_reservation = False
+        self._processing = False
         self._eof = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._secure = transport.get_extra_info("sslcontext") is not None
-        self._known = self._site.known[self._secure]
+        self._head_cache = self._handler.head_cache[self._secure]
         name = transport.get_extra_info("peername")
         self.address = str(name[0]) if isinstance(name, tuple) else ""
-        if self._secure and self._site.by_certificate:
-            self.peer_names = caller_names(transport)
-        if not self._crowd.enter(self):
+        if self._secure and self._handler.client_cert_auth:
+            self.peer_names = peer_common_names(transport)
+        if not self._limiter.admit(self):
             self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
-        self._crowd.leave(self)
-        self._crowd.memory.release(self)
-        self._tell_drained()
+        self._limiter.remove(self)
+        self._limiter.memory.release(self)
+        self._notify_drained()
         self._cancel()
 
     def pause_writing(self) -> None:
-        self.slow = True
-        self._note_held()
+        self.write_paused = True
+        self._update_reservation()
 
     def resume_writing(self) -> None:
-        self.slow = False
+        self.write_paused = False
         if self._state in (_HEAD, _BODY) and self._transport is not None:
             self._transport.resume_reading()
-        self._tell_drained()
-        self._work()
-        self._note_held()
+        self._notify_drained()
+        self._process_buffer()
+        self._update_reservation()
 
     def eof_received(self) -> bool:
         """The client sends no more, but may still read, unless this is TLS."""
         self._eof = True
-        if self._state is _STREAM and self.gone is not None:
+        if self._state is _STREAM and self.on_disconnect is not None:
             self._cancel()
             self.end()
         elif self._state is _BODY and self._body is not None:
-            self._body.cut()
-            self._work()
-        elif self._state is _HEAD and (b"\n" in self._buffer if self._first else self._buffer):
-            self._say_farewell(BadRequest("400 Bad Request").to_bytes())
+            self._body.feed_eof()
+            self._process_buffer()
+        elif self._state is _HEAD and (
+            b"\n" in self._buffer if self._is_first_request else self._buffer
+        ):
+            self._close_gracefully(BadRequest("400 Bad Request").to_bytes())
         return self._state not in (_HEAD, _BODY) and not self._secure
 
     def abort(self) -> None:
@@ -154,12 +157,12 @@ class Http1Connection(asyncio.Protocol, Reply):
 
     def data_received(self, data: bytes) -> None:
         state = self._state
-        if state is _HEAD and not (self._buffer or self.slow):
+        if state is _HEAD and not (self._buffer or self.write_paused):
             # Most requests come whole, one at a time, and with a head that was read before.
             end = data.find(b"\r\n\r\n") + 4
-            known = self._known.get(data[:end])
+            known = self._head_cache.get(data[:end])
             if known is not None and known[0].fields.length == len(data) - end:
-                self._head, self._place = known
+                self._head, self._route = known
                 try:
                     self._serve(data[end:])
                 except Exception:
@@ -169,50 +172,56 @@ class Http1Connection(asyncio.Protocol, Reply):
             return
         self._buffer += data
         if state is _HEAD or state is _BODY:
-            self._work()
-        if self._buffer or self._holds or self._state is _BODY:
-            if len(self._buffer) > MAX_AHEAD and not self._reads and self._transport is not None:
+            self._process_buffer()
+        if self._buffer or self._has_reservation or self._state is _BODY:
+            if (
+                len(self._buffer) > MAX_READ_AHEAD_BYTES
+                and not self._expects_input
+                and self._transport is not None
+            ):
                 self._transport.pause_reading()
-            self._note_held()
+            self._update_reservation()
 
     @property
-    def _reads(self) -> bool:
+    def _expects_input(self) -> bool:
         """Whether it is the client's turn to send."""
-        return self._state in (_HEAD, _BODY) and not self.slow
+        return self._state in (_HEAD, _BODY) and not self.write_paused
 
-    def _note_held(self) -> None:
+    def _update_reservation(self) -> None:
         """Tell the crowd what is kept for this client, and until when he has to go on."""
         transport, body = self._transport, self._body
         if transport is None:
             return
         size = len(self._buffer) + (len(body.data) if body is not None else 0)
-        size += transport.get_write_buffer_size() if self.slow else 0
+        size += transport.get_write_buffer_size() if self.write_paused else 0
         patience = None
-        if self._reads and self._state is _BODY:
-            patience = BODY_SECONDS
-        elif self._reads and self._buffer:
-            patience = HEAD_SECONDS
+        if self._expects_input and self._state is _BODY:
+            patience = BODY_TIMEOUT_SECONDS
+        elif self._expects_input and self._buffer:
+            patience = HEAD_TIMEOUT_SECONDS
         anew = self._state is _BODY or not self._scanned
-        self._holds = self._crowd.memory.hold(self, size, patience, anew=anew)
+        self._has_reservation = self._limiter.memory.reserve(
+            self, size, patience, restart_timeout=anew
+        )
 
-    def _work(self) -> None:
+    def _process_buffer(self) -> None:
         """Read and serve the requests that are in the buffer, as far as they go."""
-        if self._working:
+        if self._processing:
             return
-        self._working = True
+        self._processing = True
         try:
-            for _ in range(BURST):
+            for _ in range(MAX_REQUESTS_PER_ITERATION):
                 if not self._next_request():
                     return
                 if not self._buffer and self._state is not _BODY:
                     return
-            asyncio.get_running_loop().call_soon(self._work)
+            asyncio.get_running_loop().call_soon(self._process_buffer)
         except BadRequest as error:
-            self._say_farewell(error.to_bytes())
+            self._close_gracefully(error.to_bytes())
         except Exception:
             self._fail()
         finally:
-            self._working = False
+            self._processing = False
 
     def _fail(self) -> None:
         """Give up after an error of ours."""
@@ -222,7 +231,7 @@ class Http1Connection(asyncio.Protocol, Reply):
     def _next_request(self) -> bool:
         """Read and serve one request; False if there is nothing to do for now."""
         transport = self._transport
-        if transport is None or transport.is_closing() or self.slow:
+        if transport is None or transport.is_closing() or self.write_paused:
             return False
         if self._state is _HEAD:
             return self._read_head()
@@ -234,20 +243,26 @@ class Http1Connection(asyncio.Protocol, Reply):
         if self._after_post and buffer.startswith((b"\r", b"\n")):
             # Some old clients send a line end more than they announced.
             del buffer[: len(buffer) - len(buffer.lstrip(b"\r\n"))]
-        if self._first and buffer.startswith(b"PRI ") and self._site.http2 is not None:
+        if (
+            self._is_first_request
+            and buffer.startswith(b"PRI ")
+            and self._handler.http2_factory is not None
+        ):
             if buffer.startswith(PREFACE):
-                self._hand_over(self._site.http2(self._crowd))
+                self._upgrade(self._handler.http2_factory(self._limiter))
                 return False
             if PREFACE.startswith(buffer):
                 return False
-        end = find_head(buffer, self._scanned, first=self._first) if buffer else 0
+        end = find_head_end(buffer, self._scanned, first=self._is_first_request) if buffer else 0
         if not end:
             self._scanned = len(buffer)
             return False
         self._scanned = 0
         text = bytes(buffer[:end])
-        head, place = self._known.get(text) or self._site.understand(text, self._secure)
-        self._head, self._place = head, place
+        head, place = self._head_cache.get(text) or self._handler.parse_and_route(
+            text, self._secure
+        )
+        self._head, self._route = head, place
         length = head.fields.length
         if length is not None and end + length <= len(buffer) and not head.fields.expectation:
             body = bytes(buffer[end : end + length])
@@ -255,21 +270,21 @@ class Http1Connection(asyncio.Protocol, Reply):
             self._serve(body)
             return True
         del buffer[:end]
-        wanted = 0 if isinstance(place, Answer) else self._site.wants(head, place)
-        self._body = Body(length, wanted + 1 if wanted else 0)
+        wanted = 0 if isinstance(place, Response) else self._handler.body_limit(head, place)
+        self._body = BodyReader(length, wanted + 1 if wanted else 0)
         self._state = _BODY
         if head.expects_continue:
             # A client that waits for leave to send a body nobody wants is answered, and left.
-            self._close = not wanted
+            self._must_close = not wanted
             if wanted and self._transport is not None:
                 self._transport.write(CONTINUE)
         return True
 
-    def _hand_over(self, protocol: Successor) -> None:
+    def _upgrade(self, protocol: UpgradedProtocol) -> None:
         """Another protocol is spoken here; its connection stays one of the crowd."""
         transport = self._transport
         assert transport is not None
-        self._crowd.replace(self, protocol)
+        self._limiter.replace(self, protocol)
         self._state = _FAREWELL
         transport.set_protocol(protocol)
         protocol.connection_made(transport)
@@ -280,81 +295,91 @@ class Http1Connection(asyncio.Protocol, Reply):
         """Serve the request if its body is here, or as much of it as will be read."""
         body = self._body
         assert body is not None
-        if not (self._close or body.complete):
+        if not (self._must_close or body.complete):
             body.feed(self._buffer)
             if body.error is not None:
-                self._close = body.chunked or body.full
-            elif body.full and body.overflow + (body.left or 0) >= MAX_DISCARDED:
-                self._close = not body.complete
-            if not (self._close or body.complete or body.error):
-                return body.more
+                self._must_close = body.chunked or body.full
+            elif body.full and body.overflow + (body.remaining or 0) >= MAX_DISCARDED_BYTES:
+                self._must_close = not body.complete
+            if not (self._must_close or body.complete or body.error):
+                return body.has_more_chunks
         self._body = None
         self._serve(bytes(body.data) if body.error is None else BrokenBody(body.error))
         return True
 
     def _serve(self, body: bytes | BrokenBody) -> None:
-        head, place = self._head, self._place
+        head, place = self._head, self._route
         assert head is not None
         self._state = _ANSWER
-        self._first = False
+        self._is_first_request = False
         self._after_post = head.method == b"POST"
-        if type(place) is Answer:
+        if type(place) is Response:
             self.respond(place)
         else:
-            self._site.serve(head, place, body, self)
+            self._handler.serve(head, place, body, self)
 
     # What goes out: Reply.
 
     @property
-    def unsent(self) -> int:
+    def unsent_bytes(self) -> int:
         return self._transport.get_write_buffer_size() if self._transport is not None else 0
 
     @property
-    def crowded(self) -> bool:
-        return self._crowd.memory.crowded
+    def under_memory_pressure(self) -> bool:
+        return self._limiter.memory.under_pressure
 
     @property
-    def lost(self) -> bool:
+    def disconnected(self) -> bool:
         return self._transport is None or self._transport.is_closing()
 
-    def respond(self, answer: Answer) -> None:
-        head, transport, site = self._head, self._transport, self._site
+    def respond(self, response: Response) -> None:
+        head, transport, site = self._head, self._transport, self._handler
         if transport is None or transport.is_closing() or head is None:
             return
-        cors, date = site.cors.block(head.fields.origin), site.clock.date()
-        if type(answer) is Success and head.usual and not self._close and len(answer.body) < LARGE:
-            whole = render_success(answer, cors, date)
-            if self._buffer or not self._crowd.outbox.takes(id(self), self._hand_out, whole):
-                self._hand_out(whole)
+        cors, date = site.cors.header_lines(head.fields.origin), site.clock.date()
+        if (
+            type(response) is SuccessResponse
+            and head.is_simple
+            and not self._must_close
+            and len(response.body) < LARGE_WRITE_BYTES
+        ):
+            whole = render_success(response, cors, date)
+            if self._buffer or not self._limiter.outbox.defer(id(self), self._write_success, whole):
+                self._write_success(whole)
             return
-        keep_alive = head.fields.keep_alive and not self._close
-        parts, stays = render(answer, head, cors, date, keep_alive=keep_alive)
-        if len(parts[1]) > PIECE_BYTES:
-            site.work(pour(parts, self, stays=stays), self)
+        keep_alive = head.fields.keep_alive and not self._must_close
+        parts, stays = render(response, head, cors, date, keep_alive=keep_alive)
+        if len(parts[1]) > WRITE_SLICE_BYTES:
+            site.spawn(write_in_slices(parts, self, keep_alive=stays), self)
             return
         self.write(b"".join(parts))
-        self.done(stays=stays)
+        self.finish_response(keep_alive=stays)
 
-    def _hand_out(self, whole: bytes) -> None:
+    def _write_success(self, whole: bytes) -> None:
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(whole)
             self._finish()
 
     def begin(self, block: bytes, *, cors: bool = True) -> None:
-        head, transport, site = self._head, self._transport, self._site
+        head, transport, site = self._head, self._transport, self._handler
         if transport is None or head is None:
             self._cancel()
             return
         self._state = _STREAM
-        allowed, date = site.cors.block(head.fields.origin) if cors else b"", site.clock.date()
-        keep_alive = head.fields.keep_alive and not self._close
+        allowed, date = (
+            site.cors.header_lines(head.fields.origin) if cors else b"",
+            site.clock.date(),
+        )
+        keep_alive = head.fields.keep_alive and not self._must_close
         transport.write(render_stream(head, block, allowed, date, keep_alive=keep_alive))
 
     def send(self, part: bytes) -> None:
         if self._head is None:
             return
-        weighed = len(part) > (LARGE if self.slow else MAX_SMALL)
-        if weighed and not self._crowd.memory.has_room(len(part), spare=True):
+        weighed = len(part) > (
+            LARGE_WRITE_BYTES if self.write_paused else MAX_UNCHECKED_CHUNK_BYTES
+        )
+        if weighed and not self._limiter.memory.can_reserve(len(part), low_priority=True):
             self.abort()  # answers to requests come first
             return
         self.write(chunk(part) if self._head.minor else part)
@@ -366,57 +391,57 @@ class Http1Connection(asyncio.Protocol, Reply):
         if head.minor:
             part = chunk(part) + LAST_CHUNK if part else LAST_CHUNK
         self.write(part)
-        self.done(stays=head.minor > 0 and head.fields.keep_alive)
+        self.finish_response(keep_alive=head.minor > 0 and head.fields.keep_alive)
 
     def write(self, data: bytes | memoryview) -> None:
         transport = self._transport
         if transport is None or transport.is_closing():
             return
-        if len(data) > LARGE and not self._crowd.memory.has_room(len(data)):
+        if len(data) > LARGE_WRITE_BYTES and not self._limiter.memory.can_reserve(len(data)):
             transport.abort()
             return
         transport.write(data)
-        if self.slow:
-            self._note_held()
+        if self.write_paused:
+            self._update_reservation()
 
-    def done(self, *, stays: bool) -> None:
-        if stays and not self._close:
+    def finish_response(self, *, keep_alive: bool) -> None:
+        if keep_alive and not self._must_close:
             self._finish()
         else:
-            self._say_farewell(b"")
+            self._close_gracefully(b"")
 
     async def drained(self) -> None:
-        if self.slow and self._transport is not None:
+        if self.write_paused and self._transport is not None:
             self._drained = asyncio.get_running_loop().create_future()
             await self._drained
 
-    def _tell_drained(self) -> None:
+    def _notify_drained(self) -> None:
         drained, self._drained = self._drained, None
         if drained is not None and not drained.done():
             drained.set_result(None)
 
     def _cancel(self) -> None:
         """The client has had enough of the answer."""
-        gone, self.gone = self.gone, None
+        gone, self.on_disconnect = self.on_disconnect, None
         if gone is not None:
             gone()
 
     def _finish(self) -> None:
         """The answer is out: on to the next request."""
-        self._head = self._place = self.gone = None
+        self._head = self._route = self.on_disconnect = None
         self._state = _HEAD
         transport = self._transport
         if transport is None:
             return
         if self._buffer:
             transport.resume_reading()
-            self._work()
+            self._process_buffer()
         elif self._eof:
             transport.close()
-        if self._holds:
-            self._note_held()
+        if self._has_reservation:
+            self._update_reservation()
 
-    def _say_farewell(self, data: bytes) -> None:
+    def _close_gracefully(self, data: bytes) -> None:
         """Close, but let the client read first.
 
         Bytes of his that nobody has read would make the kernel reset the connection, and take our
@@ -427,7 +452,7 @@ class Http1Connection(asyncio.Protocol, Reply):
             return
         if data:
             transport.write(data)
-        self._head = self._body = self.gone = None
+        self._head = self._body = self.on_disconnect = None
         self._buffer.clear()
         self._state = _FAREWELL
         if self._eof or not transport.can_write_eof():

@@ -10,12 +10,12 @@ from typing import Final
 
 Field = tuple[bytes, bytes]
 
-TABLE_BYTES: Final = 4096
+DEFAULT_TABLE_BYTES: Final = 4096
 """What a dynamic table may hold unless the other side says otherwise (RFC 9113 6.5.2)."""
 
-_ENTRY_OVERHEAD: Final = 32
+_ENTRY_OVERHEAD_BYTES: Final = 32
 
-_STATIC: Final[tuple[Field, ...]] = (
+_STATIC_TABLE: Final[tuple[Field, ...]] = (
     (b":authority", b""),
     (b":method", b"GET"),
     (b":method", b"POST"),
@@ -55,12 +55,12 @@ class HpackError(Exception):
     """A block that cannot be decoded: the connection is of no use any more."""
 
 
-_WHOLE: Final = bytes(range(0x81, 0xFF))
+_ONE_BYTE_INDEXES: Final = bytes(range(0x81, 0xFF))
 """What most blocks begin with: fields that are in the tables whole, a byte each."""
 
 _INDEXED: Final = 0x80
-_NEWEST: Final = _INDEXED + len(_STATIC) + 1
-_SHORT: Final = 32
+_NEWEST_POSITION: Final = _INDEXED + len(_STATIC_TABLE) + 1
+_MAX_CACHED_TAIL_BYTES: Final = 32
 """Bytes of a block's end that are worth remembering, such as a deadline."""
 
 _END_OF_STRING: Final = 256
@@ -94,11 +94,11 @@ def _huffman_tree() -> tuple[list[list[int]], frozenset[int]]:
     return tree, frozenset(ends)
 
 
-_TREE, _ENDS = _huffman_tree()
+_TREE, _PADDING_NODES = _huffman_tree()
 
 
 @functools.cache
-def _step(node: int, byte: int) -> tuple[int, bytes]:
+def _decode_huffman_byte(node: int, byte: int) -> tuple[int, bytes]:
     """Where eight more bits lead from a node, and what they complete; there are 65,536 steps."""
     found = b""
     for shift in range(7, -1, -1):
@@ -115,9 +115,9 @@ def decode_huffman(data: bytes) -> bytes:
     """Raises HpackError."""
     node, out = 0, []
     for byte in data:
-        node, found = _step(node, byte)
+        node, found = _decode_huffman_byte(node, byte)
         out.append(found)
-    if node not in _ENDS:
+    if node not in _PADDING_NODES:
         raise HpackError("a string in no Huffman code")
     return b"".join(out)
 
@@ -129,24 +129,28 @@ class Decoder:
         """`max_list`: bytes of a decoded list, counted as in RFC 9113 6.5.2."""
         self.changes = 0
         self._max_list = max_list
-        self._table: list[Field] = [*[(b"", b"")] * (_INDEXED + 1), *_STATIC]
+        self._table: list[Field] = [*[(b"", b"")] * (_INDEXED + 1), *_STATIC_TABLE]
         """Both tables, each field at its index plus _INDEXED: that is the byte that names it."""
         self._size = 0
-        self._limit = TABLE_BYTES
+        self._limit = DEFAULT_TABLE_BYTES
 
     def decode(self, block: bytes) -> list[Field]:
         """The fields of a block. Raises HpackError."""
-        table, rest = self._table, block.lstrip(_WHOLE)
+        table, rest = self._table, block.lstrip(_ONE_BYTE_INDEXES)
         try:
             fields = [*map(table.__getitem__, block.removesuffix(rest))]
-            for index, name, value, added in (_read_short if len(rest) <= _SHORT else _read)(rest):
+            for index, name, value, added in (
+                _parse_instructions_cached
+                if len(rest) <= _MAX_CACHED_TAIL_BYTES
+                else _parse_instructions
+            )(rest):
                 if value is not None:
                     fields.append((table[_INDEXED + index][0] if index else name, value))
                     if added:
                         self._add(fields[-1])
                 elif index > 0:
                     fields.append(table[_INDEXED + index])
-                elif fields or -index > TABLE_BYTES:
+                elif fields or -index > DEFAULT_TABLE_BYTES:
                     raise HpackError("a change of the table's size behind a field, or too large")
                 else:
                     self._limit = -index
@@ -154,25 +158,25 @@ class Decoder:
         except IndexError:
             raise HpackError("a block that ends early, or an index beyond the table") from None
         # An entry of the table is no larger than all of it, and other text little more than coded.
-        if len(fields) * TABLE_BYTES + 2 * len(block) > self._max_list:
-            size = sum(len(name) + len(value) + _ENTRY_OVERHEAD for name, value in fields)
+        if len(fields) * DEFAULT_TABLE_BYTES + 2 * len(block) > self._max_list:
+            size = sum(len(name) + len(value) + _ENTRY_OVERHEAD_BYTES for name, value in fields)
             if size > self._max_list:
                 raise HpackError("too many header fields")
         return fields
 
     def _add(self, field: Field) -> None:
-        self._table.insert(_NEWEST, field)
-        self._size += len(field[0]) + len(field[1]) + _ENTRY_OVERHEAD
+        self._table.insert(_NEWEST_POSITION, field)
+        self._size += len(field[0]) + len(field[1]) + _ENTRY_OVERHEAD_BYTES
         self._evict()
 
     def _evict(self) -> None:
         self.changes += 1
         while self._size > self._limit:
             name, value = self._table.pop()
-            self._size -= len(name) + len(value) + _ENTRY_OVERHEAD
+            self._size -= len(name) + len(value) + _ENTRY_OVERHEAD_BYTES
 
 
-def _read(block: bytes) -> Sequence[tuple[int, bytes, bytes | None, bool]]:
+def _parse_instructions(block: bytes) -> Sequence[tuple[int, bytes, bytes | None, bool]]:
     """What a block says whatever the table holds. Raises HpackError, IndexError.
 
     | index | name | value | added | means |
@@ -187,23 +191,23 @@ def _read(block: bytes) -> Sequence[tuple[int, bytes, bytes | None, bool]]:
         if first == _INDEXED:
             raise HpackError("an index beyond the table")
         if first & _INDEXED:
-            index, position = _integer(block, position, 7)
+            index, position = _read_integer(block, position, 7)
         elif first & 0xE0 == 0x20:
-            size, position = _integer(block, position, 5)
+            size, position = _read_integer(block, position, 5)
             index = -size
         else:
-            index, position = _integer(block, position, 6 if first & 0x40 else 4)
+            index, position = _read_integer(block, position, 6 if first & 0x40 else 4)
             if not index:
-                name, position = _string(block, position)
-            value, position = _string(block, position)
+                name, position = _read_string(block, position)
+            value, position = _read_string(block, position)
         found.append((index, name, value, bool(first & 0x40)))
     return found
 
 
-_read_short: Final = functools.lru_cache(maxsize=4096)(_read)
+_parse_instructions_cached: Final = functools.lru_cache(maxsize=4096)(_parse_instructions)
 
 
-def _integer(block: bytes, position: int, prefix: int) -> tuple[int, int]:
+def _read_integer(block: bytes, position: int, prefix: int) -> tuple[int, int]:
     """A number whose first `prefix` bits are in the byte at `position`, and where it ends."""
     most = (1 << prefix) - 1
     number = block[position] & most
@@ -219,12 +223,12 @@ def _integer(block: bytes, position: int, prefix: int) -> tuple[int, int]:
     raise HpackError("too large a number")
 
 
-def _string(block: bytes, position: int) -> tuple[bytes, int]:
+def _read_string(block: bytes, position: int) -> tuple[bytes, int]:
     first = block[position]
     coded, size = first & 0x80, first & 0x7F
     position += 1
     if size == 0x7F:
-        size, position = _integer(block, position - 1, 7)
+        size, position = _read_integer(block, position - 1, 7)
     end = position + size
     if end > len(block):
         raise HpackError("a block that ends early")
@@ -239,21 +243,21 @@ class Encoder:
     """
 
     def __init__(self, common: Iterable[Field]) -> None:
-        self._common = frozenset(common).difference(_STATIC)
+        self._common = frozenset(common).difference(_STATIC_TABLE)
         self._added: dict[Field, int] = {}
         self._limited = False
-        self.known: dict[tuple[Field, ...], bytes] = {}
+        self.cached_blocks: dict[tuple[Field, ...], bytes] = {}
         """Blocks of common fields that are all in the other side's table: these change nothing."""
 
-    def limit(self, size: int) -> None:
+    def limit_table_size(self, size: int) -> None:
         """Follow the other side's SETTINGS_HEADER_TABLE_SIZE: a smaller table is not used."""
-        if size < TABLE_BYTES:
+        if size < DEFAULT_TABLE_BYTES:
             self._limited = True
-            self.known.clear()
+            self.cached_blocks.clear()
 
     def encode(self, fields: tuple[Field, ...]) -> bytes:
         """The block to be sent next; no other one may be sent between."""
-        if (block := self.known.get(fields)) is not None:
+        if (block := self.cached_blocks.get(fields)) is not None:
             return block
         out = bytearray()
         if self._limited and self._common:
@@ -266,22 +270,26 @@ class Encoder:
             if field in _STATIC_INDEX:
                 out.append(0x80 | _STATIC_INDEX[field])
             elif field in self._added:
-                out.append(0x80 | len(_STATIC) + len(self._added) - self._added[field])
+                out.append(0x80 | len(_STATIC_TABLE) + len(self._added) - self._added[field])
             else:
                 known = False
                 common = field in self._common
                 if common:
                     self._added[field] = len(self._added)
-                out += (b"\x40" if common else b"\x00") + _literal(field[0]) + _literal(field[1])
+                out += (
+                    (b"\x40" if common else b"\x00")
+                    + _encode_string(field[0])
+                    + _encode_string(field[1])
+                )
         if len(self._added) == len(self._common) and known:
-            self.known[fields] = bytes(out)
+            self.cached_blocks[fields] = bytes(out)
         return bytes(out)
 
 
-_STATIC_INDEX: Final = {field: index for index, field in enumerate(_STATIC, 1)}
+_STATIC_INDEX: Final = {field: index for index, field in enumerate(_STATIC_TABLE, 1)}
 
 
-def _literal(text: bytes) -> bytes:
+def _encode_string(text: bytes) -> bytes:
     """A string in plain."""
     size = len(text)
     if size < 0x7F:

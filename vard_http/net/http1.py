@@ -12,17 +12,17 @@ from typing import Final
 
 import msgspec
 
-MAX_FIRST_LINE: Final = 4096
+MAX_FIRST_LINE_BYTES: Final = 4096
 """Bytes: etcd's port multiplexer must see the first line of a connection in one read."""
 
-MAX_HEAD: Final = (1 << 20) + 4096
-MAX_LINES: Final = 30_000
+MAX_HEAD_BYTES: Final = (1 << 20) + 4096
+MAX_HEADER_LINES: Final = 30_000
 """Of a head: what they cost is more than their bytes. etcd reads any number of them."""
 
-MAX_DISCARDED: Final = 256 << 10
+MAX_DISCARDED_BYTES: Final = 256 << 10
 """Bytes of an unwanted body that are read for the sake of the next request, as in Go."""
 
-MAX_CACHED_FIELDS: Final = 1024
+MAX_CACHED_FIELDS_BYTES: Final = 1024
 """Bytes: so that the cache of parsed header fields stays below some megabytes."""
 
 _HEAD_END = re.compile(rb"\n\r?\n")
@@ -97,7 +97,7 @@ class Head(msgspec.Struct):
     target: bytes
     minor: int
     fields: Fields
-    usual: bool = False
+    is_simple: bool = False
 
     @property
     def expects_continue(self) -> bool:
@@ -106,7 +106,7 @@ class Head(msgspec.Struct):
         return self.minor > 0 and fields.length != 0 and fields.expectation == b"100-continue"
 
 
-def find_head(buffer: bytearray, start: int, *, first: bool) -> int:
+def find_head_end(buffer: bytearray, start: int, *, first: bool) -> int:
     """Where the head in `buffer` ends, 0 if it is not all there. Raises BadRequest, Hangup.
 
     Up to `start` it has been looked at before. The `first` head of a connection has to have a short
@@ -116,15 +116,15 @@ def find_head(buffer: bytearray, start: int, *, first: bool) -> int:
         _check_first_line(buffer)
     match = _HEAD_END.search(buffer, max(0, start - 2))
     end = match.end() if match else 0
-    if (end or len(buffer)) > MAX_HEAD:
+    if (end or len(buffer)) > MAX_HEAD_BYTES:
         raise BadRequest("431 Request Header Fields Too Large")
     return end
 
 
 def _check_first_line(buffer: bytearray) -> None:
-    end = buffer.find(b"\n", 0, MAX_FIRST_LINE)
+    end = buffer.find(b"\n", 0, MAX_FIRST_LINE_BYTES)
     if end < 0:
-        if len(buffer) >= MAX_FIRST_LINE:
+        if len(buffer) >= MAX_FIRST_LINE_BYTES:
             raise Hangup
         return
     parts = bytes(buffer[:end]).rstrip(b"\r").split(b" ", 2)
@@ -141,7 +141,7 @@ def parse_head(text: bytes) -> Head:
         return Head(b"PRI", b"*", 1, Fields({}, 0, False, b"", b"", b"", b""))
     method, target, minor = _request_line(line)
     # A client sends the same fields again and again, so that most have been parsed before.
-    parse = _parse_fields_cached if len(block) <= MAX_CACHED_FIELDS else _parse_fields
+    parse = _parse_fields_cached if len(block) <= MAX_CACHED_FIELDS_BYTES else _parse_fields
     fields = parse(block, minor)
     usual = minor == 1 and fields.keep_alive and method != b"HEAD" and not fields.expectation
     return Head(method, target, minor, fields, usual)
@@ -156,7 +156,7 @@ def all_fields(fields: Fields) -> Iterable[tuple[bytes, bytes]]:
 
 
 def _parse_fields(block: bytes, minor: int) -> Fields:
-    if block.count(b"\n") > MAX_LINES:
+    if block.count(b"\n") > MAX_HEADER_LINES:
         raise BadRequest("431 Request Header Fields Too Large")
     headers: dict[bytes, bytes] = {}
     for line in _lines(block):

@@ -14,7 +14,7 @@ A stream is in one of these states; ids only rise, so no other state has to be r
 | closed      | any other                     | what was under way:  | nothing             |
 |             |                               | counted, and dropped |                     |
 
-What a client can make the server hold: a header block of `MAX_BLOCK` bytes in at most
+What a client can make the server hold: a header block of `MAX_HEADER_BLOCK_BYTES` bytes in at most
 `MAX_CONTINUATIONS` frames, `MAX_STREAMS` streams, and per stream what its window allows. Answers
 wait while the client's windows are closed; whoever makes them looks at `output.unsent`. Who opens
 streams only to reset them, or changes the windows of all streams again and again, is sent away.
@@ -28,13 +28,13 @@ import msgspec
 
 from vard_http.net import http2_frames
 from vard_http.net.hpack import Field, HpackError
-from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, FRAME_BYTES, HEADERS
+from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, MAX_FRAME_BYTES
 from vard_http.net.http2_output import Output, Stream
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 MAX_STREAMS: Final = 10_000
-MAX_BLOCK: Final = 64 << 10
+MAX_HEADER_BLOCK_BYTES: Final = 64 << 10
 MAX_CONTINUATIONS: Final = 8
 MAX_RESETS: Final = 1000
 """By how many more requests may be reset than answered."""
@@ -42,17 +42,17 @@ MAX_RESETS: Final = 1000
 MAX_WINDOW_CHANGES: Final = 100
 """How often the initial window may change, which concerns all streams."""
 
-_HEAD: Final = struct.Struct(">BHHI")
+_FRAME_HEADER: Final = struct.Struct(">BHHI")
 """Of a frame: its length in two parts, type and flags together, its stream."""
 
-_WHOLE_HEAD: Final = HEADERS << 8 | END_HEADERS
-_WHOLE_BODY: Final = DATA << 8 | END_STREAM
+_COMPLETE_HEADERS_FRAME: Final = HEADERS << 8 | END_HEADERS
+_FINAL_DATA_FRAME: Final = DATA << 8 | END_STREAM
 """Most requests are these two frames."""
 
-_HEAD_BYTES: Final = _HEAD.size
-_MAX_WINDOW: Final = (1 << 31) - 1
-_CREDIT_AT: Final = http2_frames.WINDOW // 2
-_SIZES: Final = range(FRAME_BYTES, 1 << 24)
+_FRAME_HEADER_BYTES: Final = _FRAME_HEADER.size
+_MAX_WINDOW_BYTES: Final = (1 << 31) - 1
+_WINDOW_UPDATE_THRESHOLD_BYTES: Final = http2_frames.DEFAULT_WINDOW_BYTES // 2
+_VALID_MAX_FRAME_SIZES: Final = range(MAX_FRAME_BYTES, 1 << 24)
 """Of the largest frame, as the client may set it."""
 
 
@@ -60,7 +60,7 @@ class Http2Error(Exception):
     """The connection is over."""
 
 
-class Opened(msgspec.Struct, gc=False):
+class RequestReceived(msgspec.Struct, gc=False):
     """A request begins.
 
     `apart` is the value of the field that is told apart from the head. `body` is all of the body if
@@ -69,39 +69,39 @@ class Opened(msgspec.Struct, gc=False):
 
     stream: Stream
     head: http2_frames.Http2Head
-    apart: bytes | None
+    varying_value: bytes | None
     body: bytes | None = None
 
 
-class Received(NamedTuple):
+class DataReceived(NamedTuple):
     """A part of a request's body."""
 
     stream: Stream
     data: bytes
 
 
-class Ended(NamedTuple):
+class StreamEnded(NamedTuple):
     """A request is complete."""
 
     stream: Stream
 
 
-class Aborted(NamedTuple):
+class StreamReset(NamedTuple):
     """The client wants no answer any more."""
 
     stream: Stream
 
 
-class Released(NamedTuple):
+class StreamDrained(NamedTuple):
     """Nothing waits any more for the client to take it."""
 
     stream: Stream
 
 
-Event = Opened | Received | Ended | Aborted | Released
+Event = RequestReceived | DataReceived | StreamEnded | StreamReset | StreamDrained
 
 
-class _Block(NamedTuple):
+class _PartialBlock(NamedTuple):
     """A block of headers that goes on in CONTINUATION frames."""
 
     stream: int
@@ -114,29 +114,30 @@ class Connection:
 
     def __init__(
         self,
-        usual: tuple[tuple[Field, ...], tuple[Field, ...]] = ((), ()),
-        apart: bytes = b"",
+        common_fields: tuple[tuple[Field, ...], tuple[Field, ...]] = ((), ()),
+        varying_field: bytes = b"",
         read: http2_frames.ReadHead = http2_frames.read_head,
     ) -> None:
-        """`usual` are the headers and trailers of most answers; the rest is for `frames.Heads`."""
-        self.output = Output(*usual)
+        """`common_fields` are the headers and trailers of most answers; the rest is for
+        `frames.Heads`."""
+        self.output = Output(*common_fields)
         self.pings = 0
         """PINGs received."""
         self._buffer = b""
-        self._greeted = False
+        self._preface_received = False
         self._last_stream = 0
         self._resets = 0
-        self._initial_window = http2_frames.WINDOW
+        self._initial_window = http2_frames.DEFAULT_WINDOW_BYTES
         self._window_changes = 0
         self._received = 0
         """Bytes of all streams since the client last got leave to send more."""
-        self._heads = http2_frames.Heads(MAX_BLOCK, apart, read)
-        self._block: _Block | None = None
+        self._heads = http2_frames.HeadCache(MAX_HEADER_BLOCK_BYTES, varying_field, read)
+        self._block: _PartialBlock | None = None
         self._events: list[Event] = []
-        self._opened: dict[int, Opened] = {}
+        self._awaiting_body: dict[int, RequestReceived] = {}
         """By stream: those of `_events` without any of their body."""
         streams = struct.pack(">HI", http2_frames.MAX_CONCURRENT_STREAMS, MAX_STREAMS)
-        block = struct.pack(">HI", http2_frames.MAX_HEADER_LIST_SIZE, MAX_BLOCK)
+        block = struct.pack(">HI", http2_frames.MAX_HEADER_LIST_SIZE, MAX_HEADER_BLOCK_BYTES)
         self.output.add(http2_frames.SETTINGS, 0, 0, streams + block)
 
     def receive(self, data: bytes) -> list[Event]:
@@ -144,34 +145,34 @@ class Connection:
         if self._buffer:
             data = self._buffer + data
         position = 0
-        if not self._greeted:
+        if not self._preface_received:
             if not PREFACE.startswith(data[: len(PREFACE)]):
                 raise self._fail(http2_frames.PROTOCOL_ERROR, "no HTTP/2 preface")
             if len(data) < len(PREFACE):
                 self._buffer = data
                 return []
-            self._greeted = True
+            self._preface_received = True
             position = len(PREFACE)
-        size, unpack, opened = len(data), _HEAD.unpack_from, self._opened
-        while (start := position + _HEAD_BYTES) <= size:
+        size, unpack, opened = len(data), _FRAME_HEADER.unpack_from, self._awaiting_body
+        while (start := position + _FRAME_HEADER_BYTES) <= size:
             huge, length, kind, number = unpack(data, position)
-            if huge or length > FRAME_BYTES:
+            if huge or length > MAX_FRAME_BYTES:
                 raise self._fail(http2_frames.FRAME_SIZE_ERROR, "too large a frame")
             if (end := start + length) > size:
                 break
             position = end
             if self._block is not None and kind >> 8 != http2_frames.CONTINUATION:
                 raise self._fail(http2_frames.PROTOCOL_ERROR, "a header block was interrupted")
-            if kind == _WHOLE_HEAD:
+            if kind == _COMPLETE_HEADERS_FRAME:
                 self._on_block(END_HEADERS, number & 0x7FFFFFFF, data[start:end])
-            elif kind == _WHOLE_BODY and (request := opened.pop(number, None)) is not None:
+            elif kind == _FINAL_DATA_FRAME and (request := opened.pop(number, None)) is not None:
                 request.body = data[start:end]
                 request.stream.ended = True
                 self._received += length
             elif (handle := _HANDLERS.get(kind >> 8)) is not None:
                 handle(self, kind & 0xFF, number & 0x7FFFFFFF, data[start:end])
         self._buffer = data[position:]
-        if self._received >= _CREDIT_AT:
+        if self._received >= _WINDOW_UPDATE_THRESHOLD_BYTES:
             self.output.add(http2_frames.WINDOW_UPDATE, 0, 0, self._received.to_bytes(4, "big"))
             self._received = 0
         events, self._events = self._events, []
@@ -187,7 +188,7 @@ class Connection:
         """Let the client send on a stream that was `throttled`."""
         stream.throttled = False
         if not stream.ended and stream.id in self.output.streams:
-            self._credit(stream)
+            self._send_window_update(stream)
 
     def _fail(self, code: int, reason: str) -> Http2Error:
         self.go_away(code, reason)
@@ -197,7 +198,7 @@ class Connection:
         """End a stream for the client's mistake, which counts as if it had done so itself."""
         self._count_reset(stream)
         self.output.reset(stream, code)
-        self._events.append(Aborted(stream))
+        self._events.append(StreamReset(stream))
 
     # Frames by their type; `number` is that of the stream.
 
@@ -213,33 +214,33 @@ class Connection:
             self._abort(stream, http2_frames.STREAM_CLOSED)
             return
         if flags & http2_frames.PADDED:
-            payload = self._unpadded(payload)
-        self._opened.pop(number, None)
+            payload = self._strip_padding(payload)
+        self._awaiting_body.pop(number, None)
         stream.ended = bool(flags & END_STREAM)
         if payload:
-            self._events.append(Received(stream, payload))
+            self._events.append(DataReceived(stream, payload))
         if stream.ended:
-            self._events.append(Ended(stream))
+            self._events.append(StreamEnded(stream))
         elif not stream.throttled:
-            self._credit(stream)
-        elif stream.received > http2_frames.WINDOW:
+            self._send_window_update(stream)
+        elif stream.received > http2_frames.DEFAULT_WINDOW_BYTES:
             self._abort(stream, http2_frames.FLOW_CONTROL_ERROR)
 
-    def _credit(self, stream: Stream) -> None:
-        if stream.received >= _CREDIT_AT:
+    def _send_window_update(self, stream: Stream) -> None:
+        if stream.received >= _WINDOW_UPDATE_THRESHOLD_BYTES:
             self.output.add(
                 http2_frames.WINDOW_UPDATE, 0, stream.id, stream.received.to_bytes(4, "big")
             )
             stream.received = 0
 
-    def _unpadded(self, payload: bytes) -> bytes:
+    def _strip_padding(self, payload: bytes) -> bytes:
         if not payload or payload[0] >= len(payload):
             raise self._fail(http2_frames.PROTOCOL_ERROR, "more padding than payload")
         return payload[1 : len(payload) - payload[0]]
 
     def _on_headers(self, flags: int, number: int, payload: bytes) -> None:
         if flags & http2_frames.PADDED:
-            payload = self._unpadded(payload)
+            payload = self._strip_padding(payload)
         if flags & http2_frames.WITH_PRIORITY:  # which is not heeded
             if len(payload) < 5:
                 raise self._fail(http2_frames.FRAME_SIZE_ERROR, "headers without their priority")
@@ -247,14 +248,17 @@ class Connection:
         if flags & END_HEADERS:
             self._on_block(flags, number, payload)
         else:
-            self._block = _Block(number, flags, [payload])
+            self._block = _PartialBlock(number, flags, [payload])
 
     def _on_continuation(self, flags: int, number: int, payload: bytes) -> None:
         block = self._block
         if block is None or block.stream != number:
             raise self._fail(http2_frames.PROTOCOL_ERROR, "a header block without beginning")
         block.parts.append(payload)
-        if len(block.parts) > MAX_CONTINUATIONS or sum(map(len, block.parts)) > MAX_BLOCK:
+        if (
+            len(block.parts) > MAX_CONTINUATIONS
+            or sum(map(len, block.parts)) > MAX_HEADER_BLOCK_BYTES
+        ):
             raise self._fail(http2_frames.ENHANCE_YOUR_CALM, "too large a header block")
         if flags & END_HEADERS:
             self._block = None
@@ -278,10 +282,10 @@ class Connection:
             if len(streams) > MAX_STREAMS:
                 self.output.reset(stream, http2_frames.REFUSED_STREAM)
                 return
-            opened = Opened(stream, head, apart)
+            opened = RequestReceived(stream, head, apart)
             self._events.append(opened)
             if not flags & END_STREAM:
-                self._opened[number] = opened
+                self._awaiting_body[number] = opened
                 return
         elif number not in streams:
             return
@@ -289,12 +293,12 @@ class Connection:
             self._abort(stream, http2_frames.PROTOCOL_ERROR)
             return
         stream.ended = True
-        self._events.append(Ended(stream))
+        self._events.append(StreamEnded(stream))
 
     def _count_reset(self, stream: Stream) -> None:
-        if not stream.answered:
+        if not stream.response_started:
             self._resets += 1
-            if self._resets - self.output.answers > MAX_RESETS:
+            if self._resets - self.output.completed_responses > MAX_RESETS:
                 raise self._fail(http2_frames.ENHANCE_YOUR_CALM, "too many resets")
 
     def _on_reset(self, _: int, number: int, payload: bytes) -> None:
@@ -305,7 +309,7 @@ class Connection:
         if (stream := self.output.streams.get(number)) is not None:
             self._count_reset(stream)
             self.output.close(stream)
-            self._events.append(Aborted(stream))
+            self._events.append(StreamReset(stream))
 
     def _on_settings(self, flags: int, number: int, payload: bytes) -> None:
         if number or len(payload) % 6 or (flags & http2_frames.ACK and payload):
@@ -315,7 +319,8 @@ class Connection:
         changed = dict(struct.iter_unpack(">HI", payload))
         if (
             changed.get(http2_frames.ENABLE_PUSH, 0) > 1
-            or changed.get(http2_frames.MAX_FRAME_SIZE, FRAME_BYTES) not in _SIZES
+            or changed.get(http2_frames.MAX_FRAME_SIZE, MAX_FRAME_BYTES)
+            not in _VALID_MAX_FRAME_SIZES
         ):
             raise self._fail(http2_frames.PROTOCOL_ERROR, "a setting out of range")
         if http2_frames.HEADER_TABLE_SIZE in changed:
@@ -327,18 +332,18 @@ class Connection:
     def _change_windows(self, size: int) -> None:
         """A new initial window counts for open streams too."""
         self._window_changes += 1
-        if size > _MAX_WINDOW or self._window_changes > MAX_WINDOW_CHANGES:
+        if size > _MAX_WINDOW_BYTES or self._window_changes > MAX_WINDOW_CHANGES:
             raise self._fail(http2_frames.FLOW_CONTROL_ERROR, "too large a window, or too many")
         change = size - self._initial_window
         self._initial_window = size
         for stream in list(self.output.streams.values()):
-            self._widen(stream, change)
+            self._grow_stream_window(stream, change)
 
-    def _widen(self, stream: Stream, credit: int) -> None:
+    def _grow_stream_window(self, stream: Stream, credit: int) -> None:
         before = stream.window
         stream.window += credit
-        if stream.waiting and before <= 0 < stream.window and self.output.release(stream):
-            self._events.append(Released(stream))
+        if stream.queue and before <= 0 < stream.window and self.output.flush_stream(stream):
+            self._events.append(StreamDrained(stream))
 
     def _on_ping(self, flags: int, number: int, payload: bytes) -> None:
         if number or len(payload) != 8:
@@ -350,22 +355,22 @@ class Connection:
     def _on_window_update(self, _: int, number: int, payload: bytes) -> None:
         if len(payload) != 4:
             raise self._fail(http2_frames.FRAME_SIZE_ERROR, "a window update of another size")
-        credit = int.from_bytes(payload, "big") & _MAX_WINDOW
+        credit = int.from_bytes(payload, "big") & _MAX_WINDOW_BYTES
         if not credit:
             raise self._fail(http2_frames.PROTOCOL_ERROR, "a window update of nothing")
         if not number:
-            if self.output.window + credit > _MAX_WINDOW:
+            if self.output.window + credit > _MAX_WINDOW_BYTES:
                 raise self._fail(http2_frames.FLOW_CONTROL_ERROR, "a window out of range")
-            if released := self.output.widen(credit):
-                self._events += map(Released, released)
+            if released := self.output.grow_window(credit):
+                self._events += map(StreamDrained, released)
             return
         if number > self._last_stream:
             raise self._fail(http2_frames.PROTOCOL_ERROR, "a window update of an idle stream")
         if (stream := self.output.streams.get(number)) is not None:
-            if stream.window + credit > _MAX_WINDOW:
+            if stream.window + credit > _MAX_WINDOW_BYTES:
                 self._abort(stream, http2_frames.FLOW_CONTROL_ERROR)
             else:
-                self._widen(stream, credit)
+                self._grow_stream_window(stream, credit)
 
     def _on_push_promise(self, _: int, __: int, ___: bytes) -> None:
         raise self._fail(http2_frames.PROTOCOL_ERROR, "a client cannot push")

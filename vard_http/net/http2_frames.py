@@ -44,21 +44,21 @@ CANCEL: Final = 8
 COMPRESSION_ERROR: Final = 9
 ENHANCE_YOUR_CALM: Final = 11
 
-FRAME_BYTES: Final = 16_384
+MAX_FRAME_BYTES: Final = 16_384
 """The largest payload of a frame that every side takes."""
 
-WINDOW: Final = 65_535
+DEFAULT_WINDOW_BYTES: Final = 65_535
 """What may be sent of a stream, and of all together, before the receiver gives leave for more."""
 
-FRAME_HEAD: Final = struct.Struct(">IBI")
+FRAME_HEADER: Final = struct.Struct(">IBI")
 """Length (3 bytes) and type, flags, stream."""
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes | memoryview) -> bytes:
-    return FRAME_HEAD.pack(len(payload) << 8 | kind, flags, stream) + payload
+    return FRAME_HEADER.pack(len(payload) << 8 | kind, flags, stream) + payload
 
 
-_MAX_CACHED_BLOCK: Final = 512
+_MAX_CACHED_BLOCK_BYTES: Final = 512
 _MAX_CACHED_BLOCKS: Final = 32
 _MAX_CACHED_FIELDS: Final = 20  # one byte of a block can stand for a whole field
 
@@ -79,7 +79,7 @@ class Http2Head:
     path: bytes
     authority: bytes
     fields: Sequence[Field]
-    meaning: Any = None
+    route: Any = None
 
 
 def read_head(fields: Sequence[Field]) -> Http2Head | None:
@@ -102,16 +102,20 @@ def read_head(fields: Sequence[Field]) -> Http2Head | None:
 ReadHead = Callable[[tuple[Field, ...]], Http2Head | None]
 
 
-class Heads(dict[bytes, tuple[Http2Head | None, bytes | None]]):
+class HeadCache(dict[bytes, tuple[Http2Head | None, bytes | None]]):
     """A cache from one client's header blocks to (head or None if malformed, value of `apart`).
 
     Looking up a new block decodes it, and may raise HpackError. Small ones stay until HPACK's table
     changes. Blocks that differ only in the field `apart`, such as grpc-timeout, share one head.
     """
 
-    def __init__(self, max_bytes: int, apart: bytes, read: ReadHead) -> None:
+    def __init__(self, max_bytes: int, varying_field: bytes, read: ReadHead) -> None:
         """`max_bytes` bounds a decoded block; `read` is `read_head`, perhaps with a cache."""
-        self._decoder, self._apart, self._read = Decoder(max_bytes), (apart, b""), read
+        self._decoder, self._placeholder, self._read = (
+            Decoder(max_bytes),
+            (varying_field, b""),
+            read,
+        )
         self._last: tuple[list[Field], Http2Head | None] = [], None
 
     def __missing__(self, block: bytes) -> tuple[Http2Head | None, bytes | None]:
@@ -120,9 +124,9 @@ class Heads(dict[bytes, tuple[Http2Head | None, bytes | None]]):
         apart, at = None, len(fields)
         while at and apart is None:
             at -= 1
-            if fields[at][0] == self._apart[0]:
-                apart, fields[at] = fields[at][1], self._apart
-        small = len(block) <= _MAX_CACHED_BLOCK and len(fields) <= _MAX_CACHED_FIELDS
+            if fields[at][0] == self._placeholder[0]:
+                apart, fields[at] = fields[at][1], self._placeholder
+        small = len(block) <= _MAX_CACHED_BLOCK_BYTES and len(fields) <= _MAX_CACHED_FIELDS
         if small and fields != self._last[0]:
             self._last = fields, self._read(tuple(fields))
         head = self._last[1] if small else read_head(fields)

@@ -6,14 +6,14 @@ from typing import Final
 
 import structlog
 
-from vard_http.net.memory import Abortable, Memory
+from vard_http.net.memory import Abortable, MemoryBudget
 
 log = structlog.get_logger("wire")
 
-OUTBOX: Final = 16
+OUTBOX_RESPONSES: Final = 16
 
 
-class Successor(asyncio.Protocol, Abortable):
+class UpgradedProtocol(asyncio.Protocol, Abortable):
     """A connection in another protocol, which takes the place of the one that it began as."""
 
 
@@ -28,7 +28,7 @@ class Outbox:
         self._waiting: list[tuple[Callable[[bytes], None], bytes]] = []
         self._last = 0
 
-    def takes(self, connection: int, write: Callable[[bytes], None], answer: bytes) -> bool:
+    def defer(self, connection: int, write: Callable[[bytes], None], answer: bytes) -> bool:
         """Have `write` called soon; but not if the last answer was for this connection, too."""
         last, self._last, waiting = self._last, connection, self._waiting
         if last == connection or not last:
@@ -36,7 +36,7 @@ class Outbox:
         if not waiting:
             asyncio.get_running_loop().call_soon(self._flush)
         waiting.append((write, answer))
-        if len(waiting) == OUTBOX:
+        if len(waiting) == OUTBOX_RESPONSES:
             self._flush()
         return True
 
@@ -46,51 +46,51 @@ class Outbox:
             write(answer)
 
 
-class Crowd:
+class ConnectionLimiter:
     """The connections to some ports: at most `limit`, 0 for any number.
 
     More are refused, or if it `renews`, the oldest ones go. Crowds may share their `memory`.
     """
 
     def __init__(
-        self, limit: int = 0, *, renews: bool = False, memory: Memory | None = None
+        self, limit: int = 0, *, evict_oldest: bool = False, memory: MemoryBudget | None = None
     ) -> None:
-        self.memory = memory or Memory()
+        self.memory = memory or MemoryBudget()
         self._limit = limit
-        self._renews = renews
+        self._evict_oldest = evict_oldest
         self.outbox = Outbox()
-        self._here: dict[Abortable, None] = {}
+        self._connections: dict[Abortable, None] = {}
         self._full = False
 
     def __iter__(self) -> Iterator[Abortable]:
-        return iter(list(self._here))
+        return iter(list(self._connections))
 
-    def enter(self, connection: Abortable) -> bool:
+    def admit(self, connection: Abortable) -> bool:
         """Let a new connection in, if there is room."""
-        if self._limit and len(self._here) >= self._limit:
+        if self._limit and len(self._connections) >= self._limit:
             if not self._full:
                 self._full = True
-                then = "closing old ones" if self._renews else "refusing more"
+                then = "closing old ones" if self._evict_oldest else "refusing more"
                 log.warning(f"too many client connections: {then}", limit=self._limit)
-            if not self._renews:
+            if not self._evict_oldest:
                 return False
-            oldest = next(iter(self._here))
-            self.leave(oldest)
+            oldest = next(iter(self._connections))
+            self.remove(oldest)
             oldest.abort()
         else:
             self._full = False
-        self._here[connection] = None
+        self._connections[connection] = None
         return True
 
     def replace(self, connection: Abortable, successor: Abortable) -> None:
         """Give the place of a connection to another one, and the bytes it holds back."""
-        self.leave(connection)
+        self.remove(connection)
         self.memory.release(connection)
-        self._here[successor] = None
+        self._connections[successor] = None
 
-    def leave(self, connection: Abortable) -> None:
+    def remove(self, connection: Abortable) -> None:
         """A connection is closed."""
-        self._here.pop(connection, None)
+        self._connections.pop(connection, None)
 
     def close(self) -> None:
         for connection in self:

@@ -6,15 +6,15 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
-from vard_http.config.urls import address_of, host_and_port, scheme_of
-from vard_http.net.tls import Security, TlsServer
+from vard_http.config.urls import address_of, scheme_of, split_host_port
+from vard_http.net.tls import TlsContexts, TlsServer
 
 BACKLOG: Final = 4096
 
 _UNIX_SCHEMES: Final = ("unix", "unixs")
 
 
-class Bound(NamedTuple):
+class BoundSocket(NamedTuple):
     """A listening socket, and what its connections may be; it may be both."""
 
     socket: socket.socket
@@ -27,7 +27,7 @@ class Listener(Protocol):
         """Accept no more of them."""
 
 
-def bind(urls: Iterable[str]) -> list[Bound]:
+def bind(urls: Iterable[str]) -> list[BoundSocket]:
     """Listening sockets for `urls`; clients may connect, and wait until somebody serves them.
 
     URLs of one address share its socket, as etcd's client URLs do. The address of a unix:// URL is
@@ -37,13 +37,13 @@ def bind(urls: Iterable[str]) -> list[Bound]:
     for url in urls:
         scheme = scheme_of(url)
         schemes.setdefault((scheme in _UNIX_SCHEMES, address_of(url)), set()).add(scheme)
-    listening: list[Bound] = []
+    listening: list[BoundSocket] = []
     try:
         for (unix, address), wanted in schemes.items():
             plain = bool(wanted & {"http", "unix", "tcp"})
             secure = bool(wanted & {"https", "unixs", "tls"})
             sockets = _bind_path(address) if unix else _bind_tcp(address)
-            listening.extend(Bound(bound, plain, secure) for bound in sockets)
+            listening.extend(BoundSocket(bound, plain, secure) for bound in sockets)
     except OSError:
         for one in listening:
             one.socket.close()
@@ -52,7 +52,7 @@ def bind(urls: Iterable[str]) -> list[Bound]:
 
 
 def _bind_tcp(address: str) -> Iterable[socket.socket]:
-    host, port = host_and_port(address)
+    host, port = split_host_port(address)
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except OSError as error:  # localhost without an /etc/hosts, as in a bare container
@@ -95,14 +95,16 @@ def _listen(bound: socket.socket, address: Any, shown: str) -> socket.socket:
 
 
 async def serve(
-    listening: Iterable[Bound], make_protocol: Callable[[], asyncio.Protocol], security: Security
+    listening: Iterable[BoundSocket],
+    make_protocol: Callable[[], asyncio.Protocol],
+    security: TlsContexts,
 ) -> list[Listener]:
     """Accept connections on all sockets; `security` is for those that are secure."""
-    return [await _served(bound, make_protocol, security) for bound in listening]
+    return [await _start_listener(bound, make_protocol, security) for bound in listening]
 
 
-async def _served(
-    bound: Bound, make_protocol: Callable[[], asyncio.Protocol], security: Security
+async def _start_listener(
+    bound: BoundSocket, make_protocol: Callable[[], asyncio.Protocol], security: TlsContexts
 ) -> Listener:
     path = bound.socket.getsockname() if bound.socket.family == socket.AF_UNIX else None
     listener: Listener
@@ -111,10 +113,10 @@ async def _served(
     else:
         loop = asyncio.get_running_loop()
         listener = await loop.create_server(make_protocol, sock=bound.socket, backlog=BACKLOG)
-    return listener if path is None else _Named(listener, Path(path))
+    return listener if path is None else _UnixListener(listener, Path(path))
 
 
-class _Named(NamedTuple):
+class _UnixListener(NamedTuple):
     """A listener whose socket has a name among the files, which goes with it."""
 
     listener: Listener

@@ -20,14 +20,14 @@ import structlog
 
 log = structlog.get_logger("wire")
 
-MAX_HELD: Final = 256 << 20
+DEFAULT_BUDGET_BYTES: Final = 256 << 20
 
-LOOK_SECONDS: Final = 1.0
+CHECK_INTERVAL_SECONDS: Final = 1.0
 
-STALL_SECONDS: Final = 3.0
+STALL_TIMEOUT_SECONDS: Final = 3.0
 """A client that has made no progress for so long, although it could, is stalled."""
 
-STARVED_SECONDS: Final = 15.0
+STARVATION_TIMEOUT_SECONDS: Final = 15.0
 """If no waiting response has had its turn for so long, the largest connections are closed."""
 
 
@@ -36,14 +36,14 @@ class Abortable(Protocol):
         """Close at once, whatever is under way."""
 
 
-class Left(Abortable):
+class Reservation(Abortable):
     """Stands for bytes that are needed for a while, whatever becomes of who sent them."""
 
     def abort(self) -> None:
         """There is no connection to close."""
 
 
-class _Held(msgspec.Struct):
+class _Usage(msgspec.Struct):
     """What is kept for one connection; times are seconds of the event loop's clock.
 
     `backlog` is the part of `size` that waits for the client, who last made progress at `since`.
@@ -53,40 +53,40 @@ class _Held(msgspec.Struct):
 
     size: int = 0
     backlog: int = 0
-    since: float = 0.0
-    due: float | None = None
+    last_progress: float = 0.0
+    deadline: float | None = None
     closing: bool = False
 
 
-class Memory:
+class MemoryBudget:
     """Keeps the bytes that wait for clients below `limit`."""
 
-    def __init__(self, limit: int = MAX_HELD) -> None:
-        self.held = 0
-        self._backlog = 0
+    def __init__(self, limit: int = DEFAULT_BUDGET_BYTES) -> None:
+        self.used_bytes = 0
+        self._backlog_bytes = 0
         self._limit = limit
-        self._closing = 0
-        self._of: dict[Abortable, _Held] = {}
+        self._closing_bytes = 0
+        self._usage: dict[Abortable, _Usage] = {}
         self._waiting: deque[Callable[[], object]] = deque()
-        self._last_turn = 0.0
+        self._last_wakeup = 0.0
         """When a waiting response last got its turn, or the first began to wait."""
         self._waking = False
         self._timer: asyncio.TimerHandle | None = None
 
     @property
-    def crowded(self) -> bool:
+    def under_pressure(self) -> bool:
         """Whether more than half of the limit is taken."""
-        return self.held > self._limit // 2
+        return self.used_bytes > self._limit // 2
 
     @property
     def congested(self) -> bool:
         """Whether large responses have to wait: see `when_uncongested`."""
-        return self._backlog > self._limit // 4
+        return self._backlog_bytes > self._limit // 4
 
     def when_uncongested(self, wake: Callable[[], object]) -> None:
         """Call `wake` when there is room, after those who have waited longer."""
         if not self._waiting:
-            self._last_turn = asyncio.get_running_loop().time()
+            self._last_wakeup = asyncio.get_running_loop().time()
         self._waiting.append(wake)
         self._wake_soon()
 
@@ -97,57 +97,59 @@ class Memory:
             self.when_uncongested(room.set)
             await room.wait()
 
-    def has_room(self, size: int, *, spare: bool = False) -> bool:
-        """Whether so many bytes more may wait. With `spare` half of the limit is left to others."""
-        return self.held + size <= (self._limit // 2 if spare else self._limit)
+    def can_reserve(self, size: int, *, low_priority: bool = False) -> bool:
+        """Whether so many bytes more may wait. With `low_priority` half of the limit is left to
+        others."""
+        return self.used_bytes + size <= (self._limit // 2 if low_priority else self._limit)
 
-    def hold(
+    def reserve(
         self,
         connection: Abortable,
         size: int,
-        patience: float | None,
+        timeout: float | None,
         *,
-        anew: bool = False,
-        own: int = 0,
+        restart_timeout: bool = False,
+        server_bytes: int = 0,
         progressed: bool = False,
     ) -> bool:
         """So many bytes are kept for a connection now; False if there is nothing to note.
 
-        With `patience` it is the client's turn: it has to go on within so many seconds since that
-        was first told, or since now if it begins `anew`. `own` of the bytes wait for this member,
+        With `timeout` it is the client's turn: it has to go on within so many seconds since that
+        was first told, or since now if it begins `restart_timeout`. `server_bytes` of the bytes
+        wait for this member,
         not for the client. `progressed` says that the client has sent or read a good deal.
         """
-        if not size and patience is None:
+        if not size and timeout is None:
             self.release(connection)
             return False
-        held = self._of.setdefault(connection, _Held())
+        held = self._usage.setdefault(connection, _Usage())
         if held.closing:
             return True
         loop = asyncio.get_running_loop()
         if progressed or not held.backlog:
-            held.since = loop.time()
-        self._resize(held, size, size - own)
-        if patience is None:
-            held.due = None
-        elif anew or held.due is None:
-            held.due = loop.time() + patience
-        if self.held > self._limit:
+            held.last_progress = loop.time()
+        self._resize(held, size, size - server_bytes)
+        if timeout is None:
+            held.deadline = None
+        elif restart_timeout or held.deadline is None:
+            held.deadline = loop.time() + timeout
+        if self.used_bytes > self._limit:
             self._close_stalled(self._limit)
             self._close_largest(self._limit)
         if self._timer is None:
-            self._timer = loop.call_later(LOOK_SECONDS, self._look)
+            self._timer = loop.call_later(CHECK_INTERVAL_SECONDS, self._tick)
         return True
 
     def release(self, connection: Abortable) -> None:
         """Nothing is kept for a connection any more."""
-        held = self._of.pop(connection, None)
+        held = self._usage.pop(connection, None)
         if held is not None:
-            self._closing -= held.size if held.closing else 0
+            self._closing_bytes -= held.size if held.closing else 0
             self._resize(held, 0, 0)
 
-    def _resize(self, held: _Held, size: int, backlog: int) -> None:
-        self.held += size - held.size
-        self._backlog += backlog - held.backlog
+    def _resize(self, held: _Usage, size: int, backlog: int) -> None:
+        self.used_bytes += size - held.size
+        self._backlog_bytes += backlog - held.backlog
         held.size, held.backlog = size, backlog
         if self._waiting:
             self._wake_soon()
@@ -161,44 +163,46 @@ class Memory:
         """Wake one at a time: what it sends may take the room again."""
         self._waking = False
         if not self.congested:
-            self._last_turn = asyncio.get_running_loop().time()
+            self._last_wakeup = asyncio.get_running_loop().time()
             self._waiting.popleft()()
             self._wake_soon()
 
     def _close_stalled(self, most: int) -> None:
         """Close connections, those stalled for the longest first, until `most` bytes are left."""
-        before = asyncio.get_running_loop().time() - STALL_SECONDS
-        stalled = [one for one in self._of.items() if one[1].backlog and one[1].since <= before]
-        self._close_until(most, sorted(stalled, key=lambda one: one[1].since))
+        before = asyncio.get_running_loop().time() - STALL_TIMEOUT_SECONDS
+        stalled = [
+            one for one in self._usage.items() if one[1].backlog and one[1].last_progress <= before
+        ]
+        self._close_until(most, sorted(stalled, key=lambda one: one[1].last_progress))
 
     def _close_largest(self, most: int) -> None:
-        self._close_until(most, sorted(self._of.items(), key=lambda one: -one[1].size))
+        self._close_until(most, sorted(self._usage.items(), key=lambda one: -one[1].size))
 
-    def _close_until(self, most: int, candidates: list[tuple[Abortable, _Held]]) -> None:
+    def _close_until(self, most: int, candidates: list[tuple[Abortable, _Usage]]) -> None:
         for connection, held in candidates:
-            if self.held - self._closing <= most:
+            if self.used_bytes - self._closing_bytes <= most:
                 break
-            if not self._closing:
+            if not self._closing_bytes:
                 log.warning(
                     "too many bytes wait for clients: closing connections", limit=self._limit
                 )
             self._close(connection, held)
 
-    def _close(self, connection: Abortable, held: _Held) -> None:
-        if not held.closing and connection in self._of:
+    def _close(self, connection: Abortable, held: _Usage) -> None:
+        if not held.closing and connection in self._usage:
             held.closing = True
-            self._closing += held.size
+            self._closing_bytes += held.size
             connection.abort()
 
-    def _look(self) -> None:
+    def _tick(self) -> None:
         """Close the connections of clients that stopped in a request, or that hold others up."""
         loop = asyncio.get_running_loop()
         now = loop.time()
-        for connection, held in list(self._of.items()):
-            if held.due is not None and held.due < now:
+        for connection, held in list(self._usage.items()):
+            if held.deadline is not None and held.deadline < now:
                 self._close(connection, held)
-        if self._waiting or self.crowded:
+        if self._waiting or self.under_pressure:
             self._close_stalled(self._limit // 4)
-        if self._waiting and now - self._last_turn >= STARVED_SECONDS:
-            self._close_largest(self._limit // 4 + self.held - self._backlog)
-        self._timer = loop.call_later(LOOK_SECONDS, self._look) if self._of else None
+        if self._waiting and now - self._last_wakeup >= STARVATION_TIMEOUT_SECONDS:
+            self._close_largest(self._limit // 4 + self.used_bytes - self._backlog_bytes)
+        self._timer = loop.call_later(CHECK_INTERVAL_SECONDS, self._tick) if self._usage else None

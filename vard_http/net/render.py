@@ -6,7 +6,12 @@ from email.utils import formatdate
 from typing import Final
 
 from vard_http.net.http1 import Head
-from vard_http.net.responses import MAX_MEASURED_BODY, PHRASES, Answer, Success
+from vard_http.net.responses import (
+    MAX_UNCHUNKED_BODY_BYTES,
+    REASON_PHRASES,
+    Response,
+    SuccessResponse,
+)
 
 CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 LAST_CHUNK: Final = b"0\r\n\r\n"
@@ -14,7 +19,7 @@ LAST_CHUNK: Final = b"0\r\n\r\n"
 _STATUS_LINES: Final = {
     minor: {
         status: b"HTTP/1.%d %d %b\r\n" % (minor, status, phrase)
-        for status, phrase in PHRASES.items()
+        for status, phrase in REASON_PHRASES.items()
     }
     for minor in (0, 1)
 }
@@ -24,8 +29,10 @@ _CORS: Final = (
     b"Access-Control-Allow-Origin: %b\r\n"
 )
 _CLOSE: Final = b"Connection: close\r\n"
-_MEASURED: Final = b"%b%b%bDate: %b\r\nContent-Length: %d\r\n\r\n%b"
-_CHUNKED: Final = b"%b%b%bDate: %b\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%b\r\n" + LAST_CHUNK
+_WITH_LENGTH_TEMPLATE: Final = b"%b%b%bDate: %b\r\nContent-Length: %d\r\n\r\n%b"
+_CHUNKED_TEMPLATE: Final = (
+    b"%b%b%bDate: %b\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%b\r\n" + LAST_CHUNK
+)
 
 
 class Cors:
@@ -35,7 +42,7 @@ class Cors:
         self._origins = frozenset(origin.encode() for origin in origins)
         self._all = _CORS % b"*" if b"*" in self._origins else None
 
-    def block(self, origin: bytes) -> bytes:
+    def header_lines(self, origin: bytes) -> bytes:
         """The header lines that a request from `origin` (empty: none given) gets."""
         if self._all is not None:
             return self._all
@@ -63,14 +70,14 @@ def chunk(data: bytes) -> bytes:
 
 
 def render(
-    answer: Answer, head: Head, cors: bytes, date: bytes, *, keep_alive: bool
+    answer: Response, head: Head, cors: bytes, date: bytes, *, keep_alive: bool
 ) -> tuple[tuple[bytes, bytes | bytearray, bytes], bool]:
     """The response to `head`, in three parts, and whether the connection can stay open.
 
     A long body is the second part.
     """
     body, minor = answer.body, 1 if head.minor else 0
-    measured = len(body) <= MAX_MEASURED_BODY
+    measured = len(body) <= MAX_UNCHUNKED_BODY_BYTES
     stays = keep_alive and not answer.close and (minor > 0 or measured)
     block = answer.block
     if not answer.cors:
@@ -90,17 +97,17 @@ def render(
     return (b"".join(text), body, b""), stays
 
 
-def render_success(answer: Success, cors: bytes, date: bytes) -> bytes:
+def render_success(answer: SuccessResponse, cors: bytes, date: bytes) -> bytes:
     """What `render` makes of it for a usual head, in one part."""
     body = answer.body
     size = len(body)
-    form = _MEASURED if size <= MAX_MEASURED_BODY else _CHUNKED
+    form = _WITH_LENGTH_TEMPLATE if size <= MAX_UNCHUNKED_BODY_BYTES else _CHUNKED_TEMPLATE
     return form % (_STATUS_LINES[1][answer.status], cors, answer.headers, date, size, body)
 
 
-def _framing(answer: Answer, block: bytes, method: bytes, minor: int, stays: bool) -> bytes:
+def _framing(answer: Response, block: bytes, method: bytes, minor: int, stays: bool) -> bytes:
     """The header lines behind Date, in Go's order; what `block` says is not said again."""
-    measured = len(answer.body) <= MAX_MEASURED_BODY
+    measured = len(answer.body) <= MAX_UNCHUNKED_BODY_BYTES
     lines = b""
     if (
         measured
@@ -109,8 +116,8 @@ def _framing(answer: Answer, block: bytes, method: bytes, minor: int, stays: boo
         and b"Content-Length: " not in block
     ):
         lines += b"Content-Length: %d\r\n" % len(answer.body)
-    if answer.guessed:
-        lines += b"Content-Type: %b\r\n" % answer.guessed
+    if answer.sniffed_type:
+        lines += b"Content-Type: %b\r\n" % answer.sniffed_type
     if minor and not stays:
         lines += b"" if _CLOSE in block else _CLOSE
     elif not minor and stays:

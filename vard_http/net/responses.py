@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-PHRASES: Final = {status.value: status.phrase.encode() for status in HTTPStatus} | {
+REASON_PHRASES: Final = {status.value: status.phrase.encode() for status in HTTPStatus} | {
     413: b"Request Entity Too Large",
     414: b"Request URI Too Long",
     416: b"Requested Range Not Satisfiable",
@@ -14,7 +14,7 @@ PHRASES: Final = {status.value: status.phrase.encode() for status in HTTPStatus}
 }
 """Go's; those of Python's that differ depend on its version."""
 
-MAX_MEASURED_BODY: Final = 2048
+MAX_UNCHUNKED_BODY_BYTES: Final = 2048
 """Bytes; longer bodies are sent chunked, as Go does (contract 1.5)."""
 
 
@@ -31,7 +31,7 @@ def header_pairs(block: bytes) -> Headers:
     return tuple((name, value) for name, _, value in (line.partition(b": ") for line in lines))
 
 
-class Answer(msgspec.Struct):
+class Response(msgspec.Struct):
     """A whole response. `headers` are in alphabetical order, without CORS, Date and length.
 
     They are pairs, or a block of lines already.
@@ -49,7 +49,7 @@ class Answer(msgspec.Struct):
     close: bool = False
     parts: Iterator[bytes] | None = None
     lines: AsyncIterator[bytes] | None = None
-    guessed: bytes = b""
+    sniffed_type: bytes = b""
     finite: bool = False
 
     @property
@@ -63,7 +63,7 @@ class Answer(msgspec.Struct):
         return header_pairs(headers) if isinstance(headers, bytes) else headers
 
 
-class Success(Answer):
+class SuccessResponse(Response):
     """200 or 201 with a block of headers and a body, and nothing else: it takes fewer steps."""
 
     headers: bytes

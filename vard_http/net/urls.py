@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 from urllib.parse import quote_from_bytes
 
-from vard_http.config.urls import host_and_port
+from vard_http.config.urls import split_host_port
 from vard_http.gocompat.govalues import quote
 from vard_http.v2.store import StoreError, errors, expiration
 
@@ -26,7 +26,7 @@ _NOT_CLEAN = re.compile(rb"//|/\.{1,2}(/|$)")
 
 _NON_ASCII_ESCAPES = [(b"%c" if code < 0x80 else b"%%%02x") % code for code in range(256)]
 
-FORM: Final = b"application/x-www-form-urlencoded"
+FORM_MEDIA_TYPE: Final = b"application/x-www-form-urlencoded"
 
 _TOKEN = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 _TYPE = re.compile(rb"(%b)(?:/(%b)?)?" % (_TOKEN, _TOKEN))
@@ -88,7 +88,7 @@ def split_target(target: bytes) -> tuple[bytes, bytes]:
     return unescape(path), query
 
 
-def clean(path: bytes) -> bytes:
+def clean_path(path: bytes) -> bytes:
     """The path without empty, `.` and `..` segments; one trailing slash stays."""
     if not path.startswith(b"/"):
         path = b"/" + path
@@ -117,7 +117,7 @@ class Form:
         self.values: dict[bytes, bytes] = {}
         self.error: str | None = None
         for text in filter(None, (body, query)):
-            for name, value in parameters(text):
+            for name, value in parse_parameters(text):
                 if isinstance(value, UrlError):
                     self.error = self.error or str(value)
                 else:
@@ -128,7 +128,7 @@ class Form:
         text = self.values.get(name)
         if text is None:
             return 0
-        value = uint64(text)
+        value = parse_uint64(text)
         if value is None:
             raise StoreError(errors.INDEX_NOT_A_NUMBER, b'invalid value for "%b"' % name, 0)
         return value
@@ -136,19 +136,19 @@ class Form:
     def flag(self, name: bytes) -> bool:
         """False if it is not there."""
         text = self.values.get(name)
-        return text is not None and _truth(text, b'invalid value for "%b"' % name)
+        return text is not None and _parse_bool(text, b'invalid value for "%b"' % name)
 
     def prev_exist(self) -> bool | None:
         """None if it is not there."""
         text = self.values.get(b"prevExist")
-        return None if text is None else _truth(text, b"invalid value for prevExist")
+        return None if text is None else _parse_bool(text, b"invalid value for prevExist")
 
     def expires(self, now: int) -> int | None:
         """When what is written now with this `ttl` expires, in nanoseconds since 1970."""
         text = self.values.get(b"ttl")
         if not text:
             return None
-        ttl = uint64(text)
+        ttl = parse_uint64(text)
         if ttl is None:
             raise StoreError(errors.TTL_NOT_A_NUMBER, b'invalid value for "ttl"', 0)
         return expiration(now, ttl)
@@ -156,7 +156,7 @@ class Form:
     def refresh(self, expires: int | None) -> bool:
         """Whether only the expiry changes."""
         text = self.values.get(b"refresh")
-        if text is None or not _truth(text, b"invalid value for refresh"):
+        if text is None or not _parse_bool(text, b"invalid value for refresh"):
             return False
         if self.values.get(b"value"):
             raise StoreError(errors.REFRESH_VALUE, b"A value was provided on a refresh", 0)
@@ -165,7 +165,7 @@ class Form:
         return True
 
 
-def _truth(text: bytes, cause: bytes) -> bool:
+def _parse_bool(text: bytes, cause: bytes) -> bool:
     if text in _TRUE:
         return True
     if text in _FALSE:
@@ -173,7 +173,7 @@ def _truth(text: bytes, cause: bytes) -> bool:
     raise StoreError(errors.INVALID_FIELD, cause, 0)
 
 
-def parameters(text: bytes) -> Iterator[tuple[bytes, bytes | UrlError]]:
+def parse_parameters(text: bytes) -> Iterator[tuple[bytes, bytes | UrlError]]:
     """Name and value of each parameter, or what is wrong with one; too many are none."""
     if text.count(b"&") >= MAX_PARAMETERS:
         yield b"", UrlError("number of parameters exceeded limit")
@@ -189,7 +189,7 @@ def parameters(text: bytes) -> Iterator[tuple[bytes, bytes | UrlError]]:
                 yield b"", error
 
 
-def uint64(text: bytes) -> int | None:
+def parse_uint64(text: bytes) -> int | None:
     """The number that a parameter gives, if it is one."""
     # The length is checked before the conversion, whose cost grows with its square.
     if not _DIGITS.fullmatch(text) or len(text.lstrip(b"0")) > 20:
@@ -201,7 +201,7 @@ def uint64(text: bytes) -> int | None:
 def without_port(host: bytes) -> bytes:
     """The host that a Host header names; all of it if it has no port, brackets included."""
     try:
-        return host_and_port(host.decode("latin-1"))[0].encode("latin-1")
+        return split_host_port(host.decode("latin-1"))[0].encode("latin-1")
     except ValueError:
         return host
 
@@ -212,7 +212,7 @@ def check_media_type(header: bytes) -> tuple[bytes, str | None]:
     An empty header stands for application/octet-stream. After a bad parameter the type itself is
     still known; otherwise it is empty if there is an error.
     """
-    if header in (FORM, b""):
+    if header in (FORM_MEDIA_TYPE, b""):
         return header or b"application/octet-stream", None
     base, semicolon, rest = header.partition(b";")
     media_type = base.strip().lower()

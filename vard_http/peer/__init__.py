@@ -7,10 +7,10 @@ from typing import Final, Protocol
 
 from vard_http.peer.codec import encode_frame
 from vard_http.peer.handshake import Handshake as Handshake
-from vard_http.peer.handshake import HandshakeRefused as HandshakeRefused
+from vard_http.peer.handshake import HandshakeRejected as HandshakeRejected
 from vard_http.peer.handshake import check as check
+from vard_http.peer.inbound import HandshakeGuard as HandshakeGuard
 from vard_http.peer.inbound import PeerListener as PeerListener
-from vard_http.peer.inbound import Refusals as Refusals
 from vard_http.peer.outbound import Peer
 from vard_http.raft.messages import (
     AnyMessage,
@@ -20,13 +20,13 @@ from vard_http.raft.messages import (
     RequestVoteReply,
 )
 
-MAX_UNREAD_ANSWERS: Final = 1 << 20
+MAX_UNREAD_REPLY_BYTES: Final = 1 << 20
 """Bytes; a caller who reads no answers gets no more."""
 
-_ANSWERS: Final = (RequestVoteReply, AppendEntriesReply, InstallSnapshotReply, ReadIndexReply)
+_REPLY_TYPES: Final = (RequestVoteReply, AppendEntriesReply, InstallSnapshotReply, ReadIndexReply)
 
 
-class Line(Protocol):
+class InboundConnection(Protocol):
     """What is used of the connection by which another server has called."""
 
     def write(self, data: bytes) -> None: ...
@@ -45,7 +45,7 @@ class Transport:
     messages on the connection by which it called, and nothing else: no entries, no proposals.
 
     `on_removed` is called when a peer says that this server was removed from the cluster,
-    `on_answer` with each message that a peer sends back on our connection to it.
+    `on_reply` with each message that a peer sends back on our connection to it.
     """
 
     def __init__(
@@ -56,12 +56,12 @@ class Transport:
     ) -> None:
         """`make_context` is called for each connection to an https URL."""
         self.on_removed: Callable[[], None] = lambda: None
-        self.on_answer: Callable[[int, AnyMessage], None] = lambda source, message: None
+        self.on_reply: Callable[[int, AnyMessage], None] = lambda source, message: None
         self._cluster_id = cluster_id
         self._me = me
         self._make_context = make_context
         self._members: dict[int, tuple[str, ...]] = {}
-        self._callers: dict[int, Line] = {}
+        self._unverified: dict[int, InboundConnection] = {}
         """Those that are not where the log says."""
         self.peers: dict[int, Peer] = {}
         """The other servers by id."""
@@ -77,7 +77,7 @@ class Transport:
         """
         self._members = {node: tuple(us) for node, us in urls.items()}
         for node in removed:
-            self._callers.pop(node, None)
+            self._unverified.pop(node, None)
         wanted = {node: us for node, us in self._members.items() if us and node != self._me}
         for node in self.peers.keys() - wanted.keys():
             task = asyncio.get_running_loop().create_task(self.peers.pop(node).close())
@@ -87,29 +87,31 @@ class Transport:
             if node in self.peers:
                 self.peers[node].urls = us
             else:
-                self.peers[node] = self._call(node, us)
+                self.peers[node] = self._create_peer(node, us)
 
-    def meet(self, caller: int, urls: Sequence[str], line: Line) -> None:
-        """A server has called over `line`, and says that these are its peer URLs."""
-        if self._members.get(caller) == urls:
-            self._callers.pop(caller, None)
-        elif self._callers.get(caller) is not line:
+    def register_inbound(
+        self, source: int, urls: Sequence[str], connection: InboundConnection
+    ) -> None:
+        """A server has called over `connection`, and says that these are its peer URLs."""
+        if self._members.get(source) == urls:
+            self._unverified.pop(source, None)
+        elif self._unverified.get(source) is not connection:
             open_ones = {
-                node: each for node, each in self._callers.items() if not each.is_closing()
+                node: each for node, each in self._unverified.items() if not each.is_closing()
             }
-            self._callers = {**open_ones, caller: line}
+            self._unverified = {**open_ones, source: connection}
 
-    def _call(self, node: int, urls: Sequence[str]) -> Peer:
+    def _create_peer(self, node: int, urls: Sequence[str]) -> Peer:
         return Peer(
             node,
             urls,
-            self._introduce,
+            self._handshake_for,
             lambda: self.on_removed(),
-            lambda message: self.on_answer(node, message),
+            lambda message: self.on_reply(node, message),
             self._make_context,
         )
 
-    def _introduce(self, target: int) -> Handshake:
+    def _handshake_for(self, target: int) -> Handshake:
         return Handshake(self._cluster_id, self._me, target, self._members.get(self._me, ()))
 
     def count_received(self, source: int, size: int) -> None:
@@ -128,15 +130,19 @@ class Transport:
         sent = 0
         for node, batch in batches.items():
             peer = self.peers.get(node)
-            if node in self._callers and (peer is None or peer.active_since is None):
-                sent += self._answer(self._callers[node], batch)
+            if node in self._unverified and (peer is None or peer.active_since is None):
+                sent += self._send_replies(self._unverified[node], batch)
             elif peer is not None:
                 sent += peer.send(batch)
         return sent
 
-    def _answer(self, line: Line, messages: Sequence[AnyMessage]) -> int:
-        answers = [message for message in messages if isinstance(message, _ANSWERS)]
-        if not answers or line.is_closing() or line.get_write_buffer_size() > MAX_UNREAD_ANSWERS:
+    def _send_replies(self, line: InboundConnection, messages: Sequence[AnyMessage]) -> int:
+        answers = [message for message in messages if isinstance(message, _REPLY_TYPES)]
+        if (
+            not answers
+            or line.is_closing()
+            or line.get_write_buffer_size() > MAX_UNREAD_REPLY_BYTES
+        ):
             return 0
         frame = encode_frame(answers)
         line.write(frame)
@@ -147,10 +153,10 @@ class Transport:
         peer = self.peers.get(node)
         return peer.active_since if peer is not None else None
 
-    def has_room(self, node: int) -> bool:
+    def can_send(self, node: int) -> bool:
         """Whether proposals can be sent to this peer now; those sent elsewhere are lost."""
         peer = self.peers.get(node)
-        return peer is not None and peer.has_room
+        return peer is not None and peer.can_send
 
     async def close(self) -> None:
         peers, self.peers = self.peers, {}

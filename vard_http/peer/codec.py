@@ -6,7 +6,7 @@ import msgspec
 
 from vard_http.raft import CONFIGURATION, AnyMessage, AppendEntries, InstallSnapshot, decode_data
 
-MAX_FRAME = 64 << 20
+MAX_FRAME_BYTES = 64 << 20
 """Bytes; the largest form body makes an entry of some 10 MiB, and a chunk of a snapshot may hold an
 event with two such values. What is large has a frame of its own."""
 
@@ -33,24 +33,24 @@ class FrameDecoder:
     def feed(self, data: bytes) -> Iterator[AnyMessage]:
         """The messages that `data` completes. Raises FrameError."""
         buffer = self._buffer
-        if not buffer and 0 < len(data) - 4 == int.from_bytes(data[:4], "big") <= MAX_FRAME:
-            yield from _messages(data[4:])  # one whole frame, as mostly
+        if not buffer and 0 < len(data) - 4 == int.from_bytes(data[:4], "big") <= MAX_FRAME_BYTES:
+            yield from _decode_frame(data[4:])  # one whole frame, as mostly
             return
         buffer += data
         start = 0
         while len(buffer) - start >= 4:
             size = int.from_bytes(buffer[start : start + 4], "big")
-            if size > MAX_FRAME:
+            if size > MAX_FRAME_BYTES:
                 raise FrameError(f"a frame of {size} bytes")
             end = start + 4 + size
             if len(buffer) < end:
                 break
-            yield from _messages(bytes(memoryview(buffer)[start + 4 : end]))
+            yield from _decode_frame(bytes(memoryview(buffer)[start + 4 : end]))
             start = end
         del buffer[:start]
 
 
-def _messages(frame: bytes) -> list[AnyMessage]:
+def _decode_frame(frame: bytes) -> list[AnyMessage]:
     """Raises FrameError."""
     try:
         messages = _decoder.decode(frame)

@@ -13,7 +13,7 @@ from vard_http.raft import NOBODY
 
 PATH = "/vard/raft"
 PROTOCOL = "vard-raft/1"
-MAX_HEAD = 8192
+MAX_HEAD_BYTES = 8192
 
 _ID = re.compile(r"[0-9a-fA-F]{1,16}")
 _STATUS = re.compile(r"[0-9]{3}")
@@ -37,7 +37,7 @@ class Handshake(msgspec.Struct, frozen=True):
     urls: tuple[str, ...] = ()
 
 
-class HandshakeRefused(Exception):
+class HandshakeRejected(Exception):
     """The other end does not want this connection; `status` is the HTTP status."""
 
     def __init__(self, status: int, reason: str) -> None:
@@ -45,7 +45,7 @@ class HandshakeRefused(Exception):
         self.status = status
 
 
-def request(handshake: Handshake, host: str) -> bytes:
+def encode_request(handshake: Handshake, host: str) -> bytes:
     """The caller's first bytes."""
     return (
         f"GET {PATH} HTTP/1.1\r\n"
@@ -64,31 +64,31 @@ def parse_request(head: bytes) -> Handshake:
     """What `request` wrote. Raises HandshakeRefused if it is anything else."""
     line, headers = _parse_head(head)
     if line != f"GET {PATH} HTTP/1.1" or headers.get("upgrade") != PROTOCOL:
-        raise HandshakeRefused(400, f"this path speaks {PROTOCOL} only")
+        raise HandshakeRejected(400, f"this path speaks {PROTOCOL} only")
     try:
         return Handshake(
-            cluster_id=_id(headers["x-etcd-cluster-id"]),
-            source=_id(headers["x-server-from"]),
-            target=_id(headers["x-raft-to"]),
+            cluster_id=_parse_id(headers["x-etcd-cluster-id"]),
+            source=_parse_id(headers["x-server-from"]),
+            target=_parse_id(headers["x-raft-to"]),
             urls=tuple(url for url in headers.get("x-peerurls", "").split(",") if url),
         )
     except (KeyError, ValueError) as error:
-        raise HandshakeRefused(400, "the handshake names no cluster or server") from error
+        raise HandshakeRejected(400, "the handshake names no cluster or server") from error
 
 
 def check(handshake: Handshake, *, cluster_id: int, me: int, removed: frozenset[int]) -> None:
     """Whether this server wants the connection. Raises HandshakeRefused with etcd's statuses."""
     if handshake.cluster_id != cluster_id:
-        raise HandshakeRefused(412, f"cluster ID mismatch (want {cluster_id:x})")
+        raise HandshakeRejected(412, f"cluster ID mismatch (want {cluster_id:x})")
     if handshake.source in removed:
-        raise HandshakeRefused(410, "the member has been permanently removed from the cluster")
+        raise HandshakeRejected(410, "the member has been permanently removed from the cluster")
     if handshake.target != me:
-        raise HandshakeRefused(412, f"this is server {me:x}")
+        raise HandshakeRejected(412, f"this is server {me:x}")
     if handshake.source in (NOBODY, me):
-        raise HandshakeRefused(412, f"server {handshake.source:x} is no other server")
+        raise HandshakeRejected(412, f"server {handshake.source:x} is no other server")
 
 
-def refusal(error: HandshakeRefused) -> bytes:
+def encode_rejection(error: HandshakeRejected) -> bytes:
     """The answer to a caller who is turned away."""
     phrases = {400: "Bad Request", 410: "Gone", 412: "Precondition Failed"}
     body = f"{error}\n".encode()
@@ -100,18 +100,18 @@ def refusal(error: HandshakeRefused) -> bytes:
     ).encode() + body
 
 
-def parse_answer(answer: bytes) -> None:
+def parse_response(response: bytes) -> None:
     """Check the called server's answer. Raises HandshakeRefused unless it agreed."""
-    head, _, body = answer.partition(b"\r\n\r\n")
+    head, _, body = response.partition(b"\r\n\r\n")
     line, headers = _parse_head(head)
     status = line.split(" ")[1] if line.count(" ") else ""
     if status == "101" and headers.get("upgrade") == PROTOCOL:
         return
     code = int(status) if _STATUS.fullmatch(status) else 400
-    raise HandshakeRefused(code, f"answered {line!r}: {body.decode('latin-1').strip()}")
+    raise HandshakeRejected(code, f"answered {line!r}: {body.decode('latin-1').strip()}")
 
 
-def _id(text: str) -> int:
+def _parse_id(text: str) -> int:
     if not _ID.fullmatch(text):
         raise ValueError(f"no id: {text!r}")
     return int(text, 16)

@@ -14,46 +14,46 @@ from vard_http.raft.messages import AnyMessage
 
 log = structlog.get_logger("transport")
 
-HANDSHAKE_SECONDS = 5.0
-REPEAT_SECONDS = 600.0
-MAX_REMEMBERED = 100
+HANDSHAKE_TIMEOUT_SECONDS = 5.0
+LOG_REPEAT_SECONDS = 600.0
+MAX_LOGGED_REJECTIONS = 100
 
-STRANGERS: Final = 32
+MAX_PENDING_HANDSHAKES: Final = 32
 """Connections that have not shown yet that they are a peer's."""
 
 Receive = Callable[[int, AnyMessage], None]
-Welcome = Callable[[hs.Handshake, asyncio.Transport], None]
+Accept = Callable[[hs.Handshake, asyncio.Transport], None]
 Count = Callable[[int, int], None]
 
-_LATE = f"no handshake within {HANDSHAKE_SECONDS:g} seconds"
-_NO_HTTP = "this is not HTTP"
+_TIMEOUT_REASON = f"no handshake within {HANDSHAKE_TIMEOUT_SECONDS:g} seconds"
+_NOT_HTTP_REASON = "this is not HTTP"
 
 
-class Refusals:
+class HandshakeGuard:
     """Turns callers away, and logs why: once for each kind, not once for each attempt."""
 
     def __init__(self) -> None:
         self._logged: dict[tuple[str, str], float] = {}
-        self._unknown: dict[PeerListener, None] = {}
+        self._pending: dict[PeerListener, None] = {}
 
-    def enter(self, connection: "PeerListener") -> None:
+    def add_pending(self, connection: "PeerListener") -> None:
         """Somebody connects; if too many have not said who they are, the first of them goes."""
-        self._unknown[connection] = None
-        if len(self._unknown) > STRANGERS:
-            oldest = next(iter(self._unknown))
-            self.leave(oldest)
+        self._pending[connection] = None
+        if len(self._pending) > MAX_PENDING_HANDSHAKES:
+            oldest = next(iter(self._pending))
+            self.remove_pending(oldest)
             oldest.abort()
 
-    def leave(self, connection: "PeerListener") -> None:
+    def remove_pending(self, connection: "PeerListener") -> None:
         """A connection is known now, or closed."""
-        self._unknown.pop(connection, None)
+        self._pending.pop(connection, None)
 
-    def report(self, host: str, reason: str) -> None:
+    def log_rejection(self, host: str, reason: str) -> None:
         """Somebody at `host` was turned away just now."""
         now = time.monotonic()
-        if now - self._logged.get((host, reason), -REPEAT_SECONDS) < REPEAT_SECONDS:
+        if now - self._logged.get((host, reason), -LOG_REPEAT_SECONDS) < LOG_REPEAT_SECONDS:
             return
-        if len(self._logged) >= MAX_REMEMBERED:
+        if len(self._logged) >= MAX_LOGGED_REJECTIONS:
             self._logged.clear()
         self._logged[host, reason] = now
         log.warning("caller refused on the peer port", address=host, reason=reason)
@@ -69,9 +69,9 @@ class PeerListener(asyncio.Protocol):
     """
 
     receive: Receive
-    welcome: Welcome
+    accept: Accept
     fallback: Callable[[], asyncio.Protocol]
-    refusals: Refusals
+    guard: HandshakeGuard
     count: Count
     _head: bytearray = field(default_factory=bytearray)
     _frames: FrameDecoder | None = None
@@ -81,46 +81,46 @@ class PeerListener(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)
         loop = asyncio.get_running_loop()
         self._timer = loop.call_later(
-            HANDSHAKE_SECONDS, self._refuse, hs.HandshakeRefused(400, _LATE)
+            HANDSHAKE_TIMEOUT_SECONDS, self._reject, hs.HandshakeRejected(400, _TIMEOUT_REASON)
         )
-        self.refusals.enter(self)
+        self.guard.add_pending(self)
 
     def abort(self) -> None:
         self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._stop_timer()
+        self._end_handshake()
         if self._frames is not None:
             log.info("peer hung up", peer=self._peer, error=str(exc) if exc else None)
 
     def data_received(self, data: bytes) -> None:
         if self._frames is None:
             self._head += data
-            self._begin()
+            self._parse_handshake()
         else:
             self._feed(data)
 
-    def _begin(self) -> None:
+    def _parse_handshake(self) -> None:
         start = f"GET {hs.PATH} ".encode()
         if not self._head.startswith(start[: len(self._head)]):
             if self._head[:1].isupper():
-                self._hand_over()
+                self._switch_to_http()
             else:
-                self._refuse(hs.HandshakeRefused(400, _NO_HTTP))
+                self._reject(hs.HandshakeRejected(400, _NOT_HTTP_REASON))
             return
         end = self._head.find(b"\r\n\r\n")
         if end < 0:
-            if len(self._head) > hs.MAX_HEAD:
-                self._refuse(hs.HandshakeRefused(400, "the handshake is too long"))
+            if len(self._head) > hs.MAX_HEAD_BYTES:
+                self._reject(hs.HandshakeRejected(400, "the handshake is too long"))
             return
         head, rest = bytes(self._head[: end + 4]), bytes(self._head[end + 4 :])
         try:
             handshake = hs.parse_request(head)
-            self.welcome(handshake, self._transport)
-        except hs.HandshakeRefused as error:
-            self._refuse(error)
+            self.accept(handshake, self._transport)
+        except hs.HandshakeRejected as error:
+            self._reject(error)
             return
-        self._stop_timer()
+        self._end_handshake()
         self._handshake = handshake
         self._frames = FrameDecoder()
         self._transport.write(hs.ACCEPTED)
@@ -134,10 +134,10 @@ class PeerListener(asyncio.Protocol):
         self.count(self._handshake.source, len(data))
         try:
             # It may have been removed since; when it calls again it will be told.
-            self.welcome(self._handshake, self._transport)
+            self.accept(self._handshake, self._transport)
             for message in self._frames.feed(data):
                 self.receive(self._handshake.source, message)
-        except hs.HandshakeRefused as error:
+        except hs.HandshakeRejected as error:
             self._drop("peer is not welcome any more", error)
         except FrameError as error:
             self._drop("peer spoke nonsense", error)
@@ -151,21 +151,21 @@ class PeerListener(asyncio.Protocol):
     def _peer(self) -> str:
         return f"{self._handshake.source:x}" if self._handshake is not None else ""
 
-    def _refuse(self, error: hs.HandshakeRefused) -> None:
-        self._stop_timer()
+    def _reject(self, error: hs.HandshakeRejected) -> None:
+        self._end_handshake()
         transport = self._transport
-        self.refusals.report(transport.get_extra_info("peername")[0], str(error))
-        transport.write(hs.refusal(error))
+        self.guard.log_rejection(transport.get_extra_info("peername")[0], str(error))
+        transport.write(hs.encode_rejection(error))
         transport.close()
 
-    def _hand_over(self) -> None:
-        self._stop_timer()
+    def _switch_to_http(self) -> None:
+        self._end_handshake()
         transport = self._transport
         protocol = self.fallback()
         transport.set_protocol(protocol)
         protocol.connection_made(transport)
         protocol.data_received(bytes(self._head))
 
-    def _stop_timer(self) -> None:
-        self.refusals.leave(self)
+    def _end_handshake(self) -> None:
+        self.guard.remove_pending(self)
         self._timer.cancel()

@@ -20,26 +20,26 @@ from vard_http.raft.membership import (
 from vard_http.raft.messages import CONFIGURATION, NOBODY, AnyMessage, Entry, Propose, Ready
 from vard_http.raft.reading import handle_read_index
 from vard_http.raft.replication import advance_commit_index, do_leader
-from vard_http.raft.snapshots import chunk_filled, snapshot_taken, take_waiting_chunk
+from vard_http.raft.snapshots import receive_queued_chunk, record_chunk_size, snapshot_taken
 from vard_http.raft.state import Chance, Recovered, Settings, State
 from vard_http.raft.stepping import handle_message
 
-MAX_COMMITTED = 4096
-COMMIT_LAG = 1000
+MAX_COMMITTED_ENTRIES_PER_READY = 4096
+MAX_COMMIT_LAG_ENTRIES = 1000
 """Entries by which the stored commit index may lag: it only saves a start some replay."""
 
 
 class Raft:
     """One server. `state` is for reading only."""
 
-    __slots__ = ("_handing_out", "state")
+    __slots__ = ("_ready_outstanding", "state")
 
     def __init__(
         self, me: int, recovered: Recovered, settings: Settings, chance: Chance, now: int
     ) -> None:
         """A follower with what it had made durable; `now` is monotonic milliseconds."""
         self.state = State(me, recovered, settings, chance, now)
-        self._handing_out = False
+        self._ready_outstanding = False
 
     @property
     def term(self) -> int:
@@ -86,7 +86,7 @@ class Raft:
         """When `tick` has something to do next, in milliseconds."""
         state = self.state
         if state.is_leader:
-            return min(state.heartbeat_deadline, state.notice_deadline)
+            return min(state.heartbeat_deadline, state.flush_deadline)
         return state.election_deadline
 
     def tick(self, now: int) -> None:
@@ -179,25 +179,25 @@ class Raft:
     ) -> msg.InstallSnapshot:
         """The chunk that `m` asks for, as it leaves: how much is on its way to `to` is bounded."""
         if (progress := self.state.progress.get(to)) is not None:
-            chunk_filled(progress, len(data), last)
+            record_chunk_size(progress, len(data), last)
         return msg.InstallSnapshot(m.term, m.meta, m.chunk, data, last, transfer)
 
     def step(self, source: int, message: AnyMessage) -> None:
         """Raft.v `handleMessage`: a message from another server."""
-        assert not self._handing_out
+        assert not self._ready_outstanding
         if type(message) is Propose:
             self.propose(message.proposals)
             if (progress := self.state.progress.get(source)) is not None:
-                progress.awaited = self.state.log.last_index
+                progress.awaited_index = self.state.log.last_index
         else:
             handle_message(self.state, source, message)
 
     def ready(self) -> Ready | None:
         """All that is to be done now, or None (Raft.v `doLeader`, `doGenericServer`)."""
-        assert not self._handing_out
+        assert not self._ready_outstanding
         state = self.state
-        if state.more_chunks:
-            take_waiting_chunk(state)
+        if state.queued_chunks:
+            receive_queued_chunk(state)
         step_down_if_removed(state)
         voted = (state.current_term, state.voted_for) == state.durable_term_vote
         appends: list[tuple[int, AnyMessage]] = []
@@ -215,7 +215,7 @@ class Raft:
         more = more or state.commit_index > state.last_applied
         ready = Ready(appends, chunk, hard_state, entries, messages, committed, read_states, more)
         state.messages, state.read_states, state.chunk = [], [], None
-        self._handing_out = True
+        self._ready_outstanding = True
         return ready
 
     def _hard_state(self, entries: Sequence[Entry]) -> msg.HardState | None:
@@ -230,21 +230,25 @@ class Raft:
             # Storage may install before it appends, and then the log ends with the snapshot.
             commit = state.snapshot.index
         same = (state.current_term, state.voted_for) == state.durable_term_vote
-        may_lag = 0 if state.log.configuration_index >= state.log.unstable_from else COMMIT_LAG
+        may_lag = (
+            0
+            if state.log.configuration_index >= state.log.unstable_from
+            else MAX_COMMIT_LAG_ENTRIES
+        )
         if same and commit - state.durable_commit <= may_lag:
             return None
         return msg.HardState(state.current_term, state.voted_for, commit)
 
     def _newly_committed(self) -> list[Entry]:
         state = self.state
-        last = min(state.commit_index, state.last_applied + MAX_COMMITTED)
+        last = min(state.commit_index, state.last_applied + MAX_COMMITTED_ENTRIES_PER_READY)
         committed = state.log.slice(state.last_applied + 1, last + 1)
         state.last_applied = last
         return committed
 
     def persisted(self, ready: Ready) -> None:
         """Step 2 of `ready` is durable."""
-        self._handing_out = False
+        self._ready_outstanding = False
         state = self.state
         if ready.hard_state is not None:
             state.durable_term_vote = (ready.hard_state.term, ready.hard_state.vote)

@@ -8,27 +8,30 @@ from typing import TypeVar
 from vard_http.raft.configuration import decode_data
 from vard_http.raft.messages import CONFIGURATION, Configuration, Entry, Proposal, SnapshotMeta
 
-ITEM_BYTES = 32
+ITEM_OVERHEAD_BYTES = 32
 """What an entry or a proposal takes in a message beside its data, at most."""
 
 Item = TypeVar("Item", Entry, Proposal)
 
-_FEW = 1024
-_DATA = attrgetter("data")
+_MAX_ITEMS_TO_SUM = 1024
+_get_data = attrgetter("data")
 
 
 def data_bytes(items: Sequence[Item]) -> int:
-    return sum(map(len, map(_DATA, items)))
+    return sum(map(len, map(_get_data, items)))
 
 
-def fitting(items: Sequence[Item], start: int, max_bytes: int) -> int:
+def find_batch_end(items: Sequence[Item], start: int, max_bytes: int) -> int:
     """Where a message that begins with item `start` ends: one too large for any goes alone."""
     count = len(items) - start
-    if count == 1 or (count < _FEW and count * ITEM_BYTES + data_bytes(items[start:]) <= max_bytes):
+    if count == 1 or (
+        count < _MAX_ITEMS_TO_SUM
+        and count * ITEM_OVERHEAD_BYTES + data_bytes(items[start:]) <= max_bytes
+    ):
         return len(items)
     size = 0
     for position in range(start, len(items)):
-        size += ITEM_BYTES + len(items[position].data)
+        size += ITEM_OVERHEAD_BYTES + len(items[position].data)
         if size > max_bytes and position > start:
             return position
     return len(items)
@@ -38,7 +41,7 @@ def batches(items: Sequence[Item], max_bytes: int) -> Iterator[Sequence[Item]]:
     """All items in order, for messages of about `max_bytes`."""
     start = 0
     while start < len(items):
-        stop = fitting(items, start, max_bytes)
+        stop = find_batch_end(items, start, max_bytes)
         yield items[start:stop]
         start = stop
 
@@ -109,7 +112,7 @@ class Log:
     def batch(self, start: int, max_bytes: int) -> list[Entry]:
         """The entries from `start` on that a message of about `max_bytes` holds, at least one."""
         first = start - self.offset - 1
-        return self._entries[first : fitting(self._entries, first, max_bytes)]
+        return self._entries[first : find_batch_end(self._entries, first, max_bytes)]
 
     def append(self, entries: Sequence[Entry]) -> None:
         """Add entries that follow on the last one."""

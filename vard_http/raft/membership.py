@@ -40,7 +40,7 @@ def step_down_if_removed(state: State) -> None:
 
 def check_quorum(state: State) -> None:
     """A leader that no quorum has answered for an election timeout steps down (thesis 6.2)."""
-    contacts = {node: progress.contact for node, progress in state.progress.items()}
+    contacts = {node: progress.last_contact for node, progress in state.progress.items()}
     contacts[state.me] = state.now
     heard = quorum_value(state.configuration, contacts)
     if state.now - heard > state.settings.election_timeout:
@@ -54,7 +54,7 @@ def begin_transfer(state: State, target: int | None) -> int:
         for node, progress in state.progress.items()
         if node in state.configuration.voters
         and target in (None, node)
-        and state.now - progress.contact < state.settings.election_timeout
+        and state.now - progress.last_contact < state.settings.election_timeout
     ]
     if state.is_leader and candidates:
         state.transferee = max(candidates)[1]

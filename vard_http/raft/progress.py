@@ -10,10 +10,10 @@ from vard_http.raft.messages import SnapshotMeta
 
 Mode = Literal["probe", "replicate", "snapshot"]
 
-MAX_INFLIGHT = 256
+MAX_INFLIGHT_MESSAGES = 256
 
 
-class Sent(msgspec.Struct, frozen=True, gc=False):
+class InflightMessage(msgspec.Struct, frozen=True, gc=False):
     """An unanswered message: the last entry or the chunk in it, and the bytes of its data."""
 
     number: int
@@ -37,72 +37,72 @@ class Progress:
     """
 
     next_index: int
-    contact: int
+    last_contact: int
     match_index: int = 0
     mode: Mode = "probe"
     waiting: bool = False
-    inflight: deque[Sent] = field(default_factory=deque)
+    inflight: deque[InflightMessage] = field(default_factory=deque)
     inflight_bytes: int = 0
     commit_sent: int = 0
-    awaited: int = 0
-    quick: bool = True
+    awaited_index: int = 0
+    in_last_quorum: bool = True
     read_round: int = 0
     read_sent: int = 0
     snapshot: SnapshotMeta | None = None
     chunk: int = 0
     chunk_end: int = 0
-    whole: bool = False
+    last_chunk_sent: bool = False
     sent_at: int = 0
 
-    def paused(self, max_bytes: int) -> bool:
+    def is_paused(self, max_bytes: int) -> bool:
         """Whether entries or chunks must wait for an answer first."""
         if self.waiting:
             return self.mode == "probe" or bool(self.inflight)
-        return len(self.inflight) >= MAX_INFLIGHT or self.inflight_bytes >= max_bytes
+        return len(self.inflight) >= MAX_INFLIGHT_MESSAGES or self.inflight_bytes >= max_bytes
 
-    def sent(self, number: int, size: int) -> None:
-        self.inflight.append(Sent(number, size))
+    def record_sent(self, number: int, size: int) -> None:
+        self.inflight.append(InflightMessage(number, size))
         self.inflight_bytes += size
 
-    def answered(self, number: int) -> None:
+    def release_inflight(self, number: int) -> None:
         """Whatever it was sent up to `number` has arrived."""
         while self.inflight and self.inflight[0].number <= number:
             self.inflight_bytes -= self.inflight.popleft().size
 
-    def forget_sent(self) -> None:
+    def clear_inflight(self) -> None:
         self.inflight.clear()
         self.inflight_bytes = 0
 
-    def accepted(self, index: int) -> None:
+    def record_match(self, index: int) -> None:
         """It has everything up to `index`."""
         self.match_index = max(self.match_index, index)
         self.next_index = max(self.next_index, index + 1)
         if self.mode != "snapshot":
-            self.answered(index)
+            self.release_inflight(index)
 
     def become_probe(self, next_index: int) -> None:
         self.mode = "probe"
         self.next_index = max(next_index, self.match_index + 1)
         self.waiting = False
-        self.forget_sent()
+        self.clear_inflight()
         self.snapshot = None
 
     def become_replicate(self) -> None:
         self.mode = "replicate"
         self.next_index = self.match_index + 1
         self.waiting = False
-        self.forget_sent()
+        self.clear_inflight()
         self.snapshot = None
 
     def become_snapshot(self, snapshot: SnapshotMeta) -> None:
         self.mode = "snapshot"
         self.snapshot = snapshot
         self.chunk_end = 0
-        self.go_on_from(0)
+        self.resume_snapshot_at(0)
 
-    def go_on_from(self, chunk: int) -> None:
+    def resume_snapshot_at(self, chunk: int) -> None:
         """Nothing is known of what was sent from `chunk` on: send that one, and wait."""
         self.chunk = chunk
-        self.whole = False
+        self.last_chunk_sent = False
         self.waiting = True
-        self.forget_sent()
+        self.clear_inflight()

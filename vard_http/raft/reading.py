@@ -15,7 +15,7 @@ def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
         state.reads.postpone(node, m.context)
         return
     if (progress := state.progress.get(node)) is not None:
-        progress.awaited = max(progress.awaited, state.commit_index)
+        progress.awaited_index = max(progress.awaited_index, state.commit_index)
     state.reads.add(node, m.context, state.commit_index)
     confirm_reads(state)
 
@@ -32,13 +32,13 @@ def confirm_reads(state: State) -> None:
         return
     rounds = {node: p.read_round for node, p in state.progress.items()}
     rounds[state.me] = state.reads.round
-    for read in state.reads.confirmed(quorum_value(state.configuration, rounds)):
+    for read in state.reads.take_confirmed(quorum_value(state.configuration, rounds)):
         for progress in state.progress.values():
-            progress.quick = progress.read_round >= read.number
-        answer(state, read)
+            progress.in_last_quorum = progress.read_round >= read.number
+        respond_to_read(state, read)
 
 
-def answer(state: State, read: PendingRead) -> None:
+def respond_to_read(state: State, read: PendingRead) -> None:
     if read.node == state.me:
         state.read_states.append(ReadState(read.context, read.commit))
     else:

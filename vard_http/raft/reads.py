@@ -17,7 +17,7 @@ class PendingRead(NamedTuple):
     commit: int
 
 
-class Reads:
+class ReadQueue:
     """The reads that a leader has not confirmed yet, in order of their rounds."""
 
     __slots__ = ("_pending", "_postponed", "_round_open", "round")
@@ -56,7 +56,7 @@ class Reads:
         """The round's heartbeats leave now: later reads need another one."""
         self._round_open = False
 
-    def confirmed(self, round: int) -> list[PendingRead]:
+    def take_confirmed(self, round: int) -> list[PendingRead]:
         """Take the reads of all rounds up to `round`."""
         done = []
         while self._pending and self._pending[0].number <= round:

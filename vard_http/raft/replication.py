@@ -52,27 +52,27 @@ def handle_append_entries_reply(state: State, follower: int, m: AppendEntriesRep
     if progress is None or m.index > state.log.last_index or m.read_round > state.reads.round:
         # No follower can know of more than we have sent.
         return
-    progress.contact = state.now
+    progress.last_contact = state.now
     if m.read_round > progress.read_round:
         progress.read_round = m.read_round
         confirm_reads(state)
     if m.success:
-        appended(state, progress, m.index)
+        handle_append_accepted(state, progress, m.index)
     else:
-        refused(state, progress, m)
+        handle_append_rejected(state, progress, m)
 
 
-def appended(state: State, progress: Progress, index: int) -> None:
+def handle_append_accepted(state: State, progress: Progress, index: int) -> None:
     """A follower's log is durable and ours up to `index`."""
     snapshot = progress.snapshot
     # An answer to a mere sign of life says less than the probe asks.
     found = progress.mode == "probe" and index >= progress.next_index - 1
-    progress.accepted(index)
+    progress.record_match(index)
     if found or (snapshot is not None and progress.match_index >= snapshot.index):
         progress.become_replicate()
 
 
-def refused(state: State, progress: Progress, m: AppendEntriesReply) -> None:
+def handle_append_rejected(state: State, progress: Progress, m: AppendEntriesReply) -> None:
     """Step back to where the logs can agree, unless the refusal is out of date."""
     if progress.mode == "snapshot" or m.index <= progress.match_index:
         return
@@ -92,7 +92,7 @@ def advance_commit_index(state: State) -> None:
     if index > state.commit_index and state.log.term_at(index) == state.current_term:
         state.commit_index = index
         for progress in state.progress.values():
-            progress.quick = progress.match_index >= index
+            progress.in_last_quorum = progress.match_index >= index
         release_postponed(state)
 
 
@@ -106,9 +106,9 @@ def do_leader(state: State) -> Appends:
     heartbeat = state.now >= state.heartbeat_deadline
     if heartbeat:
         state.heartbeat_deadline = state.now + state.settings.heartbeat_interval
-    state.notice_due = state.now >= state.notice_deadline
-    if state.notice_due:
-        state.notice_deadline, state.noticed = NEVER, state.now
+    state.flush_due = state.now >= state.flush_deadline
+    if state.flush_due:
+        state.flush_deadline, state.last_flush = NEVER, state.now
     appends: Appends = []
     for node, progress in state.progress.items():
         replicate(state, node, progress, heartbeat, appends)
@@ -127,42 +127,42 @@ def replicate(
         if chunk is not None:
             state.send(node, chunk)
         if heartbeat or progress.read_sent < state.reads.round:
-            appends.append((node, bare_heartbeat(state, progress)))
+            appends.append((node, build_bare_heartbeat(state, progress)))
         return
     commit = min(state.commit_index, progress.match_index)
-    urgent = heartbeat or state.notice_due or progress.commit_sent < progress.awaited
-    if not (urgent or progress.quick or progress.mode == "probe"):
+    urgent = heartbeat or state.flush_due or progress.commit_sent < progress.awaited_index
+    if not (urgent or progress.in_last_quorum or progress.mode == "probe"):
         lacks = progress.next_index <= state.log.last_index or progress.commit_sent < commit
         if lacks or progress.read_sent < state.reads.round:
-            notify_later(state)
+            schedule_flush(state)
         return
     max_bytes = state.settings.max_inflight_bytes
-    while progress.next_index <= state.log.last_index and not progress.paused(max_bytes):
-        appends.append((node, append_message(state, progress)))
+    while progress.next_index <= state.log.last_index and not progress.is_paused(max_bytes):
+        appends.append((node, build_append(state, progress)))
     if heartbeat:
         # An answer may have been lost: the heartbeat repeats a probe, and shows a pipelined
         # follower where the next entry belongs, so that it can refuse.
         progress.waiting = False
         if progress.inflight:
             # That one comes after the entries on their way; a sign of life may overtake them.
-            appends.append((node, bare_heartbeat(state, progress)))
+            appends.append((node, build_bare_heartbeat(state, progress)))
     if heartbeat or progress.read_sent < state.reads.round:
-        appends.append((node, append_message(state, progress, entries=False)))
+        appends.append((node, build_append(state, progress, entries=False)))
     elif progress.commit_sent < commit and urgent:
         progress.commit_sent = commit
         appends.append((node, CommitIndex(state.current_term, commit)))
     elif progress.commit_sent < commit:
-        notify_later(state)
+        schedule_flush(state)
 
 
-def notify_later(state: State) -> None:
+def schedule_flush(state: State) -> None:
     """Something is held back: see that the notice comes."""
     delay = state.settings.notice_delay
-    due = max(state.now + min(1, delay), state.noticed + delay)
-    state.notice_deadline = min(state.notice_deadline, due)
+    due = max(state.now + min(1, delay), state.last_flush + delay)
+    state.flush_deadline = min(state.flush_deadline, due)
 
 
-def append_message(state: State, progress: Progress, *, entries: bool = True) -> AppendEntries:
+def build_append(state: State, progress: Progress, *, entries: bool = True) -> AppendEntries:
     """The next AppendEntries for a server whose previous entry is still in the log."""
     log, previous = state.log, progress.next_index - 1
     batch: tuple[msg.Entry, ...] = ()
@@ -175,21 +175,21 @@ def append_message(state: State, progress: Progress, *, entries: bool = True) ->
     if progress.mode == "replicate":
         if batch:
             progress.next_index += len(batch)
-            progress.sent(progress.next_index - 1, size)
+            progress.record_sent(progress.next_index - 1, size)
     else:
         progress.waiting = True
         if size > MAX_PROBE_BYTES:
             # It may be refused or repeated: what is large follows once the logs agree.
             batch = ()
-    return stamped(state, progress, previous, term, batch)
+    return _finish_append(state, progress, previous, term, batch)
 
 
-def bare_heartbeat(state: State, progress: Progress) -> AppendEntries:
+def build_bare_heartbeat(state: State, progress: Progress) -> AppendEntries:
     """A sign of life that may overtake entries and chunks: it agrees with the empty log."""
-    return stamped(state, progress, 0, 0, ())
+    return _finish_append(state, progress, 0, 0, ())
 
 
-def stamped(
+def _finish_append(
     state: State, progress: Progress, previous: int, term: int, entries: tuple[msg.Entry, ...]
 ) -> AppendEntries:
     """Add what every AppendEntries carries, and note that this server was told."""

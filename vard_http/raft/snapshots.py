@@ -2,7 +2,7 @@
 
 from vard_http.raft import messages as msg
 from vard_http.raft.messages import AppendEntriesReply, InstallSnapshot, InstallSnapshotReply
-from vard_http.raft.progress import MAX_INFLIGHT, Progress
+from vard_http.raft.progress import MAX_INFLIGHT_MESSAGES, Progress
 from vard_http.raft.state import State
 
 
@@ -10,27 +10,31 @@ def next_chunk(state: State, progress: Progress) -> InstallSnapshot | None:
     """The chunk to send now; after half an election timeout without an answer, the first of those
     on their way once more.
 
-    Its data is left for the node, which says with `chunk_filled` how much that is.
+    Its data is left for the node, which says with `record_chunk_size` how much that is.
     """
     settings = state.settings
     if progress.inflight and state.now - progress.sent_at >= settings.election_timeout // 2:
-        progress.go_on_from(progress.chunk)
+        progress.resume_snapshot_at(progress.chunk)
         if not progress.chunk and progress.snapshot and progress.snapshot.index < state.log.offset:
             progress.become_snapshot(state.snapshot)  # the log does not follow on the old one
-    if progress.snapshot is None or progress.whole or progress.paused(settings.max_inflight_bytes):
+    if (
+        progress.snapshot is None
+        or progress.last_chunk_sent
+        or progress.is_paused(settings.max_inflight_bytes)
+    ):
         return None
     if not progress.inflight:
         progress.sent_at = state.now
     number = progress.chunk + len(progress.inflight)
-    progress.sent(number, 0)
+    progress.record_sent(number, 0)
     return InstallSnapshot(state.current_term, progress.snapshot, number, b"", False)
 
 
-def chunk_filled(progress: Progress, size: int, last: bool) -> None:
+def record_chunk_size(progress: Progress, size: int, last: bool) -> None:
     """The latest chunk for this server has so many bytes."""
     sent = progress.inflight.pop()
-    progress.sent(sent.number, size)
-    progress.whole = last
+    progress.record_sent(sent.number, size)
+    progress.last_chunk_sent = last
     progress.chunk_end = max(progress.chunk_end, sent.number if last else sent.number + 1)
 
 
@@ -39,13 +43,13 @@ def handle_install_snapshot(state: State, leader: int, m: InstallSnapshot) -> No
 
     One is made durable at a time: others wait in their order, each for a `Ready`.
     """
-    if state.chunk is None and not state.more_chunks:
-        take_chunk(state, leader, m)
-    elif len(state.more_chunks) < MAX_INFLIGHT:
-        state.more_chunks.append((leader, m))
+    if state.chunk is None and not state.queued_chunks:
+        receive_chunk(state, leader, m)
+    elif len(state.queued_chunks) < MAX_INFLIGHT_MESSAGES:
+        state.queued_chunks.append((leader, m))
 
 
-def take_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
+def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
     term = state.current_term
     if m.meta.index <= state.commit_index:
         state.send(leader, AppendEntriesReply(term, True, state.commit_index))
@@ -79,12 +83,12 @@ def take_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
     state.send(leader, AppendEntriesReply(term, True, m.meta.index))
 
 
-def take_waiting_chunk(state: State) -> None:
+def receive_queued_chunk(state: State) -> None:
     """Go on with the chunks that came while another was made durable."""
-    while state.more_chunks and state.chunk is None:
-        leader, m = state.more_chunks.popleft()
+    while state.queued_chunks and state.chunk is None:
+        leader, m = state.queued_chunks.popleft()
         if (leader, m.term) == (state.leader_id, state.current_term):
-            take_chunk(state, leader, m)
+            receive_chunk(state, leader, m)
 
 
 def install(state: State, meta: msg.SnapshotMeta) -> None:
@@ -104,16 +108,16 @@ def handle_install_snapshot_reply(state: State, follower: int, m: InstallSnapsho
     progress = state.progress.get(follower)
     if progress is None:
         return
-    progress.contact = state.now
+    progress.last_contact = state.now
     snapshot = progress.snapshot
     if snapshot is None or snapshot.index != m.index or m.next_chunk > progress.chunk_end:
         return
     if progress.waiting:
-        progress.go_on_from(m.next_chunk)
+        progress.resume_snapshot_at(m.next_chunk)
         progress.waiting = False
     elif m.next_chunk > progress.chunk:
         progress.chunk = m.next_chunk
-        progress.answered(m.next_chunk - 1)
+        progress.release_inflight(m.next_chunk - 1)
         progress.sent_at = state.now
 
 

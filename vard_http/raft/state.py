@@ -11,7 +11,7 @@ from vard_http.raft import messages as msg
 from vard_http.raft.log import Log
 from vard_http.raft.messages import NOBODY, NOOP, AnyMessage, Configuration, Entry, SnapshotMeta
 from vard_http.raft.progress import Progress
-from vard_http.raft.reads import Reads
+from vard_http.raft.reads import ReadQueue
 
 NEVER: Final = 1 << 62
 """A deadline that does not come."""
@@ -59,11 +59,11 @@ class State:
     """Raft.v `raft_data`, and what the departures listed in docs/raft.md add to it."""
 
     def __init__(
-        self, me: int, recovered: Recovered, settings: Settings, chance: Chance, now: int
+        self, me: int, recovered: Recovered, settings: Settings, rng: Chance, now: int
     ) -> None:
         self.me = me
         self.settings = settings
-        self.chance = chance
+        self.rng = rng
         self.now = now
 
         self.current_term = recovered.hard_state.term
@@ -74,12 +74,12 @@ class State:
         self.commit_index = max(recovered.hard_state.commit, recovered.snapshot.index)
         assert self.commit_index <= self.log.last_index
 
-        self._take(Role.FOLLOWER)
+        self._set_role(Role.FOLLOWER)
         self.leader_id = NOBODY
         self.leader_contact = now
         self.votes_received: set[int] = set()
         self.progress: dict[int, Progress] = {}
-        self.reads = Reads()
+        self.reads = ReadQueue()
         self.receiving: tuple[int, SnapshotMeta, int, int] | None = None
         """Term, snapshot and transfer of the chunks so far, and the number of the next one."""
         self.transferee = NOBODY
@@ -90,13 +90,13 @@ class State:
         self.messages: list[tuple[int, AnyMessage]] = []
         self.read_states: list[msg.ReadState] = []
         self.chunk: msg.Chunk | None = None
-        self.more_chunks: deque[tuple[int, msg.InstallSnapshot]] = deque()
+        self.queued_chunks: deque[tuple[int, msg.InstallSnapshot]] = deque()
 
         self.election_deadline = 0
         self.heartbeat_deadline = 0
-        self.notice_deadline = NEVER
-        self.notice_due = False
-        self.noticed = now
+        self.flush_deadline = NEVER
+        self.flush_due = False
+        self.last_flush = now
         self.reset_election_deadline()
         self.advance_first_election()
 
@@ -137,13 +137,15 @@ class State:
         a leader below two timeouts.
         """
         timeout = self.settings.election_timeout
-        self.patience = self.chance.randrange(timeout + timeout // 10, timeout + timeout * 7 // 10)
-        self.election_deadline = self.now + self.patience
+        self.randomized_timeout = self.rng.randrange(
+            timeout + timeout // 10, timeout + timeout * 7 // 10
+        )
+        self.election_deadline = self.now + self.randomized_timeout
 
-    def hear_leader(self) -> None:
+    def record_leader_contact(self) -> None:
         """The leader that this server follows has said something: its silence begins anew."""
         self.leader_contact = self.now
-        self.election_deadline = self.now + self.patience
+        self.election_deadline = self.now + self.randomized_timeout
 
     def advance_first_election(self) -> None:
         """Do not wait a whole timeout after a start: a living leader shows within two heartbeats,
@@ -158,7 +160,7 @@ class State:
     def retry_election_soon(self) -> None:
         """A candidate that failed tries again after a quarter to half a timeout."""
         timeout = self.settings.election_timeout
-        self.election_deadline = self.now + self.chance.randrange(timeout // 4, timeout // 2 + 1)
+        self.election_deadline = self.now + self.rng.randrange(timeout // 4, timeout // 2 + 1)
 
     def lease_holds(self) -> bool:
         """Whether this server has heard from a leader within the minimum election timeout.
@@ -170,7 +172,7 @@ class State:
         age = self.now - self.leader_contact
         return self.leader_id != NOBODY and age < self.settings.election_timeout
 
-    def _take(self, role: Role) -> None:
+    def _set_role(self, role: Role) -> None:
         self.role = role
         self.is_leader = role is Role.LEADER
 
@@ -186,7 +188,7 @@ class State:
         elif self.role is not Role.FOLLOWER:
             # Outbid, perhaps by one who cannot win: it must not always be a term ahead of us.
             self.retry_election_soon()
-        self._take(Role.FOLLOWER)
+        self._set_role(Role.FOLLOWER)
         self.leader_id = leader
         self.votes_received = set()
         self.progress = {}
@@ -194,14 +196,14 @@ class State:
         self.reads.clear()
 
     def become_pre_candidate(self) -> None:
-        self._take(Role.PRE_CANDIDATE)
+        self._set_role(Role.PRE_CANDIDATE)
         self.leader_id = NOBODY
         self.votes_received = {self.me}
         self.retry_election_soon()
 
     def become_candidate(self) -> None:
         """Raft.v `tryToBecomeLeader`."""
-        self._take(Role.CANDIDATE)
+        self._set_role(Role.CANDIDATE)
         self.current_term += 1
         self.voted_for = self.me
         self.leader_id = NOBODY
@@ -214,7 +216,7 @@ class State:
 
     def become_leader(self) -> None:
         """Start a leader's term with a no-op, so that earlier entries can commit (thesis 6.4)."""
-        self._take(Role.LEADER)
+        self._set_role(Role.LEADER)
         self.leader_id = self.me
         self.votes_received = set()
         self.reads.clear()
@@ -223,7 +225,7 @@ class State:
         self.refresh_progress()
         self.append_own(NOOP, b"")
         self.heartbeat_deadline = self.now + self.settings.heartbeat_interval
-        self.notice_deadline = NEVER
+        self.flush_deadline = NEVER
 
     def append_own(self, kind: int, data: bytes) -> int:
         """Append an entry as leader; returns its index."""

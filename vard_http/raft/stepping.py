@@ -24,7 +24,7 @@ MAX_TERMS_AHEAD = 1 << 28
 could follow on the highest."""
 
 
-_OF_LEADERS: Final = (msg.AppendEntries, msg.CommitIndex, msg.InstallSnapshot, msg.TimeoutNow)
+_LEADER_MESSAGES: Final = (msg.AppendEntries, msg.CommitIndex, msg.InstallSnapshot, msg.TimeoutNow)
 """Who says this leads the term."""
 
 
@@ -35,14 +35,14 @@ def handle_message(state: State, source: int, message: HandledMessage) -> None:
     elif type(message) is msg.ReadIndexReply:
         handle_read_index_reply(state, message)
     elif message.term < state.current_term:
-        _refuse_old_term(state, source, message)
+        _reject_stale_term(state, source, message)
     elif message.term - state.current_term <= MAX_TERMS_AHEAD:
-        if message.term > state.current_term and term_counts(state, message):
+        if message.term > state.current_term and should_adopt_term(state, message):
             state.become_follower(message.term, NOBODY)
         _dispatch(state, source, message)
 
 
-def term_counts(state: State, message: HandledMessage) -> bool:
+def should_adopt_term(state: State, message: HandledMessage) -> bool:
     """Whether a higher term is a fact already and not just somebody's wish.
 
     A pre-vote asks about a term that nobody has reached. A vote request while we hear from a leader
@@ -55,7 +55,7 @@ def term_counts(state: State, message: HandledMessage) -> bool:
     )
 
 
-def _refuse_old_term(state: State, source: int, message: HandledMessage) -> None:
+def _reject_stale_term(state: State, source: int, message: HandledMessage) -> None:
     """Tell leaders and candidates of an old term the current one; pass over old answers."""
     if isinstance(message, msg.AppendEntries | msg.CommitIndex | msg.InstallSnapshot):
         state.send(source, msg.AppendEntriesReply(state.current_term, False, 0))
@@ -65,14 +65,14 @@ def _refuse_old_term(state: State, source: int, message: HandledMessage) -> None
 
 def _dispatch(state: State, source: int, message: HandledMessage) -> None:
     """Handle a message of this term; entries and snapshots come from its leader."""
-    if type(message) in _OF_LEADERS:
+    if type(message) in _LEADER_MESSAGES:
         if state.leader_id not in (NOBODY, source):
             # A term has one leader: whoever says this lies.
             return
         if type(message) is not msg.TimeoutNow:
             if state.leader_id != source:
                 state.become_follower(state.current_term, source)
-            state.hear_leader()
+            state.record_leader_contact()
     match message:
         case msg.AppendEntries():
             handle_append_entries(state, source, message)

@@ -8,10 +8,10 @@ from vard_http.replica.errors import MemberUnknown as MemberUnknown
 from vard_http.replica.errors import NotLeader as NotLeader
 from vard_http.replica.errors import ReplicaError as ReplicaError
 from vard_http.replica.errors import StartError as StartError
-from vard_http.replica.metrics import REQUEST_SECONDS as REQUEST_SECONDS
+from vard_http.replica.metrics import REQUEST_BUCKETS_SECONDS as REQUEST_BUCKETS_SECONDS
 from vard_http.replica.metrics import Histogram as Histogram
 from vard_http.replica.metrics import Latency as Latency
 from vard_http.replica.metrics import Rate as Rate
-from vard_http.replica.proposals import outcome_of as outcome_of
+from vard_http.replica.proposals import await_callback as await_callback
 from vard_http.replica.start import ServerReplica as ServerReplica
 from vard_http.replica.start import start_replica as start_replica

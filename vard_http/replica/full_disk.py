@@ -24,9 +24,9 @@ import structlog
 
 from vard_http.raft import ReadState, Ready, suspension
 from vard_http.replica.errors import DiskFull
-from vard_http.replica.proposals import answer
-from vard_http.replica.reads import GATHER_SECONDS
-from vard_http.replica.ready import Execution, Writer
+from vard_http.replica.proposals import run_callback
+from vard_http.replica.reads import READ_BATCH_SECONDS
+from vard_http.replica.ready import ReplicaReadyHandler, StorageWriter
 from vard_http.storage import StorageFull
 
 if TYPE_CHECKING:
@@ -37,21 +37,21 @@ log = structlog.get_logger("node")
 
 RETRY_SECONDS: Final = 0.5
 
-Recovered = Callable[[Ready | None, float, BaseException | None], None]
+RecoveredCallback = Callable[[Ready | None, float, BaseException | None], None]
 """Gets the Ready that is durable now, for how many seconds the disk was full, and None; or last an
 error that is final."""
 
 
-class FullDisk:
+class FullDiskHandler:
     """Takes the place of the turns while it is `active`."""
 
     def __init__(
         self,
         replica: "Replica[Machine]",
-        execution: Execution,
-        writer: Writer,
+        execution: ReplicaReadyHandler,
+        writer: StorageWriter,
         wake: Callable[[], None],
-        recovered: Recovered,
+        recovered: RecoveredCallback,
     ) -> None:
         """`wake` has `turn` called soon, whether or not a turn was scheduled during a write."""
         self.active = False
@@ -62,44 +62,44 @@ class FullDisk:
         self._execution = execution
         self._writer = writer
         self._wake = wake
-        self._recovered = recovered
+        self._on_recovered = recovered
         self._ready: Ready | None = None
 
     def recover(self, ready: Ready | None) -> None:
         """A write has found no room: that of `ready`, or without one a write between turns."""
         self.active, self._ready = True, ready
-        self._attempt()
+        self._retry_write()
 
-    def turn(self, now: float) -> None:
+    def run_cycle(self, now: float) -> None:
         """Answer all who wait, and try the write again if that is due."""
         replica = self._replica
-        if self._execution.behind:
-            self._execution.go_on()
-        if self._execution.behind and not self._execution.uninstalled:
+        if self._execution.unapplied:
+            self._execution.apply_pending()
+        if self._execution.unapplied and not self._execution.pending_snapshot:
             self._wake()
         replica.admission.changes.clear()
-        for waiting in replica.proposals.overdue(math.inf):
+        for waiting in replica.proposals.pop_expired(math.inf):
             replica.metrics.proposals_failed += 1
-            answer(waiting.done, DiskFull())
-        self._answer_reads(now)
+            run_callback(waiting.done, DiskFull())
+        self._serve_reads(now)
         if now >= self.next_attempt:
-            self._attempt()
+            self._retry_write()
 
-    def _answer_reads(self, now: float) -> None:
+    def _serve_reads(self, now: float) -> None:
         replica, reads = self._replica, self._replica.reads
         if not replica.is_leader:
-            for read in list(reads.overdue(math.inf)):
+            for read in list(reads.pop_expired(math.inf)):
                 replica.metrics.reads_failed += 1
-                answer(read.done, DiskFull())
+                run_callback(read.done, DiskFull())
             return
         # Only the one voter still leads here, and nothing is committed without it.
-        for context in list(reads.ask(now + GATHER_SECONDS, math.inf)):
+        for context in list(reads.contexts_to_request(now + READ_BATCH_SECONDS, math.inf)):
             reads.confirm(ReadState(context, replica.raft.commit_index))
-        for read in list(reads.ready(self._execution.applied)):
-            answer(read.done, None)
+        for read in list(reads.pop_ready(self._execution.applied)):
+            run_callback(read.done, None)
 
-    def _attempt(self) -> None:
-        self._writer.run(partial(self._write, self._ready), self._ended)
+    def _retry_write(self) -> None:
+        self._writer.run(partial(self._write, self._ready), self._on_retry_done)
 
     def _write(self, ready: Ready | None) -> None:
         self._replica.storage.checkpoint()
@@ -110,14 +110,14 @@ class FullDisk:
         """Do nothing more, not even when an attempt that is under way ends."""
         self.active = False
 
-    def _ended(self, error: BaseException | None) -> None:
+    def _on_retry_done(self, error: BaseException | None) -> None:
         if not self.active:
             return
         try:
             if error is None:
                 error = self._execution.resume_install()
             if isinstance(error, StorageFull):
-                self._wait_for_room(error)
+                self._wait_for_space(error)
                 return
         except Exception as failure:
             error = failure
@@ -128,9 +128,9 @@ class FullDisk:
             log.info("the disk has room again: this member resumes", seconds=round(seconds, 1))
         ready, self._ready = self._ready, None
         self.active, self.since = False, None
-        self._recovered(ready, seconds, error)
+        self._on_recovered(ready, seconds, error)
 
-    def _wait_for_room(self, error: StorageFull) -> None:
+    def _wait_for_space(self, error: StorageFull) -> None:
         replica = self._replica
         now = replica.clock.monotonic()
         self.next_attempt = now + RETRY_SECONDS
@@ -154,4 +154,4 @@ class FullDisk:
         else:
             replica.transport.send(suspension.withdraw(state))
         if state.leader_id != replica.leadership.leader:
-            replica.leadership.changed()
+            replica.leadership.record_change()

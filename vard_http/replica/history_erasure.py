@@ -20,9 +20,9 @@ from typing import Final
 
 import structlog
 
-from vard_http.files import replacing
+from vard_http.files import atomic_write
 from vard_http.replica.start import ServerReplica
-from vard_http.statemachine.purges import Purges
+from vard_http.statemachine.purges import PurgeApplier
 from vard_http.storage import StorageError
 
 log = structlog.get_logger("history")
@@ -33,20 +33,20 @@ ERASED_FILE: Final = "history-erased"
 POLL_SECONDS: Final = 0.2
 RETRY_SECONDS: Final = 5.0
 
-COPIED_BYTES_PER_SECOND: Final = 25 << 20
+DEFRAGMENT_BYTES_PER_SECOND: Final = 25 << 20
 """A cautious estimate for a defragmentation, by which members keep theirs apart."""
 
 
-class Erasure:
+class HistoryEraser:
     """`erased` is the index of the last purge that is finished here, `error` why a later is not."""
 
     def __init__(self, node: ServerReplica) -> None:
-        self._node = node
-        (self._purges,) = (part for part in node.machine.parts if isinstance(part, Purges))
+        self._replica = node
+        (self._purges,) = (part for part in node.machine.appliers if isinstance(part, PurgeApplier))
         self._path = Path(node.settings.data_dir, ERASED_FILE)
         self.erased = 0
         self.error = ""
-        self._deleted = 0
+        self._rows_deleted_index = 0
         """The last purge of which only the defragmentation was left to do."""
         with contextlib.suppress(OSError, ValueError):  # then the work is merely done again
             self.erased = int(self._path.read_bytes())
@@ -69,33 +69,33 @@ class Erasure:
                 log.info("purged history is erased", index=index)
 
     async def _erase(self, index: int) -> None:
-        node, storage = self._node, self._node.storage
-        if self._deleted != index:
+        node, storage = self._replica, self._replica.storage
+        if self._rows_deleted_index != index:
             await self._delete_rows()
-            self._deleted = index
+            self._rows_deleted_index = index
         # Without room this is repeated for ever, and each attempt would cost an election.
-        await node.between_turns(storage.require_room_for_copy)
-        await self._wait_for_others()
-        await node.between_turns(storage.defragment)
+        await node.run_storage_job(storage.require_space_for_copy)
+        await self._stagger_defragmentation()
+        await node.run_storage_job(storage.defragment)
         await asyncio.to_thread(self._record, index)
 
     async def _delete_rows(self) -> None:
         """Delete every row of the database that may hold a purged value."""
-        node, storage = self._node, self._node.storage
+        node, storage = self._replica, self._replica.storage
         await self._wait_for_sweep()
         logged = await self._snapshot()
-        while await node.between_turns(partial(storage.compact, logged)):
+        while await node.run_storage_job(partial(storage.compact, logged)):
             pass
-        await node.between_turns(partial(storage.discard_received, logged))
+        await node.run_storage_job(partial(storage.discard_received, logged))
         # A follower that is being sent an older snapshot begins again with the new one.
-        while await node.between_turns(storage.release_snapshots):
+        while await node.run_storage_job(storage.release_snapshots):
             pass
-        for span in await node.between_turns(storage.history.spans):
-            await node.between_turns(partial(storage.history.scrub, span))
+        for span in await node.run_storage_job(storage.history.spans):
+            await node.run_storage_job(partial(storage.history.scrub, span))
 
     async def _wait_for_sweep(self) -> None:
         """Wait until the rows that earlier compactions have freed are deleted."""
-        part = self._node.v3
+        part = self._replica.v3
         compacted = part.store.revisions.compacted
         while True:
             revisions = part.store.revisions  # a leader's snapshot may replace them
@@ -105,25 +105,25 @@ class Erasure:
 
     async def _snapshot(self) -> int:
         """Have a snapshot cover the whole log as it is now; return the index where that ends."""
-        state = self._node.raft.state
+        state = self._replica.raft.state
         index = state.log.last_index
         while True:
             # Entries that were not committed may have been replaced by fewer.
             index = min(index, state.log.last_index)
-            self._node.want_snapshot(index)
+            self._replica.request_snapshot(index)
             # Between turns the core's snapshot is the stored one; during a write it may be ahead.
-            if await self._node.between_turns(lambda: state.snapshot.index) >= index:
+            if await self._replica.run_storage_job(lambda: state.snapshot.index) >= index:
                 return index
             await asyncio.sleep(POLL_SECONDS)
 
-    async def _wait_for_others(self) -> None:
+    async def _stagger_defragmentation(self) -> None:
         """Let members defragment one after another: each is out of the cluster meanwhile."""
-        node = self._node
-        seconds = node.storage.file_bytes / COPIED_BYTES_PER_SECOND
+        node = self._replica
+        seconds = node.storage.file_bytes / DEFRAGMENT_BYTES_PER_SECOND
         await asyncio.sleep(seconds * sum(other < node.me for other in node.cluster.members))
         if seconds > node.settings.election_timeout / 2:
-            await node.leadership.hand_over()
+            await node.leadership.transfer()
 
     def _record(self, index: int) -> None:
-        with replacing(self._path) as file:
+        with atomic_write(self._path) as file:
             file.write(b"%d\n" % index)

@@ -11,19 +11,19 @@ import msgspec
 import structlog
 
 from vard_http.config.identity import format_id
-from vard_http.config.urls import resolved
+from vard_http.config.urls import resolve_urls
 from vard_http.replica.errors import StartError
 
 log = structlog.get_logger("start")
 
-JOIN_SECONDS: Final = 10.0
-BOOTSTRAP_SECONDS: Final = 1.0
-MAX_ANSWER: Final = 1 << 20
+JOIN_TIMEOUT_SECONDS: Final = 10.0
+BOOTSTRAP_CHECK_TIMEOUT_SECONDS: Final = 1.0
+MAX_RESPONSE_BYTES: Final = 1 << 20
 """Bytes of a list of members; what is longer is none."""
 
 InitialCluster = Mapping[str, tuple[str, ...]]
 Resolve = Callable[[str], str]
-MakeContext = Callable[[], ssl.SSLContext]
+SslContextFactory = Callable[[], ssl.SSLContext]
 """For connections to https URLs."""
 
 
@@ -44,14 +44,16 @@ class RemoteCluster(msgspec.Struct, frozen=True):
 
 
 def join(
-    cluster: InitialCluster, name: str, resolve: Resolve, make_context: MakeContext
+    cluster: InitialCluster, name: str, resolve: Resolve, make_context: SslContextFactory
 ) -> tuple[int, int]:
     """The id of the cluster that the other members of `cluster` are in, and that of member `name`.
 
     The running cluster must have just the members of `cluster`, by their peer URLs. Raises
     StartError.
     """
-    remote = fetch_cluster(_others(cluster, name), JOIN_SECONDS, make_context, log.warning)
+    remote = fetch_cluster(
+        _other_peer_urls(cluster, name), JOIN_TIMEOUT_SECONDS, make_context, log.warning
+    )
     if remote is None:
         raise StartError(
             "cannot fetch cluster info from peer urls:"
@@ -61,30 +63,35 @@ def join(
 
 
 def is_bootstrapped(
-    cluster: InitialCluster, name: str, member: int, make_context: MakeContext
+    cluster: InitialCluster, name: str, member: int, make_context: SslContextFactory
 ) -> bool:
     """Whether the other members run already, and know that `member` has started before.
 
     It has lost its data then; were it to begin anew, votes and entries that it had acknowledged
     would be forgotten.
     """
-    remote = fetch_cluster(_others(cluster, name), BOOTSTRAP_SECONDS, make_context, log.debug)
+    remote = fetch_cluster(
+        _other_peer_urls(cluster, name), BOOTSTRAP_CHECK_TIMEOUT_SECONDS, make_context, log.debug
+    )
     known = remote.members if remote is not None else ()
     return any(other.id == member and other.client_urls for other in known)
 
 
 def fetch_cluster(
-    urls: Iterable[str], timeout: float, make_context: MakeContext, tell: Callable[..., object]
+    urls: Iterable[str],
+    timeout: float,
+    make_context: SslContextFactory,
+    log_failure: Callable[..., object],
 ) -> RemoteCluster | None:
     """What the first peer URL that answers says of its cluster; None if none does.
 
-    Blocks for up to `timeout` seconds a URL. `tell` logs what is wrong with one.
+    Blocks for up to `timeout` seconds a URL. `log_failure` logs what is wrong with one.
     """
     for url in urls:
         try:
-            return _ask(url, timeout, make_context)
+            return _request_members(url, timeout, make_context)
         except (OSError, http.client.HTTPException, msgspec.MsgspecError, ValueError) as error:
-            tell("could not get cluster response", url=url, error=str(error))
+            log_failure("could not get cluster response", url=url, error=str(error))
     return None
 
 
@@ -97,8 +104,8 @@ def assign_ids(
     """
     if len(cluster) != len(members):
         raise StartError("error validating peerURLs: member count is unequal")
-    names = {tuple(resolved(urls, resolve)): name for name, urls in cluster.items()}
-    ids = {names.get(tuple(resolved(one.peer_urls, resolve)), ""): one.id for one in members}
+    names = {tuple(resolve_urls(urls, resolve)): name for name, urls in cluster.items()}
+    ids = {names.get(tuple(resolve_urls(one.peer_urls, resolve)), ""): one.id for one in members}
     if ids.keys() != cluster.keys():
         known = ", ".join(f"{format_id(one.id)} {' '.join(one.peer_urls)}" for one in members)
         raise StartError(
@@ -107,7 +114,7 @@ def assign_ids(
     return ids
 
 
-def _ask(url: str, timeout: float, make_context: MakeContext) -> RemoteCluster:
+def _request_members(url: str, timeout: float, make_context: SslContextFactory) -> RemoteCluster:
     parts = urlsplit(url)
     host = parts.hostname or ""
     connection = (
@@ -118,7 +125,7 @@ def _ask(url: str, timeout: float, make_context: MakeContext) -> RemoteCluster:
     with closing(connection):
         connection.request("GET", "/members")
         response = connection.getresponse()
-        members = msgspec.json.decode(response.read(MAX_ANSWER), type=list[RemoteMember])
+        members = msgspec.json.decode(response.read(MAX_RESPONSE_BYTES), type=list[RemoteMember])
         cluster = int(response.getheader("X-Etcd-Cluster-Id", ""), 16)
     if not members:
         raise ValueError("it lists no members")
@@ -127,5 +134,5 @@ def _ask(url: str, timeout: float, make_context: MakeContext) -> RemoteCluster:
     return RemoteCluster(cluster, sorted(members, key=lambda member: member.id))
 
 
-def _others(cluster: InitialCluster, name: str) -> list[str]:
+def _other_peer_urls(cluster: InitialCluster, name: str) -> list[str]:
     return sorted(url for other, urls in cluster.items() if other != name for url in urls)

@@ -26,25 +26,25 @@ class Leadership:
     """
 
     def __init__(self, replica: "Replica[Machine]") -> None:
-        self.elected = 0.0
-        self.noticed = replica.clock.time_ns()
+        self.elected_at = 0.0
+        self.elected_at_ns = replica.clock.time_ns()
         self.observers: list[Callable[[], None]] = []
         self.leader = NOBODY
         self._replica = replica
         self._raft = replica.raft
         self._election_timeout = replica.settings.election_timeout
-        self._handed_over: asyncio.Future[None] | None = None
+        self._transferred: asyncio.Future[None] | None = None
 
     @property
-    def in_reach(self) -> bool:
+    def leader_reachable(self) -> bool:
         """Whether proposals can be passed on; those sent towards a dead leader would be lost."""
         raft, replica = self._raft, self._replica
         leader = raft.leader_id
         return raft.accepts_proposals and (
-            leader == replica.me or replica.transport.has_room(leader)
+            leader == replica.me or replica.transport.can_send(leader)
         )
 
-    def changed(self) -> None:
+    def record_change(self) -> None:
         """The core follows another leader, or none."""
         raft = self._raft
         lost, self.leader = self.leader, raft.leader_id
@@ -55,16 +55,16 @@ class Leadership:
         self._replica.metrics.leaders.append((now - silence * 1_000_000, raft.term, self.leader))
         if self.leader != NOBODY:
             self._replica.metrics.leader_changes += 1
-            self.elected = self._replica.clock.monotonic()
-            self.noticed = now
+            self.elected_at = self._replica.clock.monotonic()
+            self.elected_at_ns = now
         others = self.leader != NOBODY and not raft.is_leader
-        if others and self._handed_over is not None and not self._handed_over.done():
-            self._handed_over.set_result(None)
+        if others and self._transferred is not None and not self._transferred.done():
+            self._transferred.set_result(None)
         for observer in self.observers:
             observer()
         log.info("leader", id=format_id(self.leader), term=raft.term)
 
-    async def hand_over(self, to: int | None = None) -> bool:
+    async def transfer(self, to: int | None = None) -> bool:
         """Have another voter lead, the most advanced one unless named.
 
         Whether it does so within an election timeout; False too if this member does not lead, or
@@ -73,18 +73,18 @@ class Leadership:
         raft = self._raft
         if not raft.is_leader or raft.transfer_leadership(to) == NOBODY:
             return False
-        if self._handed_over is None or self._handed_over.done():
-            self._handed_over = asyncio.get_running_loop().create_future()
+        if self._transferred is None or self._transferred.done():
+            self._transferred = asyncio.get_running_loop().create_future()
         self._replica.schedule()
-        handed_over = asyncio.shield(self._handed_over)
+        handed_over = asyncio.shield(self._transferred)
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(handed_over, self._election_timeout)
         return to in (None, raft.leader_id) and not raft.is_leader
 
-    def timed_out(self, started: float) -> ReplicaError:
+    def timeout_error(self, started: float) -> ReplicaError:
         """What is told to who has waited since `started`, with etcd's cause (contract 11)."""
         cause = b"etcdserver: request timed out"
-        if self.elected - 2 * self._election_timeout < started < self.elected:
+        if self.elected_at - 2 * self._election_timeout < started < self.elected_at:
             cause += b", possibly due to previous leader failure"
         elif self.leader != NOBODY and not self._raft.is_leader:
             since = self._replica.transport.active_since(self.leader)

@@ -13,10 +13,10 @@ from typing import Final
 import structlog
 
 from vard_http.replica.errors import ReplicaError
-from vard_http.replica.proposals import outcome_of
+from vard_http.replica.proposals import await_callback
 from vard_http.replica.start import ServerReplica
-from vard_http.statemachine import NotYetKnown, PartCommand
-from vard_http.v3.mvcc.commands import KIND, encode_command
+from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
+from vard_http.v3.mvcc.commands import KIND_V3, encode_command
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb.messages import TxnRequest
 
@@ -32,9 +32,9 @@ async def close_log_gap(node: ServerReplica) -> None:
     The store of a healthy member is ahead only until the member has replayed its log.
     """
     while (missing := node.v3.store.applied - node.applied) > 0:
-        if node.has_settled:
+        if node.is_ready_leader:
             log.warning("the v3 data are ahead of the log: filling it", missing_entries=missing)
-            with contextlib.suppress(ReplicaError, NotYetKnown):
+            with contextlib.suppress(ReplicaError, UnsupportedByCluster):
                 await _append_no_ops(node, min(missing, BATCH_ENTRIES))
                 continue
         await asyncio.sleep(POLL_SECONDS)
@@ -42,9 +42,9 @@ async def close_log_gap(node: ServerReplica) -> None:
 
 async def _append_no_ops(node: ServerReplica, count: int) -> None:
     """Commit empty transactions, which every version can apply and which change nothing."""
-    command = PartCommand(KIND, encode_command(TxnRequest(), node.clock.time_ns(), ""))
+    command = ApplierCommand(KIND_V3, encode_command(TxnRequest(), node.clock.time_ns(), ""))
     for _ in range(count - 1):
         node.propose_as_leader(command, lambda _: None)
     # The store's outcome for an entry that it skips is a timeout.
     with contextlib.suppress(StatusError):
-        await outcome_of(lambda done: node.propose_as_leader(command, done))
+        await await_callback(lambda done: node.propose_as_leader(command, done))

@@ -4,15 +4,15 @@ from collections.abc import Callable, Iterable, Sequence
 
 from vard_http.raft import CONFIGURATION, Change, Proposal, decode_change
 from vard_http.replica.errors import MemberConflict, MemberRemoved, MembershipError, MemberUnknown
-from vard_http.statemachine import Cluster, decode_reason
+from vard_http.statemachine import Cluster, decode_change_context
 
 _TOO_FEW_STARTED = "etcdserver: re-configuration failed due to not enough started members"
 
-Connected = Callable[[int], bool]
+IsConnected = Callable[[int], bool]
 """Whether a member has been connected to this one for long enough to count on it."""
 
 
-def check_add(cluster: Cluster, connected: Connected, *, learner: bool = False) -> None:
+def check_add(cluster: Cluster, connected: IsConnected, *, learner: bool = False) -> None:
     """Whether the cluster can bear one more member that has not started, here a voter.
 
     Raises MembershipError if too few members have started for the quorum with it, or if not all
@@ -27,7 +27,7 @@ def check_add(cluster: Cluster, connected: Connected, *, learner: bool = False) 
         raise MembershipError("etcdserver: unhealthy cluster")
 
 
-def check_remove(cluster: Cluster, member: int, connected: Connected, *, reachable: bool) -> None:
+def check_remove(cluster: Cluster, member: int, connected: IsConnected, *, reachable: bool) -> None:
     """Whether the cluster can do without `member`; one that is not `reachable` is no loss.
 
     Raises MembershipError if too few others have started, or are connected, for a quorum of them.
@@ -62,7 +62,7 @@ def validate(cluster: Cluster, change: Change) -> None:
         raise MemberConflict("membership: ID exists")
     if change.operation != "learn" and not known:
         raise MemberUnknown("membership: ID not found")
-    reason = decode_reason(change.context)
+    reason = decode_change_context(change.context)
     wanted = reason.peer_urls
     others = (other for other in cluster.members.values() if other.id != change.node)
     if any(url in wanted for other in others for url in other.peer_urls):
@@ -74,7 +74,7 @@ def validate(cluster: Cluster, change: Change) -> None:
         raise MembershipError("etcdserver: can only promote a learner member")
 
 
-def admissible(
+def filter_admissible(
     proposals: Iterable[Proposal], basis: int | None, in_sync: Callable[[int], bool]
 ) -> Sequence[Proposal]:
     """`proposals` without the changes of members that were decided on another `basis`.
@@ -90,7 +90,7 @@ def admissible(
         if proposal.kind != CONFIGURATION:
             return True
         change = decode_change(proposal.data)
-        same = decode_reason(change.context).basis == basis
+        same = decode_change_context(change.context).basis == basis
         return same and (change.operation != "add" or in_sync(change.node))
 
     return [proposal for proposal in proposals if is_admissible(proposal)]

@@ -14,23 +14,23 @@ from vard_http.peer import Transport
 from vard_http.peer.outbound import Peer
 from vard_http.raft import AnyMessage, AppendEntries, AppendEntriesReply
 
-LEADERS_KEPT: Final = 100
+LEADER_HISTORY_ENTRIES: Final = 100
 
 ActiveSince = Callable[[int], float | None]
 
 
-def doubling(first: float, count: int) -> tuple[float, ...]:
+def exponential_buckets(first: float, count: int) -> tuple[float, ...]:
     """`count` bounds of buckets, each twice the one before."""
     return tuple(first * 2**power for power in range(count))
 
 
-DISK_SECONDS: Final = doubling(0.001, 14)
-ROUND_TRIP_SECONDS: Final = doubling(0.0001, 16)
-REQUEST_SECONDS: Final = doubling(0.0005, 13)
+DISK_BUCKETS_SECONDS: Final = exponential_buckets(0.001, 14)
+ROUND_TRIP_BUCKETS_SECONDS: Final = exponential_buckets(0.0001, 16)
+REQUEST_BUCKETS_SECONDS: Final = exponential_buckets(0.0005, 13)
 """The buckets of etcd's histograms."""
 
-WINDOW: Final = 200
-IDLE_SECONDS: Final = 1.0
+RATE_WINDOW_SAMPLES: Final = 200
+RATE_IDLE_SECONDS: Final = 1.0
 
 
 class Histogram:
@@ -51,16 +51,16 @@ class Rate:
     """Messages and bytes a second over the last WINDOW notes (contract 12.2)."""
 
     def __init__(self) -> None:
-        self._notes: deque[tuple[float, int, int]] = deque(maxlen=WINDOW)
+        self._samples: deque[tuple[float, int, int]] = deque(maxlen=RATE_WINDOW_SAMPLES)
 
-    def note(self, now: float, messages: int, size: int) -> None:
+    def record(self, now: float, messages: int, size: int) -> None:
         """So many messages of `size` bytes in all have passed at `now`, in seconds."""
-        self._notes.append((now, messages, size))
+        self._samples.append((now, messages, size))
 
     def per_second(self, now: float) -> tuple[float, float]:
         """Messages and bytes a second; zeros if nothing has passed for IDLE_SECONDS."""
-        notes = self._notes
-        if not notes or now - notes[-1][0] > IDLE_SECONDS:
+        notes = self._samples
+        if not notes or now - notes[-1][0] > RATE_IDLE_SECONDS:
             notes.clear()
             return 0.0, 0.0
         span = notes[-1][0] - notes[0][0]
@@ -81,20 +81,20 @@ class Metrics:
 
     def __init__(self) -> None:
         self.leader_changes = 0
-        self.leaders: deque[tuple[int, int, int]] = deque(maxlen=LEADERS_KEPT)
+        self.leaders: deque[tuple[int, int, int]] = deque(maxlen=LEADER_HISTORY_ENTRIES)
         self.proposals_failed = 0
         self.reads_failed = 0
-        self.wal_fsync = Histogram(DISK_SECONDS)
-        self.backend_commit = Histogram(DISK_SECONDS)
-        self.snapshot_save = Histogram(DISK_SECONDS)
+        self.wal_fsync = Histogram(DISK_BUCKETS_SECONDS)
+        self.backend_commit = Histogram(DISK_BUCKETS_SECONDS)
+        self.snapshot_save = Histogram(DISK_BUCKETS_SECONDS)
         self.round_trips: dict[int, Histogram] = {}
 
-    def note_round_trips(self, peers: Mapping[int, Peer]) -> None:
+    def record_round_trips(self, peers: Mapping[int, Peer]) -> None:
         """Note how long a round trip to each of `peers` takes now."""
         for member, peer in peers.items():
             if (seconds := peer.round_trip) is not None:
                 if member not in self.round_trips:
-                    self.round_trips[member] = Histogram(ROUND_TRIP_SECONDS)
+                    self.round_trips[member] = Histogram(ROUND_TRIP_BUCKETS_SECONDS)
                 self.round_trips[member].observe(seconds)
 
 
@@ -110,7 +110,7 @@ class Latency:
     _total: float = 0.0
     _squares: float = 0.0
 
-    def answered(self, seconds: float) -> None:
+    def record_success(self, seconds: float) -> None:
         """An append was answered after so long."""
         self.current = current = seconds * 1000
         self.success += 1
@@ -145,16 +145,16 @@ class Traffic:
         self._active_since = active_since
         self._received_bytes: dict[int, int] = {}
         self._latencies = defaultdict[int, Latency](Latency)
-        self._under_way = defaultdict[int, deque[tuple[int, float]]](lambda: deque(maxlen=1024))
+        self._in_flight = defaultdict[int, deque[tuple[int, float]]](lambda: deque(maxlen=1024))
 
     def latency(self, follower: int) -> Latency:
         """The figures of one follower; all zero for one that was never reached."""
         return self._latencies[follower]
 
-    def forget_all_but(self, members: Iterable[int]) -> None:
+    def retain_members(self, members: Iterable[int]) -> None:
         """Members that were removed are no followers any more."""
         kept = set(members)
-        for figures in (self._latencies, self._under_way):
+        for figures in (self._latencies, self._in_flight):
             for gone in figures.keys() - kept:
                 del figures[gone]
 
@@ -162,12 +162,12 @@ class Traffic:
         self, transport: Transport, appends: Sequence[tuple[int, AnyMessage]], now: float
     ) -> None:
         """Send `appends`, and note them."""
-        counted = self.sending(appends, now)
+        counted = self.record_sent(appends, now)
         size = transport.send(appends)
         if counted:
-            self.sent_rate.note(now, counted, size)
+            self.sent_rate.record(now, counted, size)
 
-    def sending(self, messages: Iterable[tuple[int, AnyMessage]], now: float) -> int:
+    def record_sent(self, messages: Iterable[tuple[int, AnyMessage]], now: float) -> int:
         """Note the appends among `messages`; returns how many there are."""
         appends = 0
         for follower, message in messages:
@@ -177,11 +177,13 @@ class Traffic:
             if self._active_since(follower) is None:
                 self.latency(follower).fail += 1
             else:
-                self._under_way[follower].append((message.entries[-1].index, now))
+                self._in_flight[follower].append((message.entries[-1].index, now))
         self.sent += appends
         return appends
 
-    def arrived(self, leader: int, message: AppendEntries, received: int, now: float) -> None:
+    def record_received(
+        self, leader: int, message: AppendEntries, received: int, now: float
+    ) -> None:
         """Note an append; `received` is how many bytes the leader has sent until now.
 
         What came beside appends, hardly anything, is taken for part of them.
@@ -190,14 +192,14 @@ class Traffic:
             size = received - self._received_bytes.get(leader, 0)
             self._received_bytes[leader] = received
             self.received += 1
-            self.received_rate.note(now, 1, size)
+            self.received_rate.record(now, 1, size)
 
-    def answered(self, follower: int, reply: AppendEntriesReply, now: float) -> None:
+    def record_reply(self, follower: int, reply: AppendEntriesReply, now: float) -> None:
         """Take the time of the appends that `reply` is about.
 
         What was sent over a connection that has been lost since counts as failed.
         """
-        waiting = self._under_way.get(follower)
+        waiting = self._in_flight.get(follower)
         if not waiting:
             return
         latency = self.latency(follower)
@@ -207,4 +209,4 @@ class Traffic:
             if since is None or sent < since:
                 latency.fail += 1
             elif reply.success:
-                latency.answered(now - sent)
+                latency.record_success(now - sent)

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 log = structlog.get_logger("node")
 
-REMOVED_SECONDS: Final = 1.0
+REMOVAL_GRACE_SECONDS: Final = 1.0
 """For how long a removed member still answers those who asked it before, as in etcd."""
 
 FULL_DISK_RETRY_SECONDS: Final = 0.5
@@ -30,19 +30,21 @@ class Presence:
         self._replica = replica
         self._loop = asyncio.get_running_loop()
         self.published: asyncio.Future[None] = self._loop.create_future()
-        self.known = replica.machine.cluster
-        replica.transport.on_removed = self._expelled
+        self.known_cluster = replica.machine.cluster
+        replica.transport.on_removed = self._on_removed
 
-    def introduce(self) -> None:
+    def publish(self) -> None:
         """Tell the cluster who this is, until it has heard."""
         replica = self._replica
         settings, now = replica.settings, replica.clock.time_ns()
-        command = replica.machine.introduction(now, replica.me, settings.name, settings.client_urls)
-        replica.propose(command, self._introduced)
+        command = replica.machine.publish_command(
+            now, replica.me, settings.name, settings.client_urls
+        )
+        replica.propose(command, self._on_published)
 
-    def _introduced(self, outcome: object) -> None:
+    def _on_published(self, outcome: object) -> None:
         if isinstance(outcome, DiskFull):
-            self._loop.call_later(FULL_DISK_RETRY_SECONDS, self.introduce)
+            self._loop.call_later(FULL_DISK_RETRY_SECONDS, self.publish)
             # The only voter has the latest state without a write, and so can serve reads.
             replica = self._replica
             current = replica.is_leader and replica.applied >= replica.raft.commit_index
@@ -50,24 +52,24 @@ class Presence:
                 self.published.set_result(None)
         elif isinstance(outcome, ReplicaError):
             log.warning("publishing failed", cause=str(outcome))
-            self.introduce()
+            self.publish()
         elif not self.published.done():
             self.published.set_result(None)
 
-    def follow(self) -> None:
+    def update_peers(self) -> None:
         """Know the peers by what the machine says of the members now."""
         replica, cluster = self._replica, self._replica.machine.cluster
-        self.known = cluster
-        replica.traffic.forget_all_but(cluster.members)
+        self.known_cluster = cluster
+        replica.traffic.retain_members(cluster.members)
         peers = {member.id: member.peer_urls for member in cluster.members.values()}
         replica.transport.set_peers(peers, cluster.removed)
         if replica.me in cluster.removed:
-            self._loop.call_later(REMOVED_SECONDS, self.leave)
+            self._loop.call_later(REMOVAL_GRACE_SECONDS, self.leave)
 
-    def _expelled(self) -> None:
+    def _on_removed(self) -> None:
         """A peer says that this member was removed; the log may not tell it any more."""
-        self._replica.reconfiguration.expelled()
-        self._loop.call_later(REMOVED_SECONDS, self.leave)
+        self._replica.reconfiguration.on_removed()
+        self._loop.call_later(REMOVAL_GRACE_SECONDS, self.leave)
 
     def leave(self) -> None:
         """Stop as a removed member."""

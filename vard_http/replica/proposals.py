@@ -19,14 +19,14 @@ if TYPE_CHECKING:
 
 log = structlog.get_logger("node")
 
-Done = Callable[[Any], None]
+Callback = Callable[[Any], None]
 """Gets what the machine made of a command, or a ReplicaError."""
 
 _COUNTER_BITS = 48
 _COUNTER_MASK = (1 << _COUNTER_BITS) - 1
 
 
-def answer(done: Done, outcome: object) -> None:
+def run_callback(done: Callback, outcome: object) -> None:
     """Tell a client; what goes wrong with that is logged."""
     try:
         done(outcome)
@@ -35,8 +35,8 @@ def answer(done: Done, outcome: object) -> None:
         log.exception("an answer failed")
 
 
-async def outcome_of(ask: Callable[[Done], None]) -> Any:
-    """What `ask` calls back with, at once or later; raised if it is an error."""
+async def await_callback(start: Callable[[Callback], None]) -> Any:
+    """What `start` calls back with, at once or later; raised if it is an error."""
     told: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
 
     def done(outcome: Any) -> None:
@@ -47,15 +47,15 @@ async def outcome_of(ask: Callable[[Done], None]) -> Any:
         else:
             told.set_result(outcome)
 
-    ask(done)
+    start(done)
     return await told
 
 
-class Waiting(msgspec.Struct, gc=False):
+class PendingProposal(msgspec.Struct, gc=False):
     """A proposal on its way; times are time.monotonic() seconds."""
 
     command: Any
-    done: Done
+    done: Callback
     started: float
 
 
@@ -67,7 +67,7 @@ class _LeaderProposal(msgspec.Struct):
     valid: Callable[[], bool] | None
 
 
-class Pending(dict[bytes, Waiting]):
+class PendingProposals(dict[bytes, PendingProposal]):
     """Waiting proposals by request number, oldest first.
 
     A request number is unique in the cluster, and over restarts: 16 bits of the member's id, then a
@@ -85,14 +85,14 @@ class Pending(dict[bytes, Waiting]):
         self._prefix = (me & 0xFFFF) << _COUNTER_BITS
         self._next = first
 
-    def add(self, command: Any, done: Done, now: float) -> bytes:
+    def add(self, command: Any, done: Callback, now: float) -> bytes:
         """Remember a proposal; returns its request number."""
         self._next = count = self._next + 1 & _COUNTER_MASK
         key = (self._prefix | count).to_bytes(REQUEST_NUMBER_BYTES, "big")
-        self[key] = Waiting(command, done, now)
+        self[key] = PendingProposal(command, done, now)
         return key
 
-    def overdue(self, before: float) -> Iterator[Waiting]:
+    def pop_expired(self, before: float) -> Iterator[PendingProposal]:
         """Take those that started before the given time."""
         while self:
             number, waiting = next(iter(self.items()))
@@ -106,68 +106,72 @@ class Proposals:
     """What waits until there is a leader in reach to take it."""
 
     def __init__(self, replica: Replica[Machine], first_number: int) -> None:
-        self.pending = Pending(replica.me, first_number)
-        self.own: list[Proposal] = []
+        self.pending = PendingProposals(replica.me, first_number)
+        self.queued: list[Proposal] = []
         """What this member's clients ask for, until the core takes it."""
-        self._for_leader: list[_LeaderProposal] = []
-        self.more: Callable[[], Iterable[tuple[Any, Done]]] = tuple
+        self._leader_only: list[_LeaderProposal] = []
+        self.more: Callable[[], Iterable[tuple[Any, Callback]]] = tuple
         """What gathers elsewhere until it is asked for: commands, and who waits for them."""
         self._replica = replica
         self._machine = replica.machine
         self._raft = replica.raft
 
-    def propose(self, command: Any, done: Done) -> None:
+    def propose(self, command: Any, done: Callback) -> None:
         """Have `command` committed and applied; `done` gets its outcome, or a ReplicaError.
 
         Raises NotYetKnown for what some member could not apply.
         """
-        self.own.append(self._numbered(command, done))
+        self.queued.append(self._register(command, done))
         self._replica.schedule()
 
     def propose_as_leader(
-        self, command: Any, done: Done, valid: Callable[[], bool] | None = None
+        self, command: Any, done: Callback, valid: Callable[[], bool] | None = None
     ) -> None:
         """As `propose`, for a decision of the current term's leader: it is never forwarded.
 
         `done` gets NotLeader unless this member appends the command itself in this term, and
         `valid` returns true just before that.
         """
-        proposal = self._numbered(command, done)
-        self._for_leader.append(_LeaderProposal(proposal, self._raft.term, valid))
+        proposal = self._register(command, done)
+        self._leader_only.append(_LeaderProposal(proposal, self._raft.term, valid))
         self._replica.schedule()
 
-    def _gather(self) -> None:
+    def _collect_batches(self) -> None:
         for command, done in self.more():
-            self.own.append(self._numbered(command, done))
+            self.queued.append(self._register(command, done))
 
-    def _numbered(self, command: Any, done: Done) -> Proposal:
+    def _register(self, command: Any, done: Callback) -> Proposal:
         data = self._machine.encode(command)
         number = self.pending.add(command, done, self._replica.clock.monotonic())
         return Proposal(NORMAL, number + data)
 
-    def offer(self) -> None:
+    def flush(self) -> None:
         """Give the core what it takes."""
-        self._gather()
-        if self.own and self._replica.leadership.in_reach and self._raft.propose(self.own):
-            self.own = []
-        if self._for_leader:
-            self._offer_to_leader()
+        self._collect_batches()
+        if (
+            self.queued
+            and self._replica.leadership.leader_reachable
+            and self._raft.propose(self.queued)
+        ):
+            self.queued = []
+        if self._leader_only:
+            self._flush_leader_only()
 
-    def _offer_to_leader(self) -> None:
+    def _flush_leader_only(self) -> None:
         raft = self._raft
-        queued, self._for_leader = self._for_leader, []
+        queued, self._leader_only = self._leader_only, []
         for one in queued:
             number = one.proposal.data[:REQUEST_NUMBER_BYTES]
             if number not in self.pending:
                 continue  # it has timed out in the queue
             leads = raft.is_leader and raft.term == one.term
             if not (leads and (one.valid is None or one.valid()) and raft.propose((one.proposal,))):
-                answer(self.pending.pop(number).done, NotLeader())
+                run_callback(self.pending.pop(number).done, NotLeader())
 
-    def overdue(self, before: float) -> list[Waiting]:
+    def pop_expired(self, before: float) -> list[PendingProposal]:
         """Take those that started before the given time: nobody waits for them any more."""
-        self._gather()
-        late = list(self.pending.overdue(before))
+        self._collect_batches()
+        late = list(self.pending.pop_expired(before))
         if late:
-            self.own = [p for p in self.own if p.data[:REQUEST_NUMBER_BYTES] in self.pending]
+            self.queued = [p for p in self.queued if p.data[:REQUEST_NUMBER_BYTES] in self.pending]
         return late

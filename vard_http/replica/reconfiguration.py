@@ -11,7 +11,13 @@ from vard_http.config.identity import format_id, member_id
 from vard_http.raft import Change, ChangeRefused, Operation
 from vard_http.replica.errors import MembershipError, ReplicaError
 from vard_http.replica.membership import check_add, check_remove, validate
-from vard_http.statemachine import Machine, Member, Reason, decode_reason, encode_reason
+from vard_http.statemachine import (
+    ChangeContext,
+    Machine,
+    Member,
+    decode_change_context,
+    encode_change_context,
+)
 
 if TYPE_CHECKING:
     from vard_http.replica.replica import Replica
@@ -20,12 +26,12 @@ log = structlog.get_logger("membership")
 
 _NOT_IN_SYNC: Final = "etcdserver: can only promote a learner member which is in sync with leader"
 
-HEALTH_SECONDS: Final = 5.0
+HEALTH_INTERVAL_SECONDS: Final = 5.0
 """For how long a member must have been connected to count as healthy (etcd's HealthInterval)."""
 
 RETRY_SECONDS: Final = 0.2
 
-SYNC_SECONDS: Final = 3.0
+PROMOTE_TIMEOUT_SECONDS: Final = 3.0
 """For how long a leader elsewhere may find that a learner is not in sync: it drops the change."""
 
 
@@ -44,7 +50,7 @@ class Reconfiguration:
         self._replica = replica
         self._strict = strict
         self._waiting: dict[int, asyncio.Future[None]] = {}
-        self._leaving: asyncio.Future[None] | None = None
+        self._own_removal: asyncio.Future[None] | None = None
         """Who waits here for the removal of this very member."""
 
     async def add(self, peer_urls: tuple[str, ...], *, learner: bool = False) -> Member:
@@ -77,26 +83,26 @@ class Reconfiguration:
         """Let a learner vote once it is in sync with the leader, for which there is little time."""
         await self._change("add", member, ())
 
-    def applied(self, change: Change) -> None:
+    def on_applied(self, change: Change) -> None:
         """A change was applied; its requester may be waiting here."""
         if not change.context:
             return
-        waiting = self._waiting.get(decode_reason(change.context).number)
+        waiting = self._waiting.get(decode_change_context(change.context).request_id)
         if waiting is not None and not waiting.done():
             waiting.set_result(None)
 
-    def expelled(self) -> None:
+    def on_removed(self) -> None:
         """This member was removed, as others have applied."""
-        if self._leaving is not None and not self._leaving.done():
-            self._leaving.set_result(None)
+        if self._own_removal is not None and not self._own_removal.done():
+            self._own_removal.set_result(None)
 
-    def overtaken(self) -> None:
+    def on_snapshot_installed(self) -> None:
         """A snapshot has come: nobody knows any more which changes are in it."""
         for waiting in self._waiting.values():
             if not waiting.done():
                 waiting.set_exception(MembershipError("etcdserver: overtaken by a snapshot"))
 
-    def admit(self) -> bool:
+    def auto_promote(self) -> bool:
         """As leader, let members vote that are learners only to get into the cluster.
 
         Whether the core now has something to do.
@@ -115,7 +121,9 @@ class Reconfiguration:
         if member == self._replica.me:
             return True
         since = self._replica.transport.active_since(member)
-        return since is not None and self._replica.clock.monotonic() - since > HEALTH_SECONDS
+        return (
+            since is not None and self._replica.clock.monotonic() - since > HEALTH_INTERVAL_SECONDS
+        )
 
     async def _change(
         self, operation: Operation, member: int, peer_urls: tuple[str, ...], learner: bool = False
@@ -125,17 +133,17 @@ class Reconfiguration:
         applied = self._waiting[number] = asyncio.get_running_loop().create_future()
         replica = self._replica
         if operation == "remove" and member == replica.me:
-            self._leaving = applied
+            self._own_removal = applied
         try:
             patience = replica.settings.request_timeout
-            async with asyncio.timeout(SYNC_SECONDS if operation == "add" else patience):
-                await replica.caught_up()
+            async with asyncio.timeout(PROMOTE_TIMEOUT_SECONDS if operation == "add" else patience):
+                await replica.read_barrier()
                 while not applied.done():
                     if (known := replica.cluster.members.get(member)) is not None:
                         learner = known.learner and operation != "add"
                         peer_urls = known.peer_urls if operation == "add" else peer_urls
-                    reason = Reason(peer_urls, replica.cluster.changed_at, number, learner)
-                    change = Change(operation, member, encode_reason(reason))
+                    reason = ChangeContext(peer_urls, replica.cluster.changed_at, number, learner)
+                    change = Change(operation, member, encode_change_context(reason))
                     validate(replica.cluster, change)
                     lags = replica.is_leader and not replica.raft.is_in_sync(member)
                     if operation == "add" and lags:

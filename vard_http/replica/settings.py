@@ -40,7 +40,7 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
         return 5.0 + 2 * self.election_timeout
 
 
-class Alarm:
+class DeadlineTimer:
     """Calls `wake` at a deadline that moves with almost every turn.
 
     One that moves further away leaves the timer as it is: it wakes in vain, then is set again.
@@ -51,26 +51,26 @@ class Alarm:
         self._clock = clock
         self._wake = wake
         self._timer: asyncio.TimerHandle | None = None
-        self._due = 0.0
+        self._deadline = 0.0
 
     def set(self, deadline: float) -> None:
         """Wake no later than at `deadline`, in monotonic() seconds."""
-        if self._timer is None or deadline < self._due:
+        if self._timer is None or deadline < self._deadline:
             self.cancel()
-            self.set_if_silent(max(0.001, deadline - self._clock.monotonic()))
-            self._due = deadline
+            self.set_if_idle(max(0.001, deadline - self._clock.monotonic()))
+            self._deadline = deadline
 
-    def set_if_silent(self, seconds: float) -> None:
+    def set_if_idle(self, seconds: float) -> None:
         """Wake in so long, unless it is set already."""
         if self._timer is None:
-            self._due = self._clock.monotonic() + seconds
-            self._timer = self._loop.call_later(seconds, self._ring)
+            self._deadline = self._clock.monotonic() + seconds
+            self._timer = self._loop.call_later(seconds, self._fire)
 
     def cancel(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _ring(self) -> None:
+    def _fire(self) -> None:
         self._timer = None
         self._wake()

@@ -28,9 +28,9 @@ from vard_http.raft import Raft, SnapshotMeta
 from vard_http.statemachine import Machine
 from vard_http.storage import Storage
 
-PATIENCE_SECONDS: Final = 60.0
+TRANSFER_IDLE_TIMEOUT_SECONDS: Final = 60.0
 
-KEPT_BYTES: Final = 16 << 20
+RESEND_BUFFER_BYTES: Final = 16 << 20
 """Of chunks that left; more than may be on their way (`raft.Settings.max_inflight_bytes`)."""
 
 
@@ -42,23 +42,23 @@ class _Transfer(msgspec.Struct):
 
     number: int
     index: int
-    moved: float
+    progressed_at: float
     end: int = 0
-    made: Iterator[bytes] = iter(())
+    remaining: Iterator[bytes] = iter(())
     next: bytes | None = None
-    left: deque[bytes] = msgspec.field(default_factory=deque)
-    left_bytes: int = 0
+    recent: deque[bytes] = msgspec.field(default_factory=deque)
+    recent_bytes: int = 0
 
-    def go_on(self, chunk: bytes) -> None:
+    def advance(self, chunk: bytes) -> None:
         """Have `next` leave."""
-        self.left.append(chunk)
-        self.left_bytes += len(chunk)
-        while self.left_bytes > KEPT_BYTES and len(self.left) > 1:
-            self.left_bytes -= len(self.left.popleft())
-        self.next = next(self.made, None)
+        self.recent.append(chunk)
+        self.recent_bytes += len(chunk)
+        while self.recent_bytes > RESEND_BUFFER_BYTES and len(self.recent) > 1:
+            self.recent_bytes -= len(self.recent.popleft())
+        self.next = next(self.remaining, None)
 
 
-class Sending:
+class SnapshotSender:
     """What followers get of snapshots."""
 
     def __init__(self, storage: Storage, machine: Machine) -> None:
@@ -80,40 +80,43 @@ class Sending:
         if number > transfer.end:
             return None
         if is_new := number == transfer.end:
-            transfer.end, transfer.moved = number + 1, now
+            transfer.end, transfer.progressed_at = number + 1, now
         if number < stored:
             data = self._storage.snapshot_chunk(meta.index, number)
             assert data is not None
-            return data, number == stored - 1 and self._is_whole(data)
+            return data, number == stored - 1 and self._ends_snapshot(data)
         if is_new:
             if number == stored:
-                transfer.made = self._machine.freeze_kept()
-                transfer.next = next(transfer.made, None)
+                transfer.remaining = self._machine.freeze_persistent()
+                transfer.next = next(transfer.remaining, None)
             if transfer.next is None:
                 return None
-            transfer.go_on(transfer.next)
+            transfer.advance(transfer.next)
         back = transfer.end - number
-        if back > len(transfer.left):
+        if back > len(transfer.recent):
             return None
-        return transfer.left[-back], back == 1 and transfer.next is None
+        return transfer.recent[-back], back == 1 and transfer.next is None
 
     def transfer_number(self, to: int) -> int:
         """Return the number of the transfer from which `chunk` has just taken one for `to`."""
         return self._transfers[to].number
 
-    def _is_whole(self, last: bytes) -> bool:
+    def _ends_snapshot(self, last: bytes) -> bool:
         """Whether nothing follows on the last stored chunk."""
-        return self._machine.is_kept(last) or next(self._machine.freeze_kept(), None) is None
+        return (
+            self._machine.is_persistent_chunk(last)
+            or next(self._machine.freeze_persistent(), None) is None
+        )
 
-    def lacking(self, raft: Raft, index: int) -> int:
+    def entries_needed(self, raft: Raft, index: int) -> int:
         """How many entries up to `index` the slowest recent receiver of a snapshot lacks."""
         taken = {to: one.index for to, one in self._transfers.items() if one.end > 1}
         known = raft.state.progress
         has = (max(taken[to], known[to].match_index) for to in taken.keys() & known)
         return index - min([index, *has])
 
-    def look(self, now: float) -> None:
+    def expire_idle(self, now: float) -> None:
         """Let go of what nobody has taken a new chunk of for long."""
         for to, transfer in list(self._transfers.items()):
-            if now - transfer.moved > PATIENCE_SECONDS:
+            if now - transfer.progressed_at > TRANSFER_IDLE_TIMEOUT_SECONDS:
                 del self._transfers[to]

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
-from vard_http.replica.snapshot_sender import Sending
+from vard_http.replica.snapshot_sender import SnapshotSender
 from vard_http.statemachine import Machine
 from vard_http.storage import SnapshotWriter, StorageError, StorageFailed, StorageFull
 
@@ -23,33 +23,33 @@ log = structlog.get_logger("snapshot")
 CATCH_UP_ENTRIES: Final = 5000
 """Entries before a snapshot that stay for followers that are a little behind (as in etcd)."""
 
-LOG_BYTES: Final = 32 << 20
+RETAINED_LOG_BYTES: Final = 32 << 20
 """Bytes of log that are kept from before a snapshot, for followers that lag.
 
 The next snapshot is due when the log since the last one is larger than a snapshot by half of this.
 """
 
-SENDING_LOG_BYTES: Final = 256 << 20
+TRANSFER_LOG_BYTES: Final = 256 << 20
 """So much log stays while a snapshot is sent: else its receiver would need another one."""
 
-SHORT_LOG_BYTES: Final = 8 << 20
+LOW_SPACE_LOG_BYTES: Final = 8 << 20
 """For all three, while the disk is short of space."""
 
-LOOK_BYTES: Final = 1 << 20
+DISK_CHECK_INTERVAL_BYTES: Final = 1 << 20
 """After so much log the disk is looked at again."""
 
 POSTPONE_SECONDS: Final = 5.0
 """Work that has found no room on the disk is tried again after so long."""
 
-_FLUSH_SLICES: Final = 64
+_MAX_FLUSH_SLICES: Final = 64
 """A snapshot waits for at most so many slices of rows: under load they may never end."""
 
 Job = Callable[[], object]
-JobDone = Callable[[object], object]
+JobCallback = Callable[[object], object]
 """Gets what a job returned, or its StorageError."""
 
 
-class Snapshotting:
+class Snapshotter:
     """Makes snapshots, then drops the log and the snapshots before them.
 
     One is due every --snapshot-count entries, and when the log since the last has outgrown what a
@@ -60,19 +60,19 @@ class Snapshotting:
     def __init__(self, replica: "Replica[Machine]") -> None:
         self._raft, self._storage, self._machine = replica.raft, replica.storage, replica.machine
         self._metrics, self._quota = replica.metrics, replica.quota
-        self._count = replica.settings.snapshot_count
-        self._catch_up = replica.settings.catch_up_entries
-        self.sending = Sending(replica.storage, replica.machine)
-        self._covered = 0
+        self._snapshot_count = replica.settings.snapshot_count
+        self._catch_up_entries = replica.settings.catch_up_entries
+        self.sender = SnapshotSender(replica.storage, replica.machine)
+        self._covered_bytes = 0
         """Of storage's `appended_bytes`: those that the last snapshot has made needless."""
-        self._kept = LOG_BYTES
+        self._retained_bytes = RETAINED_LOG_BYTES
         """At most so much of the log stayed before the last snapshot."""
-        self._received = self._has_kept_parts()
+        self._is_from_leader = self._has_persistent_chunks()
         """Whether the last one is a leader's: it also has what our machine keeps by itself."""
-        self._looked = 0
-        self.wanted_index = 0
+        self._disk_checked_at_bytes = 0
+        self.requested_index = 0
         """A snapshot is due once this entry is applied, unless the last one covers it."""
-        self._jobs: deque[tuple[Job, JobDone]] = deque()
+        self._jobs: deque[tuple[Job, JobCallback]] = deque()
         self._work: Iterator[None] | None = None
         self._writer: SnapshotWriter | None = None
         self._cleaned_for: set[int] | None = None
@@ -81,25 +81,25 @@ class Snapshotting:
         self._postponed_until: float | None = None
         self._warned = False
 
-    def _has_kept_parts(self) -> bool:
+    def _has_persistent_chunks(self) -> bool:
         index = self._raft.state.snapshot.index
         count = self._storage.snapshot_chunk_count(index)
         last = self._storage.snapshot_chunk(index, count - 1) if count else None
-        return last is not None and self._machine.is_kept(last)
+        return last is not None and self._machine.is_persistent_chunk(last)
 
-    def submit(self, job: Job, done: JobDone) -> None:
+    def submit(self, job: Job, done: JobCallback) -> None:
         """Have `job` run with the storage to itself; `done` is called in any thread."""
         self._jobs.append((job, done))
 
-    def refuse_jobs(self, error: StorageError) -> None:
+    def fail_jobs(self, error: StorageError) -> None:
         """Fail the jobs that wait."""
         while self._jobs:
             self._jobs.popleft()[1](error)
 
-    def look(self, now: float) -> None:
+    def tick(self, now: float) -> None:
         """Find the work that no write brings about; to be called about once a second."""
         self._now = now
-        self.sending.look(now)
+        self.sender.expire_idle(now)
         self._storage.history.check_idle()
         if self._postponed_until is not None and now >= self._postponed_until:
             self._postponed_until = None
@@ -114,27 +114,27 @@ class Snapshotting:
             return True
         if self._postponed_until is not None:
             return False
-        return self._work is not None or storage.is_crowded or self._snapshot_due()
+        return self._work is not None or storage.has_backlog or self._snapshot_due()
 
     def _snapshot_due(self) -> bool:
         state = self._raft.state
         new = state.last_applied - state.snapshot.index
         if new <= 0:
             return False
-        if new >= self._count or self._received:
+        if new >= self._snapshot_count or self._is_from_leader:
             return True
-        if state.snapshot.index < self.wanted_index <= state.last_applied:
+        if state.snapshot.index < self.requested_index <= state.last_applied:
             return True
         appended = self._storage.appended_bytes
-        if appended - self._looked >= LOOK_BYTES:
-            self._looked = appended
-            self._quota.look()
-        log_bytes = appended - self._covered
-        if self._quota.short:
-            return log_bytes + self._kept >= 2 * SHORT_LOG_BYTES
-        return log_bytes >= LOG_BYTES // 2 + self._machine.own_snapshot_bytes
+        if appended - self._disk_checked_at_bytes >= DISK_CHECK_INTERVAL_BYTES:
+            self._disk_checked_at_bytes = appended
+            self._quota.refresh()
+        log_bytes = appended - self._covered_bytes
+        if self._quota.low_on_space:
+            return log_bytes + self._retained_bytes >= 2 * LOW_SPACE_LOG_BYTES
+        return log_bytes >= RETAINED_LOG_BYTES // 2 + self._machine.own_snapshot_bytes
 
-    def work(self) -> None:
+    def run_slice(self) -> None:
         """Do one slice. After StorageFull the work is postponed, and then begun again."""
         try:
             if self._storage.checkpoint_due:
@@ -161,7 +161,7 @@ class Snapshotting:
             raise outcome
 
     def _advance(self) -> None:
-        if self._storage.is_crowded:
+        if self._storage.has_backlog:
             self._storage.write_slice()
         # Also where both are due at each turn: else the log could not go.
         if self._work is None:
@@ -175,15 +175,15 @@ class Snapshotting:
 
     def _postpone(self) -> None:
         self._postponed_until = self._now + POSTPONE_SECONDS
-        self._give_up()
+        self._cancel_work()
 
     def abandon(self) -> None:
         """A snapshot from the leader has overtaken ours."""
-        self._received = True
-        self._covered = self._storage.appended_bytes
-        self._give_up()
+        self._is_from_leader = True
+        self._covered_bytes = self._storage.appended_bytes
+        self._cancel_work()
 
-    def _give_up(self) -> None:
+    def _cancel_work(self) -> None:
         """Drop the work in hand; `_clean_up` removes what it has written."""
         self._quota.snapshot_written = 0
         self._work = self._cleaned_for = None
@@ -193,10 +193,10 @@ class Snapshotting:
 
     def _snapshot(self) -> Iterator[None]:
         # A process that ended within this work has left what would make the file grow for good.
-        while self._quota.short and self._storage.compact(self._raft.state.snapshot.index):
+        while self._quota.low_on_space and self._storage.compact(self._raft.state.snapshot.index):
             yield
         yield from self._release()
-        self._quota.look()
+        self._quota.refresh()
         if not self._quota.fits_snapshot:
             # It would fill the disk, and then not even deletes could be written.
             if not self._warned:
@@ -213,35 +213,37 @@ class Snapshotting:
             self._writer.write(chunk)
             self._quota.snapshot_written += len(chunk)
             # What a chunk took of the disk is gone for writes, too.
-            self._quota.look()
+            self._quota.refresh()
             yield
         # The commit writes all rows that still wait, in one step: leave it as few as possible.
-        for _ in range(_FLUSH_SLICES):
-            if not self._storage.is_crowded:
+        for _ in range(_MAX_FLUSH_SLICES):
+            if not self._storage.has_backlog:
                 break
             yield  # each slice of work writes some
         self._writer.commit()
         self._writer = None
-        self._received = False
-        self._covered = appended
-        lacking = self.sending.lacking(self._raft, meta.index)
-        most = SENDING_LOG_BYTES if lacking else LOG_BYTES
-        self._kept = SHORT_LOG_BYTES if self._quota.short else most
-        keep = self._storage.entries_within(self._kept, meta.index, max(lacking, self._catch_up))
+        self._is_from_leader = False
+        self._covered_bytes = appended
+        lacking = self.sender.entries_needed(self._raft, meta.index)
+        most = TRANSFER_LOG_BYTES if lacking else RETAINED_LOG_BYTES
+        self._retained_bytes = LOW_SPACE_LOG_BYTES if self._quota.low_on_space else most
+        keep = self._storage.entries_within(
+            self._retained_bytes, meta.index, max(lacking, self._catch_up_entries)
+        )
         self._raft.snapshot_taken(meta, keep)
         self._metrics.snapshot_save.observe(time.perf_counter() - started)
         log.info("snapshot taken", index=meta.index)
         yield
         yield from self._drop_log(meta.index - keep)
         yield from self._release()
-        self._quota.look()
+        self._quota.refresh()
         self._quota.snapshot_written = 0
 
     def _clean_up(self) -> Iterator[None]:
         """Remove what a restart, a full disk or a finished transfer has left behind."""
         if self._cleaned_for is None:
             index = self._raft.state.snapshot.index
-            keep = self._storage.entries_within(self._kept, index, self._catch_up)
+            keep = self._storage.entries_within(self._retained_bytes, index, self._catch_up_entries)
             yield from self._drop_log(index - keep)
         yield from self._release()
 

@@ -18,20 +18,20 @@ from vard_http.config.identity import cluster_id, format_id, member_id
 from vard_http.peer import Transport
 from vard_http.raft.messages import NOOP
 from vard_http.replica.errors import StartError
-from vard_http.replica.join import MakeContext, is_bootstrapped, join
+from vard_http.replica.join import SslContextFactory, is_bootstrapped, join
 from vard_http.replica.replica import Replica
 from vard_http.replica.settings import Clock, ReplicaSettings
-from vard_http.statemachine import Reason, ServerMachine, encode_reason
-from vard_http.statemachine.key_history import History
+from vard_http.statemachine import ChangeContext, ServerMachine, encode_change_context
+from vard_http.statemachine.key_history import HistoryApplier
 from vard_http.storage import Durable, Identity, Storage, exists, open_storage
 from vard_http.v2.store import Store
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 
 log = structlog.get_logger("start")
 
-NOTHING = raft.SnapshotMeta(0, 0, raft.Configuration(()))
+EMPTY_SNAPSHOT = raft.SnapshotMeta(0, 0, raft.Configuration(()))
 
-HISTORY_SHARE = 32
+HISTORY_DISK_DIVISOR = 32
 """The history of keys takes a 32nd of the disk at most: snapshots have it once more."""
 
 
@@ -44,14 +44,14 @@ class ServerReplica(Replica[ServerMachine]):
         return self.machine.store
 
     @cached_property
-    def v3(self) -> V3:
+    def v3(self) -> V3Applier:
         """The store of v3."""
-        (part,) = (part for part in self.machine.parts if isinstance(part, V3))
+        (part,) = (part for part in self.machine.appliers if isinstance(part, V3Applier))
         return part
 
 
 def start_replica(
-    config: Config, make_context: MakeContext = ssl.create_default_context
+    config: Config, make_context: SslContextFactory = ssl.create_default_context
 ) -> ServerReplica:
     """A replica with what its data directory holds, or that of a new member; not yet at work.
 
@@ -62,13 +62,13 @@ def start_replica(
     storage = open_storage(data_dir, None if existed else _identity(config, make_context))
     recovered = storage.recover()
     if recovered.hard_state.term == 0:
-        _begin(config, storage)
+        _write_initial_state(config, storage)
         recovered = storage.recover()
     if existed and config.force_new_cluster:
         force_new_cluster(storage, recovered)
         recovered = storage.recover()
-    share = shutil.disk_usage(config.data_dir).total // HISTORY_SHARE
-    storage.history.keep(min(config.history_bytes, share), config.history_retention)
+    share = shutil.disk_usage(config.data_dir).total // HISTORY_DISK_DIVISOR
+    storage.history.set_limits(min(config.history_bytes, share), config.history_retention)
     storage.history.excluded = tuple(map(os.fsencode, config.history_exclude))
     identity = storage.identity
     return resume(
@@ -98,26 +98,26 @@ def start_replica(
 
 def resume(
     settings: ReplicaSettings,
-    core: raft.Settings,
+    raft_settings: raft.Settings,
     storage: Storage,
     recovered: Durable,
     transport: Transport,
-    chance: raft.Chance,
+    rng: raft.Chance,
     clock: Clock,
 ) -> ServerReplica:
     """A replica that goes on from what `storage` has `recovered`; not yet at work.
 
     Raises StorageError if the snapshot cannot be read.
     """
-    v3 = V3(storage.revisions)
-    machine = ServerMachine((v3, History(storage.history)))
-    snapshot = recovered.snapshot or NOTHING
+    v3 = V3Applier(storage.revisions)
+    machine = ServerMachine((v3, HistoryApplier(storage.history)))
+    snapshot = recovered.snapshot or EMPTY_SNAPSHOT
     if recovered.snapshot is not None:
         machine.restore(storage.read_snapshot(snapshot))
     recovered = _extend_log(storage, recovered, v3.store.applied)
     identity = storage.identity
     state = raft.Recovered(recovered.hard_state, snapshot, recovered.entries)
-    server = raft.Raft(identity.node_id, state, core, chance, int(clock.monotonic() * 1000))
+    server = raft.Raft(identity.node_id, state, raft_settings, rng, int(clock.monotonic() * 1000))
     log.info(
         "member",
         id=format_id(identity.node_id),
@@ -145,7 +145,7 @@ def _members(config: Config) -> dict[int, tuple[str, ...]]:
     return {member_id(urls, token): urls for urls in config.initial_cluster.values()}
 
 
-def _identity(config: Config, make_context: MakeContext) -> Identity:
+def _identity(config: Config, make_context: SslContextFactory) -> Identity:
     """Who a member without data is. Raises StartError, ConfigError."""
     check_bootstrap(config, resolve=_resolve)
     cluster = config.initial_cluster
@@ -167,13 +167,15 @@ def bootstrap_entries(members: Mapping[int, Iterable[str]]) -> list[raft.Entry]:
     configuration = raft.Configuration(tuple(sorted(members)))
     entries = []
     for index, member in enumerate(configuration.voters, start=1):
-        change = raft.Change("add", member, encode_reason(Reason(tuple(members[member]))))
+        change = raft.Change(
+            "add", member, encode_change_context(ChangeContext(tuple(members[member])))
+        )
         data = raft.encode_data(raft.ConfigurationData(configuration, change))
         entries.append(raft.Entry(index=index, term=1, kind=raft.CONFIGURATION, data=data))
     return entries
 
 
-def _begin(config: Config, storage: Storage) -> None:
+def _write_initial_state(config: Config, storage: Storage) -> None:
     """Write what a member begins with; nothing has been promised to anybody yet.
 
     For one of a new cluster that is the cluster's first entries. One that joins has nothing at all
@@ -196,7 +198,7 @@ def _begin(config: Config, storage: Storage) -> None:
 
 def _end_of_log(recovered: Durable) -> tuple[raft.Configuration, int]:
     """Return the latest configuration, committed or not, and the last index."""
-    snapshot = recovered.snapshot or NOTHING
+    snapshot = recovered.snapshot or EMPTY_SNAPSHOT
     configuration, index = snapshot.configuration, snapshot.index
     for entry in recovered.entries:
         if entry.index > index and entry.kind == raft.CONFIGURATION:
@@ -244,7 +246,7 @@ def force_new_cluster(storage: Storage, recovered: Durable) -> None:
         raise StartError("cannot force a new cluster: this member's data do not show it in any")
     state = recovered.hard_state
     changes = [
-        raft.Change("remove", node, encode_reason(Reason()))
+        raft.Change("remove", node, encode_change_context(ChangeContext()))
         for node in sorted(configuration.voters + configuration.learners)
         if node != me
     ]

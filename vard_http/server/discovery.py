@@ -20,19 +20,19 @@ from vard_http.client.model import read_result
 from vard_http.config import Config, check_bootstrap, member_id
 from vard_http.config.identity import format_id
 from vard_http.config.setting import CLUSTER
-from vard_http.config.urls import address_of, host_and_port, scheme_of
+from vard_http.config.urls import address_of, scheme_of, split_host_port
 from vard_http.gocompat.govalues import quote
 
 log = structlog.get_logger("discovery")
 
-SERVICES: Final = (("etcd-server-ssl", "https"), ("etcd-server", "http"))
+SRV_SERVICES: Final = (("etcd-server-ssl", "https"), ("etcd-server", "http"))
 
-WATCH_ERRORS: Final = frozenset({400, 401})
+STALE_WATCH_ERROR_CODES: Final = frozenset({400, 401})
 """Codes of a watch that came too late for the history: the list has to be read again."""
 
-DIAL_SECONDS: Final = 30.0
-REQUEST_SECONDS: Final = 5.0
-MAX_DOUBLINGS: Final = 8
+DIAL_TIMEOUT_SECONDS: Final = 30.0
+REQUEST_TIMEOUT_SECONDS: Final = 5.0
+MAX_BACKOFF_DOUBLINGS: Final = 8
 """Waits between tries grow from 2 to 256 seconds, and there is no last try, as in etcd."""
 
 _WRONG_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
@@ -57,7 +57,7 @@ class ServiceDown(Exception):
     """The service does not answer, or has no leader: it is worth asking again."""
 
 
-class Registry:
+class DiscoveryClient:
     """The token that `url` is; `member` is the id to register under, 0 for who only looks.
 
     The service is asked through the HTTP proxy at `proxy` if that is not empty. Raises
@@ -96,12 +96,12 @@ class Registry:
             await self._watch(self._own, created.node.created_index, recursive=False)
         except ServiceDown as error:
             raise DiscoveryError(str(error)) from error
-        return await self.members(full_is_fine=False)
+        return await self.members(allow_full=False)
 
-    async def members(self, *, full_is_fine: bool = True) -> Members:
+    async def members(self, *, allow_full: bool = True) -> Members:
         """Wait until the cluster is complete; raises DiscoveryError."""
         while True:
-            nodes, size, index = await self._listed(full_is_fine=full_is_fine)
+            nodes, size, index = await self._listed(full_is_fine=allow_full)
             try:
                 while len(nodes) < size:
                     log.info(f"found {len(nodes)} peer(s), waiting for {size - len(nodes)} more")
@@ -112,7 +112,7 @@ class Registry:
                 await self._pause("waiting for other nodes", error)
             else:
                 log.info(f"found {size} needed peer(s)")
-                return members_of(nodes[:size], size)
+                return parse_members(nodes[:size], size)
 
     async def _listed(self, *, full_is_fine: bool = False) -> tuple[list[Node], int, int]:
         """Who has registered, in that order; how many there shall be; and X-Etcd-Index."""
@@ -132,7 +132,7 @@ class Registry:
 
     async def _pause(self, step: str, reason: Exception) -> None:
         self._failures += 1
-        seconds = 1 << min(self._failures, MAX_DOUBLINGS)
+        seconds = 1 << min(self._failures, MAX_BACKOFF_DOUBLINGS)
         log.warning(
             f"{step}: error connecting to {self._place}, retrying in {seconds}s", error=str(reason)
         )
@@ -147,7 +147,7 @@ class Registry:
         self, method: str, key: str, query: str, form: str | None = None, *, waits: bool = False
     ) -> Result:
         """The answer about `key`. Raises ServiceDown, DiscoveryError."""
-        seconds = None if waits else REQUEST_SECONDS
+        seconds = None if waits else REQUEST_TIMEOUT_SECONDS
         path = percent_encode(posixpath.join(self._token, key) if key else self._token)
         try:
             async with self._session.request(
@@ -156,7 +156,7 @@ class Registry:
                 data=form,
                 headers={"Content-Type": "application/x-www-form-urlencoded"} if form else {},
                 proxy=self._proxy,
-                timeout=aiohttp.ClientTimeout(total=seconds, sock_connect=DIAL_SECONDS),
+                timeout=aiohttp.ClientTimeout(total=seconds, sock_connect=DIAL_TIMEOUT_SECONDS),
             ) as answer:
                 index = {"x-etcd-index": answer.headers.get("X-Etcd-Index", "")}
                 response = Response(answer.status, index, await answer.read())
@@ -172,7 +172,7 @@ class Registry:
         try:
             return read_result(response)
         except EtcdError as error:
-            if waits and error.code in WATCH_ERRORS:
+            if waits and error.code in STALE_WATCH_ERROR_CODES:
                 raise ServiceDown(str(error)) from error
             taken = method == "PUT" and isinstance(error, NodeExists)
             raise DiscoveryError(_DUPLICATE_ID if taken else str(error)) from error
@@ -180,7 +180,7 @@ class Registry:
             raise DiscoveryError("discovery: bad discovery endpoint") from error
 
 
-def members_of(nodes: Sequence[Node], size: int) -> Members:
+def parse_members(nodes: Sequence[Node], size: int) -> Members:
     """The members that registered. Raises DiscoveryError with etcd's reasons."""
     try:
         members: Members = CLUSTER.parse(",".join(node.value or "" for node in nodes))
@@ -207,7 +207,7 @@ def _proxy_url(text: str) -> str | None:
     return text if urlsplit(text).scheme.startswith("http") else f"http://{text}"
 
 
-async def discovered(config: Config) -> Config:
+async def discover_cluster(config: Config) -> Config:
     """`config` with the cluster that its settings lead to, after registering with a service.
 
     A configuration without discovery stays as it is. With --discovery the URL is the cluster's
@@ -238,7 +238,7 @@ async def discovered(config: Config) -> Config:
     return config
 
 
-async def peer_urls_of(config: Config) -> list[str]:
+async def discover_peer_urls(config: Config) -> list[str]:
     """All peer URLs of the cluster, for one who will be no member. Raises DiscoveryError."""
     members = config.initial_cluster
     if config.discovery:
@@ -251,7 +251,7 @@ async def peer_urls_of(config: Config) -> list[str]:
 async def _registered(config: Config, own: int) -> Members:
     """Who is registered with the service, this member too unless its id `own` is 0."""
     async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
-        registry = Registry(session, config.discovery, own, config.discovery_proxy)
+        registry = DiscoveryClient(session, config.discovery, own, config.discovery_proxy)
         if not own:
             return await registry.members()
         return await registry.join(config.name, config.initial_advertise_peer_urls)
@@ -276,7 +276,7 @@ async def members_in_dns(config: Config) -> Members:
         schemes = {await resolve_address(address_of(url)): scheme_of(url) for url in own}
     except OSError as error:
         raise DiscoveryError(f"error setting up initial cluster: {error}") from error
-    for service, scheme in SERVICES:
+    for service, scheme in SRV_SERVICES:
         full = f"_{service}{suffix}"
         try:
             urls = await _urls(f"{full}._tcp.{config.discovery_srv}", scheme, schemes)
@@ -327,6 +327,6 @@ async def _urls(name: str, scheme: str, own: Mapping[str, str]) -> dict[str, boo
 
 async def resolve_address(address: str) -> str:
     """`host:port` with the host's IP address, as the system has it. Raises OSError."""
-    host, port = host_and_port(address)
+    host, port = split_host_port(address)
     found = await asyncio.get_running_loop().getaddrinfo(host, port)
     return f"{found[0][4][0]}:{port}"

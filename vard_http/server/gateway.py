@@ -18,18 +18,18 @@ from vard_http.client.v3 import AsyncClient
 from vard_http.config import Config
 from vard_http.config.identity import format_id, member_id
 from vard_http.httpapi.handler import serve_clients
-from vard_http.httpapi.routes import Other, Route, route
-from vard_http.net import Bound, Crowd, bind
-from vard_http.net.tls import Security, client_settings, peer_settings
-from vard_http.server.member import allow_many_connections
-from vard_http.server.process import keep_watchdog, notify, stop_signal, unless_stopped
+from vard_http.httpapi.routes import EndpointRoute, Route, route
+from vard_http.net import BoundSocket, ConnectionLimiter, bind
+from vard_http.net.tls import TlsContexts, client_settings, peer_settings
+from vard_http.server.member import raise_open_file_limit
+from vard_http.server.process import notify, run_watchdog, stop_signal, unless_stopped
 from vard_http.statemachine import Cluster, Member
 from vard_http.v2.api.execution import ClientLimits
-from vard_http.v2.api.request import CONTENT_JSON, Answer, Request, not_found
+from vard_http.v2.api.request import CONTENT_JSON, Request, Response, not_found
 from vard_http.v2.api.service import Service
 from vard_http.v2.on_v3.backend import GatewayBackend
-from vard_http.v2.on_v3.upstream import Following
-from vard_http.v2.on_v3.users import UsersService
+from vard_http.v2.on_v3.upstream import UpstreamWatcher
+from vard_http.v2.on_v3.users import GatewayService
 
 log = structlog.get_logger("gateway")
 
@@ -39,7 +39,7 @@ _SERVED: Final = re.compile(
 """The endpoints beside /v2/keys that a gateway has."""
 
 
-class Behind(msgspec.Struct, frozen=True):
+class UpstreamConfig(msgspec.Struct, frozen=True):
     """The etcd behind a gateway; `prefix` has no final slash."""
 
     endpoints: Sequence[str]
@@ -48,7 +48,7 @@ class Behind(msgspec.Struct, frozen=True):
     password: str | None
 
 
-def read_options(argv: Sequence[str]) -> tuple[Behind, Sequence[str]]:
+def read_options(argv: Sequence[str]) -> tuple[UpstreamConfig, Sequence[str]]:
     """The gateway's own options, and all others. Ends the process for wrong ones."""
     parser = argparse.ArgumentParser(
         "vard-http gateway", allow_abbrev=False, epilog="All other options are those of vard-http."
@@ -65,29 +65,29 @@ def read_options(argv: Sequence[str]) -> tuple[Behind, Sequence[str]]:
         password = own.user and own.password_file.read_text().rstrip("\n")
     except (ValueError, OSError) as error:
         parser.error(str(error))
-    return Behind(endpoints, prefix_of(own.prefix), own.user, password), others
+    return UpstreamConfig(endpoints, parse_prefix(own.prefix), own.user, password), others
 
 
-def prefix_of(option: str) -> bytes:
+def parse_prefix(option: str) -> bytes:
     """Without a final slash."""
     return option.rstrip("/").encode(errors="surrogateescape")
 
 
-async def run_gateway(config: Config, behind: Behind) -> signal.Signals:
+async def run_gateway(config: Config, behind: UpstreamConfig) -> signal.Signals:
     """Serve until a signal comes, which is returned.
 
     Raises OSError, StartError, TlsError and Stopped.
     """
     listening = bind(config.listen_client_urls)
     async with AsyncExitStack() as stack:
-        tls = Security(peer_settings(config)).client_context()
+        tls = TlsContexts(peer_settings(config)).client_context()
         client = AsyncClient(
             behind.endpoints, username=behind.user, password=behind.password, tls=tls
         )
-        following = Following(await stack.enter_async_context(client), behind.prefix)
+        following = UpstreamWatcher(await stack.enter_async_context(client), behind.prefix)
         notify("STATUS=waiting for the etcd behind")
         await unless_stopped(serve(stack, following, config, listening))
-        stack.callback(asyncio.ensure_future(keep_watchdog()).cancel)
+        stack.callback(asyncio.ensure_future(run_watchdog()).cancel)
         for url in config.listen_client_urls:
             log.info(f"serving v2 clients on {url}")
         notify("READY=1\nSTATUS=serving clients")
@@ -97,18 +97,21 @@ async def run_gateway(config: Config, behind: Behind) -> signal.Signals:
 
 
 async def serve(
-    stack: AsyncExitStack, following: Following, config: Config, listening: Sequence[Bound]
+    stack: AsyncExitStack,
+    following: UpstreamWatcher,
+    config: Config,
+    listening: Sequence[BoundSocket],
 ) -> None:
     """Wait for the keys, then serve them until `stack` is closed. Raises TlsError."""
-    connections = allow_many_connections()
+    connections = raise_open_file_limit()
     connections = min(config.max_connections or connections, connections)
-    for_clients = Security(client_settings(config))
+    for_clients = TlsContexts(client_settings(config))
     stack.callback(asyncio.ensure_future(following.run()).cancel)
     await following.start()
     backend = GatewayBackend(following, _gateways(config), config.claim_version)
-    for work in (backend.expire(), following.probe()):
+    for work in (backend.run_expiry(), following.probe()):
         stack.callback(asyncio.ensure_future(work).cancel)
-    service = UsersService(
+    service = GatewayService(
         backend,
         backend,
         None,
@@ -118,8 +121,10 @@ async def serve(
         client_cert_auth=for_clients.settings.client_cert_auth,
         limits=ClientLimits(connections=connections, watchers=config.max_watchers),
     )
-    stack.callback(service.guard.passwords.close)
-    frontend = await serve_clients(service, listening, for_clients, Crowd(connections), _route)
+    stack.callback(service.authorizer.passwords.close)
+    frontend = await serve_clients(
+        service, listening, for_clients, ConnectionLimiter(connections), _route
+    )
     stack.push_async_callback(frontend.aclose)
 
 
@@ -133,20 +138,20 @@ def _gateways(config: Config) -> Cluster:
     return Cluster(members, version=f"{major}.{minor}.0")
 
 
-async def _statistics(service: Service, request: Request) -> Answer:
+async def _statistics(service: Service, request: Request) -> Response:
     """GET /v2/stats/self and /v2/stats/leader, by which clients find the leader."""
     leader = format_id(service.backend.leader)
     led = {"leader": leader}
     if request.path == b"/v2/stats/leader":
-        return Answer(200, (CONTENT_JSON,), orjson.dumps({**led, "followers": {}}))
+        return Response(200, (CONTENT_JSON,), orjson.dumps({**led, "followers": {}}))
     told = {"name": "gateway", "id": leader, "state": "StateLeader", "leaderInfo": led}
-    return Answer(200, (CONTENT_JSON,), orjson.dumps(told))
+    return Response(200, (CONTENT_JSON,), orjson.dumps(told))
 
 
 def _route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:
     to = route(service, method, target, host)
-    if not isinstance(to, Other) or _SERVED.fullmatch(to.path):
+    if not isinstance(to, EndpointRoute) or _SERVED.fullmatch(to.path):
         return to
     if to.path in (b"/v2/stats/self", b"/v2/stats/leader"):
-        return Other(_statistics, to.path, to.query)
+        return EndpointRoute(_statistics, to.path, to.query)
     return not_found()

@@ -17,43 +17,43 @@ from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import address_of, scheme_of
 from vard_http.httpapi import purge
 from vard_http.httpapi.handler import monitoring_route, serve_clients
-from vard_http.httpapi.peers import PeerSite
-from vard_http.net import Crowd, Http1Connection, Memory, bind, serve
-from vard_http.net.tls import Security, TlsSettings, client_settings, peer_settings
+from vard_http.httpapi.peers import PeerHandler
+from vard_http.net import ConnectionLimiter, Http1Connection, MemoryBudget, bind, serve
+from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
 from vard_http.net.tls.server import MAX_HANDSHAKES
-from vard_http.peer import PeerListener, Refusals
+from vard_http.peer import HandshakeGuard, PeerListener
 from vard_http.replica import ServerReplica, StartError, start_replica
-from vard_http.replica.history_erasure import Erasure
-from vard_http.replica.join import MakeContext
+from vard_http.replica.history_erasure import HistoryEraser
+from vard_http.replica.join import SslContextFactory
 from vard_http.replica.log_gap import close_log_gap
-from vard_http.server.discovery import discovered
-from vard_http.server.process import keep_watchdog, notify, stop_signal, unless_stopped
-from vard_http.server.stalls import Stalls
-from vard_http.server.v2_data import V3Data, agree
+from vard_http.server.discovery import discover_cluster
+from vard_http.server.process import notify, run_watchdog, stop_signal, unless_stopped
+from vard_http.server.stalls import StallMonitor
+from vard_http.server.v2_data import V2OnV3, agree_on_v2_data
 from vard_http.storage import exists
-from vard_http.ui import WebPage
+from vard_http.ui import WebUi
 from vard_http.v2.api.backend import MemberBackend
 from vard_http.v2.api.execution import ClientLimits
 from vard_http.v2.api.keys import MAX_FORM_BYTES
 from vard_http.v2.api.service import Service
+from vard_http.v3.services.api import NANOSECONDS_PER_SECOND, V3Api
 from vard_http.v3.services.api import PREFIXES as V3_PREFIXES
-from vard_http.v3.services.api import SECOND, V3Api
 from vard_http.v3.services.hash_check import HashCheck, Triggers
 from vard_http.v3.services.lease_forwarding import PATH as LEASES
 from vard_http.v3.services.peer_hashes import PATH as HASH
 from vard_http.v3.services.peer_hashes import PeerHashes
-from vard_http.v3.services.tokens import Signed, Tokens, make_tokens
-from vard_http.vard import VardClients
+from vard_http.v3.services.tokens import JwtTokens, SimpleTokens, make_tokens
+from vard_http.vard import VardServer
 
 log = structlog.get_logger("server")
 
 RESERVED_FILES: Final = 150
 """Open files that are kept for the node itself, as in etcd."""
 
-ASIDE: Final = 32
+MAX_AUXILIARY_CONNECTIONS: Final = 32
 """Connections to the metrics port, and of HTTP clients to the peer port; beyond it old ones end."""
 
-VARD_SHARE: Final = 4
+VARD_CONNECTION_DIVISOR: Final = 4
 """Of so many connections that are possible one is kept for vard's clients, if they are served."""
 
 
@@ -63,19 +63,19 @@ async def run_member(config: Config) -> signal.Signals | None:
     Raises OSError if an address cannot be used, ConfigError, TlsError, StartError,
     StorageError, DiscoveryError, Stopped, and StorageFailed when the disk fails at work.
     """
-    possible = allow_many_connections()
-    among_peers = Security(peer_settings(config))
+    possible = raise_open_file_limit()
+    among_peers = TlsContexts(peer_settings(config))
     as_peer = among_peers.client_context
     # If all listeners are plain the files of TLS are ignored, missing ones too.
-    for_clients = Security(client_settings(config) if _has_tls(config) else TlsSettings())
+    for_clients = TlsContexts(client_settings(config) if _has_tls(config) else TlsSettings())
     tokens = make_tokens(config)
-    memory = Memory()
+    memory = MemoryBudget()
     peer_side = bind(config.listen_peer_urls)
     client_side = bind(config.listen_client_urls)
     metrics_side = bind(config.listen_metrics_urls)
     vard_side = bind(config.listen_vard_urls)
     try:
-        config = await _with_members(config)
+        config = await _discover_if_new(config)
     except BaseException:
         for bound in (*peer_side, *client_side, *metrics_side, *vard_side):
             bound.socket.close()
@@ -89,48 +89,48 @@ async def run_member(config: Config) -> signal.Signals | None:
         gc.freeze()
         gc.enable()
     stop = stop_signal()
-    peers = PeerSite(node)
-    servers = await serve(peer_side, _for_peers(node, peers, memory), among_peers)
+    peers = PeerHandler(node)
+    servers = await serve(peer_side, _peer_protocol_factory(node, peers, memory), among_peers)
     node.start()
-    connections, for_vard = _shares(possible, config)
-    v3_data = V3Data(node, config.v2_data) if config.v2_data.startswith("v3:") else None
+    connections, for_vard = _divide_connections(possible, config)
+    v3_data = V2OnV3(node, config.v2_data) if config.v2_data.startswith("v3:") else None
     service = _make_service(config, node, v3_data, for_clients, connections, tokens)
-    passwords = service.guard.passwords
+    passwords = service.authorizer.passwords
     v3 = V3Api(node, config, as_peer, passwords, service.client_cert_auth, memory, tokens)
-    erasure = Erasure(node)
+    erasure = HistoryEraser(node)
     service.mount(purge.PATH, partial(purge.purge, erasure), purge.MAX_BODY_BYTES)
     _mount_v3(v3, service, peers)
     if v3_data is not None:
         v3_data.v3.api = v3
     hash_check = _mount_hash_check(config, node, as_peer, service, peers)
-    aside = Crowd(ASIDE, renews=True, memory=memory)
+    aside = ConnectionLimiter(MAX_AUXILIARY_CONNECTIONS, evict_oldest=True, memory=memory)
     monitoring = await serve_clients(service, metrics_side, for_clients, aside, monitoring_route)
     for url in config.listen_metrics_urls:
         log.info(f"listening for metrics on {url}")
     frontend = AsyncExitStack()
-    vard_clients = VardClients(node, Crowd(for_vard, memory=memory))
-    stalls = Stalls()
-    service.more_metrics.append(stalls.metrics)
+    vard_clients = VardServer(node, ConnectionLimiter(for_vard, memory=memory))
+    stalls = StallMonitor()
+    service.metric_sources.append(stalls.metrics)
     background = (
-        keep_watchdog(),
+        run_watchdog(),
         stalls.watch(),
         close_log_gap(node),
         hash_check.run(),
         erasure.run(),
     )
     watching = [asyncio.ensure_future(work) for work in background]
-    ready = asyncio.ensure_future(_have_v2_keys(node, config, v3_data))
+    ready = asyncio.ensure_future(_prepare_v2_keys(node, config, v3_data))
     try:
         notify("STATUS=waiting for a quorum of the members")
         await asyncio.wait((ready, node.finished, stop), return_when=asyncio.FIRST_COMPLETED)
         if not ready.cancel():
             ready.result()
-            clients = Crowd(service.limits.connections, memory=memory)
+            clients = ConnectionLimiter(service.limits.connections, memory=memory)
             frontend = await serve_clients(
-                service, client_side, for_clients, clients, http2=v3.make_connection
+                service, client_side, for_clients, clients, http2_factory=v3.make_connection
             )
             servers += await serve(vard_side, vard_clients.make_session, for_clients)
-            _tell_what_is_served(config)
+            _log_listeners(config)
             notify("READY=1\nSTATUS=serving clients")
             await asyncio.wait((node.finished, stop), return_when=asyncio.FIRST_COMPLETED)
         if node.finished.done():
@@ -144,7 +144,7 @@ async def run_member(config: Config) -> signal.Signals | None:
         for work in watching:
             work.cancel()
         await monitoring.aclose()
-        vard_clients.crowd.close()
+        vard_clients.limiter.close()
         if v3_data is not None:
             v3_data.close()
         await v3.close()
@@ -161,9 +161,9 @@ def _has_tls(config: Config) -> bool:
     return any(scheme_of(url) in ("https", "unixs", "tls") for url in urls)
 
 
-def _shares(possible: int, config: Config) -> tuple[int, int]:
+def _divide_connections(possible: int, config: Config) -> tuple[int, int]:
     """How many of the `possible` connections are for HTTP clients, and how many for vard's."""
-    for_vard = max(1, possible // VARD_SHARE) if config.listen_vard_urls else 0
+    for_vard = max(1, possible // VARD_CONNECTION_DIVISOR) if config.listen_vard_urls else 0
     connections = possible - for_vard
     if _has_tls(config):
         # A handshake under way has two files, and its connection is not counted yet.
@@ -174,10 +174,10 @@ def _shares(possible: int, config: Config) -> tuple[int, int]:
 def _make_service(
     config: Config,
     node: ServerReplica,
-    v3_data: V3Data | None,
-    tls: Security,
+    v3_data: V2OnV3 | None,
+    tls: TlsContexts,
     connections: int,
-    tokens: Tokens | Signed,
+    tokens: SimpleTokens | JwtTokens,
 ) -> Service:
     """The v2 API, and the page if it is wanted."""
     asked = config.max_request_bytes
@@ -196,54 +196,58 @@ def _make_service(
         ),
     )
     if config.enable_ui:
-        WebPage(service.hosts, tls).mount(service)
+        WebUi(service.hosts, tls).mount(service)
     return service
 
 
-async def _have_v2_keys(node: ServerReplica, config: Config, v3_data: V3Data | None) -> None:
+async def _prepare_v2_keys(node: ServerReplica, config: Config, v3_data: V2OnV3 | None) -> None:
     """Once the cluster knows this member, find them where all do. Raises StartError."""
     await asyncio.shield(node.presence.published)
-    await agree(node, config.v2_data)
+    await agree_on_v2_data(node, config.v2_data)
     if v3_data is not None:
         await v3_data.start()
 
 
-def _mount_v3(v3: V3Api, service: Service, peers: PeerSite) -> None:
+def _mount_v3(v3: V3Api, service: Service, peers: PeerHandler) -> None:
     """Have `v3` answer its JSON requests, and what other members ask about leases."""
-    peers.mount(LEASES, v3.answer_member)
-    service.more_metrics.append(v3.metrics)
-    service.quick.update(v3.quick)
+    peers.mount(LEASES, v3.handle_lease_queries)
+    service.metric_sources.append(v3.metrics)
+    service.fast_paths.update(v3.fast_handlers)
     for prefix in V3_PREFIXES:
-        service.mount(prefix + b"/kv", v3.answer, v3.max_body, often=True)
-        service.mount(prefix, v3.answer, v3.max_body)
+        service.mount(prefix + b"/kv", v3.handle, v3.max_body, direct=True)
+        service.mount(prefix, v3.handle, v3.max_body)
 
 
 def _mount_hash_check(
-    config: Config, node: ServerReplica, as_peer: MakeContext, service: Service, peers: PeerSite
+    config: Config,
+    node: ServerReplica,
+    as_peer: SslContextFactory,
+    service: Service,
+    peers: PeerHandler,
 ) -> HashCheck:
     """Answer the leader's questions about the v3 data; return the check that runs as leader."""
     hashes = PeerHashes(node, as_peer)
-    peers.mount(HASH, hashes.answer)
+    peers.mount(HASH, hashes.handle)
     triggers = Triggers(
         after_start=config.experimental_initial_corrupt_check,
         after_compaction=config.experimental_compact_hash_check_enabled,
-        period_seconds=config.experimental_corrupt_check_time / SECOND,
+        period_seconds=config.experimental_corrupt_check_time / NANOSECONDS_PER_SECOND,
     )
-    check = HashCheck(node, hashes.ask, triggers)
-    service.more_metrics.append(check.metrics)
+    check = HashCheck(node, hashes.query, triggers)
+    service.metric_sources.append(check.metrics)
     return check
 
 
-async def _with_members(config: Config) -> Config:
+async def _discover_if_new(config: Config) -> Config:
     """`config` with its cluster; one that is to be discovered only while there is no data."""
     if not exists(Path(config.data_dir)):
-        return await unless_stopped(discovered(config))
+        return await unless_stopped(discover_cluster(config))
     if config.discovery:
         log.warning("discovery token ignored: there is data of this member already")
     return config
 
 
-def allow_many_connections() -> int:
+def raise_open_file_limit() -> int:
     """Raise the limit of open files as far as it goes, as Go programs do.
 
     Returns how many connections of clients that allows. Raises StartError if it is none.
@@ -258,7 +262,7 @@ def allow_many_connections() -> int:
     return hard - RESERVED_FILES
 
 
-def _tell_what_is_served(config: Config) -> None:
+def _log_listeners(config: Config) -> None:
     log.info("ready to serve client requests")
     for url in config.listen_client_urls:
         plain = scheme_of(url) in ("http", "unix")
@@ -268,7 +272,13 @@ def _tell_what_is_served(config: Config) -> None:
         log.info(f"serving vard's clients on {address_of(url)}")
 
 
-def _for_peers(node: ServerReplica, site: PeerSite, memory: Memory) -> Callable[[], PeerListener]:
-    answer = partial(Http1Connection, site, Crowd(ASIDE, renews=True, memory=memory))
+def _peer_protocol_factory(
+    node: ServerReplica, site: PeerHandler, memory: MemoryBudget
+) -> Callable[[], PeerListener]:
+    answer = partial(
+        Http1Connection,
+        site,
+        ConnectionLimiter(MAX_AUXILIARY_CONNECTIONS, evict_oldest=True, memory=memory),
+    )
     count = node.transport.count_received
-    return partial(PeerListener, node.receive, node.welcome, answer, Refusals(), count)
+    return partial(PeerListener, node.receive, node.accept_peer, answer, HandshakeGuard(), count)

@@ -47,7 +47,7 @@ async def unless_stopped(work: Awaitable[T]) -> T:
     raise Stopped(stop.result())
 
 
-def die_by(received: signal.Signals) -> int:
+def exit_by_signal(received: signal.Signals) -> int:
     """End the way a process without handlers would; process 1 has to return instead."""
     if os.getpid() != 1:
         signal.signal(received, signal.SIG_DFL)
@@ -81,7 +81,7 @@ def watchdog_seconds(environ: Mapping[str, str] = os.environ) -> float | None:
     return int(allowed) / 1e6 or None
 
 
-async def keep_watchdog(environ: Mapping[str, str] = os.environ) -> None:
+async def run_watchdog(environ: Mapping[str, str] = os.environ) -> None:
     """Tell the manager, twice as often as it asks, that the event loop runs; until cancelled.
 
     Returns at once if the manager does not ask.

@@ -19,17 +19,17 @@ from vard_http.httpapi.metrics import family
 
 log = structlog.get_logger("server")
 
-BEAT_SECONDS: Final = 0.05
-STALL_SECONDS: Final = 0.1
+TICK_INTERVAL_SECONDS: Final = 0.05
+MIN_STALL_SECONDS: Final = 0.1
 """Less than that is no stall."""
 
-LOG_SECONDS: Final = 60.0
+LOG_INTERVAL_SECONDS: Final = 60.0
 """At most one line in the log in so long a time."""
 
-NO_CODE: Final = "no code of this program: the process was given no processor time"
+UNKNOWN_LOCATION: Final = "no code of this program: the process was given no processor time"
 
 
-class Stalls:
+class StallMonitor:
     """Those of the loop in which `watch` runs."""
 
     def __init__(self) -> None:
@@ -48,26 +48,26 @@ class Stalls:
         self._beat = time.monotonic()
         try:
             while True:
-                await asyncio.sleep(BEAT_SECONDS)
+                await asyncio.sleep(TICK_INTERVAL_SECONDS)
                 now = time.monotonic()
-                if now - self._beat > BEAT_SECONDS + STALL_SECONDS:
-                    self._note(now, now - self._beat - BEAT_SECONDS)
+                if now - self._beat > TICK_INTERVAL_SECONDS + MIN_STALL_SECONDS:
+                    self._note(now, now - self._beat - TICK_INTERVAL_SECONDS)
                 self._beat, self._place = now, ""
         finally:
             ended.set()
 
     def _note(self, now: float, seconds: float) -> None:
-        place = self._place or NO_CODE
+        place = self._place or UNKNOWN_LOCATION
         if seconds > self.longest:
             self.longest, self.longest_at = seconds, place
         if now >= self._next_line:
-            self._next_line = now + LOG_SECONDS
+            self._next_line = now + LOG_INTERVAL_SECONDS
             log.warning("the event loop stood still", seconds=round(seconds, 3), at=place)
 
     def _look(self, watched: int, ended: threading.Event) -> None:
-        while not ended.wait(BEAT_SECONDS):
-            if not self._place and time.monotonic() - self._beat > STALL_SECONDS:
-                self._place = _place_of(sys._current_frames().get(watched))
+        while not ended.wait(TICK_INTERVAL_SECONDS):
+            if not self._place and time.monotonic() - self._beat > MIN_STALL_SECONDS:
+                self._place = _location_of(sys._current_frames().get(watched))
 
     def metrics(self) -> Iterator[Metric]:
         """For /metrics."""
@@ -75,7 +75,7 @@ class Stalls:
         yield family("vard_event_loop_longest_stall_seconds", longest, "at")
 
 
-def _place_of(frame: FrameType | None) -> str:
+def _location_of(frame: FrameType | None) -> str:
     """The innermost line of this program that the loop runs, as `module:line function`, or ""."""
     while frame is not None:
         # Generated code, such as a protobuf encoder, has no module; its caller is reported.

@@ -10,25 +10,25 @@ from typing import Final, TypeVar
 from vard_http.client import ClientError
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request
-from vard_http.net.responses import Answer
-from vard_http.replica import ReplicaError, ServerReplica, StartError, outcome_of
+from vard_http.net.responses import Response as Answer
+from vard_http.replica import ReplicaError, ServerReplica, StartError, await_callback
 from vard_http.v2.api.backend import MemberBackend
 from vard_http.v2.on_v3.backend import GatewayBackend
-from vard_http.v2.on_v3.layout import USERS_ROOT
-from vard_http.v2.on_v3.upstream import Following
-from vard_http.v2.on_v3.users import UsersService
+from vard_http.v2.on_v3.layout import KEYS_ROOT
+from vard_http.v2.on_v3.upstream import UpstreamWatcher
+from vard_http.v2.on_v3.users import GatewayService
 from vard_http.v2.store import Command, Create, Delete, Directory, Node, Store, StoreError
 from vard_http.v3.services.api import V3Api
 
 T = TypeVar("T")
 
-AGREED: Final = b"/0/v2-data"
+V2_DATA_SETTING_PATH: Final = b"/0/v2-data"
 """Where the cluster keeps what its members were told first."""
 
 _OWN: Final = "own"
 
 
-class OwnV3:
+class LocalV3Client:
     """following.Etcd: this member's v3 API, asked as its JSON is, but without a connection."""
 
     api: V3Api
@@ -48,29 +48,29 @@ class OwnV3:
 
     async def _ask(self, request: Request) -> Answer:
         path = request.target.removeprefix("/v3/")
-        return await self.api.ask(path, request.body or b"", request.token or "")
+        return await self.api.call_in_process(path, request.body or b"", request.token or "")
 
 
-class V3Data:
+class V2OnV3:
     """v2's keys and users of a member with `--v2-data=v3:PREFIX`."""
 
     def __init__(self, node: ServerReplica, place: str) -> None:
-        self.v3 = OwnV3()
+        self.v3 = LocalV3Client()
         prefix = place.removeprefix("v3:").encode()
-        self._following = following = Following(self.v3, prefix, has_others=False)
-        following.is_closed = lambda: node.v3.store.access.enabled
+        self._following = following = UpstreamWatcher(self.v3, prefix, can_fail_over=False)
+        following.requires_auth = lambda: node.v3.store.auth.enabled
         self._keys = keys = GatewayBackend(following, node.cluster, node.settings.claimed_version)
         member = MemberBackend(node)
         member.store, member.accounts = keys.store, keys.accounts
         member.get, member.hold, member.watch = keys.get, keys.hold, keys.watch
         member.do, member.confirm, member.caught_up = keys.do, keys.confirm, keys.caught_up
-        self.make_service = partial(UsersService, keys, member)
+        self.make_service = partial(GatewayService, keys, member)
         """As Service for a member."""
         self._tasks: list[asyncio.Future[None]] = []
 
     async def start(self) -> None:
         self._tasks = [asyncio.ensure_future(self._following.run())]
-        self._tasks.append(asyncio.ensure_future(self._keys.expire()))
+        self._tasks.append(asyncio.ensure_future(self._keys.run_expiry()))
         await self._following.start()
 
     def close(self) -> None:
@@ -78,19 +78,19 @@ class V3Data:
             task.cancel()
 
 
-async def agree(node: ServerReplica, wanted: str) -> None:
+async def agree_on_v2_data(node: ServerReplica, wanted: str) -> None:
     """Hold `--v2-data` against what the cluster was told first. Raises StartError."""
     while (command := _change(node.store, wanted)) is not None:
         with contextlib.suppress(ReplicaError, StoreError):
-            await outcome_of(partial(node.propose, command))
+            await await_callback(partial(node.propose, command))
 
 
 def _change(store: Store, wanted: str) -> Command | None:
     """What has to be done first, if anything. Raises StartError."""
-    found, keys = store.peek(AGREED), store.peek(USERS_ROOT)
+    found, keys = store.peek(V2_DATA_SETTING_PATH), store.peek(KEYS_ROOT)
     told = (found.value or b"").decode() if isinstance(found, Node) else ""
     if wanted == _OWN:
-        return Delete(time.time_ns(), AGREED) if told else None
+        return Delete(time.time_ns(), V2_DATA_SETTING_PATH) if told else None
     if told not in ("", wanted):
         raise StartError(
             f"the members of this cluster have --v2-data={told}: give it to this one, too, or"
@@ -101,4 +101,4 @@ def _change(store: Store, wanted: str) -> Command | None:
             f"--v2-data={wanted} would hide the keys that v2 has in a store of its own: start"
             f" all members with --v2-data={_OWN} and move them, as docs/gateway.md says"
         )
-    return None if told == wanted else Create(time.time_ns(), AGREED, wanted.encode())
+    return None if told == wanted else Create(time.time_ns(), V2_DATA_SETTING_PATH, wanted.encode())

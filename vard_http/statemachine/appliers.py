@@ -21,26 +21,26 @@ import msgspec
 
 from vard_http.statemachine.protocol import UnknownCommand
 
-MARK: Final = b"\xc1"
+COMMAND_MARKER: Final = b"\xc1"
 _CHECKSUM_BYTES: Final = 4
 
 
 @final
-class PartCommand(msgspec.Struct, frozen=True):
+class ApplierCommand(msgspec.Struct, frozen=True):
     """A command of a part: `body` is whatever the part understands under this `kind`."""
 
     kind: str
     body: bytes
 
 
-class Part(Protocol):
+class Applier(Protocol):
     """A state of its own, replicated beside the others.
 
     A command that a later version brings needs a new kind, also within a part.
     """
 
     @property
-    def is_kept(self) -> bool:
+    def is_persistent(self) -> bool:
         """Whether it is on disk by itself: see Machine.freeze_kept."""
 
     @property
@@ -75,30 +75,30 @@ class Part(Protocol):
 
 def encode(kind: str, body: bytes) -> bytes:
     name = kind.encode("ascii")
-    return b"%b%c%b%b" % (MARK, len(name), name, body)
+    return b"%b%c%b%b" % (COMMAND_MARKER, len(name), name, body)
 
 
-def decode(data: bytes) -> PartCommand:
+def decode(data: bytes) -> ApplierCommand:
     """What `data`, which begins with MARK, holds. Raises ValueError."""
     end = 2 + data[1] if len(data) > 1 else 0
     if not 2 < end <= len(data):
         raise ValueError("a command that is cut short")
-    return PartCommand(data[2:end].decode("ascii"), data[end:])
+    return ApplierCommand(data[2:end].decode("ascii"), data[end:])
 
 
-def seal(kind: str, data: bytes) -> bytes:
+def encode_chunk(kind: str, data: bytes) -> bytes:
     """A chunk of a part's share of a snapshot."""
     body = encode(kind, data)
     return crc32(body).to_bytes(_CHECKSUM_BYTES, "big") + body
 
 
-def share_of(chunk: bytes) -> str:
+def chunk_kind(chunk: bytes) -> str:
     """The kind of the part to which a chunk of a snapshot belongs; empty for v2's."""
     body = chunk[_CHECKSUM_BYTES:]
-    return decode(body).kind if body[:1] == MARK else ""
+    return decode(body).kind if body[:1] == COMMAND_MARKER else ""
 
 
-def opened(chunk: bytes) -> bytes:
+def decode_chunk(chunk: bytes) -> bytes:
     """What `seal` was given. Raises ValueError if the chunk is damaged."""
     body = chunk[_CHECKSUM_BYTES:]
     if chunk[:_CHECKSUM_BYTES] != crc32(body).to_bytes(_CHECKSUM_BYTES, "big"):
@@ -106,7 +106,7 @@ def opened(chunk: bytes) -> bytes:
     return decode(body).body
 
 
-def unknown(kind: str) -> UnknownCommand:
+def unknown_kind_error(kind: str) -> UnknownCommand:
     """What a member says that meets `kind` and does not know it."""
     name, _, version = kind.rpartition(" ")
     return UnknownCommand(

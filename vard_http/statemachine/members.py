@@ -12,10 +12,10 @@ import orjson
 
 from vard_http.config.identity import format_id
 from vard_http.raft import Change
-from vard_http.statemachine.protocol import Cluster, Member, decode_reason
+from vard_http.statemachine.protocol import Cluster, Member, decode_change_context
 from vard_http.v2.store import Directory, Node, Store, StoreError
 
-SYSTEM: Final = b"/0/"
+SYSTEM_PREFIX: Final = b"/0/"
 MEMBERS: Final = b"/0/members"
 REMOVED: Final = b"/0/removed_members"
 VERSION: Final = b"/0/version"
@@ -88,7 +88,7 @@ def apply_change(store: Store, change: Change) -> None:
     """
     if not change.context:
         return
-    reason = decode_reason(change.context)
+    reason = decode_change_context(change.context)
     peer_urls = raft_attributes(reason.peer_urls, learner=reason.learner)
     count_lookups(store)
     name = format_id(change.node).encode()

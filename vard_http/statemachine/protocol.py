@@ -55,7 +55,7 @@ class Cluster(msgspec.Struct, frozen=True):
         return [member for member in self.members.values() if not member.learner]
 
 
-class Reason(msgspec.Struct, array_like=True, frozen=True):
+class ChangeContext(msgspec.Struct, array_like=True, frozen=True):
     """The context of a change of configuration: the member's peer URLs (none for a removal).
 
     `basis` is the `changed_at` on which it was decided, `number` what its requester knows it by,
@@ -64,19 +64,19 @@ class Reason(msgspec.Struct, array_like=True, frozen=True):
 
     peer_urls: tuple[str, ...] = ()
     basis: int = 0
-    number: int = 0
+    request_id: int = 0
     learner: bool = False
 
 
-encode_reason = msgspec.msgpack.Encoder().encode
-decode_reason = msgspec.msgpack.Decoder(Reason).decode
+encode_change_context = msgspec.msgpack.Encoder().encode
+decode_change_context = msgspec.msgpack.Decoder(ChangeContext).decode
 
 
 class UnknownCommand(Exception):
     """The cluster has decided on what this version does not know; the message says which does."""
 
 
-class NotYetKnown(ValueError):
+class UnsupportedByCluster(ValueError):
     """Some member does not know this kind of command yet, so it must not get into the log."""
 
 
@@ -96,7 +96,7 @@ class Machine(Protocol):
 
     @property
     def snapshot_bytes(self) -> int:
-        """About what the chunks of `freeze` and `freeze_kept` would take."""
+        """About what the chunks of `freeze` and `freeze_persistent` would take."""
 
     @property
     def own_snapshot_bytes(self) -> int:
@@ -120,11 +120,12 @@ class Machine(Protocol):
     def reconfigure(self, index: int, change: Change) -> None:
         """Note a change of members."""
 
-    def introduction(self, now: int, me: int, name: str, client_urls: Iterable[str]) -> Any:
+    def publish_command(self, now: int, me: int, name: str, client_urls: Iterable[str]) -> Any:
         """The command by which a member that starts tells the others of itself."""
 
-    def due(self, now: int, led: float) -> Iterable[Any]:
-        """What the leader is to propose at `now`, by its clock; it has led for `led` seconds.
+    def due_commands(self, now: int, leader_seconds: float) -> Iterable[Any]:
+        """What the leader is to propose at `now`, by its clock; it has led for `leader_seconds`
+        seconds.
 
         After an outcome of MORE_DUE it is asked again at once.
         """
@@ -132,17 +133,17 @@ class Machine(Protocol):
     def freeze(self) -> Iterator[bytes]:
         """The state at the moment of this call, in chunks that are made as they are asked for.
 
-        Entries may be applied meanwhile. What `freeze_kept` has is left out.
+        Entries may be applied meanwhile. What `freeze_persistent` has is left out.
         """
 
-    def freeze_kept(self) -> Iterator[bytes]:
+    def freeze_persistent(self) -> Iterator[bytes]:
         """As `freeze`: the state that is on disk by itself when the log before a snapshot goes.
 
         It may follow on the chunks of an earlier `freeze`: it passes over entries that it has.
         """
 
-    def is_kept(self, chunk: bytes) -> bool:
-        """Whether a chunk is one of `freeze_kept`."""
+    def is_persistent_chunk(self, chunk: bytes) -> bool:
+        """Whether a chunk is one of `freeze_persistent`."""
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Take the state that was frozen as `chunks`. Raises UnknownCommand, and ValueError.
@@ -150,7 +151,7 @@ class Machine(Protocol):
         What is on disk by itself stays if it is further, or if the chunks have nothing of it.
         """
 
-    def tidy(self) -> bool:
+    def sweep(self) -> bool:
         """Do a little of what can wait, such as giving memory back; whether there is more."""
 
     def digest(self) -> str:

@@ -12,10 +12,10 @@ from typing import Final
 
 import msgspec
 
-from vard_http.statemachine.key_history import USERS
+from vard_http.statemachine.key_history import USER_KEYS_PREFIX
 from vard_http.v2.store import Store
 from vard_http.v2.store.event_history import EventHistory
-from vard_http.v3.mvcc.key_history import Changes, Purge
+from vard_http.v3.mvcc.key_history import KeyHistory, Purge
 
 KIND: Final = "history purge 0.6.0"
 
@@ -26,16 +26,16 @@ _MARKER: Final = b"/0/purged"
 
 encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Purge).decode
-_decode_share: Final = msgspec.msgpack.Decoder(tuple[int, list[Purge]]).decode
+_decode_snapshot: Final = msgspec.msgpack.Decoder(tuple[int, list[Purge]]).decode
 
 
-class Purges:
+class PurgeApplier:
     """See machine.parts.Part. `index` is the log index of the last purge; 0 if there was none."""
 
-    is_kept = False
+    is_persistent = False
     kinds = (KIND,)
 
-    def __init__(self, store: Store, changes: Changes) -> None:
+    def __init__(self, store: Store, changes: KeyHistory) -> None:
         self.index = 0
         self._store = store
         self._changes = changes
@@ -63,7 +63,7 @@ class Purges:
 
     def _drop_events(self, purge: Purge) -> None:
         """Drop v2's events up to the last purged one: a watch from before it gets error 401."""
-        store, path = self._store, USERS[:-1] + purge.prefix
+        store, path = self._store, USER_KEYS_PREFIX[:-1] + purge.prefix
         events = (event for event in store.history.since(0) if event.index <= purge.v2_index)
         purged = [event.index for event in events if event.path.startswith(path)]
         if purged:
@@ -78,7 +78,7 @@ class Purges:
     def restore(self, chunks: Iterable[bytes]) -> None:
         self.index, self._changes.purges = 0, ()
         for chunk in chunks:
-            self.index, self._changes.purges = _decode_share(chunk)
+            self.index, self._changes.purges = _decode_snapshot(chunk)
 
     def digest(self) -> Iterator[str]:
         yield "".join(sha256(chunk).hexdigest() for chunk in self.freeze())

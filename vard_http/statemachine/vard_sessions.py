@@ -12,16 +12,16 @@ from typing import Annotated, Final, Literal, NamedTuple, TypeAlias, final
 import msgspec
 
 from vard_http.gocompat.encoding import KEYS_PREFIX
-from vard_http.v2.store import NODE_BYTES, Directory, DumpError, Store, StoreError
+from vard_http.v2.store import NODE_BYTES, Directory, Store, StoreError, StoreSnapshotError
 from vard_http.v2.store.errors import NOT_A_DIRECTORY, NOT_A_FILE
 
-CAPACITY: Final = 10_000
+MAX_CLIENTS: Final = 10_000
 """Clients that are remembered. Like CACHE_BYTES, part of what replicas have to agree on."""
 
-CACHE_BYTES: Final = 32 << 20
+MAX_CACHE_BYTES: Final = 32 << 20
 """Bytes of keys and values in the remembered outputs."""
 
-MAX_VALUE: Final = 65_536
+MAX_VALUE_BYTES: Final = 65_536
 """Bytes; in vard a request has to fit into one datagram between its nodes."""
 
 Operation: TypeAlias = Literal["get", "put", "del", "cas", "cad"]
@@ -33,7 +33,7 @@ TAG: Final = b"\xa4vard"
 """What the msgpack of a command of this part has as bytes 1 to 5, behind its array's length."""
 
 
-class Refusal(IntEnum):
+class Rejection(IntEnum):
     """Why a request came to nothing that VarD.v, whose keys are flat, always carries out."""
 
     NONE = 0
@@ -42,7 +42,7 @@ class Refusal(IntEnum):
     FOREIGN_VALUE = 3
 
 
-_REFUSALS: Final = {NOT_A_FILE: Refusal.DIRECTORY, NOT_A_DIRECTORY: Refusal.BELOW_A_KEY}
+_REJECTIONS: Final = {NOT_A_FILE: Rejection.DIRECTORY, NOT_A_DIRECTORY: Rejection.BELOW_A_KEY}
 
 
 class Output(msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True):
@@ -51,7 +51,7 @@ class Output(msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unkn
     key: bytes
     value: bytes | None
     old: bytes | None
-    refusal: Refusal = Refusal.NONE
+    rejection: Rejection = Rejection.NONE
 
     @property
     def size(self) -> int:
@@ -125,7 +125,9 @@ class ClientCache:
         try:
             return cls(msgspec.convert(list(entries), list[ClientEntry]))
         except msgspec.ValidationError as error:
-            raise DumpError(f"what vard's clients were answered is damaged: {error}") from error
+            raise StoreSnapshotError(
+                f"what vard's clients were answered is damaged: {error}"
+            ) from error
 
     def __len__(self) -> int:
         return len(self._last)
@@ -139,7 +141,9 @@ class ClientCache:
         self._forget(entry.client)
         self._last[entry.client] = entry
         self.size += entry.output.size
-        while len(self._last) > CAPACITY or (self.size > CACHE_BYTES and len(self._last) > 1):
+        while len(self._last) > MAX_CLIENTS or (
+            self.size > MAX_CACHE_BYTES and len(self._last) > 1
+        ):
             self._forget(next(iter(self._last)))
 
     def entries(self) -> list[ClientEntry]:
@@ -160,7 +164,7 @@ class ClientCache:
 
 def is_word(value: bytes) -> bool:
     """Whether vard's protocol can tell `value`: letters, digits and slashes, or a dash alone."""
-    if not 0 < len(value) <= MAX_VALUE:
+    if not 0 < len(value) <= MAX_VALUE_BYTES:
         return False
     return not value.translate(None, _ALPHABET) or value == b"-"
 
@@ -172,19 +176,19 @@ def handle(store: Store, request: ClientRequest) -> Output:
     does not change either: a file whose value is not a word is left alone.
     """
     key, operation, path = request.key, request.operation, request.path
-    found = store.look_up(path) if operation == "get" else store.peek(path)
+    found = store.lookup(path) if operation == "get" else store.peek(path)
     old = None if found is None or isinstance(found, Directory) else found.value
     if old is not None and not is_word(old):
-        return Output(key, None, None, Refusal.FOREIGN_VALUE)
+        return Output(key, None, None, Rejection.FOREIGN_VALUE)
     if operation == "get":
         return Output(key, old, old)
     creates = operation == "put" or (operation == "cas" and request.expected is None)
     if creates and isinstance(found, Directory):
-        return Output(key, None, None, Refusal.DIRECTORY)
+        return Output(key, None, None, Rejection.DIRECTORY)
     try:
         _change(store, path, request)
     except StoreError as error:
-        refusal = _REFUSALS.get(error.code, Refusal.NONE) if creates else Refusal.NONE
+        refusal = _REJECTIONS.get(error.code, Rejection.NONE) if creates else Rejection.NONE
         return Output(key, old, old, refusal)
     return Output(key, request.value if operation in ("put", "cas") else None, old)
 

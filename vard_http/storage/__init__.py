@@ -1,6 +1,6 @@
 """One SQLite file a node: its log, term and vote, and snapshots, made durable before any answer."""
 
-from vard_http.storage.database import Space as Space
+from vard_http.storage.database import FreeSpace as FreeSpace
 from vard_http.storage.durable import Durable as Durable
 from vard_http.storage.durable import Identity as Identity
 from vard_http.storage.errors import StorageError as StorageError

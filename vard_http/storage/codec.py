@@ -11,8 +11,8 @@ import msgspec
 
 from vard_http.raft.messages import Configuration, Entry
 
-_SIGN = 1 << 63
-_two_words = struct.Struct("<QQ").pack
+_SIGN_BIT = 1 << 63
+_pack_two_words = struct.Struct("<QQ").pack
 
 encode = msgspec.msgpack.Encoder().encode
 decode_entries = msgspec.msgpack.Decoder(list[Entry]).decode
@@ -22,7 +22,7 @@ decode_configuration = msgspec.msgpack.Decoder(Configuration).decode
 
 def signed(value: int) -> int:
     """The signed 64-bit integer, which is what SQLite stores, with the bits of unsigned `value`."""
-    return value - (1 << 64) if value >= _SIGN else value
+    return value - (1 << 64) if value >= _SIGN_BIT else value
 
 
 def unsigned(value: int) -> int:
@@ -37,4 +37,4 @@ def checksum(*fields: int | str | bytes | None) -> int:
 
 def blob_checksum(key: int, second: int, data: bytes) -> int:
     """CRC-32 over a large row, which is not copied for it."""
-    return crc32(data, crc32(_two_words(key, second)))
+    return crc32(data, crc32(_pack_two_words(key, second)))

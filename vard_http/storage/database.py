@@ -36,10 +36,10 @@ Writes wait for it, so more pages make a longer tail. The number is drawn anew e
 not all members, whose logs grow alike, stand still together.
 """
 
-WAL_BYTES = 16 << 20
+WAL_LIMIT_BYTES = 16 << 20
 """To this size a WAL that a large transaction has made longer is cut when it begins anew."""
 
-_AT_ONCE = 64
+_ROWS_PER_INSERT = 64
 
 _SETTINGS: Sequence[tuple[str, str, object]] = (
     # Exclusive before WAL: the index of the WAL is then in memory, and there is no -shm file.
@@ -48,7 +48,7 @@ _SETTINGS: Sequence[tuple[str, str, object]] = (
     ("synchronous", "FULL", 2),
     # The limit of pages would run a checkpoint inside an unlucky commit.
     ("wal_autocheckpoint", "0", 0),
-    ("journal_size_limit", str(WAL_BYTES), WAL_BYTES),
+    ("journal_size_limit", str(WAL_LIMIT_BYTES), WAL_LIMIT_BYTES),
     # Zeroing freed pages, a default of some distributions, makes compaction write what it drops.
     ("secure_delete", "OFF", 0),
     ("cell_size_check", "ON", 1),
@@ -58,7 +58,7 @@ _SETTINGS: Sequence[tuple[str, str, object]] = (
 )
 
 
-class Space(NamedTuple):
+class FreeSpace(NamedTuple):
     """Bytes that can be written without taking more of the disk.
 
     `pages` are free inside the database. `log` is what the write-ahead log has to itself, less what
@@ -69,7 +69,7 @@ class Space(NamedTuple):
     log: int
 
 
-def _size(path: Path) -> int:
+def _file_size(path: Path) -> int:
     try:
         return path.stat().st_size
     except FileNotFoundError:  # another thread's `defragment` removes the WAL for a moment
@@ -124,8 +124,8 @@ def insert_rows(
 
     Between statements this thread has to get the interpreter back from the event loop's.
     """
-    for start in range(0, len(rows), _AT_ONCE):
-        some = rows[start : start + _AT_ONCE]
+    for start in range(0, len(rows), _ROWS_PER_INSERT):
+        some = rows[start : start + _ROWS_PER_INSERT]
         places = ", ".join([f"({', '.join('?' * len(some[0]))})"] * len(some))
         connection.execute(f"INSERT INTO {table} VALUES {places}", [*chain.from_iterable(some)])
 
@@ -181,7 +181,7 @@ class Database:
         # A crash may have come right after a checkpoint. From here on any close merges the WAL, and
         # the main file would ask for it ever after.
         with suppress(StorageFull):
-            self._mark(files.AT_REST)
+            self._set_mark(files.AT_REST)
         if schema.check_version(self._connection, self.path, migrations):
             schema.migrate(self._connection, migrations)
         schema.check_tables(self._connection, self.path, migrations)
@@ -223,7 +223,7 @@ class Database:
         except sqlite3.Error as error:
             raise self._write_error(error) from error
         self._undo = []
-        self.count(size)
+        self.count_written(size)
 
     def on_rollback(self, undo: Callable[[], object]) -> None:
         """Call `undo` if the open transaction is rolled back; the last one registered runs first.
@@ -240,9 +240,9 @@ class Database:
             self._connection.execute(sql, parameters)
         except sqlite3.Error as error:
             raise self._write_error(error) from error
-        self.count(size)
+        self.count_written(size)
 
-    def count(self, size: int) -> None:
+    def count_written(self, size: int) -> None:
         """Note that about `size` bytes were written."""
         # A small row mostly fits into the last page; a larger one makes new pages, and with them
         # their parent and the file's first page change.
@@ -262,16 +262,16 @@ class Database:
     @property
     def file_bytes(self) -> int:
         """The size of the main file and of the WAL."""
-        return _size(self.path) + _size(files.wal_path(self.path))
+        return _file_size(self.path) + _file_size(files.wal_path(self.path))
 
-    def space(self) -> Space:
+    def space(self) -> FreeSpace:
         """What the files have room for without growing."""
         page_count, free_pages = self.setting("page_count"), self.setting("freelist_count")
         assert isinstance(page_count, int)
         assert isinstance(free_pages, int)
-        growth = max(0, page_count * PAGE_SIZE - _size(self.path))
-        wal = min(_size(files.wal_path(self.path)), WAL_BYTES)
-        return Space(free_pages * PAGE_SIZE, wal - growth)
+        growth = max(0, page_count * PAGE_SIZE - _file_size(self.path))
+        wal = min(_file_size(files.wal_path(self.path)), WAL_LIMIT_BYTES)
+        return FreeSpace(free_pages * PAGE_SIZE, wal - growth)
 
     @property
     def checkpoint_due(self) -> bool:
@@ -287,24 +287,24 @@ class Database:
         if self._may_be_full:
             # The WAL might take the mark, but not the transaction that clears it: whoever merged
             # it then would leave a file that is refused. A merged WAL is reused from its start.
-            self._merge(mode)
+            self._merge_wal(mode)
         try:
-            self._mark(files.IN_USE)
+            self._set_mark(files.IN_USE)
         except StorageFull:
-            self._merge(mode)
-            self._mark(files.IN_USE)
+            self._merge_wal(mode)
+            self._set_mark(files.IN_USE)
         try:
-            frames = self._merge(mode)
+            frames = self._merge_wal(mode)
         except StorageFull:
-            self._mark(files.AT_REST)
+            self._set_mark(files.AT_REST)
             raise
-        self._mark(files.AT_REST)
+        self._set_mark(files.AT_REST)
         self._may_be_full = False
         self._wal_pages = 1  # the mark
         self._checkpoint_pages = random.choice(CHECKPOINT_PAGES)
         return frames
 
-    def _merge(self, mode: str) -> int:
+    def _merge_wal(self, mode: str) -> int:
         try:
             rows = self._connection.execute(f"PRAGMA wal_checkpoint({mode})").fetchall()
         except sqlite3.Error as error:
@@ -324,7 +324,7 @@ class Database:
         self.checkpoint()
         try:
             draft = self._copy()
-            self._merge("TRUNCATE")
+            self._merge_wal("TRUNCATE")
         except BaseException:
             with suppress(OSError):
                 _remove_draft(self.path)
@@ -342,13 +342,15 @@ class Database:
         with suppress(StorageFull):
             self.checkpoint()
 
-    def require_room_for_copy(self) -> None:
+    def require_space_for_copy(self) -> None:
         """Raises StorageFull if the disk has no room for the copy that `defragment` makes."""
-        needed = _size(self.path) - self.space().pages
+        needed = _file_size(self.path) - self.space().pages
         if (free := shutil.disk_usage(self.path.parent).free) < needed:
-            raise StorageFull(self._no_copy(f"it needs {needed} bytes, and {free} are free"))
+            raise StorageFull(
+                self._copy_failure_message(f"it needs {needed} bytes, and {free} are free")
+            )
 
-    def _no_copy(self, cause: object) -> str:
+    def _copy_failure_message(self, cause: object) -> str:
         return f"no defragmented copy of {self.path} can be made: {cause}"
 
     def _copy(self) -> Path:
@@ -357,7 +359,7 @@ class Database:
         try:
             _remove_draft(self.path)
             # A copy that cannot fit would fill the disk for everybody before it fails.
-            self.require_room_for_copy()
+            self.require_space_for_copy()
             draft.touch(mode=0o600)
             # A plain VACUUM would build its copy in a temporary directory, or in memory.
             self._connection.execute("VACUUM INTO ?", (draft.absolute().as_uri(),))
@@ -369,10 +371,10 @@ class Database:
         except (OSError, sqlite3.Error) as error:
             full = error.errno == errno.ENOSPC if isinstance(error, OSError) else is_full(error)
             kind = StorageFull if full else StorageError
-            raise kind(self._no_copy(error)) from error
+            raise kind(self._copy_failure_message(error)) from error
         return draft
 
-    def _mark(self, value: int) -> None:
+    def _set_mark(self, value: int) -> None:
         with self.transaction() as connection:
             connection.execute(f"PRAGMA user_version={value}")
 
@@ -384,8 +386,8 @@ class Database:
         full = False
         try:
             if self._failure is None:
-                self._mark(files.AT_REST)
-                self._merge("TRUNCATE")
+                self._set_mark(files.AT_REST)
+                self._merge_wal("TRUNCATE")
         except StorageFull:
             full = True
         finally:

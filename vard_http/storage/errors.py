@@ -6,7 +6,7 @@ import pwd
 import sqlite3
 from pathlib import Path
 
-REPLACE_MEMBER = (
+REPLACE_MEMBER_ADVICE = (
     "restore the data directory from a backup taken while this member was stopped, or remove the "
     "member from the cluster and add it anew with an empty data directory"
 )
@@ -38,7 +38,7 @@ def is_full(error: sqlite3.Error) -> bool:
 
 def damaged(path: Path, what: str) -> StorageError:
     """The error for a file whose content cannot be trusted."""
-    return StorageError(f"{path} is damaged: {what}; {REPLACE_MEMBER}")
+    return StorageError(f"{path} is damaged: {what}; {REPLACE_MEMBER_ADVICE}")
 
 
 def unusable(data_dir: Path, error: OSError) -> StorageError:
@@ -74,7 +74,7 @@ def explain(error: sqlite3.Error, path: Path) -> str:
             name = getattr(error, "sqlite_errorname", "SQLITE_IOERR")
             return (
                 f"{path}: {error} ({name}); check the disk and the kernel's log, then start again, "
-                f"and if the file is refused: {REPLACE_MEMBER}"
+                f"and if the file is refused: {REPLACE_MEMBER_ADVICE}"
             )
         case sqlite3.SQLITE_BUSY | sqlite3.SQLITE_LOCKED:
             return f"{path}: {error}; another program has the file open, close it and start again"

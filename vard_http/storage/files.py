@@ -36,13 +36,13 @@ WAL; so whoever merges the WAL, SQLite at any close included, clears it.
 AT_REST = 0
 
 _MAGIC = b"SQLite format 3\0"
-_HEADER = 100
+_HEADER_BYTES = 100
 _USER_VERSION = slice(60, 64)
-_WAL_HEADER = 32
-FRAME_HEADER = 24
+_WAL_HEADER_BYTES = 32
+FRAME_HEADER_BYTES = 24
 _WAL_MAGIC = 0x377F0682
 _WAL_VERSION = 3007000
-_WORD = 0xFFFFFFFF
+_WORD_MASK = 0xFFFFFFFF
 
 
 class Frame(NamedTuple):
@@ -64,11 +64,11 @@ def check_files(path: Path) -> None:
     The rest of a transaction that a crash interrupted is removed from the end of the WAL.
     """
     with path.open("rb") as file:
-        header = file.read(_HEADER)
+        header = file.read(_HEADER_BYTES)
         size = os.fstat(file.fileno()).st_size
     if not header:
         raise damaged(path, "it is empty")
-    if not header.startswith(_MAGIC) or len(header) < _HEADER:
+    if not header.startswith(_MAGIC) or len(header) < _HEADER_BYTES:
         raise damaged(path, "it is not an SQLite database")
     if int.from_bytes(header[68:72], "big") != APPLICATION_ID:
         raise StorageError(
@@ -106,7 +106,7 @@ def mark_merged(path: Path) -> None:
 
 def _check_wal(path: Path, required: bool) -> None:
     content = path.read_bytes()
-    header = content[:_WAL_HEADER]
+    header = content[:_WAL_HEADER_BYTES]
     if not _is_wal_header(header):
         if required:
             raise damaged(path, "its header is no longer one")
@@ -124,10 +124,10 @@ def _check_wal(path: Path, required: bool) -> None:
         raise damaged(path, f"frame {valid + 1} is altered, and durable writes follow it")
     finished = max((n + 1 for n in range(valid) if frames[n].database_size), default=0)
     if any(frame.salts == salts for frame in frames[finished:]):
-        _cut(path, _WAL_HEADER + finished * (FRAME_HEADER + page_size))
+        _truncate_wal(path, _WAL_HEADER_BYTES + finished * (FRAME_HEADER_BYTES + page_size))
 
 
-def _cut(path: Path, size: int) -> None:
+def _truncate_wal(path: Path, size: int) -> None:
     """Remove what a power cut has left of the last transaction.
 
     SQLite ignores it, and writes over it frame by frame with the same salts: after one more power
@@ -139,7 +139,7 @@ def _cut(path: Path, size: int) -> None:
 
 
 def _is_wal_header(header: bytes) -> bool:
-    if len(header) < _WAL_HEADER:
+    if len(header) < _WAL_HEADER_BYTES:
         return False
     magic, version, page_size, _, _, _, *checksums = struct.unpack(">8I", header)
     if magic & ~1 != _WAL_MAGIC or version != _WAL_VERSION:
@@ -150,8 +150,8 @@ def _is_wal_header(header: bytes) -> bool:
 
 
 def _frames(content: bytes, page_size: int) -> Iterator[Frame]:
-    step = FRAME_HEADER + page_size
-    for start in range(_WAL_HEADER, len(content) - step + 1, step):
+    step = FRAME_HEADER_BYTES + page_size
+    for start in range(_WAL_HEADER_BYTES, len(content) - step + 1, step):
         page, size, salts, first, second = struct.unpack_from(">II8sII", content, start)
         yield Frame(page, size, salts, (first, second))
 
@@ -160,13 +160,13 @@ def _count_valid(content: bytes, frames: list[Frame], page_size: int, order: str
     """How many frames from the first on belong to this WAL and have the checksums they claim."""
     salts = content[16:24]
     running = struct.unpack_from(">II", content, 24)
-    step = FRAME_HEADER + page_size
+    step = FRAME_HEADER_BYTES + page_size
     for number, frame in enumerate(frames):
-        start = _WAL_HEADER + number * step
+        start = _WAL_HEADER_BYTES + number * step
         if frame.salts != salts or not frame.page:
             return number
         running = _checksum(content[start : start + 8], (running[0], running[1]), order)
-        running = _checksum(content[start + FRAME_HEADER : start + step], running, order)
+        running = _checksum(content[start + FRAME_HEADER_BYTES : start + step], running, order)
         if running != frame.checksums:
             return number
     return len(frames)
@@ -177,6 +177,6 @@ def _checksum(data: bytes, seed: tuple[int, int], order: str) -> tuple[int, int]
     first, second = seed
     words = struct.unpack(f"{order}{len(data) // 4}I", data)
     for even, odd in zip(words[::2], words[1::2], strict=True):
-        first = (first + even + second) & _WORD
-        second = (second + odd + first) & _WORD
+        first = (first + even + second) & _WORD_MASK
+        second = (second + odd + first) & _WORD_MASK
     return first, second

@@ -11,7 +11,7 @@ from vard_http.storage import codec
 from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
 from vard_http.storage.errors import damaged
-from vard_http.storage.revisions import KeptRevisions
+from vard_http.storage.revisions import SqliteRevisions
 
 BATCH_BYTES = 1 << 20
 """Of an append that is larger each row takes so much, or one entry that is larger by itself.
@@ -32,13 +32,13 @@ def _batch_row(entries: Sequence[Entry]) -> tuple[int, int, bytes, int]:
 class LogTable:
     """Rows are batches: the entries `first .. last` of one append, or of a part of it."""
 
-    def __init__(self, database: Database, kept: KeptRevisions, base: int) -> None:
+    def __init__(self, database: Database, revisions: SqliteRevisions, base: int) -> None:
         """A log that continues after index `base`, the end of the snapshot, if it is empty.
 
-        What `kept` has waiting is written with the log's appends.
+        What `revisions` has waiting is written with the log's appends.
         """
         self._database = database
-        self._kept = kept
+        self._revisions = revisions
         last: int | None = database.query("SELECT max(last) FROM log")[0][0]
         self.last_index = max(base, last or 0)
         self.commit_index = read_hard_state(database).commit
@@ -65,20 +65,20 @@ class LogTable:
         for batch in batches(entries, BATCH_BYTES):
             rows.append(_batch_row(batch))
             size += len(rows[-1][2])
-        due = self._kept.due
+        due = self._revisions.due
         if len(rows) == 1 and first > self.last_index and hard_state is None and not due:
             self._database.write(_INSERT_BATCH, rows[0], size)
         else:
-            with self._database.transaction(size + due * self._kept.slice_bytes) as connection:
+            with self._database.transaction(size + due * self._revisions.slice_bytes) as connection:
                 if entries and first <= self.last_index:
                     self._truncate(connection, first)
                 connection.executemany(_INSERT_BATCH, rows)
                 if hard_state is not None:
                     connection.execute(INSERT_HARD_STATE, hard_state_row(hard_state))
                 if due:
-                    self._kept.write(connection)
+                    self._revisions.write(connection)
             if due:
-                self._kept.written()
+                self._revisions.written()
         self.last_index = last
         if hard_state is not None:
             self.commit_index = hard_state.commit

@@ -35,7 +35,7 @@ def open_storage(
     Raises StorageError, and replaces or deletes nothing, if the directory is in use or etcd's, or
     if the database is another member's, foreign, damaged or of a newer schema.
     """
-    _refuse_etcd(data_dir)
+    _reject_etcd_directory(data_dir)
     try:
         if identity is None and not exists(data_dir):
             raise StorageError(
@@ -54,7 +54,7 @@ def open_storage(
         raise unusable(data_dir, error) from error
 
 
-def _refuse_etcd(data_dir: Path) -> None:
+def _reject_etcd_directory(data_dir: Path) -> None:
     for part in ("snap", "wal"):
         if (data_dir / "member" / part).exists():
             raise StorageError(

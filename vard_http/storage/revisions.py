@@ -34,37 +34,37 @@ from msgspec import structs
 from vard_http.storage import row_batches
 from vard_http.storage.database import PAGE_SIZE, Database
 from vard_http.storage.errors import StorageFull, damaged
-from vard_http.storage.key_history import KeptHistory
+from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.worker import Worker
-from vard_http.v3.mvcc.key_history import Change, undone
-from vard_http.v3.mvcc.rows import Busy, Fact, Row
+from vard_http.v3.mvcc.key_history import Change, changes_for_dropped_row
+from vard_http.v3.mvcc.rows import Busy, MetadataValue, Row
 
-WAITING_ROWS: Final = 512
-WAITING_BYTES: Final = 1 << 20
+FLUSH_THRESHOLD_ROWS: Final = 512
+FLUSH_THRESHOLD_BYTES: Final = 1 << 20
 """When so many rows wait, or bytes of them, they are written."""
 
 SLICE_ROWS: Final = 4096
 SLICE_BYTES: Final = 4 << 20
 """At most so many are written at once, or one row: some 20 ms."""
 
-DELETING_SECONDS: Final = 0.02
-DELETING_BYTES: Final = 1 << 20
+DELETE_SLICE_SECONDS: Final = 0.02
+DELETE_SLICE_BYTES: Final = 1 << 20
 """A slice deletes no more rows after so long, or so many bytes: writes and heartbeats wait."""
 
-_PAGE: Final = 64
+_PAGE_BATCHES: Final = 64
 _PAGE_BYTES: Final = 256 << 10
 """So many packs (packs.py) are read at once; fewer if they have more bytes."""
 
 _NO_END: Final = (1 << 63) - 1
 
-_OVERHEAD: Final = 150
+_CACHE_ENTRY_OVERHEAD_BYTES: Final = 150
 """Bytes that Python takes for a cached value beside its own."""
 
-_ROW_BYTES: Final = 50
+_ROW_OVERHEAD_BYTES: Final = 50
 """What a row takes on disk beside its KeyValue."""
 
 
-class KeptRevisions:
+class SqliteRevisions:
     """See mvcc.rows.Rows."""
 
     def __init__(
@@ -72,18 +72,18 @@ class KeptRevisions:
         database: Database,
         cache_bytes: int,
         worker: Worker,
-        history: KeptHistory | None = None,
+        history: SqliteKeyHistory | None = None,
     ) -> None:
         """`worker` is whose thread uses the database beside this one.
 
         `history` gets what compactions drop, and is written with the rows.
         """
         self._database = database
-        self._history = history or KeptHistory(database, worker)
+        self._history = history or SqliteKeyHistory(database, worker)
         self._worker = worker
         self._rows: dict[int, Row] = {}
         """Those that wait, in the order of their numbers, which are higher than all written."""
-        self._waiting_bytes = 0
+        self._pending_bytes = 0
         self._slice: list[Row] = []
         """Those that are being written."""
         self._dropped: dict[int, Row] = {}
@@ -91,9 +91,9 @@ class KeptRevisions:
         without what that holds; nobody reads them any more."""
         self._deleting: dict[int, int] = {}
         """Those that are being deleted, each with the bytes of its KeyValue."""
-        self._hurried = False
+        self._history_flush_requested = False
         """Whether somebody waits for the history to be on disk."""
-        self._facts: dict[str, Fact] = {}
+        self._pending_metadata: dict[str, MetadataValue] = {}
         self._young: dict[int, bytes] = {}
         self._young_bytes = 0
         self._old: dict[int, bytes] = {}
@@ -105,7 +105,7 @@ class KeptRevisions:
 
     def _measure(self) -> None:
         self.size, self._last = row_batches.measure(self._database)
-        self._pack: dict[int, Row] = {}
+        self._last_batch: dict[int, Row] = {}
         """The last one that was read for a single row: neighbours are often asked for next."""
 
     # Rows.
@@ -120,7 +120,7 @@ class KeptRevisions:
             self._last = row.number
             waiting[row.number] = row
             size += len(row.kv)
-        self._waiting_bytes += size
+        self._pending_bytes += size
         self.size += size
 
     def kv(self, number: int) -> bytes:
@@ -130,29 +130,31 @@ class KeptRevisions:
         if (kv := self._young.get(number)) is not None:
             return kv
         kv = self._old.get(number)
-        if kv is not None and self._worker.is_elsewhere:
+        if kv is not None and self._worker.is_busy_in_other_thread:
             return kv
         if kv is None:
             kv = self.row(number).kv
         self._old.pop(number, None)
-        self._remember([(number, kv)])
+        self._add_to_cache([(number, kv)])
         return kv
 
     def row(self, number: int) -> Row:
         if (row := self._rows.get(number)) is not None:
             return row
-        self._claim()
-        if number not in self._pack:
-            self._pack = {row.number: row for row in row_batches.read(self._database, number, 1)}
-        return self._pack[number]
+        self._require_database()
+        if number not in self._last_batch:
+            self._last_batch = {
+                row.number: row for row in row_batches.read(self._database, number, 1)
+            }
+        return self._last_batch[number]
 
-    def _claim(self) -> None:
+    def _require_database(self) -> None:
         """Raises Busy unless the database is the caller's."""
-        if self._worker.is_elsewhere:
+        if self._worker.is_busy_in_other_thread:
             raise Busy
 
     def first_of(self, revision: int) -> int:
-        self._claim()
+        self._require_database()
         last, first = 0, next(iter(self._rows.values()), None)
         if first is None or (first.revision, first.position) > (revision, 0):
             last = self._database.query("SELECT max(number) FROM change")[0][0] or 0
@@ -175,11 +177,12 @@ class KeptRevisions:
             # Filtered before the caller can pause: once deleted, a row is not among the dropped.
             yield from [row for row in rows if row.number not in self._dropped]
             number = rows[-1].number + 1
-            most = min(_PAGE, most * 2)
+            most = min(_PAGE_BATCHES, most * 2)
 
     def _page(self, number: int, last: int, most: int) -> list[Row]:
         """The next rows from `number` to `last`: those that wait may be written between pages."""
-        self._claim()  # also for those that wait: the thread takes them away as it writes them
+        # also for those that wait: the thread takes them away as it writes them
+        self._require_database()
         first = next(iter(self._rows), _NO_END)
         if number < first and (rows := self._select(number, min(first, last + 1), most)):
             return rows
@@ -188,7 +191,7 @@ class KeptRevisions:
         return list(islice((row for row in waiting if row is not None), 4 * most))
 
     def drop(self, freed: Mapping[int, Row]) -> None:
-        self._claim()
+        self._require_database()
         for number, later in freed.items():
             self._dropped[number] = structs.replace(later, kv=b"")
             self._young.pop(number, None)
@@ -204,13 +207,13 @@ class KeptRevisions:
             if first <= row.number < end
         ]
 
-    def _remember(self, kvs: Sequence[tuple[int, bytes]]) -> int:
+    def _add_to_cache(self, kvs: Sequence[tuple[int, bytes]]) -> int:
         """Keep values by their numbers, which are not among the young ones; returns their bytes."""
         size = sum(map(len, map(itemgetter(1), kvs)))
-        taken, half = size + len(kvs) * _OVERHEAD, len(kvs) // 2
+        taken, half = size + len(kvs) * _CACHE_ENTRY_OVERHEAD_BYTES, len(kvs) // 2
         if self._young_bytes + taken > self._cache_bytes // 2:
             if half:
-                return self._remember(kvs[:half]) + self._remember(kvs[half:])
+                return self._add_to_cache(kvs[:half]) + self._add_to_cache(kvs[half:])
             self._old, self._young, self._young_bytes = self._young, {}, 0
         self._young_bytes += taken
         self._young.update(kvs)
@@ -218,24 +221,24 @@ class KeptRevisions:
 
     # Facts.
 
-    def set(self, name: str, value: Fact) -> None:
+    def set_metadata(self, name: str, value: MetadataValue) -> None:
         """Keep a value under a name; None: keep none."""
-        self._facts[name] = value
+        self._pending_metadata[name] = value
 
-    def facts(self) -> dict[str, bytes]:
+    def metadata(self) -> dict[str, bytes]:
         """All that are kept, from the disk."""
         found: dict[str, bytes] = {}
         for name, value, crc in self._database.query("SELECT * FROM fact"):
             if crc != crc32(value, crc32(name.encode())):
                 raise damaged(self._database.path, f"the fact {name!r} fails its checksum")
             found[name] = value
-        for name, fact in self._facts.items():
+        for name, fact in self._pending_metadata.items():
             found.pop(name, None)
-            if (value := _now(fact)) is not None:
+            if (value := _resolve(fact)) is not None:
                 found[name] = value
         return found
 
-    def cut(self, number: int) -> None:
+    def truncate(self, number: int) -> None:
         if rows := row_batches.read(self._database, number, 1):
             with self._database.transaction() as connection:
                 connection.execute("DELETE FROM change WHERE number >= ?", (number,))
@@ -252,7 +255,7 @@ class KeptRevisions:
 
     # Writing.
 
-    def settle(self) -> None:
+    def flush_excess(self) -> None:
         # On a full disk the rest waits in memory: half a restored store could not be read.
         with suppress(StorageFull):
             while self.due:
@@ -263,7 +266,7 @@ class KeptRevisions:
     def write_slice(self) -> None:
         """Write some of what waits by itself, without an append of the log."""
         with self._database.transaction(self.slice_bytes) as connection:
-            if self._history.has_time:
+            if self._history.should_unpack:
                 self._history.unpack(connection)
             self.write(connection)
         self.written()
@@ -271,27 +274,32 @@ class KeptRevisions:
     @property
     def due(self) -> bool:
         """Whether enough waits to be written."""
-        waiting = len(self._rows) + len(self._facts)
-        many = waiting >= WAITING_ROWS or self._waiting_bytes >= WAITING_BYTES
+        waiting = len(self._rows) + len(self._pending_metadata)
+        many = waiting >= FLUSH_THRESHOLD_ROWS or self._pending_bytes >= FLUSH_THRESHOLD_BYTES
         return many or self._history.due
 
     @property
-    def crowded(self) -> bool:
+    def needs_own_write(self) -> bool:
         """Whether more waits than is written at once."""
-        many = len(self._rows) > SLICE_ROWS or self._waiting_bytes > SLICE_BYTES
-        self._hurried = self._hurried and self._history.waits
-        return many or self._hurried or self._history.crowded or self._history.has_time
+        many = len(self._rows) > SLICE_ROWS or self._pending_bytes > SLICE_BYTES
+        self._history_flush_requested = self._history_flush_requested and self._history.has_pending
+        return (
+            many
+            or self._history_flush_requested
+            or self._history.needs_own_write
+            or self._history.should_unpack
+        )
 
-    def settle_history(self) -> bool:
+    def request_history_flush(self) -> bool:
         """Have all changes of the past written soon; whether they are."""
-        self._hurried = self._history.waits
-        return not (self._hurried or self._dropped)
+        self._history_flush_requested = self._history.has_pending
+        return not (self._history_flush_requested or self._dropped)
 
     @property
     def slice_bytes(self) -> int:
         """About what the next `write` takes on disk."""
         rows = min(len(self._rows), SLICE_ROWS)
-        return min(self._waiting_bytes, SLICE_BYTES) + rows * _ROW_BYTES
+        return min(self._pending_bytes, SLICE_BYTES) + rows * _ROW_OVERHEAD_BYTES
 
     def write(self, connection: sqlite3.Connection) -> None:
         """Write what waits, or a slice of it, in the caller's transaction.
@@ -299,7 +307,7 @@ class KeptRevisions:
         Nothing here changes before `written`, so a write that was rolled back can be repeated.
         """
         self._deleting = {}
-        few = len(self._rows) <= SLICE_ROWS and self._waiting_bytes <= SLICE_BYTES
+        few = len(self._rows) <= SLICE_ROWS and self._pending_bytes <= SLICE_BYTES
         self._slice = list(self._rows.values() if few else self._next_slice())
         row_batches.insert(connection, self._slice)
         self._history.write(connection)
@@ -307,8 +315,8 @@ class KeptRevisions:
             return
         if self._dropped:
             self._history.insert(connection, self._delete(connection))
-        for name, fact in self._facts.items():
-            if (value := _now(fact)) is None:
+        for name, fact in self._pending_metadata.items():
+            if (value := _resolve(fact)) is None:
                 connection.execute("DELETE FROM fact WHERE name = ?", (name,))
             else:
                 crc = crc32(value, crc32(name.encode()))
@@ -321,7 +329,7 @@ class KeptRevisions:
         changes: list[Change] = []
         opened: list[list[Row]] = []
         left: dict[int, Row] = {}
-        size, deadline = 0, monotonic() + DELETING_SECONDS
+        size, deadline = 0, monotonic() + DELETE_SLICE_SECONDS
         for number, later in islice(self._dropped.items(), SLICE_ROWS):
             if number not in left:
                 opened.append(rows := row_batches.read(self._database, number, 1))
@@ -329,20 +337,20 @@ class KeptRevisions:
                 left.update({row.number: row for row in rows})
             old = left.pop(number)
             self._deleting[number] = len(old.kv)
-            if self._history.wanted and not old.deleted:
-                changes += undone(later, old)
+            if self._history.is_enabled and not old.deleted:
+                changes += changes_for_dropped_row(later, old)
             size += len(old.kv)
-            if size >= DELETING_BYTES or monotonic() >= deadline:
+            if size >= DELETE_SLICE_BYTES or monotonic() >= deadline:
                 break
         row_batches.insert(
             connection, *([row for row in rows if row.number in left] for rows in opened)
         )
-        self._database.count(len(opened) * PAGE_SIZE)
+        self._database.count_written(len(opened) * PAGE_SIZE)
         return changes
 
     def _next_slice(self) -> Iterator[Row]:
         # More where much waits: else rows could come faster than they are written.
-        most = max(SLICE_BYTES, self._waiting_bytes // 4)
+        most = max(SLICE_BYTES, self._pending_bytes // 4)
         size = 0
         for row in islice(self._rows.values(), max(SLICE_ROWS, len(self._rows) // 32)):
             size += len(row.kv)
@@ -352,7 +360,7 @@ class KeptRevisions:
 
     def written(self) -> None:
         """Take note that what `write` wrote is durable."""
-        self._waiting_bytes -= self._remember([(row.number, row.kv) for row in self._slice])
+        self._pending_bytes -= self._add_to_cache([(row.number, row.kv) for row in self._slice])
         for row in self._slice:
             del self._rows[row.number]
         self._slice = []
@@ -361,8 +369,8 @@ class KeptRevisions:
             self.size -= size
         self._deleting = {}
         if not self._rows:
-            self._facts = {}
+            self._pending_metadata = {}
 
 
-def _now(fact: Fact) -> bytes | None:
+def _resolve(fact: MetadataValue) -> bytes | None:
     return fact() if callable(fact) else fact

@@ -18,12 +18,12 @@ from vard_http.storage import codec
 from vard_http.storage.database import PAGE_SIZE, Database, insert_rows
 from vard_http.storage.errors import damaged
 from vard_http.v3.mvcc.rows import Row
-from vard_http.v3.mvcc.stamps import fitting
+from vard_http.v3.mvcc.stamps import count_fitting
 
-PACK_BYTES: Final = PAGE_SIZE - 100
+MAX_BATCH_BYTES: Final = PAGE_SIZE - 100
 """A pack takes no more, unless it is a single change."""
 
-_NUMBERS_BYTES: Final = 27
+_CHANGE_OVERHEAD_BYTES: Final = 27
 """What a change takes in a pack beside its KeyValue and its author."""
 
 _decode: Final = msgspec.msgpack.Decoder(list[tuple[int, int, int, bool, bytes, int, str]]).decode
@@ -36,11 +36,11 @@ def measure(database: Database) -> tuple[int, int]:
     return size or 0, last or 0
 
 
-def read(database: Database, number: int, most: int) -> list[Row]:
-    """All changes of `most` packs, from that of `number` on. Raises StorageError."""
+def read(database: Database, number: int, limit: int) -> list[Row]:
+    """All changes of `limit` packs, from that of `number` on. Raises StorageError."""
     found: list[Row] = []
     sql = "SELECT * FROM change WHERE number >= ? ORDER BY number LIMIT ?"
-    for columns in database.query(sql, (number, most)):
+    for columns in database.query(sql, (number, limit)):
         highest, revision, position, deleted, kv, at, by, crc, earlier_bytes, earlier = columns
         last = Row(highest, revision, position, deleted != 0, kv, at, by)
         if crc != _checksum(last, earlier_bytes, earlier):
@@ -51,23 +51,25 @@ def read(database: Database, number: int, most: int) -> list[Row]:
     return found
 
 
-def count_within(database: Database, number: int, most: int, max_bytes: int) -> int:
-    """Count the packs from that of `number` on that fit into `max_bytes`: from one to `most`."""
+def count_within(database: Database, number: int, limit: int, max_bytes: int) -> int:
+    """Count the packs from that of `number` on that fit into `max_bytes`: from one to `limit`."""
     # SQLite knows the length of a blob without reading it.
     sql = "SELECT length(kv) FROM change WHERE number >= ? ORDER BY number LIMIT ?"
-    return fitting([size for (size,) in database.query(sql, (number, most))], max_bytes)
+    return count_fitting([size for (size,) in database.query(sql, (number, limit))], max_bytes)
 
 
 def insert(connection: sqlite3.Connection, *runs: Sequence[Row]) -> None:
     """Write changes. Those of a run are in order, and the table has no other one between them."""
-    insert_rows(connection, "change", [_columns(pack) for run in runs for pack in _cut(run)])
+    insert_rows(
+        connection, "change", [_columns(pack) for run in runs for pack in _split_into_batches(run)]
+    )
 
 
-def _cut(rows: Sequence[Row]) -> Iterator[Sequence[Row]]:
+def _split_into_batches(rows: Sequence[Row]) -> Iterator[Sequence[Row]]:
     start = size = 0
     for end, row in enumerate(rows):
-        size += (more := len(row.kv) + len(row.by) + _NUMBERS_BYTES)
-        if size > PACK_BYTES and end > start:
+        size += (more := len(row.kv) + len(row.by) + _CHANGE_OVERHEAD_BYTES)
+        if size > MAX_BATCH_BYTES and end > start:
             yield rows[start:end]
             start, size = end, more
     if rows:

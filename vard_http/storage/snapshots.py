@@ -32,10 +32,10 @@ def _key(snapshot_id: int, number: int) -> int:
     return snapshot_id << 32 | number
 
 
-def _row(snapshot: Snapshot, *, whole: bool) -> tuple[object, ...]:
+def _row(snapshot: Snapshot, *, complete: bool) -> tuple[object, ...]:
     meta = snapshot.meta
     configuration = codec.encode(meta.configuration)
-    chunks = snapshot.chunks if whole else None
+    chunks = snapshot.chunks if complete else None
     crc = checksum(snapshot.id, meta.index, meta.term, configuration, chunks)
     return (snapshot.id, meta.index, signed(meta.term), configuration, chunks, crc)
 
@@ -46,7 +46,7 @@ class Snapshots:
     def __init__(self, database: Database) -> None:
         """Whatever a former process left beside the current snapshot is garbage."""
         self._database = database
-        self._whole: dict[int, Snapshot] = {}
+        self._complete: dict[int, Snapshot] = {}
         self._staged: list[Snapshot] = []
         self._next_id = 1
         self.current: Snapshot | None = None
@@ -66,7 +66,7 @@ class Snapshots:
         except (msgspec.DecodeError, RecursionError) as error:
             raise self._damaged(f"the snapshot at {position} is unreadable: {error}") from error
         self.current = Snapshot(id, meta, chunks)
-        self._whole = {position: self.current}
+        self._complete = {position: self.current}
 
     def check(self) -> None:
         """Raises StorageError if the current snapshot lacks a chunk; contents are not read."""
@@ -85,7 +85,7 @@ class Snapshots:
         """Begin a snapshot that counts for nothing until it is made current."""
         snapshot = Snapshot(self._next_id, meta)
         with self._database.transaction() as connection:
-            connection.execute(_INSERT, _row(snapshot, whole=False))
+            connection.execute(_INSERT, _row(snapshot, complete=False))
         self._next_id += 1
         self._staged.append(snapshot)
         return snapshot
@@ -98,16 +98,16 @@ class Snapshots:
             connection.execute("INSERT INTO snapshot_chunk VALUES (?, ?, ?)", row)
         snapshot.chunks += 1
 
-    def make_whole(self, connection: sqlite3.Connection, snapshot: Snapshot) -> None:
+    def mark_complete(self, connection: sqlite3.Connection, snapshot: Snapshot) -> None:
         """Let it count, in the caller's transaction; `make_current` is to follow that."""
         self._require_staged(snapshot)
         if self.current is not None and snapshot.meta.index <= self.current.meta.index:
             raise ValueError(f"the snapshot at {self.current.meta.index} is not older")
-        connection.execute(_INSERT, _row(snapshot, whole=True))
+        connection.execute(_INSERT, _row(snapshot, complete=True))
 
     def make_current(self, snapshot: Snapshot) -> None:
         self._staged.remove(snapshot)
-        self._whole[snapshot.meta.index] = self.current = snapshot
+        self._complete[snapshot.meta.index] = self.current = snapshot
 
     def _require_staged(self, snapshot: Snapshot) -> None:
         if snapshot not in self._staged:
@@ -120,12 +120,12 @@ class Snapshots:
 
     def chunk_count(self, index: int) -> int | None:
         """Of the snapshot at `index`; None if it is not there or was released."""
-        snapshot = self._whole.get(index)
+        snapshot = self._complete.get(index)
         return None if snapshot is None else snapshot.chunks
 
     def chunk(self, index: int, number: int) -> bytes | None:
         """Chunk `number`, from 0 on; None if there is no such snapshot, or no such chunk in it."""
-        snapshot = self._whole.get(index)
+        snapshot = self._complete.get(index)
         if snapshot is None or not 0 <= number < snapshot.chunks:
             return None
         key = _key(snapshot.id, number)
@@ -139,7 +139,7 @@ class Snapshots:
 
     def read(self, meta: SnapshotMeta) -> Iterator[bytes]:
         """The chunks of the snapshot `meta` in order; ValueError if it is not there."""
-        snapshot = self._whole.get(meta.index)
+        snapshot = self._complete.get(meta.index)
         if snapshot is None or snapshot.meta != meta:
             raise ValueError(f"there is no snapshot {meta}")
         for number in range(snapshot.chunks):
@@ -154,12 +154,12 @@ class Snapshots:
         Garbage is every snapshot but the current one, those at the indexes in `keep` and those
         still being made.
         """
-        for index, snapshot in list(self._whole.items()):
+        for index, snapshot in list(self._complete.items()):
             if snapshot is not self.current and index not in keep:
                 with self._database.transaction() as connection:
-                    connection.execute(_INSERT, _row(snapshot, whole=False))
-                del self._whole[index]
-        live = {snapshot.id for snapshot in (*self._whole.values(), *self._staged)}
+                    connection.execute(_INSERT, _row(snapshot, complete=False))
+                del self._complete[index]
+        live = {snapshot.id for snapshot in (*self._complete.values(), *self._staged)}
         rows = self._database.query("SELECT id FROM snapshot ORDER BY id")
         garbage = [id for (id,) in rows if id not in live]
         if not garbage:

@@ -12,9 +12,9 @@ from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 from vard_http.storage.database import Database
 from vard_http.storage.durable import Durable, Identity, read_hard_state
 from vard_http.storage.errors import StorageError, damaged
-from vard_http.storage.key_history import KeptHistory
+from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.log import LogTable
-from vard_http.storage.revisions import KeptRevisions
+from vard_http.storage.revisions import SqliteRevisions
 from vard_http.storage.snapshots import Snapshot, Snapshots
 from vard_http.storage.worker import Worker
 from vard_http.v3.mvcc.rows import Rows
@@ -22,7 +22,7 @@ from vard_http.v3.mvcc.rows import Rows
 CACHE_BYTES = 32 << 20
 """Of values of the v3 API."""
 
-CLOSE_SECONDS = 5.0
+CLOSE_TIMEOUT_SECONDS = 5.0
 """How long a disk may take for what is left to be done at the end."""
 
 
@@ -57,10 +57,14 @@ class SnapshotWriter:
     """A snapshot of this node's own state in the making; it counts only once committed."""
 
     def __init__(
-        self, database: Database, snapshots: Snapshots, kept: KeptRevisions, meta: SnapshotMeta
+        self,
+        database: Database,
+        snapshots: Snapshots,
+        revisions: SqliteRevisions,
+        meta: SnapshotMeta,
     ) -> None:
         self._database = database
-        self._kept = kept
+        self._revisions = revisions
         self._snapshots = snapshots
         self._snapshot = snapshots.stage(meta)
 
@@ -69,13 +73,13 @@ class SnapshotWriter:
 
     def commit(self) -> None:
         """Make this the current snapshot; ValueError if one as new has been installed since."""
-        while self._kept.crowded or self._kept.due:
-            self._kept.write_slice()
+        while self._revisions.needs_own_write or self._revisions.due:
+            self._revisions.write_slice()
         with self._database.transaction() as connection:
-            self._snapshots.make_whole(connection, self._snapshot)
+            self._snapshots.mark_complete(connection, self._snapshot)
             # The log before the snapshot goes now: what it was kept for has to be on disk.
-            self._kept.write(connection)
-        self._kept.written()
+            self._revisions.write(connection)
+        self._revisions.written()
         self._snapshots.make_current(self._snapshot)
 
     def abort(self) -> None:
@@ -102,23 +106,23 @@ class Storage:
         self._database = database
         self._lock: DirectoryLock | None = lock
         self._snapshots = Snapshots(database)
-        self.history = KeptHistory(database, self.worker)
+        self.history = SqliteKeyHistory(database, self.worker)
         """The latest changes of keys."""
-        self._kept = KeptRevisions(database, CACHE_BYTES, self.worker, self.history)
-        self.revisions: Rows = self._kept
+        self._revisions = SqliteRevisions(database, CACHE_BYTES, self.worker, self.history)
+        self.revisions: Rows = self._revisions
         """What the v3 API's store keeps."""
-        self._log = LogTable(database, self._kept, self._snapshot_index)
+        self._log = LogTable(database, self._revisions, self._snapshot_index)
         self._received: Snapshot | None = None
         # What the parts do by themselves.
         self.entries_within = self._log.entries_within
-        self.write_slice = self._kept.write_slice
-        self.settle_history = self._kept.settle_history
+        self.write_slice = self._revisions.write_slice
+        self.request_history_flush = self._revisions.request_history_flush
         self.snapshot_chunk_count = self._snapshots.chunk_count
         self.snapshot_chunk = self._snapshots.chunk
         self.read_snapshot = self._snapshots.read
         self.release_snapshots = self._snapshots.release
         self.space, self.defragment = database.space, database.defragment
-        self.require_room_for_copy = database.require_room_for_copy
+        self.require_space_for_copy = database.require_space_for_copy
 
     @property
     def _snapshot_index(self) -> int:
@@ -177,7 +181,7 @@ class Storage:
                 f"no snapshot at {meta.index}: the last is at {self._snapshot_index}, the log ends "
                 f"at {self._log.last_index}"
             )
-        return SnapshotWriter(self._database, self._snapshots, self._kept, meta)
+        return SnapshotWriter(self._database, self._snapshots, self._revisions, meta)
 
     def receive_chunk(self, meta: SnapshotMeta, number: int, data: bytes) -> None:
         """Store a chunk of a leader's snapshot, durably; number 0 begins it anew.
@@ -210,7 +214,7 @@ class Storage:
         if received is None or received.meta != meta:
             raise ValueError(f"no chunk of {meta} was received")
         with self._database.transaction() as connection:
-            self._snapshots.make_whole(connection, received)
+            self._snapshots.mark_complete(connection, received)
             last_index = self._log.replace_by(connection, meta, hard_state)
         self._snapshots.make_current(received)
         self._received = None
@@ -219,9 +223,9 @@ class Storage:
             self._log.commit_index = hard_state.commit
 
     @property
-    def is_crowded(self) -> bool:
+    def has_backlog(self) -> bool:
         """Whether more waits of the v3 API's store than an append writes, or rows are to go."""
-        return self._kept.crowded or self._kept.pending_drops > 0
+        return self._revisions.needs_own_write or self._revisions.pending_drops > 0
 
     @property
     def checkpoint_due(self) -> bool:
@@ -248,7 +252,7 @@ class Storage:
         closed: SimpleQueue[BaseException | None] = SimpleQueue()
         self.worker.run(self._close, closed.put)
         try:
-            error = closed.get(timeout=CLOSE_SECONDS)
+            error = closed.get(timeout=CLOSE_TIMEOUT_SECONDS)
         except Empty:
             return False
         if error is not None:

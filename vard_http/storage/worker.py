@@ -5,7 +5,7 @@ from collections.abc import Callable
 from queue import SimpleQueue
 
 Job = Callable[[], None]
-Ended = Callable[[BaseException | None], None]
+JobCallback = Callable[[BaseException | None], None]
 
 
 class Worker:
@@ -15,23 +15,23 @@ class Worker:
     """
 
     def __init__(self) -> None:
-        self._jobs: SimpleQueue[tuple[Job, Ended] | None] = SimpleQueue()
+        self._jobs: SimpleQueue[tuple[Job, JobCallback] | None] = SimpleQueue()
         self._thread: threading.Thread | None = None
         # The caller's thread changes one of them, the worker's the other.
-        self._given = self._done = 0
+        self._submitted = self._completed = 0
 
     @property
-    def is_elsewhere(self) -> bool:
+    def is_busy_in_other_thread(self) -> bool:
         """Whether a job is under way in another thread than the caller's."""
-        return self._given != self._done and threading.current_thread() is not self._thread
+        return self._submitted != self._completed and threading.current_thread() is not self._thread
 
-    def run(self, job: Job, ended: Ended) -> None:
-        """Have `job` done. `ended` then gets what it raised, or None, in the thread."""
+    def run(self, job: Job, callback: JobCallback) -> None:
+        """Have `job` done. `callback` then gets what it raised, or None, in the thread."""
         if self._thread is None:
             self._thread = threading.Thread(target=self._work, name="storage", daemon=True)
             self._thread.start()
-        self._given += 1
-        self._jobs.put((job, ended))
+        self._submitted += 1
+        self._jobs.put((job, callback))
 
     def end(self) -> None:
         """Let the thread go once all that was given has been done."""
@@ -45,5 +45,5 @@ class Worker:
                 job()
             except BaseException as error:
                 failure = error
-            self._done += 1
+            self._completed += 1
             ended(failure)

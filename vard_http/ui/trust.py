@@ -13,7 +13,7 @@ from vard_http.net.urls import without_port
 from vard_http.statemachine import Member
 from vard_http.v2.api.request import Headers
 
-GUARD_HEADER: Final = b"x-vard-ui"
+CSRF_HEADER: Final = b"x-vard-ui"
 """No form can send it, and no script of another origin without our leave."""
 
 _URL = re.compile(r"(https?)://([A-Za-z0-9._-]+|\[[0-9A-Fa-f:]+\]):([0-9]+)")
@@ -21,13 +21,13 @@ _DEFAULT_PORTS: Final = {"http": "80", "https": "443"}
 _LOOPBACK: Final = ("localhost", "127.0.0.1", "[::1]")
 
 _PREFLIGHT: Final[Headers] = (
-    (b"Access-Control-Allow-Headers", b"authorization, content-type, " + GUARD_HEADER),
+    (b"Access-Control-Allow-Headers", b"authorization, content-type, " + CSRF_HEADER),
     (b"Access-Control-Allow-Methods", b"GET, PUT, POST, DELETE"),
     (b"Access-Control-Max-Age", b"600"),
 )
 
 
-class Trust:
+class OriginPolicy:
     """Origins that are `members`' own, and hosts under which a browser may know this one.
 
     A name that is neither an IP address nor a member's nor in `hosts` may be a stranger's that
@@ -46,7 +46,7 @@ class Trust:
         }
         self._hosts = {host.lower().encode() for _, host, _ in urls} | set(hosts)
 
-    def is_for_us(self, headers: Mapping[bytes, bytes]) -> bool:
+    def accepts_host(self, headers: Mapping[bytes, bytes]) -> bool:
         """Whether a request is for a host that is ours; a browser always names one.
 
         A rebound page has one origin with us: its GET tells neither that nor, without TLS, from

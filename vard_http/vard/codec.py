@@ -9,15 +9,15 @@ from typing import Final, cast
 
 import msgspec
 
-from vard_http.statemachine.vard_sessions import MAX_VALUE, Operation, Output, Refusal
+from vard_http.statemachine.vard_sessions import MAX_VALUE_BYTES, Operation, Output, Rejection
 
-MAX_FRAME: Final = MAX_VALUE
+MAX_FRAME_BYTES: Final = MAX_VALUE_BYTES
 """Bytes of a client's frame; vard passes a request on in one datagram, which holds no more."""
 
-MAX_NUMBER: Final = 2**62 - 1
+MAX_REQUEST_NUMBER: Final = 2**62 - 1
 """OCaml's max_int; vard itself ends at a greater number."""
 
-_LENGTH: Final = 4
+LENGTH_PREFIX_BYTES: Final = 4
 _CLIENT: Final = re.compile(rb"[0-9a-f]{12}4[0-9a-f]{3}[89ab][0-9a-f]{15}")
 _WORD: Final = rb"([/A-Za-z0-9]+|-)"
 _REQUEST: Final = re.compile(
@@ -27,9 +27,9 @@ _BLANKS: Final = b" \t\n\f\r"
 _NONE: Final = b"-"
 
 _REASONS: Final = {
-    Refusal.DIRECTORY: b"it is a directory",
-    Refusal.BELOW_A_KEY: b"a part of its path is a key",
-    Refusal.FOREIGN_VALUE: b"its value has characters that this protocol does not know",
+    Rejection.DIRECTORY: b"it is a directory",
+    Rejection.BELOW_A_KEY: b"a part of its path is a key",
+    Rejection.FOREIGN_VALUE: b"its value has characters that this protocol does not know",
 }
 
 
@@ -55,19 +55,19 @@ def take_frame(buffer: bytearray) -> bytes | None:
 
     Raises FrameError for one too large.
     """
-    if len(buffer) < _LENGTH:
+    if len(buffer) < LENGTH_PREFIX_BYTES:
         return None
-    end = _LENGTH + int.from_bytes(buffer[:_LENGTH], "little")
-    if end > _LENGTH + MAX_FRAME:
-        raise FrameError(f"a frame of {end - _LENGTH} bytes is announced")
+    end = LENGTH_PREFIX_BYTES + int.from_bytes(buffer[:LENGTH_PREFIX_BYTES], "little")
+    if end > LENGTH_PREFIX_BYTES + MAX_FRAME_BYTES:
+        raise FrameError(f"a frame of {end - LENGTH_PREFIX_BYTES} bytes is announced")
     if len(buffer) < end:
         return None
-    frame = bytes(buffer[_LENGTH:end])
+    frame = bytes(buffer[LENGTH_PREFIX_BYTES:end])
     del buffer[:end]
     return frame
 
 
-def parse_client(frame: bytes) -> bytes:
+def parse_client_id(frame: bytes) -> bytes:
     """The 16 bytes of a client's id, the hex digits of a random UUID. Raises FrameError."""
     if not _CLIENT.fullmatch(frame):
         raise FrameError("the id of the client is not a UUID of version 4")
@@ -85,7 +85,7 @@ def parse_request(frame: bytes) -> Request:
         raise FrameError("not a request")
     digits, name, key, first, second = match.groups()
     number = int(digits)
-    if number > MAX_NUMBER:
+    if number > MAX_REQUEST_NUMBER:
         raise FrameError("the number of the request is too large")
     operation = cast(Operation, name.decode().lower())
     if operation == "put":
@@ -97,20 +97,20 @@ def parse_request(frame: bytes) -> Request:
     return Request(number, operation, key)
 
 
-def response(number: int, output: Output) -> bytes:
+def encode_response(number: int, output: Output) -> bytes:
     """The frame that answers a request that was carried out, or refused by the store."""
-    if output.refusal is not Refusal.NONE:
-        return error(number, output.key, _REASONS[output.refusal])
+    if output.rejection is not Rejection.NONE:
+        return encode_error(number, output.key, _REASONS[output.rejection])
     value, old = (_NONE if word is None else word for word in (output.value, output.old))
     return _frame(b"Response %d %b %b %b" % (number, output.key, value, old))
 
 
-def not_leader(number: int) -> bytes:
+def encode_not_leader(number: int) -> bytes:
     """The frame that says that somebody else leads, and that the request came to nothing."""
     return _frame(b"NotLeader %d" % number)
 
 
-def error(number: int, key: bytes, reason: bytes) -> bytes:
+def encode_error(number: int, key: bytes, reason: bytes) -> bytes:
     """The frame that says why a request came to nothing.
 
     vard has none such; its clients say that they cannot parse it, show it, and raise an exception.
@@ -119,4 +119,4 @@ def error(number: int, key: bytes, reason: bytes) -> bytes:
 
 
 def _frame(text: bytes) -> bytes:
-    return len(text).to_bytes(_LENGTH, "little") + text
+    return len(text).to_bytes(LENGTH_PREFIX_BYTES, "little") + text

@@ -9,13 +9,13 @@ from vard_http.raft import NOBODY
 from vard_http.replica import NotLeader, ReplicaError, ServerReplica
 from vard_http.statemachine.vard_sessions import ClientRequest
 from vard_http.v2.store.auth_store import GUEST, Accounts, allows
-from vard_http.vard.codec import Request, error, not_leader, response
+from vard_http.vard.codec import Request, encode_error, encode_not_leader, encode_response
 
 Reply = Callable[[bytes | None], None]
 """Takes the answer's frame; empty: there is none; None: what became of the request is unknown."""
 
 
-class Asked(msgspec.Struct, eq=False):
+class PendingRequest(msgspec.Struct, eq=False):
     """A request that is on its way through the log."""
 
     client: bytes
@@ -23,20 +23,20 @@ class Asked(msgspec.Struct, eq=False):
     reply: Reply
 
 
-class Requests:
+class RequestProposer:
     """Carries out what clients ask of `node`."""
 
     def __init__(self, node: ServerReplica) -> None:
         self._node = node
         self._accounts = Accounts(node.store)
-        self._waiting: set[Asked] = set()
+        self._waiting: set[PendingRequest] = set()
         node.leadership.observers.append(self._leader_changed)
 
-    def ask(self, client: bytes, request: Request, reply: Reply) -> None:
+    def submit(self, client: bytes, request: Request, reply: Reply) -> None:
         """Call `reply` once, at once or later."""
         node = self._node
         if not node.is_leader:
-            reply(not_leader(request.number))
+            reply(encode_not_leader(request.number))
             return
         asked = msgspec.structs.astuple(request)
         command = ClientRequest(node.clock.time_ns(), client, *asked)
@@ -44,34 +44,34 @@ class Requests:
             guest, key = self._accounts.role(GUEST), command.path[2:] or b"/"
             write = request.operation != "get"
             if guest is None or not allows(guest, key, write=write, recursive=False):
-                reply(error(request.number, request.key, b"it requires user authentication"))
+                reply(encode_error(request.number, request.key, b"it requires user authentication"))
                 return
-        if node.quota.refuses(command.added_bytes):
-            reply(error(request.number, request.key, b"there is no space left"))
+        if node.quota.rejects(command.added_bytes):
+            reply(encode_error(request.number, request.key, b"there is no space left"))
             return
-        waiting = Asked(client, request.number, reply)
+        waiting = PendingRequest(client, request.number, reply)
         self._waiting.add(waiting)
         node.propose_as_leader(command, functools.partial(self._done, waiting))
 
-    def _done(self, waiting: Asked, outcome: object) -> None:
+    def _done(self, waiting: PendingRequest, outcome: object) -> None:
         if isinstance(outcome, NotLeader):
-            self._settle(waiting, not_leader(waiting.number))
+            self._settle(waiting, encode_not_leader(waiting.number))
         elif isinstance(outcome, ReplicaError):
             self._settle(waiting, None)
         else:
             self._settle_from_cache(waiting)
 
-    def _settle_from_cache(self, waiting: Asked) -> None:
+    def _settle_from_cache(self, waiting: PendingRequest) -> None:
         """Answer with what the replicated cache says; a request that is not there was lost."""
         last = self._node.machine.clients.last(waiting.client)
         if last is None or last.number < waiting.number:
-            self._settle(waiting, not_leader(waiting.number))
+            self._settle(waiting, encode_not_leader(waiting.number))
         elif last.number == waiting.number:
-            self._settle(waiting, response(last.number, last.output))
+            self._settle(waiting, encode_response(last.number, last.output))
         else:
             self._settle(waiting, b"")
 
-    def _settle(self, waiting: Asked, frame: bytes | None) -> None:
+    def _settle(self, waiting: PendingRequest, frame: bytes | None) -> None:
         if waiting in self._waiting:
             self._waiting.remove(waiting)
             waiting.reply(frame)
@@ -86,7 +86,7 @@ class Requests:
         if node.leader not in (NOBODY, node.me) and self._waiting:
             node.read(functools.partial(self._overtaken, list(self._waiting)))
 
-    def _overtaken(self, waiting: Iterable[Asked], failure: ReplicaError | None) -> None:
+    def _overtaken(self, waiting: Iterable[PendingRequest], failure: ReplicaError | None) -> None:
         if failure is None:
             for each in waiting:
                 self._settle_from_cache(each)

@@ -7,34 +7,45 @@ from typing import Final, cast
 
 import structlog
 
-from vard_http.net import Crowd
+from vard_http.net import ConnectionLimiter
 from vard_http.replica import ServerReplica
-from vard_http.vard.codec import MAX_FRAME, FrameError, parse_client, parse_request, take_frame
-from vard_http.vard.requests import Requests
+from vard_http.vard.codec import (
+    MAX_FRAME_BYTES,
+    FrameError,
+    parse_client_id,
+    parse_request,
+    take_frame,
+)
+from vard_http.vard.requests import RequestProposer
 
 log = structlog.get_logger("vard")
 
-MAX_WAITING: Final = 64
+MAX_PENDING_REQUESTS: Final = 64
 """Requests of one connection that are on their way at a time."""
 
-BURST: Final = 64
+MAX_FRAMES_PER_BATCH: Final = 64
 """Requests of one connection that are taken in before others get their turn."""
 
-MAX_AHEAD: Final = 4 + MAX_FRAME
+MAX_BUFFERED_BYTES: Final = 4 + MAX_FRAME_BYTES
 """Bytes that may wait; a whole frame is among more of them."""
 
-PATIENCE: Final = 10.0
+CLIENT_TIMEOUT_SECONDS: Final = 10.0
 """Seconds in which a client has to say its id, to finish a frame, and to read what it is sent."""
 
 
-class VardClients:
+class VardServer:
     """Serves vard's clients, who are in a `crowd`; `named` has the sessions by client."""
 
-    def __init__(self, node: ServerReplica, crowd: Crowd, patience: float = PATIENCE) -> None:
-        self.requests = Requests(node)
-        self.crowd = crowd
-        self.patience = patience
-        self.named: dict[bytes, Session] = {}
+    def __init__(
+        self,
+        node: ServerReplica,
+        limiter: ConnectionLimiter,
+        timeout: float = CLIENT_TIMEOUT_SECONDS,
+    ) -> None:
+        self.requests = RequestProposer(node)
+        self.limiter = limiter
+        self.timeout = timeout
+        self.sessions: dict[bytes, Session] = {}
 
     def make_session(self) -> "Session":
         """A protocol for a connection that comes in."""
@@ -47,7 +58,7 @@ class Session(asyncio.Protocol):
     As in vard it ends at anything that is not understood, and when the client sends no more.
     """
 
-    def __init__(self, clients: VardClients) -> None:
+    def __init__(self, clients: VardServer) -> None:
         self._clients = clients
         self._client: bytes | None = None
         self._went_on = False
@@ -61,16 +72,16 @@ class Session(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._note_held()
-        if not self._clients.crowd.enter(self):
+        if not self._clients.limiter.admit(self):
             self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
         clients = self._clients
-        clients.crowd.leave(self)
-        clients.crowd.memory.release(self)
-        if self._client is not None and clients.named.get(self._client) is self:
-            del clients.named[self._client]
+        clients.limiter.remove(self)
+        clients.limiter.memory.release(self)
+        if self._client is not None and clients.sessions.get(self._client) is self:
+            del clients.sessions[self._client]
 
     def pause_writing(self) -> None:
         self._paused = True
@@ -110,7 +121,7 @@ class Session(asyncio.Protocol):
             return
         self._working = True
         try:
-            for _ in range(BURST):
+            for _ in range(MAX_FRAMES_PER_BATCH):
                 if not self._has_room or (frame := take_frame(self._buffer)) is None:
                     break
                 self._take(frame)
@@ -125,7 +136,7 @@ class Session(asyncio.Protocol):
         finally:
             self._working = False
         if self._transport is not None:
-            if len(self._buffer) <= MAX_AHEAD:
+            if len(self._buffer) <= MAX_BUFFERED_BYTES:
                 self._transport.resume_reading()
             else:
                 self._transport.pause_reading()
@@ -134,21 +145,21 @@ class Session(asyncio.Protocol):
     @property
     def _has_room(self) -> bool:
         is_open = self._transport is not None and not self._transport.is_closing()
-        return is_open and self._waiting < MAX_WAITING and not self._paused
+        return is_open and self._waiting < MAX_PENDING_REQUESTS and not self._paused
 
     def _take(self, frame: bytes) -> None:
         self._went_on = True
         clients = self._clients
         if self._client is None:
-            self._client = parse_client(frame)
-            before = clients.named.get(self._client)
-            clients.named[self._client] = self
+            self._client = parse_client_id(frame)
+            before = clients.sessions.get(self._client)
+            clients.sessions[self._client] = self
             if before is not None:
                 before.abort()
         else:
             request = parse_request(frame)
             self._waiting += 1
-            clients.requests.ask(self._client, request, self._reply)
+            clients.requests.submit(self._client, request, self._reply)
 
     def _reply(self, frame: bytes | None) -> None:
         self._waiting -= 1
@@ -167,6 +178,6 @@ class Session(asyncio.Protocol):
         transport, size = self._transport, len(self._buffer)
         owes = self._paused or self._client is None or (size > 0 and self._has_room)
         size += transport.get_write_buffer_size() if transport is not None else 0
-        patience = self._clients.patience if owes else None
-        self._clients.crowd.memory.hold(self, size, patience, anew=self._went_on)
+        patience = self._clients.timeout if owes else None
+        self._clients.limiter.memory.reserve(self, size, patience, restart_timeout=self._went_on)
         self._went_on = False

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.client.clients import Manner, opened_v3
+from tests.client.clients import ClientKind, open_v3_client
 from tests.harness.processes import Server
 from vard_http.client.v3 import Client
 
 
 @pytest.fixture
-def client(server: Server, manner: Manner) -> Iterator[Client]:
-    with opened_v3(manner, server.endpoint.client_url) as client:
+def client(server: Server, manner: ClientKind) -> Iterator[Client]:
+    with open_v3_client(manner, server.endpoint.client_url) as client:
         yield client
         client.delete("", prefix=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 
-from tests.client.steps import CUT, answer, drive
+from tests.client.steps import RESET, drive, make_response
 from vard_http.client.exchange import Attempt, Listen, Outcome
 from vard_http.client.v3 import Client
 
@@ -14,7 +14,10 @@ def test_a_key_that_could_not_be_written_again_is_tried_once_more() -> None:
     keeping = Client("http://a:1").keep("/k", "v", ttl=9)
     granted: list[int] = []
     asked: list[str] = []
-    puts: list[Outcome] = [CUT, answer(200, {"succeeded": True, "header": {"revision": "5"}})]
+    puts: list[Outcome] = [
+        RESET,
+        make_response(200, {"succeeded": True, "header": {"revision": "5"}}),
+    ]
 
     class Enough(Exception):
         pass
@@ -25,13 +28,13 @@ def test_a_key_that_could_not_be_written_again_is_tried_once_more() -> None:
         message = json.loads(step.request.body or b"")
         if asked[-1] == "lease/grant":
             granted.append(message["ID"])
-            return answer(200, {"ID": str(message["ID"])})
+            return make_response(200, {"ID": str(message["ID"])})
         if asked[-1] == "kv/txn":
             return puts.pop(0)
         if not puts:
             assert message["ID"] == granted[-1]  # the lease with which the key was written
             raise Enough
-        return answer(200, {"result": {}})
+        return make_response(200, {"result": {}})
 
     with contextlib.suppress(Enough):
         drive(keeping._keep(), respond)

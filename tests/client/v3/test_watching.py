@@ -6,13 +6,13 @@ import json
 
 import pytest
 
-from tests.client.steps import CUT, REFUSED, answer, asked, play
+from tests.client.steps import REFUSED, RESET, attempted_endpoints, make_response, play
 from vard_http.client.endpoints import Endpoints
 from vard_http.client.exchange import Attempt, Open, Outcome, Step
 from vard_http.client.model import Response
 from vard_http.client.v3 import Compacted, Refused
-from vard_http.client.v3.messages import Api, text
-from vard_http.client.v3.watching import Watching
+from vard_http.client.v3.messages import Api, to_base64
+from vard_http.client.v3.watching import Watcher
 
 A, B = "http://a:1", "http://b:1"
 SILENCE = Open(Response(200, {}, b""))
@@ -23,17 +23,17 @@ def told(**result: object) -> Open:
 
 
 def event(revision: int) -> Open:
-    kv = {"key": text(b"k"), "mod_revision": str(revision)}
+    kv = {"key": to_base64(b"k"), "mod_revision": str(revision)}
     return told(header={"revision": str(revision)}, events=[{"kv": kv}])
 
 
 def newest(revision: int) -> Response:
-    return answer(200, {"header": {"revision": str(revision)}})
+    return make_response(200, {"header": {"revision": str(revision)}})
 
 
-def watch() -> Watching:
+def watch() -> Watcher:
     """A watch that has told all up to revision 10."""
-    return Watching(Api(Endpoints([A, B]), None), "k", prefix=False, revision=11)
+    return Watcher(Api(Endpoints([A, B]), None), "k", prefix=False, revision=11)
 
 
 def starts(steps: list[Step]) -> list[int]:
@@ -47,8 +47,8 @@ def starts(steps: list[Step]) -> list[int]:
     [
         ([told(created=True), event(12)], [A], [11]),
         ([REFUSED, event(12)], [A, B], [11, 11]),
-        ([told(created=True), CUT, event(12)], [A, B], [11, 11]),
-        ([told(header={"revision": "40"}), CUT, event(50)], [A, B], [11, 41]),
+        ([told(created=True), RESET, event(12)], [A, B], [11, 11]),
+        ([told(header={"revision": "40"}), RESET, event(50)], [A, B], [11, 41]),
         ([SILENCE, newest(12), event(12)], [A, A], [11]),
         ([SILENCE, REFUSED, event(12)], [A, A, B], [11, 11]),
     ],
@@ -58,14 +58,14 @@ def test_where_a_watch_goes_on(
     outcomes: list[Outcome], endpoints: list[str], revisions: list[int]
 ) -> None:
     _, steps = play(watch().next(), *outcomes)
-    assert asked(steps) == endpoints
+    assert attempted_endpoints(steps) == endpoints
     assert starts(steps) == revisions
 
 
 def test_after_an_event_the_next_revision_is_asked_for() -> None:
     watching = watch()
     play(watching.next(), event(12))
-    _, steps = play(watching.next(), CUT, event(13))
+    _, steps = play(watching.next(), RESET, event(13))
     assert starts(steps) == [13]
 
 
@@ -88,7 +88,7 @@ def test_who_may_not_watch_is_told() -> None:
 
 def test_a_revision_counts_as_told_with_its_last_event() -> None:
     watching = watch()
-    events = [{"kv": {"key": text(key), "mod_revision": "12"}} for key in (b"k", b"l")]
+    events = [{"kv": {"key": to_base64(key), "mod_revision": "12"}} for key in (b"k", b"l")]
     play(watching.next(), told(events=events))
     assert watching.after == 11
     play(watching.next())
@@ -96,6 +96,8 @@ def test_a_revision_counts_as_told_with_its_last_event() -> None:
 
 
 def test_a_watch_goes_on_when_nobody_can_give_it_a_token_for_a_while() -> None:
-    watching = Watching(Api(Endpoints([A]), ("ann", "pw")), "k", prefix=False, revision=11)
-    found, _ = play(watching.next(), REFUSED, answer(200, {"token": "t"}), newest(12), event(12))
+    watching = Watcher(Api(Endpoints([A]), ("ann", "pw")), "k", prefix=False, revision=11)
+    found, _ = play(
+        watching.next(), REFUSED, make_response(200, {"token": "t"}), newest(12), event(12)
+    )
     assert found.kv.revision == 12

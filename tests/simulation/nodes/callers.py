@@ -14,17 +14,17 @@ import msgspec
 
 from tests.simulation.promises import require
 from vard_http.statemachine.vard_sessions import Output
-from vard_http.vard.codec import Request, error, not_leader, response
+from vard_http.vard.codec import Request, encode_error, encode_not_leader, encode_response
 
 if TYPE_CHECKING:
-    from tests.simulation.nodes.clients import Answer, Clients, Done
+    from tests.simulation.nodes.clients import Callback, Clients, Response
     from tests.simulation.nodes.host import Host, Process
     from tests.simulation.nodes.world import World
 
-HANGS_UP: Final = 0.07
+DISCONNECT_PROBABILITY: Final = 0.07
 """How probably a caller that still waits asks somebody else."""
 
-ASKS_A_LEADER: Final = 0.7
+LEADER_PROBABILITY: Final = 0.7
 """How probably a caller knows one of those who believe to lead."""
 
 
@@ -36,7 +36,7 @@ class Call(msgspec.Struct, eq=False):
     frame: bytes | None = None
 
 
-class Caller:
+class VardClient:
     """One client id, and what it must be told."""
 
     def __init__(self, name: str, clients: Clients, world: World) -> None:
@@ -48,49 +48,49 @@ class Caller:
         self._value: bytes | None = None
         self._number = 0
         self._request: Request | None = None
-        self._unsure = False
+        self._outcome_unknown = False
         self._call: Call | None = None
 
     def act(self, number: int, chance: Random) -> None:
         """Go on from where it stands, at any host."""
         if self._call is not None:
-            if chance.random() >= HANGS_UP:
+            if chance.random() >= DISCONNECT_PROBABILITY:
                 return
-            self._hang_up()
-        host = self._somebody(chance)
+            self._disconnect()
+        host = self._pick_host(chance)
         if host is None:
             return
         if self._request is None:
             self._number += 1
-            self._request = self._next(chance)
+            self._request = self._next_request(chance)
         request = self._request
-        if self._unsure:
+        if self._outcome_unknown:
             self._world.schedule.count("vard request repeated")
-        call = self._call = Call(request, only=not self._unsure)
+        call = self._call = Call(request, only=not self._outcome_unknown)
 
-        def start(process: Process, done: Done) -> None:
+        def start(process: Process, done: Callback) -> None:
             def reply(frame: bytes | None) -> None:
                 call.frame = frame
                 done(None)
 
             if not process.failed:  # a follower could still say NotLeader, which promises nothing
-                process.requests.ask(self._client, request, reply)
+                process.requests.submit(self._client, request, reply)
 
         self._clients.send(
             host,
             f"is asked by {self._name} to {request.operation} ({request.number})",
             start,
-            lambda answer: self._heard(call, answer),
-            lambda: self._lost(call),
+            lambda answer: self._on_response(call, answer),
+            lambda: self._on_connection_lost(call),
         )
 
-    def _somebody(self, chance: Random) -> Host | None:
+    def _pick_host(self, chance: Random) -> Host | None:
         leaders = [host for host in self._world.up() if host.node and host.node.is_leader]
-        if leaders and chance.random() < ASKS_A_LEADER:
+        if leaders and chance.random() < LEADER_PROBABILITY:
             return chance.choice(leaders)
-        return self._world.someone(chance)
+        return self._world.random_host(chance)
 
-    def _next(self, chance: Random) -> Request:
+    def _next_request(self, chance: Random) -> Request:
         new = b"%bx%d" % (self._key, self._number)
         expected = self._value if chance.random() < 0.8 else b"other"
         match chance.choice(("get", "put", "del", "cas", "cas", "cad")):
@@ -105,38 +105,38 @@ class Caller:
             case _:
                 return Request(self._number, "get", self._key)
 
-    def _heard(self, call: Call, _: Answer) -> None:
+    def _on_response(self, call: Call, _: Response) -> None:
         if call is not self._call:
             return
         self._call = None
         request, frame = call.request, call.frame
         if frame is None:
-            self._unsure = True
-        elif frame in (not_leader(request.number), _no_room(request)):
+            self._outcome_unknown = True
+        elif frame in (encode_not_leader(request.number), _no_space_response(request)):
             if call.only:
                 self._request = None
         else:
-            value = _after(request, self._value)
-            expected = response(request.number, Output(self._key, value, self._value))
+            value = _value_after(request, self._value)
+            expected = encode_response(request.number, Output(self._key, value, self._value))
             require(frame == expected, "vard_once", f"{self._name}: {frame!r}, not {expected!r}")
-            self._value, self._request, self._unsure = value, None, False
+            self._value, self._request, self._outcome_unknown = value, None, False
             self._world.schedule.count("vard request answered")
 
-    def _lost(self, call: Call) -> None:
+    def _on_connection_lost(self, call: Call) -> None:
         if call is self._call:
-            self._hang_up()
+            self._disconnect()
 
-    def _hang_up(self) -> None:
+    def _disconnect(self) -> None:
         """From here on copies of the request may be anywhere."""
         self._call = None
-        self._unsure = True
+        self._outcome_unknown = True
 
 
-def _no_room(request: Request) -> bytes:
-    return error(request.number, request.key, b"there is no space left")
+def _no_space_response(request: Request) -> bytes:
+    return encode_error(request.number, request.key, b"there is no space left")
 
 
-def _after(request: Request, value: bytes | None) -> bytes | None:
+def _value_after(request: Request, value: bytes | None) -> bytes | None:
     """VarD.v `operate`, for one key."""
     match request.operation:
         case "put":

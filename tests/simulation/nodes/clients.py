@@ -21,21 +21,21 @@ if TYPE_CHECKING:
 KEYS: Final = (b"/1/a", b"/1/b", b"/1/dir/c")
 QUEUE: Final = b"/1/queue"
 MILLISECOND: Final = 1_000_000
-BIG: Final = 70_000
+LARGE_VALUE_BYTES: Final = 70_000
 SEARCH_LIMIT: Final = 20_000
-NO_ROOM: Final = StoreError(errors.RAFT_INTERNAL, b"no room", 0)
+NO_SPACE: Final = StoreError(errors.RAFT_INTERNAL, b"no room", 0)
 """The answer to a write that was not even proposed."""
 
-Answer = Event | StoreError | ReplicaError | None
-Done = Callable[[Answer], None]
+Response = Event | StoreError | ReplicaError | None
+Callback = Callable[[Response], None]
 
 
 class Request(msgspec.Struct, eq=False):
     """One on its way; `lost` is called if its connection breaks."""
 
     process: Process
-    what: str
-    lost: Callable[[], None]
+    description: str
+    on_lost: Callable[[], None]
 
 
 class Clients:
@@ -44,33 +44,33 @@ class Clients:
     def __init__(self, world: World) -> None:
         self.open: list[Request] = []
         self.history: list[Operation[Input, Output]] = []
-        self.answered = 0
+        self.completed = 0
         self.reads = 0
         self._world = world
         self._known: dict[bytes, bytes] = {}
-        self._large = world.stream("sizes").choice((0.01, 0.01, 0.2))
+        self._large_fraction = world.stream("sizes").choice((0.01, 0.01, 0.2))
         """The share of large values."""
 
     def act(self, number: int, chance: Random) -> None:
         """One request at a host that is up."""
-        host = self._world.someone(chance)
+        host = self._world.random_host(chance)
         if host is None:
             return
         roll = chance.random()
         if roll < 0.8:
-            self._use_register(number, chance, host)
+            self._random_register_operation(number, chance, host)
         else:
-            self._litter(number, chance, host, roll)
+            self._background_write(number, chance, host, roll)
 
-    def _use_register(self, number: int, chance: Random, host: Host) -> None:
+    def _random_register_operation(self, number: int, chance: Random, host: Host) -> None:
         path = chance.choice(KEYS)
         kind = chance.choices(KINDS, (4, 1, 3, 1, 1, 5))[0]
         value = b"v%d" % number
-        if chance.random() < self._large:
-            value += b" " * BIG
-        self.ask(host, path, Input(kind, value, self._known.get(path, b"v1")))
+        if chance.random() < self._large_fraction:
+            value += b" " * LARGE_VALUE_BYTES
+        self.use_register(host, path, Input(kind, value, self._known.get(path, b"v1")))
 
-    def _litter(self, number: int, chance: Random, host: Host, roll: float) -> None:
+    def _background_write(self, number: int, chance: Random, host: Host, roll: float) -> None:
         """Writes that no history is kept of: keys in order, keys that expire, whole directories."""
         process = host.process
         assert process is not None
@@ -87,42 +87,42 @@ class Clients:
         what = f"is asked for {type(command).__name__} {command.path.decode()}"
         self.send(host, what, lambda process, done: _propose(process, command, done))
 
-    def ask(
+    def use_register(
         self,
         host: Host,
         path: bytes,
         input: Input,
-        heard: Callable[[Output | None], None] = lambda _: None,
+        on_output: Callable[[Output | None], None] = lambda _: None,
     ) -> None:
-        """Use a register; `heard` gets the answer, None if it leaves open what happened."""
+        """Use a register; `on_output` gets the answer, None if it leaves open what happened."""
         invoked = self._world.scheduler.now
 
-        def done(answer: Answer) -> None:
+        def done(answer: Response) -> None:
             process = request.process
             if isinstance(answer, ReplicaError):
                 unknown()
                 return
             require(answer is not None, "output_correct", f"no answer to {path!r}")
             assert answer is not None
-            if answer is NO_ROOM:
-                heard(None)
+            if answer is NO_SPACE:
+                on_output(None)
                 return
             output = _read_output(answer) if input.kind == "read" else output_of(answer)
             if isinstance(answer, Event) and input.kind != "read":
                 process.observe()
-                self._world.reference.answered(answer)
+                self._world.reference.check_response(answer)
             if output[0] == "done":
                 self._known[path] = output[1] or b"" if input.kind == "read" else input.value
             self.history.append(Operation(path, invoked, process.loop.now, input, output))
             self.reads += input.kind == "read"
-            heard(output)
+            on_output(output)
 
         def unknown() -> None:
             if input.kind != "read":
                 self.history.append(Operation(path, invoked, None, input, None))
-            heard(None)
+            on_output(None)
 
-        def start(process: Process, done: Done) -> None:
+        def start(process: Process, done: Callback) -> None:
             if input.kind == "read":
                 _read(process, path, done)
             else:
@@ -135,8 +135,8 @@ class Clients:
         self,
         host: Host,
         what: str,
-        start: Callable[[Process, Done], None],
-        done: Done = lambda _: None,
+        start: Callable[[Process, Callback], None],
+        done: Callback = lambda _: None,
         lost: Callable[[], None] = lambda: None,
     ) -> Request:
         """A request to the process on `host`, to which `start` gives it."""
@@ -144,42 +144,46 @@ class Clients:
         assert process is not None
         request = Request(process, what, lost)
         self.open.append(request)
-        self._world.tell(host.name, what)
+        self._world.trace(host.name, what)
 
-        def answered(answer: Answer) -> None:
+        def answered(answer: Response) -> None:
             try:
-                self._take(request, answer, done)
+                self._on_response(request, answer, done)
             except Exception as error:
                 self._world.violated(error)
 
-        process.loop.at_once(self._start, process, start, answered)
+        process.loop.run_now(self._start, process, start, answered)
         return request
 
-    def _start(self, process: Process, start: Callable[[Process, Done], None], done: Done) -> None:
+    def _start(
+        self, process: Process, start: Callable[[Process, Callback], None], done: Callback
+    ) -> None:
         if process.node is not None:
             start(process, done)
 
-    def _take(self, request: Request, answer: Answer, done: Done) -> None:
+    def _on_response(self, request: Request, answer: Response, done: Callback) -> None:
         process = request.process
         # Who is refused for want of room is refused before anything is written.
-        final = not process.failed or answer is NO_ROOM
+        final = not process.failed or answer is NO_SPACE
         require(final, "write_errors_are_final", f"an answer after one: {answer}")
         if process.loop.dead:
             return
-        process.reach("before an answer")
-        require(request in self.open, "answered_once", request.what)
+        process.crash_if_at("before an answer")
+        require(request in self.open, "answered_once", request.description)
         self.open.remove(request)
-        self.answered += 1
-        if self._world.telling:
-            self._world.tell(process.host.name, f"answers {_said(answer)}", f"it {request.what}")
+        self.completed += 1
+        if self._world.is_tracing:
+            self._world.trace(
+                process.host.name, f"answers {_describe(answer)}", f"it {request.description}"
+            )
         done(answer)
 
-    def ended(self, process: Process) -> None:
+    def on_process_ended(self, process: Process) -> None:
         """All connections to a process are broken."""
         mine = [request for request in self.open if request.process is process]
         self.open = [request for request in self.open if request.process is not process]
         for request in mine:
-            request.lost()
+            request.on_lost()
 
     def check(self) -> None:
         """EndToEndLinearizability of all that was asked of each register."""
@@ -197,24 +201,24 @@ def _read_output(answer: Event | StoreError) -> Output:
     return output_of(answer)
 
 
-def _said(answer: Answer) -> str:
+def _describe(answer: Response) -> str:
     if not isinstance(answer, Event):
         return str(answer)
     value = b"nothing" if answer.node is None else answer.node.value
     return f"{answer.action} at index {answer.index}: {value!r:.20}"
 
 
-def _propose(process: Process, command: Command, done: Done) -> None:
+def _propose(process: Process, command: Command, done: Callback) -> None:
     """As api.backend does: only what there is room for."""
     assert process.node is not None
-    if not process.node.quota.refuses(added_bytes(command)):
+    if not process.node.quota.rejects(added_bytes(command)):
         process.node.propose(command, done)
     else:
         process.world.schedule.count("write refused for want of room")
-        process.loop.call_soon(done, NO_ROOM)
+        process.loop.call_soon(done, NO_SPACE)
 
 
-def _read(process: Process, path: bytes, done: Done) -> None:
+def _read(process: Process, path: bytes, done: Callback) -> None:
     """As api.service does: wait for the confirmation, then look."""
     node = process.node
     assert node is not None

@@ -16,7 +16,7 @@ class StoredSnapshot(msgspec.Struct):
 
     meta: SnapshotMeta
     chunks: list[bytes]
-    whole: bool = False
+    complete: bool = False
 
 
 class Image:
@@ -71,11 +71,11 @@ class Image:
 
     def make_current(self, number: int) -> None:
         self.current = self.snapshots[number]
-        self.current.whole = True
+        self.current.complete = True
 
     def release(self, number: int, limit: int) -> None:
         snapshot = self.snapshots[number]
-        snapshot.whole = False
+        snapshot.complete = False
         del snapshot.chunks[:limit]
         if not snapshot.chunks:
             del self.snapshots[number]

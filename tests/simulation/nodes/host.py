@@ -10,26 +10,26 @@ from typing import TYPE_CHECKING, Final
 from tests.simulation.nodes.disk import Disk
 from tests.simulation.nodes.loop import SECOND, LocalClock, VirtualLoop
 from tests.simulation.nodes.storage import SimulatedStorage
-from tests.simulation.nodes.wire import Frame, Wire
+from tests.simulation.nodes.wire import Frame, SimulatedTransport
 from tests.simulation.promises import require
 from tests.simulation.schedule import bits
-from tests.simulation.words import of_write
+from tests.simulation.words import describe_write
 from tests.unit.storage.in_memory import MemoryDatabase
-from vard_http.net.memory import Memory
-from vard_http.peer import HandshakeRefused
+from vard_http.net.memory import MemoryBudget
+from vard_http.peer import HandshakeRejected
 from vard_http.peer.outbound import GONE
 from vard_http.raft import AnyMessage, Configuration, Entry, HardState
 from vard_http.replica import ServerReplica
 from vard_http.replica.settings import ReplicaSettings
 from vard_http.replica.start import bootstrap_entries, resume
 from vard_http.storage import Identity, StorageFailed
-from vard_http.storage.revisions import KeptRevisions
+from vard_http.storage.revisions import SqliteRevisions
 from vard_http.storage.worker import Worker
-from vard_http.v3.mvcc.apply import V3
-from vard_http.v3.services.lease_forwarding import Relay
-from vard_http.v3.services.lessor import Lessor, Question
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.services.lease_forwarding import LeaseForwarder
+from vard_http.v3.services.lessor import LeaseQuery, Lessor
 from vard_http.v3.services.member import MemberHost
-from vard_http.vard.requests import Requests
+from vard_http.vard.requests import RequestProposer
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.world import World
@@ -43,8 +43,8 @@ CRASH_POINTS: Final = (
     "before an answer",
 )
 BOOT_DATE: Final = 1_700_000_000 * 10**9
-SLOW_WRITE: Final = 3_000
-RELAY_DELAY: Final = 1_000
+SLOW_WRITE_MICROSECONDS: Final = 3_000
+FORWARD_DELAY_MICROSECONDS: Final = 1_000
 """Microseconds that a question about leases, or its answer, travels between members."""
 
 
@@ -64,13 +64,13 @@ class Host:
         self.disk = Disk()
         self.founders: dict[int, tuple[str, ...]] = {}
         self.process: Process | None = None
-        self.lives = 0
+        self.starts = 0
         self.removed = False
         self.write_times: tuple[int, ...] = (150, 250, 400)
         self.byte_time = 0
         """Microseconds that a byte takes to leave for another machine."""
         self.disk_fails = False
-        self.battery = True
+        self.has_rtc = True
         self._writes = 0
 
     @property
@@ -84,19 +84,21 @@ class Host:
 
     def start(self) -> None:
         if self.process is None and not self.removed:
-            self.lives += 1
-            if not self.battery:
-                self._forget_the_date()
+            self.starts += 1
+            if not self.has_rtc:
+                self._reset_date()
             self.process = Process(self, self.world)
             image = self.disk.image
-            self.world.tell(self.name, f"starts with {of_write(image.hard_state, image.entries)}")
-            self.process.loop.at_once(self.process.begin)
+            self.world.trace(
+                self.name, f"starts with {describe_write(image.hard_state, image.entries)}"
+            )
+            self.process.loop.run_now(self.process.begin)
 
-    def _forget_the_date(self) -> None:
+    def _reset_date(self) -> None:
         """A machine without a clock of its own begins each time with the same date."""
         now = self.world.scheduler.now
         self.clock.date += BOOT_DATE - self.clock.time_ns(now)
-        if self.lives > 1:
+        if self.starts > 1:
             self.world.schedule.count("boot without a date")
 
     def crash(self, where: str, *, power: bool = False) -> None:
@@ -110,23 +112,23 @@ class Host:
         process.loop.die()
         self.process = None
         if how == "power cut" or process.failed:
-            kept, lost = self.disk.cut_power(self.chance("power"))
+            kept, lost = self.disk.cut_power(self.rng("power"))
             world.schedule.counts["kept without sync"] += kept
             world.schedule.counts["lost without sync"] += lost
         else:
             self.disk.sync()
         world.schedule.count(how)
-        world.tell(self.name, f"is down: {how}", where)
-        world.ended(self, process)
+        world.trace(self.name, f"is down: {how}", where)
+        world.on_process_ended(self, process)
 
     def next_write_time(self) -> int:
         self._writes += 1
         roll = bits(self.world.seed, self.member, self._writes)
         return self.write_times[roll % len(self.write_times)]
 
-    def chance(self, name: str) -> Random:
+    def rng(self, name: str) -> Random:
         """Chance of this life of it."""
-        return Random(f"{self.world.seed} {self.name} {self.lives} {name}")
+        return Random(f"{self.world.seed} {self.name} {self.starts} {name}")
 
 
 class Process:
@@ -135,20 +137,20 @@ class Process:
     def __init__(self, host: Host, world: World) -> None:
         self.host = host
         self.world = world
-        self.began = world.scheduler.now
+        self.started_at = world.scheduler.now
         self.loop = VirtualLoop(world.scheduler, host.clock, self)  # type: ignore[abstract]
-        self.wire = Wire(self, CLUSTER, host.member)
+        self.transport = SimulatedTransport(self, CLUSTER, host.member)
         self.storage = SimulatedStorage(host.disk, host.identity, self, self, world.row)
         self.node: ServerReplica | None = None
         self.crash_point = ""
         self.power_cut = False
         self.failed = False
         self.write_seconds = 0.0
-        self._job = 0
-        self._checked = host.disk.image.v3_database
+        self._job_time = 0
+        self._checked_database = host.disk.image.v3_database
         self._applied = 0
         self.configuration = Configuration(())
-        self._ending: asyncio.Task[None] | None = None
+        self._stopping: asyncio.Task[None] | None = None
 
     # Its life
 
@@ -162,33 +164,33 @@ class Process:
                 name=host.name,
                 client_urls=(f"http://{host.name}:2379",),
                 snapshot_count=world.settings.snapshot_count,
-                election_timeout=world.settings.core.election_timeout / 1000,
+                election_timeout=world.settings.raft.election_timeout / 1000,
                 strict_reconfig_check=world.settings.strict,
                 catch_up_entries=world.settings.catch_up,
             ),
-            world.settings.core,
+            world.settings.raft,
             self.storage,
             self.storage.recover(),
-            self.wire,
-            host.chance("raft"),
+            self.transport,
+            host.rng("raft"),
             self.loop,
         )
         self.configuration = node.raft.configuration
         self._applied = node.applied
         self.node = node
-        self.requests = Requests(node)
+        self.requests = RequestProposer(node)
         if world.profile.v3:
-            self.v3 = MemberHost(node, 1 << 20, 1 << 30, Memory())
+            self.v3 = MemberHost(node, 1 << 20, 1 << 30, MemoryBudget())
             self.lessor = Lessor(node, None)
-            self.relay = Relay(node, self.lessor, self._ask_member)
+            self.relay = LeaseForwarder(node, self.lessor, self._forward_lease_requests)
         world.started(self, node)
         node.finished.add_done_callback(self._finished)
         node.start()
 
     def stop(self) -> None:
         """As on SIGTERM."""
-        if self.node is not None and self._ending is None and not self.loop.dead:
-            self._ending = self.loop.create_task(self.node.stop())
+        if self.node is not None and self._stopping is None and not self.loop.dead:
+            self._stopping = self.loop.create_task(self.node.stop())
 
     def _finished(self, finished: asyncio.Future[None]) -> None:
         """As server.run does when the node says that it is at its end."""
@@ -206,20 +208,20 @@ class Process:
 
     def thread_time(self) -> int:
         self.world.schedule.count("write in a thread")
-        self._job = self.host.next_write_time()
-        return self._job
+        self._job_time = self.host.next_write_time()
+        return self._job_time
 
-    def failed_with(self, error: BaseException) -> None:
+    def on_error(self, error: BaseException) -> None:
         if isinstance(error, Crashed):
             self.host.crash(str(error), power=self.power_cut)
         else:
             self.world.violated(error)
 
-    def ran(self) -> None:
+    def after_callback(self) -> None:
         """A callback has come to its end."""
         node = self.node
-        if self._ending is not None and self._ending.done():
-            self._ending.result()
+        if self._stopping is not None and self._stopping.done():
+            self._stopping.result()
             self.host.end("stop", "in good order")
             return
         if node is None or self.failed:
@@ -234,7 +236,7 @@ class Process:
             self.world.observe(self, self.node)
             self.configuration = self.node.raft.configuration
 
-    def reach(self, point: str) -> None:
+    def crash_if_at(self, point: str) -> None:
         """Crash if it was to be here."""
         if self.crash_point == point:
             self.world.schedule.count(f"crash {point}")
@@ -243,38 +245,38 @@ class Process:
     # storage.Hardware
 
     def writing(self) -> bool:
-        self.reach("before a write")
+        self.crash_if_at("before a write")
         loop = self.loop
-        time = self._job if loop.in_thread else self.host.next_write_time()
+        time = self._job_time if loop.in_thread else self.host.next_write_time()
         if not loop.in_thread:
             loop.block(time)
         self.write_seconds = time / SECOND
-        if time > SLOW_WRITE:
+        if time > SLOW_WRITE_MICROSECONDS:
             self.world.schedule.count("slow write")
         if self.host.disk_fails:
             self.failed = True
             self.world.schedule.count("write error")
-            self.world.tell(self.host.name, "cannot write")
+            self.world.trace(self.host.name, "cannot write")
         return not self.failed
 
-    def noting(self, what: str) -> None:
+    def count_event(self, what: str) -> None:
         self.world.schedule.count(what)
 
     def written(self) -> None:
-        self.reach("during a write")
+        self.crash_if_at("during a write")
 
     def synced(self) -> None:
         self.world.schedule.count("write")
         self._check_stored_rows()
-        self.reach("after a write")
+        self.crash_if_at("after a write")
 
     def _check_stored_rows(self) -> None:
         """A crash may come after any transaction: what a start would find must be right."""
         stored = self.host.disk.image.v3_database
-        if self.world.profile.v3 and stored is not self._checked and self.node is not None:
-            self._checked = stored
+        if self.world.profile.v3 and stored is not self._checked_database and self.node is not None:
+            self._checked_database = stored
             self.observe()
-            part = V3(KeptRevisions(MemoryDatabase(stored), 0, Worker()))
+            part = V3Applier(SqliteRevisions(MemoryDatabase(stored), 0, Worker()))
             expected = self.world.reference.v3.digests[part.store.applied]
             require("".join(part.digest()) == expected, "v3_crash_consistency", self.host.name)
 
@@ -288,8 +290,8 @@ class Process:
                 self.world.checker.appending(member, self.node.raft, entries, end)
 
     def appended(self, entries: Sequence[Entry], hard_state: HardState | None) -> None:
-        if self.world.telling:
-            self.world.tell(self.host.name, f"has durably {of_write(hard_state, entries)}")
+        if self.world.is_tracing:
+            self.world.trace(self.host.name, f"has durably {describe_write(hard_state, entries)}")
         self.world.written(self, hard_state)
 
     # The network
@@ -297,18 +299,20 @@ class Process:
     def connected_since(self, target: int) -> float | None:
         """In seconds of this process's clock; None if it knows that it cannot reach `target`."""
         since = self.world.connected_since(self.host.member, target)
-        return None if since is None else self.host.clock.monotonic(max(since, self.began))
+        return None if since is None else self.host.clock.monotonic(max(since, self.started_at))
 
     def send(self, target: int, messages: tuple[AnyMessage, ...], data: bytes) -> None:
         require(not self.failed, "write_errors_are_final", f"{self.host.name} sends {messages}")
         world, member = self.world, self.host.member
         for message in messages:
             world.sending(self, target, message)
-        frame = Frame(self.wire.introduce(target), data, messages)
+        frame = Frame(self.transport.handshake_for(target), data, messages)
         world.network.send(member, target, frame, self.loop.now - world.scheduler.now)
-        self.reach("while sending")
+        self.crash_if_at("while sending")
 
-    async def _ask_member(self, target: int, questions: Sequence[Question]) -> list[int] | None:
+    async def _forward_lease_requests(
+        self, target: int, questions: Sequence[LeaseQuery]
+    ) -> list[int] | None:
         """See relay.AskMember. Partitions drop the request or the response."""
         world, me, answered = self.world, self.host.member, self.loop.create_future()
         host = world.hosts.get(target)
@@ -321,11 +325,15 @@ class Process:
 
         def respond(answers: list[int] | None) -> None:
             if world.network.blocked_since(target, me) is None:
-                world.scheduler.after(RELAY_DELAY, self.loop.at_once, deliver, answers)
+                world.scheduler.after(
+                    FORWARD_DELAY_MICROSECONDS, self.loop.run_now, deliver, answers
+                )
 
         if world.network.blocked_since(me, target) is None:
-            ask = other.lessor.answer
-            world.scheduler.after(RELAY_DELAY, other.loop.at_once, ask, questions, respond)
+            ask = other.lessor.resolve
+            world.scheduler.after(
+                FORWARD_DELAY_MICROSECONDS, other.loop.run_now, ask, questions, respond
+            )
         return await answered
 
     def arrive(self, source: int, frame: Frame) -> None:
@@ -333,10 +341,10 @@ class Process:
         if node is None:
             return
         try:
-            node.welcome(frame.handshake, self.wire.line_of(source))
-        except HandshakeRefused as error:
+            node.accept_peer(frame.handshake, self.transport.connection_from(source))
+        except HandshakeRejected as error:
             if error.status == GONE:
-                self.world.turn_away(source)
+                self.world.notify_removed(source)
             return
         node.transport.count_received(source, len(frame.data))
         for message in frame.messages:

@@ -24,11 +24,11 @@ class Lock:
     def __init__(self) -> None:
         self.holder = b""
 
-    def took(self, token: bytes) -> None:
+    def acquire(self, token: bytes) -> None:
         require(not self.holder, "lock_held_once", f"{token!r} has it, and {self.holder!r}")
         self.holder = token
 
-    def gives_up(self, token: bytes) -> None:
+    def release(self, token: bytes) -> None:
         if self.holder == token:
             self.holder = b""
 
@@ -47,7 +47,7 @@ class Contender:
 
     def act(self, number: int, chance: Random) -> None:
         """Go on from where it stands, at any host."""
-        host = self._world.someone(chance)
+        host = self._world.random_host(chance)
         if host is None or self._state == "busy":
             return
         match self._state:
@@ -56,15 +56,15 @@ class Contender:
                 self._releasing = False
                 asked = Input("create", self._token)
             case "holding":
-                self._lock.gives_up(self._token)
+                self._lock.release(self._token)
                 self._releasing = True
                 asked = Input("compare and delete", expected=self._token)
             case _:
                 asked = Input("read")
         self._state = "busy"
-        self._clients.ask(host, LOCK, asked, lambda output: self._heard(asked, output))
+        self._clients.use_register(host, LOCK, asked, lambda output: self._on_output(asked, output))
 
-    def _heard(self, asked: Input, output: Output | None) -> None:
+    def _on_output(self, asked: Input, output: Output | None) -> None:
         if output is None:
             self._state = "unsure"
         elif asked.kind == "create":
@@ -76,6 +76,6 @@ class Contender:
 
     def _decide(self, holds: bool) -> None:
         if holds and not self._releasing:
-            self._lock.took(self._token)
+            self._lock.acquire(self._token)
             self._world.schedule.count("lock taken")
         self._state = "holding" if holds else "idle"

@@ -37,10 +37,10 @@ class LocalClock:
 class Owner(Protocol):
     """The process whose loop it is."""
 
-    def ran(self) -> None:
+    def after_callback(self) -> None:
         """A callback has come to its end."""
 
-    def failed_with(self, error: BaseException) -> None:
+    def on_error(self, error: BaseException) -> None:
         """A callback, or what a thread did, raised this."""
 
     def thread_time(self) -> int:
@@ -93,7 +93,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def time(self) -> float:
         return self.monotonic()
 
-    def at_once(self, callback: Callable[..., object], *args: Any) -> None:
+    def run_now(self, callback: Callable[..., object], *args: Any) -> None:
         """Run a callback from outside now, or as soon as the process is free."""
         self._run(asyncio.Handle(callback, args, self))
 
@@ -142,9 +142,9 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         asyncio._set_running_loop(self)
         try:
             handle._context.run(handle._callback, *handle._args)  # type: ignore[attr-defined]
-            self._owner.ran()
+            self._owner.after_callback()
         except BaseException as error:
-            self._owner.failed_with(error)
+            self._owner.on_error(error)
         finally:
             asyncio._set_running_loop(None)
 
@@ -181,7 +181,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         except Exception as error:
             future.set_exception(error)
         except BaseException as error:
-            self._owner.failed_with(error)
+            self._owner.on_error(error)
         finally:
             self.in_thread = False
 

@@ -16,11 +16,11 @@ if TYPE_CHECKING:
 
 MILLISECOND: Final = 1_000
 MAX_HOSTS: Final = 7
-FAST: Final = (150, 250, 400)
-SLOW: Final = (2_000, 8_000, 30_000)
-STUCK: Final = (300, 900_000)
+FAST_WRITE_TIMES: Final = (150, 250, 400)
+SLOW_WRITE_TIMES: Final = (2_000, 8_000, 30_000)
+STUCK_WRITE_TIMES: Final = (300, 900_000)
 
-WHY: Final = {
+FAULT_EFFECTS: Final = {
     "kill": "what it had in memory is gone, what it promised must hold",
     "kill_leader": "the others must elect one who has all that was acknowledged",
     "kill_all": "only what is on the disks is left",
@@ -54,20 +54,20 @@ class Nemesis:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self._chance = Random()
+        self._rng = Random()
         faults = world.profile.faults
         self._names = list(faults)
         self._weights = list(faults.values())
 
     def act(self, number: int, chance: Random) -> None:
-        self._chance = chance
+        self._rng = chance
         name = chance.choices(self._names, self._weights)[0]
         self._world.schedule.count(name)
-        self._world.tell("nemesis", name.replace("_", " "), WHY[name])
+        self._world.trace("nemesis", name.replace("_", " "), FAULT_EFFECTS[name])
         getattr(self, name)()
 
-    def _someone(self) -> Host | None:
-        return self._world.someone(self._chance)
+    def _random_host(self) -> Host | None:
+        return self._world.random_host(self._rng)
 
     def _leaders(self) -> list[Host]:
         up = self._world.up()
@@ -81,7 +81,7 @@ class Nemesis:
     # Machines
 
     def kill(self) -> None:
-        if (host := self._someone()) is not None:
+        if (host := self._random_host()) is not None:
             host.crash("at any time")
 
     def kill_leader(self) -> None:
@@ -93,16 +93,16 @@ class Nemesis:
             host.crash("with all others")
 
     def stop(self) -> None:
-        if (host := self._someone()) is not None and host.process is not None:
-            host.process.loop.at_once(host.process.stop)
+        if (host := self._random_host()) is not None and host.process is not None:
+            host.process.loop.run_now(host.process.stop)
 
     def crash_within(self) -> None:
-        if (host := self._someone()) is not None and host.process is not None:
-            host.process.crash_point = self._chance.choice(CRASH_POINTS)
+        if (host := self._random_host()) is not None and host.process is not None:
+            host.process.crash_point = self._rng.choice(CRASH_POINTS)
 
     def power_cut_within(self) -> None:
-        if (host := self._someone()) is not None and host.process is not None:
-            host.process.crash_point = self._chance.choice(CRASH_POINTS)
+        if (host := self._random_host()) is not None and host.process is not None:
+            host.process.crash_point = self._rng.choice(CRASH_POINTS)
             host.process.power_cut = True
 
     def power_cut_all(self) -> None:
@@ -110,86 +110,88 @@ class Nemesis:
             host.crash("with all others", power=True)
 
     def stall(self) -> None:
-        if (host := self._someone()) is not None and host.process is not None:
-            host.process.stall(self._chance.randrange(1, 1200) * MILLISECOND)
+        if (host := self._random_host()) is not None and host.process is not None:
+            host.process.stall(self._rng.randrange(1, 1200) * MILLISECOND)
 
     def stall_leader(self) -> None:
         for host in self._leaders():
             if host.process is not None:
-                host.process.stall(self._chance.randrange(300, 1200) * MILLISECOND)
+                host.process.stall(self._rng.randrange(300, 1200) * MILLISECOND)
 
     def pause_leader(self) -> None:
         """Stall the leader for longer than a lease."""
         for host in self._sole_leader():
             if host.process is not None:
-                host.process.stall(self._chance.randrange(1000, 3000) * MILLISECOND)
+                host.process.stall(self._rng.randrange(1000, 3000) * MILLISECOND)
 
     # Disks
 
     def hang_leader_disk(self) -> None:
         """The leader's next write outlasts an election and a lease."""
         for host in self._sole_leader():
-            host.write_times = (self._chance.randrange(2500, 5000) * MILLISECOND,)
-            self._world.scheduler.after(100 * MILLISECOND, setattr, host, "write_times", FAST)
+            host.write_times = (self._rng.randrange(2500, 5000) * MILLISECOND,)
+            self._world.scheduler.after(
+                100 * MILLISECOND, setattr, host, "write_times", FAST_WRITE_TIMES
+            )
 
     def write_error(self) -> None:
-        if (host := self._someone()) is not None:
+        if (host := self._random_host()) is not None:
             host.disk_fails = True
 
     def slow_disk(self) -> None:
-        self._let_disk_take(SLOW)
+        self._set_write_times(SLOW_WRITE_TIMES)
 
     def stuck_disk(self) -> None:
-        self._let_disk_take(STUCK)
+        self._set_write_times(STUCK_WRITE_TIMES)
 
-    def _let_disk_take(self, times: tuple[int, ...]) -> None:
+    def _set_write_times(self, times: tuple[int, ...]) -> None:
         """For a while writes take one of these times."""
-        if (host := self._someone()) is not None:
+        if (host := self._random_host()) is not None:
             host.write_times = times
-            until = self._chance.randrange(200, 2000) * MILLISECOND
-            self._world.scheduler.after(until, setattr, host, "write_times", FAST)
+            until = self._rng.randrange(200, 2000) * MILLISECOND
+            self._world.scheduler.after(until, setattr, host, "write_times", FAST_WRITE_TIMES)
 
     def small_quota(self) -> None:
         """For a while a member has room for no write of its clients."""
-        if (host := self._someone()) is not None and host.node is not None:
+        if (host := self._random_host()) is not None and host.node is not None:
             quota = host.node.quota
             quota.limit = 1
-            quota.look()
+            quota.refresh()
 
             def lift() -> None:
                 quota.limit = 0
-                quota.look()
+                quota.refresh()
                 require(not quota.alarm, "room_again", f"{host.name} goes on refusing")
 
-            until = self._chance.randrange(200, 2000) * MILLISECOND
+            until = self._rng.randrange(200, 2000) * MILLISECOND
             self._world.scheduler.after(until, lift)
 
     # Clocks
 
     def wall_clock_jump(self) -> None:
         """Forward or backward, by up to ten seconds."""
-        if (host := self._someone()) is not None:
-            jump = self._chance.randrange(-10 * SECOND, 10 * SECOND) * 1000
+        if (host := self._random_host()) is not None:
+            jump = self._rng.randrange(-10 * SECOND, 10 * SECOND) * 1000
             host.clock.date += jump
             self._world.schedule.count("clock set back" if jump < 0 else "clock set forward")
 
     def monotonic_jump(self) -> None:
         """Both clocks go forward, as when a suspended machine goes on."""
-        if (host := self._someone()) is not None:
-            host.clock.offset += self._chance.randrange(2 * SECOND)
+        if (host := self._random_host()) is not None:
+            host.clock.offset += self._rng.randrange(2 * SECOND)
 
     # The network
 
     def split(self) -> None:
         self._mostly_heal()
         members = list(self._world.hosts)
-        self._chance.shuffle(members)
-        cut = self._chance.randrange(len(members) + 1)
+        self._rng.shuffle(members)
+        cut = self._rng.randrange(len(members) + 1)
         self._world.network.block(members[:cut], members[cut:])
         self._world.network.block(members[cut:], members[:cut])
 
     def isolate(self) -> None:
-        if (host := self._someone()) is not None:
+        if (host := self._random_host()) is not None:
             self._isolate(host)
 
     def isolate_leader(self) -> None:
@@ -204,26 +206,26 @@ class Nemesis:
 
     def one_way(self) -> None:
         members = list(self._world.hosts)
-        one, other = self._chance.choice(members), self._chance.choice(members)
-        self._world.network.block([one], members if self._chance.random() < 0.5 else [other])
+        one, other = self._rng.choice(members), self._rng.choice(members)
+        self._world.network.block([one], members if self._rng.random() < 0.5 else [other])
 
     def heal(self) -> None:
         self._world.network.heal()
 
     def _mostly_heal(self) -> None:
         """Now and then partitions add up."""
-        if self._chance.random() < 0.7:
+        if self._rng.random() < 0.7:
             self.heal()
 
     def small_buffer(self) -> None:
         """For a while a member's connections take nothing more until they have sent all."""
-        if (host := self._someone()) is not None:
-            host.byte_time = self._chance.choice((2, 20, 200))
-            until = self._chance.randrange(200, 2000) * MILLISECOND
+        if (host := self._random_host()) is not None:
+            host.byte_time = self._rng.choice((2, 20, 200))
+            until = self._rng.randrange(200, 2000) * MILLISECOND
             self._world.scheduler.after(until, setattr, host, "byte_time", 0)
 
     def weather(self) -> None:
-        base, roll = self._world.profile.conditions, self._chance.random()
+        base, roll = self._world.profile.conditions, self._rng.random()
         self._world.network.conditions = Conditions(
             base.loss * 2 * roll,
             base.duplication * 2 * roll,
@@ -236,11 +238,11 @@ class Nemesis:
 
     def change(self) -> None:
         """Have a member added, removed or updated, as an operator would at any host."""
-        host = self._someone()
+        host = self._random_host()
         if host is None or host.process is None:
             return
         loop = host.process.loop
-        loop.at_once(lambda: loop.create_task(self._change(host, self._chance)))
+        loop.run_now(lambda: loop.create_task(self._change(host, self._rng)))
 
     async def _change(self, host: Host, chance: Random) -> None:
         node, world = host.node, self._world

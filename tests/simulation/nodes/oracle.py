@@ -12,7 +12,7 @@ from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.raft import Entry
 from vard_http.statemachine import ServerMachine, replay
 from vard_http.v2.store import Event, digest_in_slices
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.commands import Outcome
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.events import encode_event
@@ -29,7 +29,7 @@ USER_KEYS = b"/1/"
 EXPIRE = "expire"
 
 
-def told(event: Event) -> tuple[object, ...]:
+def visible_fields(event: Event) -> tuple[object, ...]:
     """What a client sees of an event."""
     return (event.action, event.path, event.index, event.node, event.prev)
 
@@ -39,14 +39,14 @@ def digest_of_v2(machine: ServerMachine) -> str:
     return "".join(digest_in_slices(machine.image()))
 
 
-class V3Reference(V3):
+class V3Reference(V3Applier):
     """What the v3 API's store makes of the log.
 
     `answers` are by who asked, `keys` and `events` by revision, `digests` by index of the log.
     """
 
     def __init__(self) -> None:
-        self.answers: dict[str, bytes] = {}
+        self.responses: dict[str, bytes] = {}
         self.keys: dict[int, Sequence[bytes]] = {1: ()}
         self.events: dict[int, list[bytes]] = {}
         self.digests = {0: ""}
@@ -62,11 +62,13 @@ class V3Reference(V3):
             """A long one takes several slices."""
         revisions, answer = self.store.revisions, finished(answer)
         if isinstance(answer, Message | StatusError):
-            self.answers[revisions.by] = outcome(answer)
+            self.responses[revisions.by] = encode_outcome(answer)
         else:
             _, puts, *swaps = msgspec.msgpack.decode(body)
             for place, ((by, _, _), one) in enumerate(zip(puts, answer, strict=True)):
-                self.answers[by] = encode(response(one, swap=bool(swaps) and place in swaps[0]))
+                self.responses[by] = encode(
+                    batch_response(one, swap=bool(swaps) and place in swaps[0])
+                )
         self.digests[index] = "".join(self.digest())
         for revision in range(before + 1, self.revision + 1):
             rows = [row for row in revisions.since(revision) if row.revision == revision]
@@ -75,7 +77,7 @@ class V3Reference(V3):
         return answer
 
 
-def response(one: int | TxnResponse, *, swap: bool) -> Message:
+def batch_response(one: int | TxnResponse, *, swap: bool) -> Message:
     """To one of the Puts and swaps that shared an entry."""
     if not isinstance(one, int):
         return one
@@ -88,7 +90,7 @@ def _all_at(revision: int) -> RangeRequest:
     return RangeRequest(b"\0", b"\0", revision=revision)
 
 
-def outcome(answer: Message | StatusError) -> bytes:
+def encode_outcome(answer: Message | StatusError) -> bytes:
     """What a client can see of an answer."""
     return answer.text.encode() if isinstance(answer, StatusError) else encode(answer)
 
@@ -106,7 +108,7 @@ class Reference:
         self.store = self.machine.store
         self.events: list[Event] = []
         self.expired = 0
-        self._answers: dict[int, Event] = {}
+        self._events_by_index: dict[int, Event] = {}
 
     @property
     def digest(self) -> Hashable:
@@ -117,7 +119,7 @@ class Reference:
         replay(self.machine, entry)
         self.index = entry.index
         for event in self.store.history.since(before + 1):
-            self._answers[event.index] = event
+            self._events_by_index[event.index] = event
             if event.path.startswith(USER_KEYS) and not event.refresh:
                 self.events.append(event)
             if event.action == EXPIRE:
@@ -125,11 +127,11 @@ class Reference:
                 due = event.prev is not None and 0 < event.prev.expires <= event.now
                 require(due, "nothing_expires_early", event)
 
-    def answered(self, event: Event) -> None:
+    def check_response(self, event: Event) -> None:
         """OutputCorrect: a client was told this of its write."""
-        expected = self._answers.get(event.index)
+        expected = self._events_by_index.get(event.index)
         require(
-            expected is not None and told(expected) == told(event),
+            expected is not None and visible_fields(expected) == visible_fields(event),
             "output_correct",
             f"a client is told {event}, the log has {expected}",
         )

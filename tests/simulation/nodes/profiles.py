@@ -20,7 +20,7 @@ class Profile:
     conditions: Conditions = RELIABLE
     skew: float = 0.05
     pause: int = 150
-    forgetful: float = 0.2
+    no_rtc_fraction: float = 0.2
     rows: tuple[int, ...] = (500,)
     v3: bool = False
     """Whether there are clients of the v3 API, too."""

@@ -23,7 +23,7 @@ KINDS: tuple[Kind, ...] = ("set", "create", "swap", "compare and delete", "delet
 Output = tuple[str, bytes | None]
 """A word for the outcome, and the value that was there before, or that was read."""
 
-_REFUSALS = {100: "missing", 101: "differs", 105: "exists"}
+_ERROR_NAMES = {100: "missing", 101: "differs", 105: "exists"}
 
 
 class Input(msgspec.Struct, frozen=True):
@@ -53,7 +53,7 @@ class Input(msgspec.Struct, frozen=True):
 def output_of(outcome: Event | StoreError) -> Output:
     """What a client learns from an answer."""
     if isinstance(outcome, StoreError):
-        return _REFUSALS[outcome.code], None
+        return _ERROR_NAMES[outcome.code], None
     return "done", None if outcome.prev is None else outcome.prev.value
 
 

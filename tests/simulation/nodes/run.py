@@ -10,11 +10,11 @@ from contextlib import contextmanager
 import pytest
 import structlog
 
-from tests.simulation.failure import failed
+from tests.simulation.failure import build_failure
 from tests.simulation.nodes.nemesis import MILLISECOND
 from tests.simulation.nodes.profiles import PROFILES
 from tests.simulation.nodes.world import World
-from tests.simulation.played import Played
+from tests.simulation.played import RunResult
 from tests.simulation.promises import require
 from tests.simulation.schedule import Schedule
 from tests.unit.storage.in_memory import use_tiny_slices
@@ -23,7 +23,7 @@ SETTLE_TIMEOUTS = 40
 TRACE_LENGTH = 80
 
 
-def play_nodes(
+def run_replicas(
     profile: str,
     seed: int,
     milliseconds: int,
@@ -31,60 +31,60 @@ def play_nodes(
     *,
     whole: bool = False,
     make: type[World] = World,
-) -> Played:
+) -> RunResult:
     """`milliseconds` of trouble, then peace. Raises SimulationFailed, with the `whole` story or
     the end of it."""
     world = make(seed, PROFILES[profile], schedule, None if whole else TRACE_LENGTH)
     random.seed(seed)
-    with _silence(), pytest.MonkeyPatch.context() as patch:
+    with _suppress_logs(), pytest.MonkeyPatch.context() as patch:
         use_tiny_slices(patch, world.stream("slices"))
         try:
             world.start()
-            world.trouble(milliseconds)
-            world.peace()
+            world.run_with_faults(milliseconds)
+            world.end_faults()
             settle(world)
             world.finish()
         except Exception as error:
-            raise failed(world.story(), error, profile, seed, milliseconds) from error
+            raise build_failure(world.format_trace(), error, profile, seed, milliseconds) from error
         finally:
             world.close()
     schedule.counts["key expired"] = world.reference.expired
-    return Played(
+    return RunResult(
         world.scheduler.steps,
         world.scheduler.now // MILLISECOND,
         world.checker.elections,
         world.checker.last_committed,
-        world.clients.answered,
+        world.clients.completed,
         world.clients.reads,
         schedule.counts,
-        world.story() if whole else "",
+        world.format_trace() if whole else "",
     )
 
 
 def settle(world: World) -> None:
     """One leader, one state, every request ended and every watcher served, in bounded time."""
-    timeout = world.settings.core.election_timeout * MILLISECOND
+    timeout = world.settings.raft.election_timeout * MILLISECOND
     bound = world.scheduler.now + SETTLE_TIMEOUTS * timeout
-    while not (world.settled() and not world.clients.open and _watched(world)):
-        require(world.scheduler.now < bound, "liveness", _what_is_missing(world))
+    while not (world.has_converged() and not world.clients.open and _watchers_are_complete(world)):
+        require(world.scheduler.now < bound, "liveness", _describe_progress(world))
         world.run_until(world.scheduler.now + timeout // 4)
 
 
-def _watched(world: World) -> bool:
+def _watchers_are_complete(world: World) -> bool:
     return all(watcher.is_complete for watcher in world.watchers)
 
 
-def _what_is_missing(world: World) -> str:
+def _describe_progress(world: World) -> str:
     seen = [watcher.seen for watcher in world.watchers]
     return (
-        f"after {SETTLE_TIMEOUTS} election timeouts: settled {world.settled()}, requests"
-        f" {[request.what for request in world.clients.open]}, watchers have seen {seen} of"
+        f"after {SETTLE_TIMEOUTS} election timeouts: settled {world.has_converged()}, requests"
+        f" {[request.description for request in world.clients.open]}, watchers have seen {seen} of"
         f" {len(world.reference.events)} events"
     )
 
 
 @contextmanager
-def _silence() -> Iterator[None]:
+def _suppress_logs() -> Iterator[None]:
     """Nodes log; nobody reads that here."""
     kept = structlog.get_config()
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))

@@ -15,10 +15,10 @@ from typing import Protocol
 from tests.simulation.nodes.disk import Change, Disk, Image
 from tests.unit.storage.in_memory import MemoryDatabase
 from vard_http.raft import Entry, HardState, SnapshotMeta
-from vard_http.storage import Durable, Identity, SnapshotWriter, Space, Storage, StorageFailed
-from vard_http.storage.key_history import KeptHistory
-from vard_http.storage.revisions import KeptRevisions
-from vard_http.storage.worker import Ended, Job, Worker
+from vard_http.storage import Durable, FreeSpace, Identity, SnapshotWriter, Storage, StorageFailed
+from vard_http.storage.key_history import SqliteKeyHistory
+from vard_http.storage.revisions import SqliteRevisions
+from vard_http.storage.worker import Job, JobCallback, Worker
 from vard_http.v3.mvcc.key_history import Span
 
 CHECKPOINT_WRITES = 40
@@ -37,7 +37,7 @@ class Hardware(Protocol):
     def synced(self) -> None:
         """It is durable."""
 
-    def noting(self, what: str) -> None:
+    def count_event(self, what: str) -> None:
         """Something that runs are played for has come about."""
 
     @property
@@ -45,7 +45,7 @@ class Hardware(Protocol):
         """How long the last transaction took."""
 
 
-class Watching(Protocol):
+class AppendObserver(Protocol):
     """Who sees what is to be appended, and that it was."""
 
     def appending(self, entries: Sequence[Entry], hard_state: HardState | None) -> None: ...
@@ -55,9 +55,9 @@ class Watching(Protocol):
 class SimulatedWorker(Worker):
     """Its thread is the virtual loop's."""
 
-    def run(self, job: Job, ended: Ended) -> None:
+    def run(self, job: Job, callback: JobCallback) -> None:
         done = asyncio.get_running_loop().run_in_executor(None, job)
-        done.add_done_callback(lambda done: ended(done.exception()))
+        done.add_done_callback(lambda done: callback(done.exception()))
 
 
 class RowsDatabase(MemoryDatabase):
@@ -84,10 +84,10 @@ class RowsDatabase(MemoryDatabase):
         self._transact(change)
 
 
-class NoHistory(KeptHistory):
+class NoHistory(SqliteKeyHistory):
     """Of what keys were before nothing is kept."""
 
-    wanted = due = crowded = waits = has_time = False
+    is_enabled = due = needs_own_write = has_pending = should_unpack = False
     size = latest = 0
 
     def __init__(self) -> None:
@@ -128,7 +128,7 @@ class SimulatedStorage(Storage):
         disk: Disk,
         identity: Identity,
         hardware: Hardware,
-        watching: Watching,
+        observer: AppendObserver,
         row: int = 500,
     ) -> None:
         """Compaction drops `row` entries at a time, as if they were one row."""
@@ -140,17 +140,19 @@ class SimulatedStorage(Storage):
         self._disk = disk
         self._hardware = hardware
         self._row = row
-        self._watching = watching
+        self._observer = observer
         self._failure: str | None = None
         self._writes = 0
         self._staged: set[int] = set()
         self._receiving: int | None = None
         self._next = 1 + max(disk.image.snapshots, default=0)
         image = disk.image
-        self._whole = {} if image.current is None else {image.snapshot_index: image.current}
+        self._complete = {} if image.current is None else {image.snapshot_index: image.current}
         self._rows_database = RowsDatabase(image, self._transact)
-        self._kept = KeptRevisions(self._rows_database, CACHE_BYTES, self.worker, self.history)
-        self.revisions = self._kept
+        self._revisions = SqliteRevisions(
+            self._rows_database, CACHE_BYTES, self.worker, self.history
+        )
+        self.revisions = self._revisions
 
     @property
     def _image(self) -> Image:
@@ -171,8 +173,8 @@ class SimulatedStorage(Storage):
 
     def _transact_with_rows(self, change: Change) -> None:
         with self._rows_database.transaction_with(change) as connection:
-            self._kept.write(connection)
-        self._kept.written()
+            self._revisions.write(connection)
+        self._revisions.written()
 
     def recover(self) -> Durable:
         self._image.received_chunks = 0
@@ -189,12 +191,12 @@ class SimulatedStorage(Storage):
                 raise ValueError("entries with gaps")
         if hard_state is not None and hard_state.commit > last:
             raise ValueError("a commit index beyond the log")
-        self._watching.appending(entries, hard_state)
-        transact = self._transact_with_rows if self._kept.due else self._transact
+        self._observer.appending(entries, hard_state)
+        transact = self._transact_with_rows if self._revisions.due else self._transact
         transact(lambda image: image.append(entries, hard_state))
         self.commit_seconds = self._hardware.write_seconds
         self.appended_bytes += sum(len(entry.data) for entry in entries)
-        self._watching.appended(entries, hard_state)
+        self._observer.appended(entries, hard_state)
 
     def compact(self, up_to_index: int, limit: int = 500) -> bool:
         image = self._image
@@ -204,7 +206,7 @@ class SimulatedStorage(Storage):
         if dropped <= 0:
             return False
         self._transact(lambda image: image.drop(image.base + dropped))
-        self._hardware.noting("log compacted")
+        self._hardware.count_event("log compacted")
         return up_to_index > self._image.base and bool(self._image.entries)
 
     def entries_within(self, size: int, up_to_index: int, limit: int) -> int:
@@ -231,16 +233,16 @@ class SimulatedStorage(Storage):
     def make_current(self, number: int) -> None:
         """Let a snapshot of the node's own state count."""
         self._check_newer(number)
-        while self._kept.crowded or self._kept.due:
-            self._kept.write_slice()
+        while self._revisions.needs_own_write or self._revisions.due:
+            self._revisions.write_slice()
         self._transact_with_rows(lambda image: image.make_current(number))
         self._made_current(number)
-        self._hardware.noting("snapshot taken")
+        self._hardware.count_event("snapshot taken")
 
     def _made_current(self, number: int) -> None:
         self._staged.discard(number)
         snapshot = self._image.snapshots[number]
-        self._whole[snapshot.meta.index] = snapshot
+        self._complete[snapshot.meta.index] = snapshot
 
     def _check_newer(self, number: int) -> None:
         self._require_staged(number)
@@ -262,27 +264,27 @@ class SimulatedStorage(Storage):
             self._receiving = None
 
     def snapshot_chunk_count(self, index: int) -> int | None:
-        snapshot = self._whole.get(index)
+        snapshot = self._complete.get(index)
         return None if snapshot is None else len(snapshot.chunks)
 
     def snapshot_chunk(self, index: int, number: int) -> bytes | None:
-        snapshot = self._whole.get(index)
+        snapshot = self._complete.get(index)
         if snapshot is None or not 0 <= number < len(snapshot.chunks):
             return None
         return snapshot.chunks[number]
 
     def read_snapshot(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        snapshot = self._whole.get(meta.index)
+        snapshot = self._complete.get(meta.index)
         if snapshot is None or snapshot.meta != meta:
             raise ValueError(f"there is no snapshot {meta}")
         yield from snapshot.chunks
 
     def release_snapshots(self, keep: Collection[int] = (), limit: int = 16) -> bool:
         image = self._image
-        for index, snapshot in list(self._whole.items()):
+        for index, snapshot in list(self._complete.items()):
             if snapshot is not image.current and index not in keep:
-                del self._whole[index]
-        kept = {id(snapshot) for snapshot in self._whole.values()}
+                del self._complete[index]
+        kept = {id(snapshot) for snapshot in self._complete.values()}
         garbage = [
             number
             for number, snapshot in image.snapshots.items()
@@ -321,14 +323,14 @@ class SimulatedStorage(Storage):
             raise ValueError("a commit index beyond the log")
         self._transact(lambda image: image.install(received, hard_state))
         self._made_current(received)
-        self._hardware.noting("snapshot installed")
+        self._hardware.count_event("snapshot installed")
         self._receiving = None
         self._image.received_chunks = 0
 
-    is_crowded = Storage.is_crowded
+    has_backlog = Storage.has_backlog
 
     def write_slice(self) -> None:
-        self._kept.write_slice()
+        self._revisions.write_slice()
 
     def defragment(self) -> None:
         """There is no file that could be smaller."""
@@ -346,8 +348,8 @@ class SimulatedStorage(Storage):
         """What the entries of the log take; snapshots and the file's own pages are left out."""
         return sum(len(entry.data) for entry in self._disk.image.entries)
 
-    def space(self) -> Space:
-        return Space(0, 0)
+    def space(self) -> FreeSpace:
+        return FreeSpace(0, 0)
 
     def close(self) -> bool:
         """Nothing is left to do: all was synced."""

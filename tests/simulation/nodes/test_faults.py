@@ -9,21 +9,21 @@ from typing import Any
 import pytest
 
 from tests.simulation.run import SimulationFailed, play
-from tests.unit.storage.in_memory import discard_unwritten_rows_at_once
+from tests.unit.storage.in_memory import discard_unwritten_rows_immediately
 from vard_http.raft import Entry, Ready
 from vard_http.replica import ServerReplica
-from vard_http.replica.loop import TurnLoop
-from vard_http.replica.proposals import Pending, Proposals
-from vard_http.replica.reads import ReadDone
-from vard_http.replica.ready import Execution, Writer, Written
-from vard_http.replica.snapshotting import Snapshotting
+from vard_http.replica.loop import RaftLoop
+from vard_http.replica.proposals import PendingProposals, Proposals
+from vard_http.replica.reads import ReadCallback
+from vard_http.replica.ready import ReplicaReadyHandler, StorageWriter, WrittenCallback
+from vard_http.replica.snapshotting import Snapshotter
 from vard_http.statemachine.vard_sessions import ClientCache
 from vard_http.v2.store import Store
 from vard_http.v2.store.ttl import TTLIndex
 from vard_http.v2.store.watch import WatcherHub
-from vard_http.v3.mvcc.watches import Hub
-from vard_http.vard.codec import not_leader, response
-from vard_http.vard.requests import Asked, Requests
+from vard_http.v3.mvcc.watches import WatchHub
+from vard_http.vard.codec import encode_not_leader, encode_response
+from vard_http.vard.requests import PendingRequest, RequestProposer
 
 SEEDS = 250
 MILLISECONDS = 600
@@ -32,30 +32,30 @@ Break = Callable[[pytest.MonkeyPatch], None]
 
 
 def answer_before_the_thread_has_written(patch: pytest.MonkeyPatch) -> None:
-    original = Writer.write
+    original = StorageWriter.write
 
-    def write(writer: Writer, ready: Ready, written: Written) -> bool:
+    def write(writer: StorageWriter, ready: Ready, written: WrittenCallback) -> bool:
         if not ready.entries or ready.chunk is not None:
             return original(writer, ready, written)
         asyncio.get_running_loop().run_in_executor(None, writer.persist, ready)
         return True
 
-    patch.setattr(Writer, "write", write)
+    patch.setattr(StorageWriter, "write", write)
 
 
 def go_on_after_a_failed_write(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(TurnLoop, "_fail", lambda loop, error: None)
+    patch.setattr(RaftLoop, "_fail", lambda loop, error: None)
 
 
 def read_what_is_here(patch: pytest.MonkeyPatch) -> None:
-    def read(node: ServerReplica, done: ReadDone) -> None:
+    def read(node: ServerReplica, done: ReadCallback) -> None:
         asyncio.get_running_loop().call_soon(done, None)
 
     patch.setattr(ServerReplica, "read", read)
 
 
 def snapshot_later_than_its_index(patch: pytest.MonkeyPatch) -> None:
-    def snapshot(self: Snapshotting) -> Iterator[None]:
+    def snapshot(self: Snapshotter) -> Iterator[None]:
         meta = self._raft.applied_position()
         writer = self._storage.begin_snapshot(meta)
         yield
@@ -63,11 +63,11 @@ def snapshot_later_than_its_index(patch: pytest.MonkeyPatch) -> None:
         for chunk in self._machine.freeze():
             writer.write(chunk)
         writer.commit()
-        self._raft.snapshot_taken(meta, self._catch_up)
-        while self._storage.compact(meta.index - self._catch_up):
+        self._raft.snapshot_taken(meta, self._catch_up_entries)
+        while self._storage.compact(meta.index - self._catch_up_entries):
             yield
 
-    patch.setattr(Snapshotting, "_snapshot", snapshot)
+    patch.setattr(Snapshotter, "_snapshot", snapshot)
 
 
 def keep_watchers_ignorant_of_a_snapshot(patch: pytest.MonkeyPatch) -> None:
@@ -75,7 +75,9 @@ def keep_watchers_ignorant_of_a_snapshot(patch: pytest.MonkeyPatch) -> None:
 
 
 def keep_watchers_of_v3_ignorant_of_a_snapshot(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Hub, "move", lambda hub, revisions: setattr(hub, "revisions", revisions))
+    patch.setattr(
+        WatchHub, "switch_store", lambda hub, revisions: setattr(hub, "revisions", revisions)
+    )
 
 
 def expire_a_second_early(patch: pytest.MonkeyPatch) -> None:
@@ -84,24 +86,24 @@ def expire_a_second_early(patch: pytest.MonkeyPatch) -> None:
 
 
 def expire_by_who_one_is(patch: pytest.MonkeyPatch) -> None:
-    original = Execution.apply
+    original = ReplicaReadyHandler.apply
     expire = Store.delete_expired
 
-    def apply(execution: Execution, entries: Sequence[Entry]) -> None:
+    def apply(execution: ReplicaReadyHandler, entries: Sequence[Entry]) -> None:
         late = 10**9 * (execution._replica.me % 2)
         patch.setattr(Store, "delete_expired", lambda store, cutoff: expire(store, cutoff - late))
         original(execution, entries)
         patch.setattr(Store, "delete_expired", expire)
 
-    patch.setattr(Execution, "apply", apply)
+    patch.setattr(ReplicaReadyHandler, "apply", apply)
 
 
 def answer_again(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Pending, "pop", dict.get)
+    patch.setattr(PendingProposals, "pop", dict.get)
 
 
 def wait_for_ever(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(TurnLoop, "_time_out", lambda loop, now: None)
+    patch.setattr(RaftLoop, "_expire_requests", lambda loop, now: None)
 
 
 def number_requests_by_the_date(patch: pytest.MonkeyPatch) -> None:
@@ -109,19 +111,19 @@ def number_requests_by_the_date(patch: pytest.MonkeyPatch) -> None:
 
     def initialize(self: Proposals, node: ServerReplica, *others: Any, **named: Any) -> None:
         original(self, node, *others, **named)
-        self.pending = Pending(node.me, node.clock.time_ns() // 1_000_000 << 8)
+        self.pending = PendingProposals(node.me, node.clock.time_ns() // 1_000_000 << 8)
 
     patch.setattr(Proposals, "__init__", initialize)
 
 
 def carry_out_what_was_answered(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ClientCache, "last", lambda cache, client: None)
-    patch.setattr(Requests, "_settle_from_cache", _answer_the_latest)
+    patch.setattr(RequestProposer, "_settle_from_cache", _answer_the_latest)
 
 
-def _answer_the_latest(requests: Requests, waiting: Asked) -> None:
+def _answer_the_latest(requests: RequestProposer, waiting: PendingRequest) -> None:
     last = requests._node.machine.clients._last[waiting.client]
-    requests._settle(waiting, response(last.number, last.output))
+    requests._settle(waiting, encode_response(last.number, last.output))
 
 
 def restore_without_the_clients(patch: pytest.MonkeyPatch) -> None:
@@ -129,11 +131,11 @@ def restore_without_the_clients(patch: pytest.MonkeyPatch) -> None:
 
 
 def deny_what_may_come_about(patch: pytest.MonkeyPatch) -> None:
-    def leader_changed(requests: Requests) -> None:
+    def leader_changed(requests: RequestProposer) -> None:
         for waiting in list(requests._waiting):
-            requests._settle(waiting, not_leader(waiting.number))
+            requests._settle(waiting, encode_not_leader(waiting.number))
 
-    patch.setattr(Requests, "_leader_changed", leader_changed)
+    patch.setattr(RequestProposer, "_leader_changed", leader_changed)
 
 
 FAULTS: tuple[tuple[Break, str, set[str]], ...] = (
@@ -147,7 +149,7 @@ FAULTS: tuple[tuple[Break, str, set[str]], ...] = (
         "nodes-network-v3",
         {"watch_complete", "liveness"},
     ),
-    (discard_unwritten_rows_at_once, "nodes-compaction-v3", {"v3_crash_consistency"}),
+    (discard_unwritten_rows_immediately, "nodes-compaction-v3", {"v3_crash_consistency"}),
     (expire_a_second_early, "nodes", {"nothing_expires_early"}),
     (expire_by_who_one_is, "nodes", {"state_machine_safety"}),
     (answer_again, "nodes", {"answered_once"}),

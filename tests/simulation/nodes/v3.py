@@ -10,7 +10,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from tests.simulation.nodes.host import Host, Process
-from tests.simulation.nodes.oracle import outcome
+from tests.simulation.nodes.oracle import encode_outcome
 from tests.simulation.nodes.watchers import ROUND_TRIP, WatchingClient
 from tests.simulation.promises import require
 from tests.unit.v3.mvcc.outcomes import finished
@@ -39,28 +39,28 @@ if TYPE_CHECKING:
 KEYS: Final = (b"a", b"b", b"c", b"d")
 ALL: Final = b"\0"
 
-Heard = Callable[[Any], None]
+ResponseCallback = Callable[[Any], None]
 
 
 class V3Clients:
     """`told` is the highest revision that any client has been told of."""
 
     def __init__(self, world: World) -> None:
-        self.told = 1
+        self.max_revision = 1
         self._world = world
         self._number = 0
 
     def act(self, number: int, chance: Random) -> None:
         """One request at a host that is up."""
-        host = self._world.someone(chance)
+        host = self._world.random_host(chance)
         if host is None:
             return
         if chance.random() < 0.25:
             self._read(host)
             return
-        self.write(host, self._some_write(number, chance))
+        self.write(host, self._random_write(number, chance))
 
-    def _some_write(self, number: int, chance: Random) -> Message:
+    def _random_write(self, number: int, chance: Random) -> Message:
         one, other = chance.sample(KEYS, 2)
         value = b"v%d" % number
         put, delete = PutRequest(one, value, prev_kv=bool(number % 2)), DeleteRangeRequest(other)
@@ -70,18 +70,20 @@ class V3Clients:
         if roll < 0.4:
             return DeleteRangeRequest(one, range_end=b"z", prev_kv=True)
         if roll < 0.5:
-            return CompactionRequest(max(0, self.told - chance.randrange(1, 5)))
+            return CompactionRequest(max(0, self.max_revision - chance.randrange(1, 5)))
         compare = Compare(target=CompareTarget.CREATE, key=one, create_revision=0)
         both = [RequestOp(request_put=put), RequestOp(request_delete_range=delete)]
         also = [*both, RequestOp(request_range=RangeRequest(ALL, ALL))]
         return TxnRequest([compare], both, also)
 
-    def write(self, host: Host, request: Message, heard: Heard = lambda _: None) -> None:
-        """`heard` gets the answer, None if it leaves open what happened."""
+    def write(
+        self, host: Host, request: Message, on_response: ResponseCallback = lambda _: None
+    ) -> None:
+        """`on_response` gets the answer, None if it leaves open what happened."""
         self._number += 1
-        by, floor = str(self._number), self.told
+        by, floor = str(self._number), self.max_revision
 
-        def start(process: Process, done: Heard) -> None:
+        def start(process: Process, done: ResponseCallback) -> None:
             try:
                 process.v3.propose(request, by, lambda answer: done(finished(answer)))
             except StatusError as error:
@@ -89,23 +91,23 @@ class V3Clients:
 
         def done(process: Process, answer: Message | StatusError) -> None:
             if isinstance(answer, StatusError) and answer.code in (UNAVAILABLE, UNKNOWN):
-                heard(None)
+                on_response(None)
                 return
-            expected = self._world.reference.v3.answers.get(by)
-            told = outcome(answer)
+            expected = self._world.reference.v3.responses.get(by)
+            told = encode_outcome(answer)
             require(told == expected, "output_correct", f"{told!r}, the log has {expected!r}")
             if not isinstance(answer, StatusError):
-                self._sees(process, floor, answer)
-            heard(answer)
+                self._check_revision(process, floor, answer)
+            on_response(answer)
 
-        self.send(host, f"is asked for {type(request).__name__} {by}", start, done, heard)
+        self.send(host, f"is asked for {type(request).__name__} {by}", start, done, on_response)
 
     def _read(self, host: Host) -> None:
         """All keys, of the newest revision that there is."""
-        floor = self.told
+        floor = self.max_revision
         request = RangeRequest(ALL, ALL)
 
-        def start(process: Process, done: Heard) -> None:
+        def start(process: Process, done: ResponseCallback) -> None:
             def confirmed(error: StatusError | None) -> None:
                 done(error or finished(process.v3.store.range(request)))
 
@@ -114,7 +116,7 @@ class V3Clients:
         def done(process: Process, answer: Any) -> None:
             if isinstance(answer, StatusError):
                 return
-            self._sees(process, floor, answer)
+            self._check_revision(process, floor, answer)
             expected = self._world.reference.v3.keys[answer.header.revision]
             require(answer.kvs == expected, "linearizable", f"{answer.kvs}, not {expected}")
             self._world.schedule.count("v3 read")
@@ -125,11 +127,11 @@ class V3Clients:
         self,
         host: Host,
         what: str,
-        start: Callable[[Process, Heard], None],
+        start: Callable[[Process, ResponseCallback], None],
         done: Callable[[Process, Any], None],
-        heard: Heard = lambda _: None,
+        on_response: ResponseCallback = lambda _: None,
     ) -> None:
-        """As clients.Clients.send; `heard` gets None if the connection breaks."""
+        """As clients.Clients.send; `on_response` gets None if the connection breaks."""
         process = host.process
         assert process is not None
 
@@ -137,16 +139,16 @@ class V3Clients:
             process.observe()
             done(process, answer)
 
-        self._world.clients.send(host, what, start, answered, lambda: heard(None))
+        self._world.clients.send(host, what, start, answered, lambda: on_response(None))
 
-    def _sees(self, process: Process, floor: int, answer: Any) -> None:
+    def _check_revision(self, process: Process, floor: int, answer: Any) -> None:
         revision = answer.header.revision
         require(revision >= floor, "linearizable", f"revision {revision} after {floor}")
         later = process.loop.now - self._world.scheduler.now
-        self._world.scheduler.after(later, self._tell, revision)
+        self._world.scheduler.after(later, self._record_revision, revision)
 
-    def _tell(self, revision: int) -> None:
-        self.told = max(self.told, revision)
+    def _record_revision(self, revision: int) -> None:
+        self.max_revision = max(self.max_revision, revision)
 
 
 class RevisionWatcher(WatchingClient):
@@ -165,13 +167,13 @@ class RevisionWatcher(WatchingClient):
     def is_complete(self) -> bool:
         return self.seen == self._world.reference.v3.revision
 
-    def _begin(self, process: Process, node: ServerReplica, connection: int) -> None:
+    def _start_watch(self, process: Process, node: ServerReplica, connection: int) -> None:
         self.busy = False
         create = WatchCreateRequest(ALL, ALL, self.seen + 1)
         WatchStream(process.v3.hub, self, 1 << 20).receive(WatchRequest(create_request=create))
         process.v3.catch_up()
 
-    def takes(self, size: int) -> bool:
+    def accepts(self, size: int) -> bool:
         return not self.busy
 
     def send_pending(self, response: PendingResponse) -> None:
@@ -184,21 +186,21 @@ class RevisionWatcher(WatchingClient):
             return
         try:
             process.observe()
-            self._take(response)
+            self._check_response(response)
         except Exception as error:
             self._world.violated(error)
         if response.canceled:
-            self._again(process, self._connections)
-        elif response.events and self._chance.random() < 0.1:
+            self._watch_again(process, self._connections)
+        elif response.events and self._rng.random() < 0.1:
             self.busy = True
-            self._world.scheduler.after(20 * ROUND_TRIP, self._go_on, process)
+            self._world.scheduler.after(20 * ROUND_TRIP, self._resume, process)
 
-    def _go_on(self, process: Process) -> None:
+    def _resume(self, process: Process) -> None:
         self.busy = False
         if not process.loop.dead:
-            process.loop.at_once(process.v3.catch_up)
+            process.loop.run_now(process.v3.catch_up)
 
-    def _take(self, response: WatchResponse) -> None:
+    def _check_response(self, response: WatchResponse) -> None:
         if response.compact_revision:
             require(self.seen < response.compact_revision, "watch_complete", response)
             self.seen = response.compact_revision

@@ -6,7 +6,7 @@ from random import Random
 from typing import TYPE_CHECKING, Final
 
 from tests.simulation.nodes.host import Process
-from tests.simulation.nodes.oracle import told
+from tests.simulation.nodes.oracle import visible_fields
 from tests.simulation.promises import require
 from vard_http.replica import ServerReplica
 from vard_http.v2.store import Event, Watcher
@@ -29,7 +29,7 @@ class WatchingClient:
         self.seen = 0
         self.stream = stream
         self._world = world
-        self._chance = chance
+        self._rng = chance
         self._since = 1
         self._process: Process | None = None
         self._watcher: Watcher | None = None
@@ -42,48 +42,48 @@ class WatchingClient:
 
     def connect(self) -> None:
         """Watch at some host, now or when one is up."""
-        host = self._world.someone(self._chance)
+        host = self._world.random_host(self._rng)
         if host is None or host.process is None or host.node is None:
-            self._later()
+            self._reconnect_later()
             return
         self._process = host.process
         self._connections += 1
-        self._process.loop.at_once(self._watch, self._process, self._connections)
+        self._process.loop.run_now(self._watch, self._process, self._connections)
 
-    def ended(self, process: Process) -> None:
+    def on_process_ended(self, process: Process) -> None:
         """The connection to a process is broken."""
         if self._process is process:
             self._process = None
-            self._later()
+            self._reconnect_later()
 
-    def _later(self) -> None:
-        self._world.scheduler.after(20 * ROUND_TRIP, self._connect_again, self._connections)
+    def _reconnect_later(self) -> None:
+        self._world.scheduler.after(20 * ROUND_TRIP, self._reconnect, self._connections)
 
-    def _connect_again(self, connection: int) -> None:
+    def _reconnect(self, connection: int) -> None:
         if self._process is None and connection == self._connections:
             self.connect()
 
-    def _again(self, process: Process, connection: int) -> None:
+    def _watch_again(self, process: Process, connection: int) -> None:
         if connection == self._connections and not process.loop.dead:
-            process.loop.at_once(self._watch, process, connection)
+            process.loop.run_now(self._watch, process, connection)
 
     def _watch(self, process: Process, connection: int) -> None:
         node = process.node
         if node is None or connection != self._connections:
-            self.ended(process)
+            self.on_process_ended(process)
             return
-        self._begin(process, node, connection)
+        self._start_watch(process, node, connection)
 
-    def _begin(self, process: Process, node: ServerReplica, connection: int) -> None:
+    def _start_watch(self, process: Process, node: ServerReplica, connection: int) -> None:
         def deliver(event: Event) -> bool:
             try:
-                self._told(process, event)
+                self._check_event(process, event)
             except Exception as error:
                 self._world.violated(error)
             # A stream that was answered from the history has ended with that (contract 10.3).
             if not self.stream or self._watcher is None:
                 later = process.loop.now - self._world.scheduler.now + ROUND_TRIP
-                self._world.scheduler.after(later, self._again, process, connection)
+                self._world.scheduler.after(later, self._watch_again, process, connection)
             return True
 
         self._watcher = None
@@ -93,7 +93,7 @@ class WatchingClient:
         if watcher.hub is not None:
             self._watcher = watcher
 
-    def _told(self, process: Process, event: Event) -> None:
+    def _check_event(self, process: Process, event: Event) -> None:
         process.observe()
         expected = self._world.reference.events
         require(
@@ -101,7 +101,7 @@ class WatchingClient:
         )
         wanted = expected[self.seen]
         require(
-            told(wanted) == told(event),
+            visible_fields(wanted) == visible_fields(event),
             "watch_complete",
             f"{self.name} is told {event}, the next is {wanted}",
         )

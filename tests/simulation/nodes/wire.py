@@ -11,7 +11,7 @@ import msgspec
 from tests.simulation.promises import require
 from vard_http.peer import Handshake, Transport
 from vard_http.peer.codec import FrameDecoder, encode_frame
-from vard_http.peer.outbound import BUFFER_BYTES, Peer
+from vard_http.peer.outbound import MAX_BUFFER_BYTES, Peer
 from vard_http.raft import AnyMessage, Propose
 
 if TYPE_CHECKING:
@@ -64,26 +64,26 @@ class Buffer:
         if not process.host.byte_time or process.loop.now >= self._empty_at:
             return 0
         process.world.schedule.count("buffer full")
-        return BUFFER_BYTES
+        return MAX_BUFFER_BYTES
 
 
-class Line(Peer):
+class SimulatedPeer(Peer):
     """One process's way to another."""
 
     def __init__(self, process: Process, node: int, urls: Sequence[str]) -> None:
-        self.node = node
+        self.member_id = node
         self.urls = tuple(urls)
         self.sent_bytes = self.lost_messages = 0
         self._process = process
         self._buffers = Buffer(process, node), Buffer(process, node)
 
     @property
-    def _lines(self) -> tuple[asyncio.Transport, asyncio.Transport] | None:  # type: ignore[override]
+    def _transports(self) -> tuple[asyncio.Transport, asyncio.Transport] | None:  # type: ignore[override]
         return None if self.active_since is None else cast(Any, self._buffers)
 
     @property
     def active_since(self) -> float | None:  # type: ignore[override]
-        return self._process.connected_since(self.node)
+        return self._process.connected_since(self.member_id)
 
     @property
     def round_trip(self) -> float | None:
@@ -99,24 +99,24 @@ class Line(Peer):
         """There is nothing to hang up."""
 
 
-class Wire(Transport):
+class SimulatedTransport(Transport):
     """One process's transport."""
 
     def __init__(self, process: Process, cluster_id: int, me: int) -> None:
         super().__init__(cluster_id, me)
         self._process = process
-        self._lines: dict[int, Buffer] = {}
+        self._inbound: dict[int, Buffer] = {}
 
-    def line_of(self, caller: int) -> Buffer:
-        return self._lines.setdefault(caller, Buffer(self._process, caller))
+    def connection_from(self, caller: int) -> Buffer:
+        return self._inbound.setdefault(caller, Buffer(self._process, caller))
 
-    def introduce(self, target: int) -> Handshake:
-        return self._introduce(target)
+    def handshake_for(self, target: int) -> Handshake:
+        return self._handshake_for(target)
 
-    def _answer(self, line: Any, messages: Sequence[AnyMessage]) -> int:
-        size = super()._answer(line, messages)
+    def _send_replies(self, line: Any, messages: Sequence[AnyMessage]) -> int:
+        size = super()._send_replies(line, messages)
         line.flush()
         return size
 
-    def _call(self, node: int, urls: Sequence[str]) -> Peer:
-        return Line(self._process, node, urls)
+    def _create_peer(self, node: int, urls: Sequence[str]) -> Peer:
+        return SimulatedPeer(self._process, node, urls)

@@ -11,55 +11,55 @@ import msgspec
 
 from tests.simulation.checker import Checker
 from tests.simulation.network import RELIABLE, Network
-from tests.simulation.nodes.callers import Caller
-from tests.simulation.nodes.clients import BIG, Clients
+from tests.simulation.nodes.callers import VardClient
+from tests.simulation.nodes.clients import LARGE_VALUE_BYTES, Clients
 from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.locks import Contender, Lock
 from tests.simulation.nodes.loop import SECOND, LocalClock
-from tests.simulation.nodes.nemesis import FAST, MILLISECOND, Nemesis
+from tests.simulation.nodes.nemesis import FAST_WRITE_TIMES, MILLISECOND, Nemesis
 from tests.simulation.nodes.oracle import Reference, digest_of_v2
 from tests.simulation.nodes.profiles import Profile
-from tests.simulation.nodes.tenants import Lease, Tenant
+from tests.simulation.nodes.tenants import LeasedLock, LeaseHolder
 from tests.simulation.nodes.v3 import RevisionWatcher, V3Clients
 from tests.simulation.nodes.watchers import WatchingClient
 from tests.simulation.nodes.wire import Frame
-from tests.simulation.promises import Stored, require
+from tests.simulation.promises import DurableState, require
 from tests.simulation.schedule import Schedule, bits
 from tests.simulation.scheduler import Scheduler
-from tests.simulation.words import WHY, of_messages
+from tests.simulation.words import MESSAGE_FAULT_EFFECTS, describe_messages
 from vard_http.raft import AnyMessage, HardState, Settings
 from vard_http.raft.messages import RequestVoteReply
 from vard_http.replica import ServerReplica
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 
 EPOCH: Final = 1_750_000_000 * 10**9
 MAX_DOWN: Final = 1_200 * MILLISECOND
-NOTICED: Final = (0, 300 * MILLISECOND, 5 * SECOND)
+PARTITION_DETECTION_TIMES: Final = (0, 300 * MILLISECOND, 5 * SECOND)
 """How long a cut in the network may go unnoticed by TCP."""
 
-LARGEST: Final = 2 * BIG + 4_000
+FRAME_SLACK_BYTES: Final = 2 * LARGE_VALUE_BYTES + 4_000
 """Bytes that a frame may have beyond `max_append_bytes`: an event has the value before, too."""
 
-Line = tuple[int, str, str, str]
+TraceLine = tuple[int, str, str, str]
 Act = Callable[[int, Random], None]
 
 
 class WorldSettings(msgspec.Struct, frozen=True):
     """How the nodes of one run are configured."""
 
-    core: Settings
+    raft: Settings
     snapshot_count: int
     catch_up: int
     strict: bool
 
 
-class _Disks(Mapping[int, Stored]):
+class _Disks(Mapping[int, DurableState]):
     """What is durable, by member."""
 
     def __init__(self, hosts: dict[int, Host]) -> None:
         self._hosts = hosts
 
-    def __getitem__(self, member: int) -> Stored:
+    def __getitem__(self, member: int) -> DurableState:
         return self._hosts[member].disk.image
 
     def __iter__(self) -> Iterator[int]:
@@ -83,35 +83,35 @@ class World:
         self.reference = Reference()
         self.checker = Checker(_Disks(self.hosts), self.reference)
         chance = self.stream("world")
-        self.settings = _some_settings(chance)
+        self.settings = _random_settings(chance)
         self.row = self.stream("rows").choice(profile.rows)
-        self.max_frame = self.settings.core.max_append_bytes + LARGEST
-        self._noticed = chance.choice(NOTICED)
+        self.max_frame = self.settings.raft.max_append_bytes + FRAME_SLACK_BYTES
+        self._detection_time = chance.choice(PARTITION_DETECTION_TIMES)
         self.network: Network[Frame] = Network(
             self.scheduler, schedule, seed, profile.conditions, self._deliver, MILLISECOND
         )
-        self.network.told = self._tell_fate
-        self.network.repetition = Frame.repeated
-        self.checker.elected = lambda member, term: self.tell(
+        self.network.on_fault = self._trace_frame
+        self.network.duplicate = Frame.repeated
+        self.checker.elected = lambda member, term: self.trace(
             self._name(member), f"leads term {term}"
         )
         self.clients = Clients(self)
         self.nemesis = Nemesis(self)
         self.lock = Lock()
         self.contenders = [Contender(f"c{n}", self.lock, self.clients, self) for n in (1, 2)]
-        self.callers = [Caller(f"vard{n}", self.clients, self) for n in (1, 2)]
+        self.vard_clients = [VardClient(f"vard{n}", self.clients, self) for n in (1, 2)]
         self.watchers = [
             WatchingClient(f"w{n}", self, self.stream(f"watcher {n}"), stream=n == 2)
             for n in (1, 2)
         ]
         self.v3 = V3Clients(self)
-        lease = Lease()
-        self.tenants = [Tenant(f"{n}", lease, self.v3, self) for n in (1, 2)]
+        lease = LeasedLock()
+        self.lease_holders = [LeaseHolder(f"{n}", lease, self.v3, self) for n in (1, 2)]
         if profile.v3:
             self.watchers.append(RevisionWatcher("w3", self, self.stream("watcher 3")))
-        self._troubled = False
-        self._lines: deque[Line] | None = deque(maxlen=lines) if lines != 0 else None
-        self._found(chance.choice(profile.sizes))
+        self._faults_active = False
+        self._lines: deque[TraceLine] | None = deque(maxlen=lines) if lines != 0 else None
+        self._create_founders(chance.choice(profile.sizes))
 
     def stream(self, name: str) -> Random:
         """Chance of its own for each use, so that one does not shift the others."""
@@ -119,7 +119,7 @@ class World:
 
     # Hosts
 
-    def _found(self, size: int) -> None:
+    def _create_founders(self, size: int) -> None:
         for number in range(1, size + 1):
             self._add(number, number)
         founders: dict[int, tuple[str, ...]] = {
@@ -134,7 +134,7 @@ class World:
         date = EPOCH + chance.randrange(-SECOND, SECOND) * 1000
         clock = LocalClock(rate, chance.randrange(1000 * SECOND), date)
         host = self.hosts[member] = Host(self, number, member, clock)
-        host.battery = chance.random() >= self.profile.forgetful
+        host.has_rtc = chance.random() >= self.profile.no_rtc_fraction
         return host
 
     def new_urls(self) -> tuple[str, ...]:
@@ -150,18 +150,18 @@ class World:
     def up(self) -> list[Host]:
         return [host for host in self.hosts.values() if host.node is not None]
 
-    def someone(self, chance: Random) -> Host | None:
+    def random_host(self, chance: Random) -> Host | None:
         """One of the hosts whose process is at work."""
         up = self.up()
         return chance.choice(up) if up else None
 
-    def ended(self, host: Host, process: Process) -> None:
+    def on_process_ended(self, host: Host, process: Process) -> None:
         """A process is no more; who was connected notices, and the operator starts it again."""
-        self.clients.ended(process)
+        self.clients.on_process_ended(process)
         for watcher in self.watchers:
-            watcher.ended(process)
+            watcher.on_process_ended(process)
         host.disk_fails = False
-        down = 1 + bits(self.seed, host.member, host.lives) % (MAX_DOWN - 1)
+        down = 1 + bits(self.seed, host.member, host.starts) % (MAX_DOWN - 1)
         self.scheduler.after(down, host.start)
 
     # What processes tell
@@ -179,7 +179,7 @@ class World:
     def sending(self, process: Process, target: int, message: AnyMessage) -> None:
         self.checker.sending(process.host.member, message)
         if isinstance(message, RequestVoteReply):
-            self.checker.answering(process.host.member, target, message)
+            self.checker.sending_vote(process.host.member, target, message)
 
     def reached(self, member: int, node: ServerReplica) -> None:
         self._compare(member, node)
@@ -187,7 +187,7 @@ class World:
 
     def _compare(self, member: int, node: ServerReplica) -> None:
         self.checker.reached(member, node.applied, digest_of_v2(node.machine))
-        (part,) = (part for part in node.machine.parts if isinstance(part, V3))
+        (part,) = (part for part in node.machine.appliers if isinstance(part, V3Applier))
         expected = self.reference.v3.digests[part.store.applied]
         require("".join(part.digest()) == expected, "v3_state_safety", self._name(member))
 
@@ -196,19 +196,23 @@ class World:
         self.violation = self.violation or error
 
     @property
-    def telling(self) -> bool:
+    def is_tracing(self) -> bool:
         """Whether anybody listens to the story."""
         return self._lines is not None
 
-    def tell(self, who: str, what: str, why: str = "") -> None:
+    def trace(self, who: str, what: str, why: str = "") -> None:
         """A line of the story."""
         if self._lines is not None:
             self._lines.append((self.scheduler.now, who, what, why))
 
-    def _tell_fate(self, source: int, target: int, frame: Frame, fate: str) -> None:
+    def _trace_frame(self, source: int, target: int, frame: Frame, fate: str) -> None:
         if self._lines is not None:
             names = f"{self._name(source)} -> {self._name(target)}"
-            self.tell(names, f"is {fate}: {of_messages(frame.messages)}", WHY[fate])
+            self.trace(
+                names,
+                f"is {fate}: {describe_messages(frame.messages)}",
+                MESSAGE_FAULT_EFFECTS[fate],
+            )
 
     def _name(self, member: int) -> str:
         return self.hosts[member].name if member in self.hosts else f"{member:x}"
@@ -218,7 +222,7 @@ class World:
     def _deliver(self, source: int, target: int, frame: Frame) -> None:
         host = self.hosts.get(target)
         if host is not None and host.process is not None:
-            host.process.loop.at_once(host.process.arrive, source, frame)
+            host.process.loop.run_now(host.process.arrive, source, frame)
 
     def connected_since(self, source: int, target: int) -> int | None:
         """Since when, as far as `source` can know, it has been connected to `target`."""
@@ -227,18 +231,18 @@ class World:
             return None
         for way in ((source, target), (target, source)):
             since = self.network.blocked_since(*way)
-            if since is not None and self.scheduler.now - since >= self._noticed:
+            if since is not None and self.scheduler.now - since >= self._detection_time:
                 return None
-        return host.process.began
+        return host.process.started_at
 
-    def turn_away(self, source: int) -> None:
+    def notify_removed(self, source: int) -> None:
         """A member hears that it was removed."""
         host = self.hosts.get(source)
         if host is not None and host.process is not None:
             process = host.process
             self.schedule.count("removed member turned away")
             self.scheduler.after(
-                MILLISECOND, process.loop.at_once, lambda: process.wire.on_removed()
+                MILLISECOND, process.loop.run_now, lambda: process.transport.on_removed()
             )
 
     # Time
@@ -249,28 +253,28 @@ class World:
         for watcher in self.watchers:
             watcher.connect()
 
-    def trouble(self, milliseconds: int) -> None:
+    def run_with_faults(self, milliseconds: int) -> None:
         """Clients and faults for so long."""
-        self._troubled = True
+        self._faults_active = True
         self._every("client", self.clients.act, 40)
         for number, contender in enumerate(self.contenders):
             self._every(f"lock {number}", contender.act, 150)
-        for number, caller in enumerate(self.callers):
+        for number, caller in enumerate(self.vard_clients):
             self._every(f"vard {number}", caller.act, 50)
         if self.profile.v3:
             self._every("v3", self.v3.act, self.profile.v3_pause)
-            for tenant in self.tenants:
+            for tenant in self.lease_holders:
                 self._every(f"lease {tenant.name}", tenant.act, 100)
         self._every("nemesis", self.nemesis.act, self.profile.pause)
         self.run_until(self.scheduler.now + milliseconds * MILLISECOND)
-        self._troubled = False
+        self._faults_active = False
 
     def _every(self, name: str, action: Act, pause: int) -> None:
         """Act again and again, `pause` milliseconds apart on average, while there is trouble."""
         times = self.stream(f"times of {name}")
 
         def act(number: int) -> None:
-            if self._troubled:
+            if self._faults_active:
                 self.scheduler.after(times.randrange(2 * pause * MILLISECOND), act, number + 1)
                 if self.schedule.permits((name, number)):
                     action(number, self.stream(f"{name} {number}"))
@@ -285,14 +289,14 @@ class World:
                 raise self.violation
         self.scheduler.run_until(time)
 
-    def peace(self) -> None:
+    def end_faults(self) -> None:
         """Everything works from now on; what is still on its way arrives."""
-        self.tell("all", "trouble ends")
+        self.trace("all", "trouble ends")
         self.network.heal()
         self.network.conditions = RELIABLE
         for host in list(self.hosts.values()):
             host.disk_fails = False
-            host.write_times = FAST
+            host.write_times = FAST_WRITE_TIMES
             host.byte_time = 0
             if host.process is not None:
                 host.process.crash_point = ""
@@ -305,7 +309,7 @@ class World:
         leaders = [node for host in self.up() if (node := host.node) is not None and node.is_leader]
         return max(leaders, key=lambda node: node.term, default=None)
 
-    def settled(self) -> bool:
+    def has_converged(self) -> bool:
         """Whether all members have applied all that their leader has in its log."""
         leader = self.leader()
         if leader is None:
@@ -339,7 +343,7 @@ class World:
             if host.process is not None:
                 host.process.loop.die()
 
-    def story(self) -> str:
+    def format_trace(self) -> str:
         """What happened, for a person."""
         lines = [
             f"{time / 1000:>10.3f} ms  {who:>9}  {what}{f' ({why})' if why else ''}"
@@ -359,7 +363,7 @@ class World:
         return "\n".join(lines)
 
 
-def _some_settings(chance: Random) -> WorldSettings:
+def _random_settings(chance: Random) -> WorldSettings:
     pre_vote, message = chance.random() < 0.75, chance.choice((100, 1000, 80_000))
     core = Settings(
         heartbeat_interval=100,

@@ -29,7 +29,7 @@ def recorded(name: str) -> Observed:
     return msgspec.json.decode((RECORDED / f"{name}.json").read_bytes(), type=Observed)
 
 
-def shown_tree(store: Store, path: bytes = b"/1") -> str:
+def tree_json(store: Store, path: bytes = b"/1") -> str:
     """The body of a recursive GET."""
     return store.get(path, recursive=True, sorted=True, now=NOW).to_json().decode()
 
@@ -49,7 +49,7 @@ def first_event(store: Store, since: int) -> str:
     return bodies[0] if bodies else ""
 
 
-def some_content() -> Content:
+def sample_content() -> Content:
     """A small store: keys, TTLs, a hidden key, history, a vard client, one member's bookkeeping."""
     machine = ServerMachine()
     store = machine.store

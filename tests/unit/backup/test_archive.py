@@ -8,21 +8,21 @@ from pathlib import Path
 import pytest
 
 from tests.harness.stores import dump
-from tests.unit.backup.support import some_content
+from tests.unit.backup.support import sample_content
 from vard_http.backup import TransferError
 from vard_http.backup.archive import (
     MAGIC,
     ArchiveReader,
-    Head,
+    Header,
     read_backup,
+    save_verified,
     write_archive,
-    write_whole,
 )
 
-HEAD = Head(1, 2, 3, 4, 5)
+HEAD = Header(1, 2, 3, 4, 5)
 
 
-def archive(*chunks: bytes, head: Head = HEAD) -> bytes:
+def archive(*chunks: bytes, head: Header = HEAD) -> bytes:
     return b"".join(write_archive(head, chunks))
 
 
@@ -32,7 +32,7 @@ def check(data: bytes) -> None:
 
 def test_head_and_chunks_come_back() -> None:
     reader = ArchiveReader(BytesIO(archive(b"one", b"two")), "file")
-    assert reader.head == HEAD
+    assert reader.header == HEAD
     assert list(reader.chunks()) == [b"one", b"two"]
 
 
@@ -59,7 +59,7 @@ def test_a_file_with_any_byte_altered_is_refused() -> None:
         (b"no backup at all, but long enough", "is not a backup"),
         (b"", "ends too early"),
         (MAGIC + b"\xff\xff\xff\xff", "a part of 4294967295 bytes"),
-        (archive(head=Head(9, 2, 3, 4, 5)), "is of version 9"),
+        (archive(head=Header(9, 2, 3, 4, 5)), "is of version 9"),
     ],
 )
 def test_the_reason_is_told(data: bytes, reason: str) -> None:
@@ -68,32 +68,32 @@ def test_the_reason_is_told(data: bytes, reason: str) -> None:
 
 
 def test_a_store_comes_back_from_its_backup(tmp_path: Path) -> None:
-    content = some_content()
+    content = sample_content()
     path = tmp_path / "backup"
-    head = write_whole(path, write_archive(content.head, content.chunks()), lambda _: None)
+    head = save_verified(path, write_archive(content.header, content.chunks()), lambda _: None)
     read = read_backup(path)
-    assert head == read.head == content.head
+    assert head == read.header == content.header
     assert read.machine.digest() == content.machine.digest()
     assert list(read.store.history.since(0)) == list(content.store.history.since(0))
 
 
 def test_only_its_owner_may_read_a_backup(tmp_path: Path) -> None:
-    write_whole(tmp_path / "backup", [archive()], lambda _: None)
+    save_verified(tmp_path / "backup", [archive()], lambda _: None)
     assert (tmp_path / "backup").stat().st_mode & 0o777 == 0o600
 
 
 def test_what_is_not_whole_leaves_the_file_before_and_nothing_else(tmp_path: Path) -> None:
     path = tmp_path / "backup"
-    write_whole(path, [archive(b"old")], lambda _: None)
+    save_verified(path, [archive(b"old")], lambda _: None)
     with pytest.raises(TransferError):
-        write_whole(path, [archive(b"new")[:-1]], lambda _: None)
+        save_verified(path, [archive(b"new")[:-1]], lambda _: None)
     assert path.read_bytes() == archive(b"old")
     assert list(tmp_path.iterdir()) == [path]
 
 
 def test_a_dump_under_the_head_of_another_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "backup"
-    path.write_bytes(b"".join(write_archive(HEAD, dump(some_content().store))))
+    path.write_bytes(b"".join(write_archive(HEAD, dump(sample_content().store))))
     with pytest.raises(TransferError, match="its head belongs to another dump"):
         read_backup(path)
 

@@ -7,7 +7,7 @@ import io
 import pytest
 
 from vard_http.backup import TransferError
-from vard_http.backup.etcd.bbolt import PAGE, DatabaseReader, DatabaseWriter
+from vard_http.backup.etcd.bbolt import PAGE_BYTES, DatabaseReader, DatabaseWriter
 
 Pairs = list[tuple[bytes, bytes]]
 
@@ -16,7 +16,7 @@ BUCKETS = {
     "one key": [(b"a", b"1")],
     "some leaves": [(b"%04d" % number, b"v" * (number % 97)) for number in range(1000)],
     "branches of branches": [(b"%0200d" % number, b"v" * 1000) for number in range(2000)],
-    "values larger than a page": [(b"a", b"1" * PAGE), (b"b", b"2" * 300_000), (b"c", b"3")],
+    "values larger than a page": [(b"a", b"1" * PAGE_BYTES), (b"b", b"2" * 300_000), (b"c", b"3")],
 }
 
 
@@ -42,7 +42,7 @@ def test_what_was_written_is_read(name: str) -> None:
     assert list(reader.bucket(b"b")) == BUCKETS[name]
     assert list(reader.bucket(b"a")) == [(b"other", b"")]
     assert list(reader.bucket(b"unknown")) == []
-    assert len(data) % PAGE == 0
+    assert len(data) % PAGE_BYTES == 0
 
 
 def damaged(at: int) -> DatabaseReader:
@@ -51,12 +51,12 @@ def damaged(at: int) -> DatabaseReader:
     return DatabaseReader(io.BytesIO(bytes(data)), "file")
 
 
-@pytest.mark.parametrize("at", [16, PAGE + 16])
+@pytest.mark.parametrize("at", [16, PAGE_BYTES + 16])
 def test_one_of_the_meta_pages_may_be_lost_as_by_a_power_cut(at: int) -> None:
     assert list(damaged(at).bucket(b"b")) == BUCKETS["some leaves"]
 
 
-@pytest.mark.parametrize("at", [2 * PAGE, 2 * PAGE + 20, 4 * PAGE + 8])
+@pytest.mark.parametrize("at", [2 * PAGE_BYTES, 2 * PAGE_BYTES + 20, 4 * PAGE_BYTES + 8])
 def test_damage_is_told(at: int) -> None:
     with pytest.raises(TransferError, match="file is damaged"):
         list(damaged(at).bucket(b"b"))
@@ -64,4 +64,4 @@ def test_damage_is_told(at: int) -> None:
 
 def test_what_is_no_database_is_refused() -> None:
     with pytest.raises(TransferError, match="not a database"):
-        DatabaseReader(io.BytesIO(bytes(3 * PAGE)), "file")
+        DatabaseReader(io.BytesIO(bytes(3 * PAGE_BYTES)), "file")

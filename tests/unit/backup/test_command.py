@@ -9,15 +9,15 @@ import bcrypt
 import msgspec
 import pytest
 
-from tests.unit.backup.support import files, some_content, unpack
+from tests.unit.backup.support import files, sample_content, unpack
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.backup.archive import read_backup, write_archive
 from vard_http.backup.new_cluster import make_data_directory, plan_cluster
 from vard_http.cli import main
 from vard_http.statemachine import ServerMachine
 from vard_http.v2.store.auth_store import Accounts
-from vard_http.v3.mvcc.apply import V3
-from vard_http.v3.mvcc.commands import ACCESS, encode_command, encode_for
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.commands import KIND_ACCESS, encode_command, encode_user_command
 from vard_http.v3.pb.administration import AuthUserAddRequest, User, UserAddOptions
 
 IMPORT_NEEDS = "give --from and --to, or --data-dir and --into"
@@ -25,9 +25,9 @@ IMPORT_NEEDS = "give --from and --to, or --data-dir and --into"
 
 @pytest.fixture
 def backup(tmp_path: Path) -> Path:
-    content = some_content()
+    content = sample_content()
     path = tmp_path / "backup"
-    path.write_bytes(b"".join(write_archive(content.head, content.chunks())))
+    path.write_bytes(b"".join(write_archive(content.header, content.chunks())))
     return path
 
 
@@ -132,12 +132,14 @@ def test_members_made_of_one_directory_of_etcd_are_the_same_to_the_byte(tmp_path
 def test_who_has_the_disk_gives_root_a_new_password(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    v3 = V3(MemoryRows())
+    v3 = V3Applier(MemoryRows())
     for index, name in enumerate(("root", "u"), 1):
         user = AuthUserAddRequest(name=name, options=UserAddOptions(no_password=name == "root"))
-        v3.apply(index, ACCESS, encode_for("", encode_command(user, 1, "")))
-    content = some_content()
-    content = msgspec.structs.replace(content, later=list(ServerMachine((v3,)).freeze_later()))
+        v3.apply(index, KIND_ACCESS, encode_user_command("", encode_command(user, 1, "")))
+    content = sample_content()
+    content = msgspec.structs.replace(
+        content, applier_chunks=list(ServerMachine((v3,)).freeze_appliers())
+    )
     make_data_directory(tmp_path / "data", plan_cluster("n", "", "t", content), content)
     command = ["backup", "--data-dir", str(tmp_path / "data")]
     command += ["--reset-root", str(tmp_path / "new")]
@@ -150,7 +152,7 @@ def test_who_has_the_disk_gives_root_a_new_password(
     assert root is not None
     assert root.roles == (b"root",)
     assert bcrypt.checkpw(b"found again", root.password)
-    v3 = V3(MemoryRows())
+    v3 = V3Applier(MemoryRows())
     ServerMachine((v3,)).restore(made.chunks())
-    users = v3.store.access.users
+    users = v3.store.auth.users
     assert users == {"root": User(name="root", password=root.password, roles=["root"]), "u": ANY}

@@ -9,7 +9,7 @@ from tests.unit.backup.test_bbolt import written
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.backup.etcd import read_snapshot_file
 from vard_http.statemachine import ServerMachine
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.etcd_rows import revision_key
 from vard_http.v3.pb.administration import StoredLease
 from vard_http.v3.pb.messages import KeyValue
@@ -34,7 +34,7 @@ def write_file(path: Path) -> Path:
 
 def test_the_keys_are_kept_and_the_lease_is_granted_with_a_notice(tmp_path: Path) -> None:
     content = read_snapshot_file(write_file(tmp_path / "saved.db"))
-    part = V3(MemoryRows())
+    part = V3Applier(MemoryRows())
     ServerMachine((part,)).restore(content.chunks())
     leases = {lease.id: (lease.ttl, lease.keys) for lease in part.store.leases}
     assert leases == {1: (500, {b"held"}), 0xAB: (3600, {b"orphan"})}

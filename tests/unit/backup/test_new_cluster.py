@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from tests.harness.stores import digest
-from tests.unit.backup.support import shown_tree, some_content
+from tests.unit.backup.support import sample_content, tree_json
 from tests.unit.v2.store.support import NOW
 from vard_http.backup import TransferError
 from vard_http.backup.archive import Content, read_member
@@ -34,7 +34,7 @@ def restored(data_dir: Path) -> Store:
 
 
 def test_all_members_hold_the_same_and_know_each_other(tmp_path: Path) -> None:
-    content = some_content()
+    content = sample_content()
     directories = [make(tmp_path, content, name) for name in NAMES]
     assert len({digest(restored(directory)) for directory in directories}) == 1
     members = read_cluster(restored(directories[0])).members
@@ -55,28 +55,28 @@ def test_all_members_hold_the_same_and_know_each_other(tmp_path: Path) -> None:
 def test_what_root_makes_belongs_to_the_owner_of_the_place(tmp_path: Path) -> None:
     owner = os.geteuid() or 65534
     os.chown(tmp_path, owner, -1)
-    data_dir = make(tmp_path, some_content())
+    data_dir = make(tmp_path, sample_content())
     assert {path.stat().st_uid for path in (data_dir, *data_dir.iterdir())} == {owner}
 
 
 def test_keys_index_history_and_accounts_are_kept(tmp_path: Path) -> None:
-    content = some_content()
+    content = sample_content()
     before = content.store
     after = restored(make(tmp_path, content))
     assert after.index == before.index
     for path in (b"/1", b"/1/_hidden", b"/2"):
-        assert shown_tree(after, path) == shown_tree(before, path)
+        assert tree_json(after, path) == tree_json(before, path)
     assert list(after.history.since(0)) == list(before.history.since(0))
 
 
 def test_ttls_run_on(tmp_path: Path) -> None:
-    after = restored(make(tmp_path, some_content()))
+    after = restored(make(tmp_path, sample_content()))
     assert not after.delete_expired(NOW + 999_000_000_000)
     assert [event.path for event in after.delete_expired(NOW + 1_000_000_000_000)] == [b"/1/mortal"]
 
 
 def test_the_old_clusters_bookkeeping_is_gone(tmp_path: Path) -> None:
-    cluster = read_cluster(restored(make(tmp_path, some_content())))
+    cluster = read_cluster(restored(make(tmp_path, sample_content())))
     assert len(cluster.members) == 3
     assert not cluster.removed
     assert cluster.version is None
@@ -84,12 +84,12 @@ def test_the_old_clusters_bookkeeping_is_gone(tmp_path: Path) -> None:
 
 
 def test_raft_goes_on_from_where_it_stood(tmp_path: Path) -> None:
-    content = read_member(make(tmp_path, some_content()))
+    content = read_member(make(tmp_path, sample_content()))
     assert (content.index, content.term) == (70, 5)
 
 
 def test_ids_differ_from_those_of_other_contents_and_tokens() -> None:
-    content = some_content()
+    content = sample_content()
     other = msgspec.structs.replace(content, seed="0ther")
     plans = [
         plan_cluster("n1", CLUSTER, "", content),
@@ -101,7 +101,7 @@ def test_ids_differ_from_those_of_other_contents_and_tokens() -> None:
 
 
 def test_the_old_cluster_itself_is_refused() -> None:
-    content = some_content()
+    content = sample_content()
     same = plan_cluster("n1", CLUSTER, "token", content).identity.cluster_id
     with pytest.raises(TransferError, match="give another token"):
         plan_cluster("n1", CLUSTER, "token", msgspec.structs.replace(content, cluster_id=same))
@@ -117,7 +117,7 @@ def test_the_old_cluster_itself_is_refused() -> None:
 )
 def test_settings_that_make_no_cluster_are_refused(name: str, cluster: str, reason: str) -> None:
     with pytest.raises(TransferError, match=reason):
-        plan_cluster(name, cluster, "", some_content())
+        plan_cluster(name, cluster, "", sample_content())
 
 
 @pytest.mark.parametrize("occupy", [Path.mkdir, Path.touch], ids=["directory", "file"])
@@ -125,7 +125,7 @@ def test_what_exists_is_refused(tmp_path: Path, occupy: object) -> None:
     assert callable(occupy)
     occupy(tmp_path / "n1")
     with pytest.raises(TransferError, match="exists"):
-        make(tmp_path, some_content())
+        make(tmp_path, sample_content())
     assert [path.name for path in tmp_path.iterdir()] == ["n1"]
 
 
@@ -135,12 +135,12 @@ def test_a_failure_halfway_leaves_nothing(tmp_path: Path, monkeypatch: pytest.Mo
 
     monkeypatch.setattr("vard_http.storage.Storage.install_snapshot", fail)
     with pytest.raises(OSError, match="No space"):
-        make(tmp_path, some_content())
+        make(tmp_path, sample_content())
     assert not list(tmp_path.iterdir())
 
 
 def test_a_member_that_has_heard_nothing_cannot_be_backed_up(tmp_path: Path) -> None:
-    content = some_content()
+    content = sample_content()
     open_storage(tmp_path / "new", plan_cluster("n1", CLUSTER, "", content).identity).close()
     with pytest.raises(TransferError, match="holds nothing yet"):
         read_member(tmp_path / "new")

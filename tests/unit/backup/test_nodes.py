@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from tests.harness.stores import dump
-from tests.unit.backup.support import some_content
+from tests.unit.backup.support import sample_content
 from tests.unit.v2.store.support import NOW
 from vard_http.backup import TransferError
-from vard_http.backup.archive import Head, read_nodes, write_archive
+from vard_http.backup.archive import Header, read_nodes, write_archive
 from vard_http.v2.store import Store
 
 
 def _backup(store: Store) -> bytes:
-    return b"".join(write_archive(Head(1, 1, 2, 3, store.index), dump(store)))
+    return b"".join(write_archive(Header(1, 1, 2, 3, store.index), dump(store)))
 
 
 def _store() -> Store:
@@ -53,7 +53,7 @@ def test_nodes_have_their_bytes_and_expiry() -> None:
 
 
 def test_bookkeeping_and_users_are_not_among_the_keys() -> None:
-    _, nodes = read_nodes(_backup(some_content().store), "it", b"/")
+    _, nodes = read_nodes(_backup(sample_content().store), "it", b"/")
 
     assert {path.split(b"/")[1] for path, _ in nodes} == {b"keys", b"mortal", b"_hidden"}
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from vard_http.backup.plan import Mode, Plan, make_plan
-from vard_http.backup.tree import Tree, TreeEntry, hidden_tops, moved
+from vard_http.backup.tree import Tree, TreeEntry, hidden_roots, move_subtree
 
 
 def _tree(**nodes: object) -> Tree:
@@ -85,7 +85,7 @@ def test_a_change_knows_what_it_changes() -> None:
 
     (step,) = make_plan({b"/a": TreeEntry(b"new")}, {b"/a": there}, "overwrite").steps
 
-    assert step.there == there
+    assert step.existing == there
 
 
 def test_overwrite_does_not_turn_keys_into_directories_or_back() -> None:
@@ -125,15 +125,21 @@ def test_replace_first_removes_what_is_in_the_way() -> None:
 def test_a_tree_moves_to_another_key() -> None:
     tree = _tree(a=(None, 5), a_b="1")
 
-    assert moved(tree, b"/a", b"/x/y") == {b"/x/y": TreeEntry(None, 5), b"/x/y/b": TreeEntry(b"1")}
-    assert moved(tree, b"/a", b"/") == {b"/b": TreeEntry(b"1")}
-    assert moved(tree, b"/", b"/x") == {b"/x/a": TreeEntry(None, 5), b"/x/a/b": TreeEntry(b"1")}
+    assert move_subtree(tree, b"/a", b"/x/y") == {
+        b"/x/y": TreeEntry(None, 5),
+        b"/x/y/b": TreeEntry(b"1"),
+    }
+    assert move_subtree(tree, b"/a", b"/") == {b"/b": TreeEntry(b"1")}
+    assert move_subtree(tree, b"/", b"/x") == {
+        b"/x/a": TreeEntry(None, 5),
+        b"/x/a/b": TreeEntry(b"1"),
+    }
 
 
 def test_hidden_tops_are_all_nodes_that_no_listing_shows() -> None:
     tree: Tree = dict.fromkeys([b"/a/_b/c/_d/e", b"/a/_b", b"/a_b/c", b"/_x"], TreeEntry(b""))
 
-    assert hidden_tops(tree) == [b"/_x", b"/a/_b", b"/a/_b/c/_d"]
+    assert hidden_roots(tree) == [b"/_x", b"/a/_b", b"/a/_b/c/_d"]
 
 
 @pytest.mark.parametrize(

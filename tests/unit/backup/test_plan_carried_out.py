@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from vard_http.backup.plan import TTL_TOLERANCE, Mode, Step, make_plan
+from vard_http.backup.plan import TTL_TOLERANCE_SECONDS, Mode, Step, make_plan
 from vard_http.backup.tree import Tree, TreeEntry, parents
 from vard_http.v2.store import Directory, Node, Store
 
@@ -37,7 +37,7 @@ _TREES = st.dictionaries(_PATHS, _ENTRIES, max_size=8).map(_possible)
 
 def _write(store: Store, step: Step) -> None:
     """As the server does it, its refusals included (StoreError)."""
-    path, entry, there = b"/1" + step.path, step.entry, step.there
+    path, entry, there = b"/1" + step.path, step.entry, step.existing
     expires = 0 if entry.ttl is None else NOW + entry.ttl * SECOND
     if step.action == "create":
         directory, value = entry.is_directory, entry.value or b""
@@ -103,7 +103,7 @@ def _holds(content: Tree, wanted: Tree) -> bool:
         path in content
         and content[path].value == entry.value
         and (content[path].ttl is None) == (entry.ttl is None)
-        and abs((content[path].ttl or 0) - (entry.ttl or 0)) <= TTL_TOLERANCE
+        and abs((content[path].ttl or 0) - (entry.ttl or 0)) <= TTL_TOLERANCE_SECONDS
         for path, entry in wanted.items()
     )
 

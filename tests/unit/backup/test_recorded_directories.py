@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.etcd_content import without_ttl
-from tests.unit.backup.support import files, first_event, recorded, shown_tree, unpack
+from tests.unit.backup.support import files, first_event, recorded, tree_json, unpack
 from vard_http.backup import TransferError
 from vard_http.backup.etcd import read_data_directory
 from vard_http.statemachine.members import read_cluster
@@ -27,8 +27,8 @@ def test_keys_ttls_and_indexes_are_those_etcd_showed(tmp_path: Path, name: str) 
     store = read_data_directory(unpack(name, tmp_path)).store
     said = recorded(name)
     assert store.index == said.index
-    assert without_ttl(shown_tree(store)) == without_ttl(said.tree)
-    assert without_ttl(shown_tree(store, b"/1/_hidden")) == without_ttl(said.hidden)
+    assert without_ttl(tree_json(store)) == without_ttl(said.tree)
+    assert without_ttl(tree_json(store, b"/1/_hidden")) == without_ttl(said.hidden)
 
 
 @pytest.mark.parametrize("name", NAMES)
@@ -41,10 +41,10 @@ def test_watches_into_the_past_get_the_events_that_etcd_gave(tmp_path: Path, nam
 @pytest.mark.parametrize("name", NAMES)
 def test_users_and_roles_are_there(tmp_path: Path, name: str) -> None:
     store = read_data_directory(unpack(name, tmp_path)).store
-    users = json.loads(shown_tree(store, b"/2/users"))["node"]["nodes"]
+    users = json.loads(tree_json(store, b"/2/users"))["node"]["nodes"]
     said = [user["user"] for user in json.loads(recorded(name).users)["users"]]
     assert [json.loads(user["value"])["user"] for user in users] == said
-    (role,) = json.loads(shown_tree(store, b"/2/roles"))["node"]["nodes"]
+    (role,) = json.loads(tree_json(store, b"/2/roles"))["node"]["nodes"]
     assert json.loads(role["value"]) == json.loads(recorded(name).roles)["roles"][0]
 
 
@@ -63,19 +63,19 @@ def test_reading_changes_nothing(tmp_path: Path, name: str) -> None:
 
 def test_without_its_newest_snapshot_the_log_gives_the_same(tmp_path: Path) -> None:
     directory = unpack("single", tmp_path)
-    expected = parsed(shown_tree(read_data_directory(directory).store))
+    expected = parsed(tree_json(read_data_directory(directory).store))
     snapshots = sorted(directory.glob("member/snap/*.snap"))
     assert len(snapshots) >= 2
     for path in reversed(snapshots):
         path.unlink()
-        assert parsed(shown_tree(read_data_directory(directory).store)) == expected
+        assert parsed(tree_json(read_data_directory(directory).store)) == expected
 
 
 def test_a_snapshot_the_log_does_not_know_is_passed_over(tmp_path: Path) -> None:
     directory = unpack("single", tmp_path)
-    expected = shown_tree(read_data_directory(directory).store)
+    expected = tree_json(read_data_directory(directory).store)
     (directory / "member/snap/0000000000000002-00000000000fffff.snap").write_bytes(b"half")
-    assert shown_tree(read_data_directory(directory).store) == expected
+    assert tree_json(read_data_directory(directory).store) == expected
 
 
 def test_a_damaged_snapshot_is_refused(tmp_path: Path) -> None:

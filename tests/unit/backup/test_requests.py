@@ -26,7 +26,7 @@ from vard_http.v2.store import (
     Sync,
     Update,
 )
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.pb.administration import AuthUserAddRequest
 from vard_http.v3.pb.protobuf import decode, encode
 
@@ -69,8 +69,8 @@ def test_an_unknown_method_is_refused() -> None:
         command_of(EtcdRequest(method=b"PATCH"), NOW)
 
 
-def replayed(*entries: tuple[int, bytes]) -> tuple[Store, V3]:
-    store, part = Store(), V3(MemoryRows())
+def replayed(*entries: tuple[int, bytes]) -> tuple[Store, V3Applier]:
+    store, part = Store(), V3Applier(MemoryRows())
     replay_log(
         store,
         part,
@@ -198,6 +198,6 @@ def test_entries_that_no_etcd_writes_are_refused(kind: int, data: bytes) -> None
 def test_a_password_in_the_log_of_etcd_3_5_is_stored_as_its_bare_hash() -> None:
     hashed = b"$2a$10$" + b"x" * 53
     added = AuthUserAddRequest(name="u", hashedPassword=b64encode(hashed).decode())
-    part = V3(MemoryRows())
+    part = V3Applier(MemoryRows())
     replay_log(Store(), part, [EtcdEntry(index=1, data=encode(InternalRequest(user_add=added)))])
-    assert part.store.access.users["u"].password == hashed
+    assert part.store.auth.users["u"].password == hashed

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from vard_http.backup.etcd.snapshot import read_store, read_time
-from vard_http.v2.store import Image
+from vard_http.v2.store import StoreSnapshot
 
 NEVER = "0001-01-01T00:00:00Z"
 FAR = "0001-03-01T00:00:00Z"
@@ -44,7 +44,7 @@ def event(index: int, action: str = "set", **more: Any) -> dict[str, Any]:
     return {"action": action, "node": shown | more.pop("node", {}), **more}
 
 
-def indexes(image: Image) -> list[int]:
+def indexes(image: StoreSnapshot) -> list[int]:
     return [event.index for event in image.history]
 
 

@@ -6,7 +6,7 @@ from typing import cast
 
 import pytest
 
-from vard_http.backup.v3 import Side
+from vard_http.backup.v3 import V3Server
 from vard_http.client.model import Response
 from vard_http.client.requests import Call
 from vard_http.client.v3 import Client
@@ -36,12 +36,12 @@ class Answering:
     ],
 )
 def test_a_refusal_has_text_and_code(status: int, body: bytes) -> None:
-    side = Side(cast("Client", Answering(WELCOME, Response(status, {}, body))))
+    side = V3Server(cast("Client", Answering(WELCOME, Response(status, {}, body))))
     with pytest.raises(Refused, match="http://etcd: x is there") as caught:
-        side.ask("lease/grant", ID=7)
+        side.rpc("lease/grant", ID=7)
     assert caught.value.code in (5, 9)
 
 
 def test_a_server_without_the_api_is_told_apart() -> None:
     with pytest.raises(V3Missing):
-        Side(cast("Client", Answering(Response(404, {}, b"404 page not found\n"))))
+        V3Server(cast("Client", Answering(Response(404, {}, b"404 page not found\n"))))

@@ -6,10 +6,10 @@ import pytest
 
 from vard_http.config.urls import (
     address_of,
-    host_and_port,
+    bind_error,
     parse_urls,
     scheme_of,
-    why_not_bound,
+    split_host_port,
 )
 
 
@@ -72,7 +72,7 @@ def test_an_empty_list_is_no_list_of_urls() -> None:
 def test_a_url_has_parts(url: str, scheme: str, address: str, host: str, port: str) -> None:
     assert scheme_of(url) == scheme
     assert address_of(url) == address
-    assert host_and_port(address) == (host, port)
+    assert split_host_port(address) == (host, port)
 
 
 @pytest.mark.parametrize(
@@ -80,7 +80,7 @@ def test_a_url_has_parts(url: str, scheme: str, address: str, host: str, port: s
     ["http://127.0.0.1:0", "http://localhost:65535", "http://[::]:1", "unix://anything:1"],
 )
 def test_a_server_may_listen_on_an_address(url: str) -> None:
-    assert not why_not_bound(url)
+    assert not bind_error(url)
 
 
 @pytest.mark.parametrize(
@@ -94,4 +94,4 @@ def test_a_server_may_listen_on_an_address(url: str) -> None:
     ],
 )
 def test_a_server_may_not_listen_on_a_name_or_an_impossible_port(url: str, reason: str) -> None:
-    assert why_not_bound(url).startswith(reason)
+    assert bind_error(url).startswith(reason)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.dev.words import NotUnderstood, chosen, words_of
+from vard_http.dev.words import CommandError, parse_command, select_nodes
 
 
 @pytest.mark.parametrize(
@@ -23,7 +23,7 @@ from vard_http.dev.words import NotUnderstood, chosen, words_of
     ],
 )
 def test_the_first_word_may_be_a_letter(line: str, words: list[str]) -> None:
-    assert words_of(line) == words
+    assert parse_command(line) == words
 
 
 @pytest.mark.parametrize(
@@ -31,11 +31,11 @@ def test_the_first_word_may_be_a_letter(line: str, words: list[str]) -> None:
     [(["1"], [1]), (["node2", "3", "2"], [2, 3]), (["leader"], [2]), (["all"], [1, 2, 3])],
 )
 def test_nodes_have_numbers_and_names(names: list[str], nodes: list[int]) -> None:
-    assert chosen("kill", names, [1, 2, 3], leader=2) == nodes
+    assert select_nodes("kill", names, [1, 2, 3], leader=2) == nodes
 
 
 def test_healing_nobody_is_healing_all() -> None:
-    assert chosen("heal", [], [1, 2, 3], leader=None) == []
+    assert select_nodes("heal", [], [1, 2, 3], leader=None) == []
 
 
 @pytest.mark.parametrize(
@@ -48,5 +48,5 @@ def test_healing_nobody_is_healing_all() -> None:
     ],
 )
 def test_what_is_wrong_with_names_is_said(word: str, names: list[str], complaint: str) -> None:
-    with pytest.raises(NotUnderstood, match=complaint):
-        chosen(word, names, [1, 2, 3], leader=None)
+    with pytest.raises(CommandError, match=complaint):
+        select_nodes(word, names, [1, 2, 3], leader=None)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.dev.support import says, whole_view
+from tests.unit.dev.support import healthy_view, set_status
 from vard_http.dev.plan import Plan
 from vard_http.dev.view import ClusterView, Process, log_line, row, summary
 
@@ -33,7 +33,7 @@ def test_log_lines(written: str, text: str, serious: bool) -> None:
 
 @pytest.fixture
 def view() -> ClusterView:
-    return whole_view()
+    return healthy_view()
 
 
 def test_the_summary_of_a_ready_cluster(view: ClusterView) -> None:
@@ -41,9 +41,9 @@ def test_the_summary_of_a_ready_cluster(view: ClusterView) -> None:
 
 
 def test_the_summary_names_who_is_missing(view: ClusterView) -> None:
-    view.nodes[3].turned(Process.DOWN)
+    view.nodes[3].set_process(Process.DOWN)
     assert summary(view) == ("2 of 3 healthy; leader node1, term 2, commit index 7; down: node3")
-    view.nodes[2].turned(Process.PAUSED)
+    view.nodes[2].set_process(Process.PAUSED)
     assert summary(view) == "NO LEADER; down: node3; paused: node2"
 
 
@@ -54,11 +54,11 @@ def test_the_summary_names_who_is_partitioned(view: ClusterView) -> None:
 
 def test_a_row_tells_what_a_node_does_and_who_cannot_hear_it(view: ClusterView) -> None:
     endpoint = Plan(3, 32379).endpoints[0]
-    says(view, 1, 1, 1234, 12345678)
+    set_status(view, 1, 1, 1234, 12345678)
     assert row(view, endpoint) == (
         "node1 leader   term 1234 commit 12345678 healthy      http://127.0.0.1:32379"
     )
     view.matrix.partition([1])
     assert "cut from 2 3" in row(view, endpoint)
-    view.nodes[1].turned(Process.DOWN)
+    view.nodes[1].set_process(Process.DOWN)
     assert row(view, endpoint).split()[:2] == ["node1", "down"]

@@ -13,7 +13,7 @@ from tests.harness.timeouts import PATIENCE
 from vard_http.dev.links import Links
 from vard_http.dev.plan import Plan, reserve
 from vard_http.dev.view import LinkMatrix
-from vard_http.peer.handshake import Handshake, request
+from vard_http.peer.handshake import Handshake, encode_request
 
 
 class Wire:
@@ -29,7 +29,7 @@ class Wire:
     async def call(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         caller, called = self._plan.endpoints
         reader, writer = await asyncio.open_connection("127.0.0.1", called.peer_port)
-        writer.write(request(Handshake(1, 1, 2, (caller.peer_url,)), "h"))
+        writer.write(encode_request(Handshake(1, 1, 2, (caller.peer_url,)), "h"))
         return reader, writer
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

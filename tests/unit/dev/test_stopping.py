@@ -19,7 +19,7 @@ async def test_the_first_signal_asks_for_the_end_and_the_second_for_it_at_once(
 ) -> None:
     stop, hurried = asyncio.Event(), asyncio.Event()
     monkeypatch.setattr(Session, "kill", lambda _: hurried.set())
-    on_signals(Session(Plan(0, 1000), tmp_path, "none", [], stop).end)
+    on_signals(Session(Plan(0, 1000), tmp_path, "none", [], stop).request_stop)
     os.kill(os.getpid(), number)
     await asyncio.wait_for(stop.wait(), 60)
     assert not hurried.is_set()

@@ -4,26 +4,26 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.dev.support import says, whole_view
+from tests.unit.dev.support import healthy_view, set_status
 from vard_http.dev.view import ClusterView, Leadership, Process
 
 
 @pytest.fixture
 def view() -> ClusterView:
-    return whole_view()
+    return healthy_view()
 
 
 def test_ready_is_a_leader_that_all_follow(view: ClusterView) -> None:
     assert view.ready
     assert view.leader == (1, 2)
     assert view.commit_index == 7
-    says(view, 3, None, 2, 5)
+    set_status(view, 3, None, 2, 5)
     assert not view.ready
 
 
 @pytest.mark.parametrize("process", [Process.DOWN, Process.PAUSED])
 def test_who_cannot_act_leads_nobody(view: ClusterView, process: Process) -> None:
-    view.nodes[1].turned(process)
+    view.nodes[1].set_process(process)
     assert view.leader is None
     assert not view.ready
 
@@ -32,7 +32,7 @@ def test_who_is_cut_off_leads_nobody_and_is_not_healthy(view: ClusterView) -> No
     view.matrix.partition([1])
     assert view.leader is None
     for number in (2, 3):
-        says(view, number, 2, 3, 8)
+        set_status(view, number, 2, 3, 8)
     assert view.healthy() == [2, 3]
     assert view.partitioned() == [1]
     view.matrix.heal([1])
@@ -40,20 +40,20 @@ def test_who_is_cut_off_leads_nobody_and_is_not_healthy(view: ClusterView) -> No
 
 
 def test_who_has_no_majority_left_leads_nobody(view: ClusterView) -> None:
-    view.nodes[2].turned(Process.PAUSED)
+    view.nodes[2].set_process(Process.PAUSED)
     assert view.leader == (1, 2)
-    view.nodes[3].turned(Process.DOWN)
+    view.nodes[3].set_process(Process.DOWN)
     assert view.leader is None
 
 
 def test_of_two_who_say_they_lead_the_newer_term_is_right(view: ClusterView) -> None:
-    says(view, 3, 3, 3, 9)
+    set_status(view, 3, 3, 3, 9)
     assert view.leader == (3, 3)
 
 
 def test_what_a_node_said_before_it_was_ended_counts_no_more(view: ClusterView) -> None:
-    view.nodes[1].turned(Process.DOWN)
-    view.nodes[1].turned(Process.RUNNING)
+    view.nodes[1].set_process(Process.DOWN)
+    view.nodes[1].set_process(Process.RUNNING)
     assert view.leader is None
 
 

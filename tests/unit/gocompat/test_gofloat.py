@@ -3,7 +3,7 @@
 import orjson
 import pytest
 
-from vard_http.httpapi.diagnostics import go_float
+from vard_http.httpapi.diagnostics import format_float
 
 
 @pytest.mark.parametrize(
@@ -26,4 +26,4 @@ from vard_http.httpapi.diagnostics import go_float
     ],
 )
 def test_a_float_is_written_as_go_does(value: float, text: str) -> None:
-    assert orjson.dumps(go_float(value)).decode() == text
+    assert orjson.dumps(format_float(value)).decode() == text

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from vard_http.httpapi.diagnostics import duration, local_time
+from vard_http.httpapi.diagnostics import format_duration, format_local_time
 
 SECOND = 1_000_000_000
 
@@ -31,7 +31,7 @@ SECOND = 1_000_000_000
     ],
 )
 def test_durations(nanoseconds: int, text: str) -> None:
-    assert duration(nanoseconds) == text
+    assert format_duration(nanoseconds) == text
 
 
 @pytest.fixture
@@ -56,4 +56,4 @@ def zone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Ite
 )
 @pytest.mark.usefixtures("zone")
 def test_local_times(nanoseconds: int, text: str) -> None:
-    assert local_time(nanoseconds) == text
+    assert format_local_time(nanoseconds) == text

@@ -42,21 +42,21 @@ def members(*listed: Member) -> Response:
     return response(json.dumps({"members": body}), x_etcd_cluster_id=CLUSTER)
 
 
-class Members:
+class FakeMembers:
     """Answers by URL and path; what is not in the table refuses the connection.
 
     `asked` are the URLs of all requests so far.
     """
 
     def __init__(self, answers: Mapping[str, Mapping[str, Response]]) -> None:
-        self.answers = {url: dict(paths) for url, paths in answers.items()}
-        self.asked: list[str] = []
+        self.responses = {url: dict(paths) for url, paths in answers.items()}
+        self.requested_urls: list[str] = []
 
     async def request(self, method: str, path: str, *, endpoint: str | None = None) -> Response:
         assert method == "GET"
         assert endpoint is not None
-        self.asked.append(endpoint)
-        answer = self.answers.get(endpoint, {}).get(path)
+        self.requested_urls.append(endpoint)
+        answer = self.responses.get(endpoint, {}).get(path)
         if answer is None:
             raise ClusterUnavailable({endpoint: "connection refused"})
         return answer

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Any
 
 from vard_http.client import Member
-from vard_http.health.metrics import Figures
-from vard_http.health.snapshot import Answer, Sample, Silence, Snapshot
+from vard_http.health.metrics import MemberMetrics
+from vard_http.health.snapshot import ClusterSnapshot, PollFailure, PollResult, Sample
 
 CLUSTER = "7e27652122e8b2ae"
 START = 1_700_000_000.0
@@ -22,9 +22,9 @@ def member(number: int, **changes: Any) -> Member:
     return replace(plain, **changes)
 
 
-def told(number: int, **changes: Any) -> Figures:
+def healthy_metrics(number: int, **changes: Any) -> MemberMetrics:
     """What a healthy member says; the first one leads."""
-    plain = Figures(
+    plain = MemberMetrics(
         id=f"{number}a",
         role="leader" if number == 1 else "follower",
         term=5,
@@ -50,16 +50,16 @@ def told(number: int, **changes: Any) -> Figures:
     return replace(plain, **changes)
 
 
-def sample(figures: Figures, *, at: float = 0.0) -> Sample:
+def sample(figures: MemberMetrics, *, at: float = 0.0) -> Sample:
     """From where n1, n2, ... advertise that they are."""
     return Sample(START + HOUR + at, f"http://n{figures.id[0]}:2379", figures)
 
 
-def snapshot(*answers: Figures | str, at: float = 0.0) -> Snapshot:
+def snapshot(*answers: MemberMetrics | str, at: float = 0.0) -> ClusterSnapshot:
     """n1, n2, ... answer with figures, or not for the reason given."""
     members = tuple(member(number) for number in range(1, len(answers) + 1))
-    found: Mapping[str, Answer] = {
-        one.id: Silence(answer) if isinstance(answer, str) else sample(answer, at=at)
+    found: Mapping[str, PollResult] = {
+        one.id: PollFailure(answer) if isinstance(answer, str) else sample(answer, at=at)
         for one, answer in zip(members, answers, strict=True)
     }
-    return Snapshot(at, CLUSTER, members, found)
+    return ClusterSnapshot(at, CLUSTER, members, found)

@@ -8,14 +8,21 @@ from typing import Any
 import pytest
 
 from tests.unit.health.observations import observed
-from tests.unit.health.snapshots import snapshot, told
+from tests.unit.health.snapshots import healthy_metrics, snapshot
 from vard_http.health import rules
 from vard_http.health.rules import Finding, Level
 
 
 def findings(**of_leader: Any) -> list[Finding]:
     return list(
-        rules.data(replace(observed(), after=snapshot(told(1, **of_leader), told(2), told(3))))
+        rules.check_data(
+            replace(
+                observed(),
+                after=snapshot(
+                    healthy_metrics(1, **of_leader), healthy_metrics(2), healthy_metrics(3)
+                ),
+            )
+        )
     )
 
 

@@ -7,17 +7,17 @@ from typing import Any
 import pytest
 
 from tests.unit.health.observations import observed
-from tests.unit.health.snapshots import told
+from tests.unit.health.snapshots import healthy_metrics
 from vard_http.health import rules
-from vard_http.health.rules import Level, worst
-from vard_http.health.snapshot import Offset
+from vard_http.health.rules import Level, worst_level
+from vard_http.health.snapshot import ClockOffset
 
 OK, WARN, FAIL = Level.OK, Level.WARN, Level.FAIL
 GIB = 1 << 30
 
 
 def test_all_is_well() -> None:
-    chosen = (rules.clocks, rules.disk, rules.room, rules.files)
+    chosen = (rules.check_clocks, rules.check_disk, rules.check_space, rules.check_open_files)
     findings = [finding for rule in chosen for finding in rule(observed())]
     assert [(one.level, one.check, one.text) for one in findings] == [
         (OK, "clock", "n1 and n2 are 0ms apart, give or take 10ms"),
@@ -25,15 +25,15 @@ def test_all_is_well() -> None:
         (OK, "space", "no alarm; 1K stored, with room for more"),
         (OK, "files", "at most 1% of the files allowed are open"),
     ]
-    assert worst(findings) == OK
+    assert worst_level(findings) == OK
 
 
 @pytest.mark.parametrize(
     ("ahead", "level"), [(0.4, OK), (0.505, OK), (0.52, WARN), (4.9, WARN), (5.1, FAIL), (-6, FAIL)]
 )
 def test_a_skew_counts_as_far_as_it_is_certain(ahead: float, level: Level) -> None:
-    offsets = {"1a": Offset(-0.005, 0.005), "2a": Offset(ahead - 0.005, ahead + 0.005)}
-    (finding,) = rules.clocks(observed(offsets=offsets))
+    offsets = {"1a": ClockOffset(-0.005, 0.005), "2a": ClockOffset(ahead - 0.005, ahead + 0.005)}
+    (finding,) = rules.check_clocks(observed(offsets=offsets))
     assert finding.level == level
     assert bool(finding.advice) == bool(level)
 
@@ -42,8 +42,8 @@ def test_a_skew_counts_as_far_as_it_is_certain(ahead: float, level: Level) -> No
     ("seconds", "level"), [(0.009, OK), (0.011, WARN), (0.11, FAIL), (None, OK)]
 )
 def test_slow_fsyncs_are_told(seconds: float | None, level: Level) -> None:
-    findings = list(rules.disk(observed(told(1, fsync_seconds=seconds))))
-    assert worst(findings) == level
+    findings = list(rules.check_disk(observed(healthy_metrics(1, fsync_seconds=seconds))))
+    assert worst_level(findings) == level
 
 
 @pytest.mark.parametrize(
@@ -61,8 +61,8 @@ def test_slow_fsyncs_are_told(seconds: float | None, level: Level) -> None:
     ],
 )
 def test_room_runs_out(changes: dict[str, Any], level: Level) -> None:
-    findings = list(rules.room(observed(told(1), told(2, **changes))))
-    assert worst(findings) == level
+    findings = list(rules.check_space(observed(healthy_metrics(1), healthy_metrics(2, **changes))))
+    assert worst_level(findings) == level
     assert [one.member for one in findings] == (["n2"] if level else [""])
 
 
@@ -77,5 +77,7 @@ def test_room_runs_out(changes: dict[str, Any], level: Level) -> None:
     ],
 )
 def test_files_run_out(changes: dict[str, Any], level: Level) -> None:
-    findings = list(rules.files(observed(told(1), told(2, **changes))))
-    assert worst(findings) == level
+    findings = list(
+        rules.check_open_files(observed(healthy_metrics(1), healthy_metrics(2, **changes)))
+    )
+    assert worst_level(findings) == level

@@ -7,7 +7,13 @@ from typing import Any
 
 import pytest
 
-from vard_http.health.metrics import NOBODY, Exposition, Figures, RaftStatus, figures
+from vard_http.health.metrics import (
+    NO_LEADER,
+    Exposition,
+    MemberMetrics,
+    RaftStatus,
+    build_member_metrics,
+)
 
 METRICS = """\
 # TYPE etcd_disk_wal_fsync_duration_seconds histogram
@@ -42,10 +48,10 @@ STATUS: dict[str, Any] = {
 }
 
 
-def read(metrics: str = METRICS, **changes: Any) -> Figures:
+def read(metrics: str = METRICS, **changes: Any) -> MemberMetrics:
     status = RaftStatus.parse(json.dumps({"raft.status": STATUS | changes}))
     assert status is not None
-    return figures(Exposition(metrics), status)
+    return build_member_metrics(Exposition(metrics), status)
 
 
 def test_raft_is_as_its_status_says() -> None:
@@ -73,7 +79,7 @@ def test_a_learner_is_one_whatever_its_state() -> None:
 
 
 def test_nobody_leads_during_an_election() -> None:
-    assert read(lead="0").leader == NOBODY
+    assert read(lead="0").leader == NO_LEADER
 
 
 @pytest.mark.parametrize(
@@ -98,7 +104,7 @@ def test_the_slowest_in_a_hundred_is_in_its_bucket(
         for half in "ab"
         for bound, count in zip(bounds, filled, strict=False)
     ]
-    told = Exposition("# TYPE h histogram\n" + "".join(lines)).slowest("h")
+    told = Exposition("# TYPE h histogram\n" + "".join(lines)).p99("h")
     assert told == (slowest and pytest.approx(slowest, rel=0.01))
 
 

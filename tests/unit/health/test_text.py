@@ -20,7 +20,7 @@ from vard_http.health import metrics as text
     ],
 )
 def test_seconds(value: float, expected: str) -> None:
-    assert text.seconds(value) == expected
+    assert text.format_seconds(value) == expected
 
 
 @pytest.mark.parametrize(
@@ -36,4 +36,4 @@ def test_seconds(value: float, expected: str) -> None:
     ],
 )
 def test_sizes(value: float | None, expected: str) -> None:
-    assert text.size(value) == expected
+    assert text.format_size(value) == expected

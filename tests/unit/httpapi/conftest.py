@@ -4,8 +4,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.unit.httpapi.support import Client, make_service, running_node, site_of
-from vard_http.httpapi.handler import MemberSite
+from tests.unit.httpapi.support import Client, client_handler, make_service, running_replica
+from vard_http.httpapi.handler import ClientHandler
 from vard_http.net import DateClock
 from vard_http.v2.api.service import Service
 
@@ -20,20 +20,20 @@ class StoppedClock(DateClock):
 @pytest.fixture
 async def service() -> AsyncIterator[Service]:
     """That of a cluster of one, with a clock that stands still."""
-    async with running_node() as node:
+    async with running_replica() as node:
         service = make_service(node)
         service.clock = StoppedClock()
         yield service
 
 
 @pytest.fixture
-async def site(service: Service) -> AsyncIterator[MemberSite]:
+async def site(service: Service) -> AsyncIterator[ClientHandler]:
     """What a client's connection asks."""
-    async with site_of(service) as site:
+    async with client_handler(service) as site:
         yield site
 
 
 @pytest.fixture
-def client(site: MemberSite) -> Client:
+def client(site: ClientHandler) -> Client:
     """One on a connection of its own."""
     return Client(site)

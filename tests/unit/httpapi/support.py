@@ -10,10 +10,16 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from tests.harness.http1 import Response, ResponseParser
-from tests.unit.replica.support import QUICK, make_node, new_storage, settled, until
+from tests.unit.replica.support import (
+    FAST_ELECTIONS,
+    make_replica,
+    new_storage,
+    until,
+    wait_until_ready,
+)
 from vard_http.httpapi.app import Application, make_app
-from vard_http.httpapi.handler import MemberSite
-from vard_http.net import Crowd, Http1Connection, Site
+from vard_http.httpapi.handler import ClientHandler
+from vard_http.net import ConnectionLimiter, Http1Connection, RequestHandler
 from vard_http.raft import Settings
 from vard_http.replica import ServerReplica
 from vard_http.v2.api.backend import MemberBackend
@@ -21,12 +27,12 @@ from vard_http.v2.api.service import Service
 
 
 @contextlib.asynccontextmanager
-async def running_node(settings: Settings = QUICK) -> AsyncIterator[ServerReplica]:
+async def running_replica(settings: Settings = FAST_ELECTIONS) -> AsyncIterator[ServerReplica]:
     """A cluster of one that has settled: its etcd index is 3."""
     with tempfile.TemporaryDirectory() as directory:
-        node = make_node(new_storage(Path(directory) / "data"), settings=settings)
+        node = make_replica(new_storage(Path(directory) / "data"), settings=settings)
         node.start()
-        await settled(node)
+        await wait_until_ready(node)
         try:
             yield node
         finally:
@@ -46,11 +52,11 @@ def make_service(
 
 
 @contextlib.asynccontextmanager
-async def site_of(service: Service) -> AsyncIterator[MemberSite]:
+async def client_handler(service: Service) -> AsyncIterator[ClientHandler]:
     """What the connections of a member's clients ask."""
     application = await Application.start(make_app(service))
     try:
-        yield MemberSite(service, application)
+        yield ClientHandler(service, application)
     finally:
         await application.close()
 
@@ -58,8 +64,8 @@ async def site_of(service: Service) -> AsyncIterator[MemberSite]:
 @contextlib.asynccontextmanager
 async def listening(service: Service) -> AsyncIterator[int]:
     """The port on which `service` answers; no connection outlives the context."""
-    crowd = Crowd()
-    async with site_of(service) as site:
+    crowd = ConnectionLimiter()
+    async with client_handler(service) as site:
         make = functools.partial(Http1Connection, site, crowd)
         server = await asyncio.get_running_loop().create_server(make, "127.0.0.1", 0)
         try:
@@ -69,7 +75,7 @@ async def listening(service: Service) -> AsyncIterator[int]:
             crowd.close()
 
 
-class Line(asyncio.Transport):
+class FakeTransport(asyncio.Transport):
     """A transport without a socket: it keeps what is written until somebody looks.
 
     `unsent` is how many bytes the client seems not to have taken.
@@ -123,19 +129,19 @@ class Line(asyncio.Transport):
 class Client:
     """The other end of a connection."""
 
-    def __init__(self, site: Site, crowd: Crowd | None = None) -> None:
-        self.line = Line()
-        self.crowd = crowd or Crowd()
-        self.connection = Http1Connection(site, self.crowd)
-        self.connection.connection_made(self.line)
+    def __init__(self, site: RequestHandler, limiter: ConnectionLimiter | None = None) -> None:
+        self.transport = FakeTransport()
+        self.limiter = limiter or ConnectionLimiter()
+        self.connection = Http1Connection(site, self.limiter)
+        self.connection.connection_made(self.transport)
 
     def send(self, data: bytes) -> None:
         self.connection.data_received(data)
 
-    async def answers(self, *methods: str) -> list[Response]:
+    async def responses(self, *methods: str) -> list[Response]:
         """Those to requests of these methods, once they are all here; none must follow."""
         await until(lambda: self._count(methods) == len(methods))
-        data, found = self.line.take(), []
+        data, found = self.transport.take(), []
         for method in methods:
             parser = ResponseParser(method)
             parser.feed(data)
@@ -145,7 +151,7 @@ class Client:
         return found
 
     def _count(self, methods: tuple[str, ...]) -> int:
-        data = bytes(self.line.written)
+        data = bytes(self.transport.written)
         for number, method in enumerate(methods):
             parser = ResponseParser(method)
             parser.feed(data)

@@ -42,7 +42,7 @@ async def test_requests_reach_an_endpoint_as_they_were_sent(client: Client) -> N
     body = b'{"user":"\xc3\xbc","password":"p"}'
     client.send(request_bytes("PUT", "/v2/auth/users/ü?x=%zz", {"Origin": "http://a"}, body))
     client.send(request_bytes("GET", "/v2/auth/users/%C3%BC"))
-    created, read = await client.answers("PUT", "GET")
+    created, read = await client.responses("PUT", "GET")
     assert (created.status, read.status) == (201, 200)
     assert orjson.loads(read.body)["user"] == "ü"
 
@@ -55,14 +55,14 @@ async def test_a_body_may_be_as_long_as_its_endpoint_needs(
     client: Client, target: str, size: int, status: int
 ) -> None:
     client.send(request_bytes("POST", target, JSON, b"x" * size))
-    (answer,) = await client.answers("POST")
+    (answer,) = await client.responses("POST")
     assert answer.status == status
 
 
 async def test_the_largest_form_is_accepted(client: Client) -> None:
     body = b"value=".ljust(MAX_FORM_BYTES, b"x")
     client.send(request_bytes("PUT", KEY, {"Content-Type": FORM}, body))
-    (answer,) = await client.answers("PUT")
+    (answer,) = await client.responses("PUT")
     assert answer.status == 201
 
 
@@ -71,7 +71,7 @@ async def test_a_bug_is_told_without_its_traceback(
 ) -> None:
     monkeypatch.setattr(service, "backend", "a secret")
     client.send(request_bytes("GET", "/version"))
-    (answer,) = await client.answers("GET")
+    (answer,) = await client.responses("GET")
     assert answer.status == 500
     assert answer.head.get("Connection") == "close"
     assert answer.body == b'{"message":"Internal Server Error"}'
@@ -105,20 +105,20 @@ async def test_a_client_that_reads_slowly_gets_all_of_a_backup(
     client.connection.pause_writing()
     client.send(request_bytes("GET", "/vard/backup"))
     client.connection.resume_writing()
-    (answer,) = await client.answers("GET")
+    (answer,) = await client.responses("GET")
     assert len(answer.body) > 1000
 
 
 async def test_a_backup_is_for_root_of_v3_too(client: Client, service: Service) -> None:
-    access = service.replica.v3.store.access
+    access = service.replica.v3.store.auth
     for name in ("root", "u"):
-        password = (await service.guard.passwords.hash(b"secret")).decode()
-        access.carry_out(AuthUserAddRequest(name=name, hashedPassword=password))
-    access.carry_out(AuthUserGrantRoleRequest(user="root", role="root"))
+        password = (await service.authorizer.passwords.hash(b"secret")).decode()
+        access.execute(AuthUserAddRequest(name=name, hashedPassword=password))
+    access.execute(AuthUserGrantRoleRequest(user="root", role="root"))
     expected = {"root:secret": 200, "root:x": 401, "u:secret": 401, "x:": 401, "": 401}
     for credentials, status in expected.items():
         authorization = b"Basic " + b64encode(credentials.encode())
         headers = {"Authorization": authorization.decode()} if credentials else {}
         client.send(request_bytes("GET", "/vard/backup", headers))
-        (answer,) = await client.answers("GET")
+        (answer,) = await client.responses("GET")
         assert answer.status == status, credentials

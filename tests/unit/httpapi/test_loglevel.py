@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.unit.httpapi.support import make_service, running_node
+from tests.unit.httpapi.support import make_service, running_replica
 from vard_http.httpapi.diagnostics import config_log
 from vard_http.logs import Level, _threshold, set_level
 from vard_http.v2.api.request import Request
@@ -19,7 +19,7 @@ def as_before() -> Iterator[None]:
 
 
 async def put(body: bytes) -> tuple[int, bytes]:
-    async with running_node() as node:
+    async with running_replica() as node:
         request = Request(b"PUT", b"/config/local/log", b"", {}, body)
         answer = await config_log(make_service(node), request)
         return answer.status, bytes(answer.body)

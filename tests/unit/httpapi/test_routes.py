@@ -8,9 +8,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from vard_http.httpapi.routes import ENDPOINTS, Keys, Other, Route, route
+from vard_http.httpapi.routes import ENDPOINTS, EndpointRoute, KeysRoute, Route, route
 from vard_http.net.urls import UrlError, without_port
-from vard_http.v2.api.request import Answer, Handler, Request
+from vard_http.v2.api.request import Handler, Request, Response
 from vard_http.v2.api.service import Service
 
 METHODS = (b"HEAD", b"GET", b"PUT", b"POST", b"DELETE")
@@ -30,8 +30,8 @@ class Routed:
         return (mounted, 5, True) if path == b"/mounted" or path.startswith(b"/mounted/") else None
 
 
-async def mounted(_: Service, __: Request) -> Answer:
-    return Answer(200, ())
+async def mounted(_: Service, __: Request) -> Response:
+    return Response(200, ())
 
 
 def routed(
@@ -42,9 +42,9 @@ def routed(
 
 def answered(
     method: bytes, target: bytes, host: bytes | None = b"h", service: Routed | None = None
-) -> Answer:
+) -> Response:
     answer = routed(method, target, host, service)
-    assert isinstance(answer, Answer)
+    assert isinstance(answer, Response)
     return answer
 
 
@@ -63,7 +63,7 @@ def answered(
     ],
 )
 def test_keys(method: bytes, target: bytes, path: bytes, query: bytes) -> None:
-    assert routed(method, target) == Keys(path, query)
+    assert routed(method, target) == KeysRoute(path, query)
 
 
 @pytest.mark.parametrize(
@@ -109,7 +109,7 @@ def test_methods_that_are_refused(method: bytes, target: bytes, allowed: bytes) 
 
 @pytest.mark.parametrize("target", [b"/nope", b"/v2//keys", b"/v2/keys/a", b"/v2/members"])
 def test_options_are_answered_anywhere(target: bytes) -> None:
-    assert answered(b"OPTIONS", target) == Answer(200, ())
+    assert answered(b"OPTIONS", target) == Response(200, ())
 
 
 def test_the_asterisk_is_for_options_only() -> None:
@@ -125,13 +125,13 @@ def test_connect_to_a_host_is_not_found() -> None:
 @pytest.mark.parametrize("path", sorted(ENDPOINTS))
 def test_every_endpoint_is_found(path: bytes) -> None:
     found = routed(b"GET", path)
-    if isinstance(found, Other):
+    if isinstance(found, EndpointRoute):
         assert found.path == path
     else:
         assert b"GET" not in ENDPOINTS[path].methods
     if path.endswith(b"/"):
         endpoint = ENDPOINTS[path]
-        expected = Other(endpoint.handler, path + b"x", b"", endpoint.max_body)
+        expected = EndpointRoute(endpoint.handler, path + b"x", b"", endpoint.max_body)
         assert routed(b"GET", path + b"x") == expected
 
 
@@ -139,7 +139,7 @@ def test_without_v2_there_is_nothing_below_it() -> None:
     service = Routed(v2=False)
     for target in (b"/v2/keys/a", b"/v2/members", b"/v2/auth/users"):
         assert answered(b"GET", target, service=service).status == 404
-    assert isinstance(routed(b"GET", b"/version", service=service), Other)
+    assert isinstance(routed(b"GET", b"/version", service=service), EndpointRoute)
 
 
 @pytest.mark.parametrize(
@@ -196,7 +196,7 @@ def test_the_shortcut_for_plain_keys_agrees_with_the_general_path(
 @pytest.mark.parametrize("method", [*METHODS, b"OPTIONS", b"PATCH"])
 @pytest.mark.parametrize("path", [b"/mounted", b"/mounted/", b"/mounted/v2/keys/a"])
 def test_all_below_a_mounted_path_is_its_handlers(method: bytes, path: bytes) -> None:
-    assert routed(method, path + b"?q=1") == Other(mounted, path, b"q=1", 5, often=True)
+    assert routed(method, path + b"?q=1") == EndpointRoute(mounted, path, b"q=1", 5, direct=True)
 
 
 @pytest.mark.parametrize("target", [b"/mounted2", b"/mounted/../other", b"/mounted/%2e%2e/other"])

@@ -10,12 +10,12 @@ from tests.harness.stores import dump
 from tests.harness.wire import request_bytes
 from tests.unit.httpapi.support import Client
 from tests.unit.replica.support import propose, put
-from vard_http.httpapi.handler import MAX_BACKLOG, MemberSite
-from vard_http.net import Crowd, Memory
-from vard_http.net.http1 import MAX_DISCARDED
+from vard_http.httpapi.handler import MAX_BACKLOG_EVENTS, ClientHandler
+from vard_http.net import ConnectionLimiter, MemoryBudget
+from vard_http.net.http1 import MAX_DISCARDED_BYTES
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import Event, Store
-from vard_http.v2.store.event_history import CAPACITY
+from vard_http.v2.store.event_history import MAX_HISTORY_EVENTS
 
 KEY = "/v2/keys/k"
 LAST_CHUNK = b"0\r\n\r\n"
@@ -49,7 +49,7 @@ def values(data: bytes) -> list[bytes]:
 
 async def test_the_head_goes_out_before_any_event(client: Client, service: Service) -> None:
     client.send(watch())
-    head = client.line.take()
+    head = client.transport.take()
     assert head.startswith(b"HTTP/1.1 200 OK\r\n")
     assert head.endswith(b"Transfer-Encoding: chunked\r\n\r\n")
     assert b"X-Etcd-Index: 3\r\n" in head
@@ -61,15 +61,15 @@ async def test_a_watch_ends_without_an_event_if_some_are_not_known_any_more(
     client: Client, service: Service, stream: str
 ) -> None:
     client.send(watch(stream))
-    client.line.take()
+    client.transport.take()
     ahead = Store()
-    for _ in range(CAPACITY + 10):
+    for _ in range(MAX_HISTORY_EVENTS + 10):
         ahead.set(b"/1/k", b"v", now=1)
     service.store.restore(dump(ahead))
-    assert client.line.take() == LAST_CHUNK
+    assert client.transport.take() == LAST_CHUNK
     assert watchers(service) == 0
     client.send(request_bytes("GET", KEY))
-    assert client.line.take().startswith(b"HTTP/1.1 200 OK\r\n")
+    assert client.transport.take().startswith(b"HTTP/1.1 200 OK\r\n")
 
 
 async def test_a_one_shot_watch_ends_with_its_event_and_the_connection_goes_on(
@@ -78,7 +78,7 @@ async def test_a_one_shot_watch_ends_with_its_event_and_the_connection_goes_on(
     client.send(watch() + request_bytes("GET", KEY))
     await write(service, b"1")
     await write(service, b"2")
-    event, get = await client.answers("GET", "GET")
+    event, get = await client.responses("GET", "GET")
     assert b'"value":"1"' in event.body
     assert get.status == 200
     assert watchers(service) == 0
@@ -87,7 +87,7 @@ async def test_a_one_shot_watch_ends_with_its_event_and_the_connection_goes_on(
 @pytest.mark.parametrize(
     ("fields", "body"),
     [
-        ({"Content-Length": str(2 * MAX_DISCARDED)}, b"x" * MAX_DISCARDED),
+        ({"Content-Length": str(2 * MAX_DISCARDED_BYTES)}, b"x" * MAX_DISCARDED_BYTES),
         ({"Content-Length": "9", "Expect": "100-continue"}, b""),
         ({"Transfer-Encoding": "chunked"}, b"zz\r\n"),
     ],
@@ -98,17 +98,17 @@ async def test_what_follows_a_body_that_was_not_read_is_no_request(
 ) -> None:
     client.send(request_bytes("GET", f"{KEY}?wait=true", fields) + body + request_bytes("GET", KEY))
     await write(service, b"1")
-    (event,) = await client.answers("GET")
+    (event,) = await client.responses("GET")
     assert event.head.get("Connection") == "close"
-    assert client.line.ended
+    assert client.transport.ended
 
 
 async def test_a_stream_has_one_chunk_for_each_event(client: Client, service: Service) -> None:
     client.send(watch("&stream=true"))
-    client.line.take()
+    client.transport.take()
     for value in (b"1", b"2", b"3"):
         await write(service, value)
-    assert values(client.line.take()) == [b"1", b"2", b"3"]
+    assert values(client.transport.take()) == [b"1", b"2", b"3"]
     assert watchers(service) == 1
 
 
@@ -118,7 +118,7 @@ async def test_what_happened_before_comes_at_once(
 ) -> None:
     await write(service, b"1")
     client.send(watch(f"&waitIndex=4{query}"))
-    _, _, body = client.line.take().partition(b"\r\n\r\n")
+    _, _, body = client.transport.take().partition(b"\r\n\r\n")
     assert values(body) == [b"1"]
     assert body.endswith(LAST_CHUNK) is (not query)
 
@@ -127,20 +127,20 @@ async def test_a_one_shot_watch_of_http_1_0_is_ended_by_closing(
     client: Client, service: Service
 ) -> None:
     client.send(watch(version=b"HTTP/1.0"))
-    assert b"Transfer-Encoding" not in client.line.take()
+    assert b"Transfer-Encoding" not in client.transport.take()
     await write(service, b"1")
-    assert orjson.loads(client.line.take())["node"]["value"] == "1"
-    assert client.line.ended
+    assert orjson.loads(client.transport.take())["node"]["value"] == "1"
+    assert client.transport.ended
 
 
 async def test_a_client_that_wants_to_close_is_left_after_its_event(
     client: Client, service: Service
 ) -> None:
     client.send(watch(fields={"Connection": "close"}))
-    assert b"Connection: close\r\n" in client.line.take()
+    assert b"Connection: close\r\n" in client.transport.take()
     await write(service, b"1")
-    assert client.line.take().endswith(LAST_CHUNK)
-    assert client.line.ended
+    assert client.transport.take().endswith(LAST_CHUNK)
+    assert client.transport.ended
 
 
 @pytest.mark.parametrize("query", ["", "&stream=true"])
@@ -148,9 +148,9 @@ async def test_a_client_that_says_no_more_ends_its_watch(
     client: Client, service: Service, query: str
 ) -> None:
     client.send(watch(query))
-    client.line.take()
+    client.transport.take()
     assert client.connection.eof_received() is False
-    assert client.line.take() == LAST_CHUNK
+    assert client.transport.take() == LAST_CHUNK
     assert watchers(service) == 0
 
 
@@ -159,11 +159,11 @@ async def test_a_lost_connection_ends_its_watch(
     client: Client, service: Service, query: str
 ) -> None:
     client.send(watch(query))
-    client.line.take()
+    client.transport.take()
     client.connection.connection_lost(None)
     assert watchers(service) == 0
     await write(service)
-    assert client.line.take() == b""
+    assert client.transport.take() == b""
 
 
 async def test_a_watch_of_an_index_that_is_gone_is_refused_and_counts_no_watcher(
@@ -173,7 +173,7 @@ async def test_a_watch_of_an_index_that_is_gone_is_refused_and_counts_no_watcher
     for _ in range(1000):
         store.set(b"/1/other", b"", now=0)
     client.send(watch("&waitIndex=3") + request_bytes("GET", KEY))
-    refused, get = await client.answers("GET", "GET")
+    refused, get = await client.responses("GET", "GET")
     assert (refused.status, get.status) == (400, 404)
     assert b'"errorCode":401' in refused.body
     assert b"[4/3]" in refused.body
@@ -184,58 +184,62 @@ async def test_a_client_that_does_not_read_silently_gets_no_more_events(
     client: Client, service: Service
 ) -> None:
     client.send(watch("&stream=true"))
-    client.line.take()
+    client.transport.take()
     client.connection.pause_writing()
     store = service.store
-    for number in range(3 * MAX_BACKLOG):
+    for number in range(3 * MAX_BACKLOG_EVENTS):
         store.set(b"/1/k", b"%d" % number, now=0)
     client.connection.resume_writing()
     store.set(b"/1/k", b"late", now=0)
-    assert values(client.line.take()) == [b"%d" % number for number in range(MAX_BACKLOG)]
+    assert values(client.transport.take()) == [
+        b"%d" % number for number in range(MAX_BACKLOG_EVENTS)
+    ]
     assert watchers(service) == 0
-    assert not client.line.closed
+    assert not client.transport.closed
 
 
 async def test_of_clients_that_do_not_read_the_first_goes_when_too_much_waits_for_them(
-    service: Service, site: MemberSite
+    service: Service, site: ClientHandler
 ) -> None:
-    crowd = Crowd(memory=Memory(limit=5000))
+    crowd = ConnectionLimiter(memory=MemoryBudget(limit=5000))
     slow, quick = [Client(site, crowd) for _ in range(3)], Client(site, crowd)
     for each in (*slow, quick):
         each.send(watch("&stream=true"))
-        each.line.take()
+        each.transport.take()
     for each in slow:
-        each.line.unsent = 2000
+        each.transport.unsent = 2000
         each.connection.pause_writing()
     await write(service, b"1")
-    assert [each.line.aborted for each in slow] == [True, False, False]
-    assert values(quick.line.take()) == [b"1"]
+    assert [each.transport.aborted for each in slow] == [True, False, False]
+    assert values(quick.transport.take()) == [b"1"]
 
 
 async def test_a_client_that_catches_up_in_time_misses_nothing(
     client: Client, service: Service
 ) -> None:
     client.send(watch("&stream=true"))
-    client.line.take()
+    client.transport.take()
     store = service.store
-    for number in range(3 * MAX_BACKLOG):
-        if number % MAX_BACKLOG == 0:
+    for number in range(3 * MAX_BACKLOG_EVENTS):
+        if number % MAX_BACKLOG_EVENTS == 0:
             client.connection.resume_writing()
-        elif number % MAX_BACKLOG == 1:
+        elif number % MAX_BACKLOG_EVENTS == 1:
             client.connection.pause_writing()
         store.set(b"/1/k", b"%d" % number, now=0)
-    assert values(client.line.take()) == [b"%d" % number for number in range(3 * MAX_BACKLOG)]
+    assert values(client.transport.take()) == [
+        b"%d" % number for number in range(3 * MAX_BACKLOG_EVENTS)
+    ]
 
 
 async def test_requests_behind_a_stream_wait_and_do_not_pile_up(
     client: Client, service: Service
 ) -> None:
     client.send(watch("&stream=true"))
-    client.line.take()
+    client.transport.take()
     for _ in range(40):
         client.send(request_bytes("GET", KEY, {"X": "y" * 10_000}))
-    assert not client.line.reading
-    assert client.line.take() == b""
+    assert not client.transport.reading
+    assert client.transport.take() == b""
 
 
 async def test_a_watcher_that_fails_is_logged_and_the_write_is_done(service: Service) -> None:

@@ -8,10 +8,10 @@ from typing import cast
 
 import pytest
 
-from loadtest.case import Bench, Spent
+from loadtest.case import Bench, ResourceUsage
 from loadtest.results import STOLEN, Cell, Results
 from loadtest.servers import Cluster
-from loadtest.wrk import Figures
+from loadtest.wrk import LoadResult
 
 
 @pytest.mark.parametrize(
@@ -25,13 +25,13 @@ def test_the_least_disturbed_attempt_counts(
     attempts: list[float] = []
 
     @contextmanager
-    def watched(_: Bench, __: Cluster) -> Iterator[Spent]:
+    def watched(_: Bench, __: Cluster) -> Iterator[ResourceUsage]:
         attempts.append(stolen[len(attempts)])
-        yield Spent(0.0, stolen=attempts[-1])
+        yield ResourceUsage(0.0, stolen=attempts[-1])
 
-    monkeypatch.setattr(Bench, "watched", watched)
+    monkeypatch.setattr(Bench, "track_usage", watched)
     bench = Bench("vard", round=1, seconds=1, attempts=3)
-    cell = bench.measure("row", cast(Cluster, None), lambda: Figures(len(attempts), 1, 0, 0, 0))
+    cell = bench.measure("row", cast(Cluster, None), lambda: LoadResult(len(attempts), 1, 0, 0, 0))
     assert (cell.requests, len(attempts)) == (counts, made)
     assert cell.extra == {STOLEN: 100 * stolen[counts - 1]}
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from loadtest.client import FORM, must
+from loadtest.client import FORM, request_ok
 from loadtest.probes import FsyncProbe, PauseProbe
-from loadtest.watchers import WatchFailed, watching
+from loadtest.watchers import WatchFailed, open_watchers
 from tests.harness.processes import start_server
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
@@ -48,7 +48,7 @@ def test_the_longest_pause_of_a_server_is_seen_from_outside() -> None:
         assert done.wait(10)
 
     assert not probe.broken
-    assert probe.answers >= 9
+    assert probe.responses >= 9
     assert probe.longest_ms >= 80
 
 
@@ -70,9 +70,9 @@ def test_no_sync_was_measured_when_there_was_no_time(tmp_path: Path) -> None:
 
 
 def test_every_watcher_hears_of_one_put() -> None:
-    with start_server("vard") as server, watching(server.port, "/v2/keys/w", 25) as clients:
+    with start_server("vard") as server, open_watchers(server.port, "/v2/keys/w", 25) as clients:
         before = time.perf_counter()
-        must(server.port, "PUT", "/v2/keys/w", "value=1", FORM)
+        request_ok(server.port, "PUT", "/v2/keys/w", "value=1", FORM)
         times = clients.events()
 
     assert len(times) == 25
@@ -85,6 +85,6 @@ def test_a_refused_watcher_is_an_error() -> None:
     with (
         answering(REFUSAL, {}, done) as port,
         pytest.raises(WatchFailed, match="404"),
-        watching(port, "/v2/keys/w", 1),
+        open_watchers(port, "/v2/keys/w", 1),
     ):
         pass

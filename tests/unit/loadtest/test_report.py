@@ -9,7 +9,7 @@ import pytest
 
 from loadtest import report
 from loadtest.case import Row
-from loadtest.report import BEGIN, END, NoPlace, between_markers, markdown
+from loadtest.report import BEGIN, END, MarkersMissing, between_markers, markdown
 from loadtest.results import Missing, Results, summarise
 from tests.unit.loadtest.builders import cells, results
 
@@ -100,7 +100,7 @@ def test_errors_stand_beside_the_figure() -> None:
 def test_a_row_without_the_other_side_is_neither_good_nor_bad() -> None:
     ours = summarise(cells("put-64", "vard", 1.0))
 
-    assert report.as_wanted(Row("put-64", "PUT"), ours, None) is None
+    assert report.meets_target(Row("put-64", "PUT"), ours, None) is None
 
 
 def test_files_are_made_again_from_the_json(tmp_path: Path) -> None:
@@ -141,7 +141,7 @@ def test_another_etcd_has_a_table_of_its_own() -> None:
 
 
 def test_the_page_needs_markers() -> None:
-    with pytest.raises(NoPlace):
+    with pytest.raises(MarkersMissing):
         between_markers(f"only {BEGIN}", "text")
 
 

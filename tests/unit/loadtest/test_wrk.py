@@ -71,7 +71,7 @@ needs_wrk = pytest.mark.skipif(shutil.which("wrk") is None, reason="needs Debian
 def test_loading_writes_every_key_once_at_least_and_tells_how_many() -> None:
     told: list[int] = []
     with start_server("vard") as server:
-        wrk.load(server.port, "some", 10_000, 8, per_directory=5_000, tell=told.append)
+        wrk.load(server.port, "some", 10_000, 8, per_directory=5_000, on_progress=told.append)
         with server.connect() as connection:
             listed = [
                 connection.request("GET", f"/v2/keys/some/d{n}").body.count(b'"value":"xxxxxxxx"')

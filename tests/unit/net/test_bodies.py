@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.net.body import MAX_CHUNK_LINE, Body
+from vard_http.net.body import MAX_CHUNK_LINE_BYTES, BodyReader
 
 NEXT = b"GET / HTTP/1.1\r\n"
 LIMIT = 1000
@@ -19,7 +19,7 @@ CHUNKED = [
 ]
 
 
-def fed(body: Body, *pieces: bytes) -> bytearray:
+def fed(body: BodyReader, *pieces: bytes) -> bytearray:
     """Feed the pieces as they arrive; returns what was left behind the body."""
     buffer = bytearray()
     for piece in pieces:
@@ -33,7 +33,7 @@ def fed(body: Body, *pieces: bytes) -> bytearray:
 def test_a_chunked_body_is_the_same_wherever_it_is_split(text: bytes, data: bytes) -> None:
     whole = text + NEXT
     for split in range(len(whole) + 1):
-        body = Body(None, LIMIT)
+        body = BodyReader(None, LIMIT)
         rest = fed(body, whole[:split], whole[split:])
         assert (bytes(body.data), body.complete, body.error) == (data, True, None)
         assert rest == NEXT
@@ -41,7 +41,7 @@ def test_a_chunked_body_is_the_same_wherever_it_is_split(text: bytes, data: byte
 
 @pytest.mark.parametrize(("text", "data"), CHUNKED)
 def test_a_chunked_body_may_arrive_byte_by_byte(text: bytes, data: bytes) -> None:
-    body = Body(None, LIMIT)
+    body = BodyReader(None, LIMIT)
     assert fed(body, *(bytes([byte]) for byte in text)) == b""
     assert (bytes(body.data), body.complete) == (data, True)
 
@@ -49,7 +49,7 @@ def test_a_chunked_body_may_arrive_byte_by_byte(text: bytes, data: bytes) -> Non
 def test_a_body_of_known_length_is_the_same_wherever_it_is_split() -> None:
     whole = b"value=1" + NEXT
     for split in range(len(whole) + 1):
-        body = Body(7, LIMIT)
+        body = BodyReader(7, LIMIT)
         assert fed(body, whole[:split], whole[split:]) == NEXT
         assert (bytes(body.data), body.complete) == (b"value=1", True)
 
@@ -63,11 +63,11 @@ def test_a_body_of_known_length_is_the_same_wherever_it_is_split() -> None:
         (b"7\r\nvalue=1xx", "malformed chunked encoding"),
         (b"7\r\nvalue=1\n0", "malformed chunked encoding"),
         (b"0" * 16 + b"7\r\n", "http chunk length too large"),
-        (b"0" * (MAX_CHUNK_LINE + 1), "header line too long"),
+        (b"0" * (MAX_CHUNK_LINE_BYTES + 1), "header line too long"),
     ],
 )
 def test_broken_chunks_are_told_as_go_tells_them(text: bytes, error: str) -> None:
-    body = Body(None, LIMIT)
+    body = BodyReader(None, LIMIT)
     fed(body, text)
     assert body.error == error
     assert not body.complete
@@ -75,15 +75,16 @@ def test_broken_chunks_are_told_as_go_tells_them(text: bytes, error: str) -> Non
 
 @pytest.mark.parametrize("length", [10, None])
 def test_a_body_that_is_cut_short(length: int | None) -> None:
-    body = Body(length, LIMIT)
+    body = BodyReader(length, LIMIT)
     fed(body, b"5\r\nv")
-    body.cut()
+    body.feed_eof()
     assert body.error == "unexpected EOF"
 
 
 @pytest.mark.parametrize(
-    ("body", "text"), [(Body(30, 10), b"x" * 30), (Body(None, 10), b"1e\r\n" + b"x" * 30 + b"\r\n")]
+    ("body", "text"),
+    [(BodyReader(30, 10), b"x" * 30), (BodyReader(None, 10), b"1e\r\n" + b"x" * 30 + b"\r\n")],
 )
-def test_beyond_the_limit_bytes_are_counted_not_kept(body: Body, text: bytes) -> None:
+def test_beyond_the_limit_bytes_are_counted_not_kept(body: BodyReader, text: bytes) -> None:
     fed(body, text[:8], text[8:])
     assert (bytes(body.data), body.overflow, body.full) == (b"x" * 10, 20, True)

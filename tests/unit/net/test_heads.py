@@ -6,12 +6,12 @@ import pytest
 
 from tests.conformance.malformed import UNUSUAL
 from vard_http.net.http1 import (
-    MAX_FIRST_LINE,
-    MAX_HEAD,
+    MAX_FIRST_LINE_BYTES,
+    MAX_HEAD_BYTES,
     BadRequest,
     Hangup,
     Head,
-    find_head,
+    find_head_end,
     parse_head,
 )
 
@@ -24,7 +24,7 @@ def get(fields: bytes = HOST, version: bytes = b"HTTP/1.1") -> bytes:
 
 def parsed(text: bytes) -> Head:
     """The head at the beginning of `text`, found as a connection would find it."""
-    end = find_head(bytearray(text), 0, first=True)
+    end = find_head_end(bytearray(text), 0, first=True)
     return parse_head(text[:end])
 
 
@@ -33,20 +33,20 @@ UNUSUAL_REQUESTS = [data for data, _ in UNUSUAL]
 
 @pytest.mark.parametrize("data", UNUSUAL_REQUESTS, ids=lambda data: repr(data[:60]))
 def test_a_head_is_the_same_wherever_it_is_split(data: bytes) -> None:
-    whole = find_head(bytearray(data), 0, first=True)
+    whole = find_head_end(bytearray(data), 0, first=True)
     assert whole > 0
     step = max(1, whole // 200)
     for split in range(1, whole, step):
         buffer = bytearray(data[:split])
-        assert find_head(buffer, 0, first=True) == 0
+        assert find_head_end(buffer, 0, first=True) == 0
         buffer += data[split:]
-        assert find_head(buffer, split, first=True) == whole
+        assert find_head_end(buffer, split, first=True) == whole
 
 
 def test_what_was_looked_at_before_is_not_looked_at_again() -> None:
     buffer = bytearray(b"GET / HTTP/1.1\r\n\r\n" + b"x" * 100)
-    assert find_head(buffer, 17, first=False) == 18
-    assert find_head(buffer, 100, first=False) == 0
+    assert find_head_end(buffer, 17, first=False) == 18
+    assert find_head_end(buffer, 100, first=False) == 0
 
 
 @pytest.mark.parametrize(
@@ -125,7 +125,7 @@ def test_fields_that_are_refused(fields: bytes, refusal: str) -> None:
 )
 def test_later_request_lines_that_are_refused(line: bytes, refusal: str) -> None:
     text = line + b"\r\n" + HOST + b"\r\n"
-    assert find_head(bytearray(text), 0, first=False) == len(text)
+    assert find_head_end(bytearray(text), 0, first=False) == len(text)
     with pytest.raises(BadRequest) as refused:
         parse_head(text)
     assert str(refused.value) == refusal
@@ -154,28 +154,28 @@ def test_a_refusal_is_written_as_go_writes_it() -> None:
 )
 def test_a_connection_that_begins_with_anything_else_is_closed_silently(line: bytes) -> None:
     with pytest.raises(Hangup):
-        find_head(bytearray(line + b"\r\n"), 0, first=True)
+        find_head_end(bytearray(line + b"\r\n"), 0, first=True)
 
 
 def test_the_first_line_of_a_connection_has_4096_bytes() -> None:
     line = b"GET /%b HTTP/1.1\r\n"
-    fits = line % (b"k" * (MAX_FIRST_LINE - len(line) + 2))
-    assert len(fits) == MAX_FIRST_LINE
-    assert find_head(bytearray(fits), 0, first=True) == 0
+    fits = line % (b"k" * (MAX_FIRST_LINE_BYTES - len(line) + 2))
+    assert len(fits) == MAX_FIRST_LINE_BYTES
+    assert find_head_end(bytearray(fits), 0, first=True) == 0
     longer = bytearray(fits.replace(b"/", b"/k", 1))
     with pytest.raises(Hangup):
-        find_head(longer, 0, first=True)
-    assert find_head(longer, 0, first=False) == 0
+        find_head_end(longer, 0, first=True)
+    assert find_head_end(longer, 0, first=False) == 0
 
 
 @pytest.mark.parametrize("ended", [True, False])
 def test_a_head_has_about_a_mebibyte(ended: bool) -> None:
     start = b"GET / HTTP/1.1\r\nHost: h\r\nX: "
-    fits = bytearray(start + b"y" * (MAX_HEAD - len(start) - 4) + b"\r\n\r\n")
-    assert find_head(fits, 0, first=True) == MAX_HEAD
-    too_long = start + b"y" * MAX_HEAD + (b"\r\n\r\n" if ended else b"")
+    fits = bytearray(start + b"y" * (MAX_HEAD_BYTES - len(start) - 4) + b"\r\n\r\n")
+    assert find_head_end(fits, 0, first=True) == MAX_HEAD_BYTES
+    too_long = start + b"y" * MAX_HEAD_BYTES + (b"\r\n\r\n" if ended else b"")
     with pytest.raises(BadRequest, match="431 Request Header Fields Too Large"):
-        find_head(bytearray(too_long), 0, first=True)
+        find_head_end(bytearray(too_long), 0, first=True)
 
 
 @pytest.mark.parametrize(

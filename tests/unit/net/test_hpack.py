@@ -34,7 +34,7 @@ def test_common_fields_are_short_the_second_time(limit_at: int | None) -> None:
     sizes = []
     for number in range(10):
         if number == limit_at:
-            encoder.limit(0)
+            encoder.limit_table_size(0)
         fields = ((b":status", b"200"), *COMMON, (b"x", b"y" * number * 50))
         block = encoder.encode(fields)
         sizes.append(len(block))

@@ -15,7 +15,14 @@ import hpack
 import pytest
 
 from vard_http.net import http2, http2_frames
-from vard_http.net.http2 import PREFACE, Connection, Ended, Http2Error, Opened, Received
+from vard_http.net.http2 import (
+    PREFACE,
+    Connection,
+    DataReceived,
+    Http2Error,
+    RequestReceived,
+    StreamEnded,
+)
 from vard_http.net.http2_frames import (
     ACK,
     COMPRESSION_ERROR,
@@ -61,11 +68,13 @@ class Echo:
 
     def receive(self, data: bytes) -> bytes:
         for event in self.http2.receive(data):
-            if isinstance(event, Opened):
+            if isinstance(event, RequestReceived):
                 self._bodies[event.stream.id] = bytearray(event.body or b"")
-            elif isinstance(event, Received):
+            elif isinstance(event, DataReceived):
                 self._bodies[event.stream.id] += event.data
-            if isinstance(event, Ended) or (isinstance(event, Opened) and event.body is not None):
+            if isinstance(event, StreamEnded) or (
+                isinstance(event, RequestReceived) and event.body is not None
+            ):
                 output = self.http2.output
                 output.send_headers(event.stream, (b":status", b"200"), (b"x", b"y"))
                 output.send_data(event.stream, bytes(self._bodies.pop(event.stream.id)))
@@ -104,7 +113,7 @@ def test_bodies_of_any_size_pass_through_windows_of_any_size(seed: int) -> None:
             break
     assert answers == bodies
     assert not server.http2.output.streams
-    assert not server.http2.output.unsent
+    assert not server.http2.output.unsent_bytes
 
 
 MISTAKES = {
@@ -204,7 +213,7 @@ def test_a_client_that_ended_its_stream_may_send_no_more_on_it() -> None:
     connection = Connection()
     data = frame(DATA, END_STREAM, 1, b"x")
     *_, last = connection.receive(PREFACE + REQUEST + data + data)
-    assert isinstance(last, http2.Aborted)
+    assert isinstance(last, http2.StreamReset)
 
 
 @pytest.mark.parametrize(
@@ -231,8 +240,8 @@ def test_a_value_that_differs_in_each_request_is_told_apart_from_a_head_they_sha
         until = b"%d" % chance.randrange(1 << 40)
         block = encoder.encode([*HEAD, (b"until", until), (b"token", b"secret")])
         (event,) = connection.receive(frame(HEADERS, END_HEADERS, stream, block))
-        assert isinstance(event, Opened)
-        assert event.apart == until
+        assert isinstance(event, RequestReceived)
+        assert event.varying_value == until
         heads.add(event.head)
     (head,) = heads
     assert head.fields == [(b"x", b"y"), (b"until", b""), (b"token", b"secret")]
@@ -241,7 +250,7 @@ def test_a_value_that_differs_in_each_request_is_told_apart_from_a_head_they_sha
 @pytest.mark.parametrize(("fields", "kept"), [(10, True), (500, False)])
 def test_a_short_block_that_expands_to_many_fields_is_not_cached(fields: int, kept: bool) -> None:
     read = functools.cache(http2_frames.read_head)
-    heads = http2_frames.Heads(http2.MAX_BLOCK, b"", read)
+    heads = http2_frames.HeadCache(http2.MAX_HEADER_BLOCK_BYTES, b"", read)
     head, _ = heads[b"\x83\x84" + b"\x90" * fields]  # POST /, then one byte for each field
     assert head is not None
     assert len(head.fields) == fields
@@ -253,7 +262,7 @@ def test_settings_and_pings_are_acknowledged() -> None:
     connection.output.take()
     connection.receive(PREFACE + frame(SETTINGS, 0, 0, b"") + frame(PING, 0, 0, b"12345678"))
     assert connection.output.take() == frame(SETTINGS, ACK, 0, b"")
-    assert connection.output.take(due=True) == frame(PING, ACK, 0, b"12345678")
+    assert connection.output.take(with_pongs=True) == frame(PING, ACK, 0, b"12345678")
 
 
 def test_any_bytes_end_in_an_error_or_in_nothing() -> None:
@@ -267,7 +276,7 @@ def test_any_bytes_end_in_an_error_or_in_nothing() -> None:
             data += frame(kind, flags, chance.choice((0, 1, 1, 3, 5)), payload)
         try:
             for event in connection.receive(data):
-                if isinstance(event, Ended):
+                if isinstance(event, StreamEnded):
                     connection.output.send_headers(event.stream, (b":status", b"200"), last=True)
         except Http2Error:
             assert connection.output.take()
@@ -300,4 +309,4 @@ def test_an_answer_taken_bit_by_bit_is_not_copied_each_time() -> None:
         connection.receive(frame(WINDOW_UPDATE, 0, 0, credit) + frame(WINDOW_UPDATE, 0, 1, credit))
         connection.output.take()
     assert time.process_time() - began < 2
-    assert size - 70_000 < connection.output.unsent < size
+    assert size - 70_000 < connection.output.unsent_bytes < size

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from vard_http.net import Crowd
+from vard_http.net import ConnectionLimiter
 
 
 class Connection:
@@ -20,23 +20,23 @@ def some(count: int) -> list[Connection]:
 
 
 def test_without_a_limit_everybody_is_let_in() -> None:
-    everybody = Crowd()
-    assert all(everybody.enter(one) for one in some(1000))
+    everybody = ConnectionLimiter()
+    assert all(everybody.admit(one) for one in some(1000))
 
 
 def test_beyond_the_limit_nobody_is_let_in_until_somebody_leaves() -> None:
-    few, (first, second, third, fourth) = Crowd(2), some(4)
-    assert few.enter(first)
-    assert few.enter(second)
-    assert not few.enter(third)
-    few.leave(third)
-    assert not few.enter(fourth)
-    few.leave(first)
-    assert few.enter(fourth)
+    few, (first, second, third, fourth) = ConnectionLimiter(2), some(4)
+    assert few.admit(first)
+    assert few.admit(second)
+    assert not few.admit(third)
+    few.remove(third)
+    assert not few.admit(fourth)
+    few.remove(first)
+    assert few.admit(fourth)
     assert list(few) == [second, fourth]
 
 
 def test_a_crowd_that_renews_itself_lets_the_oldest_go() -> None:
-    few, connections = Crowd(2, renews=True), some(3)
-    assert all(few.enter(one) for one in connections)
+    few, connections = ConnectionLimiter(2, evict_oldest=True), some(3)
+    assert all(few.admit(one) for one in connections)
     assert [one.aborted for one in connections] == [True, False, False]

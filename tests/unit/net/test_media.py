@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.net.urls import FORM, check_media_type
+from vard_http.net.urls import FORM_MEDIA_TYPE, check_media_type
 
 
 @pytest.mark.parametrize(
     ("header", "media_type"),
     [
         (b"", b"application/octet-stream"),
-        (FORM, FORM),
-        (FORM.upper(), FORM),
-        (b" " + FORM + b" ", FORM),
-        (FORM + b";", FORM),
-        (FORM + b"; charset=utf-8", FORM),
-        (FORM + b' ; charset="utf\\"-8" ;x=y', FORM),
-        (FORM + b"; a=1; a=1", FORM),
+        (FORM_MEDIA_TYPE, FORM_MEDIA_TYPE),
+        (FORM_MEDIA_TYPE.upper(), FORM_MEDIA_TYPE),
+        (b" " + FORM_MEDIA_TYPE + b" ", FORM_MEDIA_TYPE),
+        (FORM_MEDIA_TYPE + b";", FORM_MEDIA_TYPE),
+        (FORM_MEDIA_TYPE + b"; charset=utf-8", FORM_MEDIA_TYPE),
+        (FORM_MEDIA_TYPE + b' ; charset="utf\\"-8" ;x=y', FORM_MEDIA_TYPE),
+        (FORM_MEDIA_TYPE + b"; a=1; a=1", FORM_MEDIA_TYPE),
         (b"bogus", b"bogus"),
         (b"multipart/form-data", b"multipart/form-data"),
     ],
@@ -52,4 +52,4 @@ def test_headers_without_a_type(header: bytes, error: str) -> None:
     ],
 )
 def test_bad_parameters_leave_the_type_known(parameters: bytes, error: str) -> None:
-    assert check_media_type(FORM + parameters) == (FORM, error)
+    assert check_media_type(FORM_MEDIA_TYPE + parameters) == (FORM_MEDIA_TYPE, error)

@@ -7,7 +7,7 @@ import pytest
 from tests.unit.net.test_limits import some
 from tests.unit.replica.support import until
 from vard_http.net import memory as memory_module
-from vard_http.net.memory import STALL_SECONDS, STARVED_SECONDS, Memory
+from vard_http.net.memory import STALL_TIMEOUT_SECONDS, STARVATION_TIMEOUT_SECONDS, MemoryBudget
 
 
 @pytest.fixture
@@ -26,36 +26,36 @@ async def advance(monkeypatch):
 
 
 async def test_beyond_the_limit_a_stalled_connection_goes_before_a_larger_one(advance):
-    memory, (idle, stalled, reading) = Memory(limit=100), some(3)
-    memory.hold(idle, 10, None, own=10)
-    memory.hold(stalled, 20, None)
-    memory.hold(reading, 20, None)
-    await advance(STALL_SECONDS)
-    memory.hold(reading, 80, None, progressed=True)
+    memory, (idle, stalled, reading) = MemoryBudget(limit=100), some(3)
+    memory.reserve(idle, 10, None, server_bytes=10)
+    memory.reserve(stalled, 20, None)
+    memory.reserve(reading, 20, None)
+    await advance(STALL_TIMEOUT_SECONDS)
+    memory.reserve(reading, 80, None, progressed=True)
     assert [idle.aborted, stalled.aborted, reading.aborted] == [False, True, False]
 
 
 async def test_without_a_stalled_connection_the_largest_goes():
-    memory, (old, large) = Memory(limit=100), some(2)
-    memory.hold(old, 10, None)
-    memory.hold(large, 95, None)
+    memory, (old, large) = MemoryBudget(limit=100), some(2)
+    memory.reserve(old, 10, None)
+    memory.reserve(large, 95, None)
     assert [old.aborted, large.aborted] == [False, True]
     memory.release(large)
-    assert memory.held == 10
+    assert memory.used_bytes == 10
 
 
 async def test_what_cannot_fit_closes_nobody():
-    memory, (other,) = Memory(limit=100), some(1)
-    memory.hold(other, 10, None)
-    assert not memory.has_room(200)
+    memory, (other,) = MemoryBudget(limit=100), some(1)
+    memory.reserve(other, 10, None)
+    assert not memory.can_reserve(200)
     assert not other.aborted
 
 
 async def test_responses_wait_in_turn_until_there_is_room(advance):
-    memory, (holder, first), woken = Memory(limit=100), some(2), []
-    memory.hold(holder, 30, None)
+    memory, (holder, first), woken = MemoryBudget(limit=100), some(2), []
+    memory.reserve(holder, 30, None)
     assert memory.congested
-    memory.when_uncongested(lambda: woken.append(memory.hold(first, 30, None)))
+    memory.when_uncongested(lambda: woken.append(memory.reserve(first, 30, None)))
     memory.when_uncongested(lambda: woken.append("second"))
     memory.release(holder)
     await advance(0)
@@ -66,30 +66,30 @@ async def test_responses_wait_in_turn_until_there_is_room(advance):
 
 
 async def test_a_stalled_connection_is_closed_only_when_others_wait(advance):
-    memory, (stalled,) = Memory(limit=100), some(1)
-    memory.hold(stalled, 30, None)
-    await advance(10 * STALL_SECONDS)
+    memory, (stalled,) = MemoryBudget(limit=100), some(1)
+    memory.reserve(stalled, 30, None)
+    await advance(10 * STALL_TIMEOUT_SECONDS)
     assert not stalled.aborted
     memory.when_uncongested(lambda: None)
-    await advance(memory_module.LOOK_SECONDS)
+    await advance(memory_module.CHECK_INTERVAL_SECONDS)
     assert stalled.aborted
 
 
 async def test_a_busy_connection_cannot_make_others_wait_for_ever(advance):
-    memory, (busy, small) = Memory(limit=100), some(2)
-    memory.hold(small, 1, None, own=1)
-    memory.hold(busy, 30, None)
+    memory, (busy, small) = MemoryBudget(limit=100), some(2)
+    memory.reserve(small, 1, None, server_bytes=1)
+    memory.reserve(busy, 30, None)
     memory.when_uncongested(lambda: None)
-    for _ in range(int(STARVED_SECONDS) + 1):
-        memory.hold(busy, 30, None, progressed=True)
+    for _ in range(int(STARVATION_TIMEOUT_SECONDS) + 1):
+        memory.reserve(busy, 30, None, progressed=True)
         await advance(1)
     assert [busy.aborted, small.aborted] == [True, False]
 
 
 async def test_a_client_that_stops_in_the_middle_of_a_request_is_closed(monkeypatch):
-    monkeypatch.setattr(memory_module, "LOOK_SECONDS", 0)
-    memory, (late, other) = Memory(), some(2)
-    memory.hold(late, 1, 0.0)
-    memory.hold(other, 1, None)
+    monkeypatch.setattr(memory_module, "CHECK_INTERVAL_SECONDS", 0)
+    memory, (late, other) = MemoryBudget(), some(2)
+    memory.reserve(late, 1, 0.0)
+    memory.reserve(other, 1, None)
     await until(lambda: late.aborted)
     assert not other.aborted

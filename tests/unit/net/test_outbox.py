@@ -2,20 +2,20 @@
 
 import asyncio
 
-from vard_http.net.limits import OUTBOX, Outbox
+from vard_http.net.limits import OUTBOX_RESPONSES, Outbox
 
 
 async def test_a_client_who_is_alone_waits_for_nobody() -> None:
     outbox = Outbox()
-    assert [outbox.takes(1, bytearray().extend, b"a") for _ in range(3)] == [False] * 3
+    assert [outbox.defer(1, bytearray().extend, b"a") for _ in range(3)] == [False] * 3
 
 
 async def test_answers_leave_in_order_when_it_is_full_and_the_rest_soon() -> None:
-    outbox, answers = Outbox(), [b"%d" % number for number in range(OUTBOX + 3)]
+    outbox, answers = Outbox(), [b"%d" % number for number in range(OUTBOX_RESPONSES + 3)]
     written: list[bytes] = []
-    outbox.takes(1, written.append, b"not taken")
+    outbox.defer(1, written.append, b"not taken")
     for connection, answer in enumerate(answers, 2):
-        assert outbox.takes(connection, written.append, answer)
-    assert written == answers[:OUTBOX]
+        assert outbox.defer(connection, written.append, answer)
+    assert written == answers[:OUTBOX_RESPONSES]
     await asyncio.sleep(0)
     assert written == answers

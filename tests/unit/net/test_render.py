@@ -10,10 +10,10 @@ from vard_http.httpapi.routes import redirect
 from vard_http.net.http1 import Fields, Head
 from vard_http.net.render import Cors, DateClock, chunk, render, render_stream, render_success
 from vard_http.net.responses import (
-    MAX_MEASURED_BODY,
-    PHRASES,
-    Answer,
-    Success,
+    MAX_UNCHUNKED_BODY_BYTES,
+    REASON_PHRASES,
+    Response,
+    SuccessResponse,
     header_block,
     header_pairs,
 )
@@ -22,7 +22,7 @@ from vard_http.v2.api.request import TEXT, method_not_allowed, not_found
 DATE = b"Mon, 23 Nov 2026 18:00:00 GMT"
 CORS = b"Access-Control-Allow-Origin: *\r\n"
 DATED = b"Date: " + DATE + b"\r\n"
-LONG = b"x" * (MAX_MEASURED_BODY + 1)
+LONG = b"x" * (MAX_UNCHUNKED_BODY_BYTES + 1)
 
 
 def head(method: bytes = b"GET", minor: int = 1, *, keep_alive: bool = True) -> Head:
@@ -30,14 +30,14 @@ def head(method: bytes = b"GET", minor: int = 1, *, keep_alive: bool = True) -> 
 
 
 def rendered(
-    answer: Answer, method: bytes = b"GET", minor: int = 1, *, keep_alive: bool = True
+    answer: Response, method: bytes = b"GET", minor: int = 1, *, keep_alive: bool = True
 ) -> tuple[bytes, bool]:
     parts, stays = render(answer, head(method, minor), CORS, DATE, keep_alive=keep_alive)
     return b"".join(parts), stays
 
 
 def test_what_nearly_all_answers_look_like() -> None:
-    answer = Answer(201, ((b"Content-Type", TEXT),), b"body")
+    answer = Response(201, ((b"Content-Type", TEXT),), b"body")
     assert rendered(answer) == (
         b"HTTP/1.1 201 Created\r\nAccess-Control-Allow-Origin: *\r\n"
         b"Content-Type: text/plain; charset=utf-8\r\n"
@@ -48,7 +48,7 @@ def test_what_nearly_all_answers_look_like() -> None:
 
 @pytest.mark.parametrize("body", [b"", b"100%", LONG[1:], LONG], ids=len)
 def test_a_success_is_rendered_as_any_answer(body: bytes) -> None:
-    answer = Success(201, b"X-Etcd-Index: 4\r\n", body)
+    answer = SuccessResponse(201, b"X-Etcd-Index: 4\r\n", body)
     assert (render_success(answer, CORS, DATE), True) == rendered(answer)
 
 
@@ -87,23 +87,23 @@ def test_how_the_end_of_a_body_is_told(
     method: bytes, minor: int, keep_alive: bool, body: bytes, expected: bytes, stays: bool
 ) -> None:
     start = b"HTTP/1.%d 200 OK\r\n" % minor + CORS + DATED
-    answer = Answer(200, (), body)
+    answer = Response(200, (), body)
     assert rendered(answer, method, minor, keep_alive=keep_alive) == (start + expected, stays)
 
 
 def test_no_content_has_no_length() -> None:
-    assert b"Content-Length" not in rendered(Answer(204, ()), b"DELETE", keep_alive=False)[0]
+    assert b"Content-Length" not in rendered(Response(204, ()), b"DELETE", keep_alive=False)[0]
 
 
 def test_a_length_among_the_headers_is_not_said_again() -> None:
-    answer = Answer(200, ((b"Content-Length", b"0"),), cors=False)
+    answer = Response(200, ((b"Content-Length", b"0"),), cors=False)
     expected = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n" + DATED + b"\r\n"
     assert rendered(answer) == (expected, True)
 
 
 @pytest.mark.parametrize("keep_alive", [True, False])
 def test_a_guessed_type_stands_behind_the_length(keep_alive: bool) -> None:
-    answer = Answer(200, (), b"a, b", guessed=TEXT)
+    answer = Response(200, (), b"a, b", sniffed_type=TEXT)
     data, _ = rendered(answer, keep_alive=keep_alive)
     rest = b"" if keep_alive else b"Connection: close\r\n"
     framing = b"Content-Length: 4\r\nContent-Type: text/plain; charset=utf-8\r\n" + rest
@@ -111,26 +111,28 @@ def test_a_guessed_type_stands_behind_the_length(keep_alive: bool) -> None:
 
 
 def test_a_close_among_the_headers_is_not_said_again() -> None:
-    answer = Answer(417, ((b"Connection", b"close"),), cors=False, close=True)
+    answer = Response(417, ((b"Connection", b"close"),), cors=False, close=True)
     data, stays = rendered(answer)
     assert data.count(b"Connection: close\r\n") == 1
     assert not stays
 
 
 ANSWERS = st.builds(
-    Answer,
-    st.sampled_from(sorted({status for status in PHRASES if status >= 200} - {204, 205, 304})),
+    Response,
+    st.sampled_from(
+        sorted({status for status in REASON_PHRASES if status >= 200} - {204, 205, 304})
+    ),
     st.lists(
         st.tuples(st.sampled_from([b"Allow", b"Content-Type", b"Location"]), st.just(b"x")),
         max_size=2,
     ).map(tuple),
-    st.binary(min_size=1, max_size=20) | st.just(b"y" * MAX_MEASURED_BODY),
+    st.binary(min_size=1, max_size=20) | st.just(b"y" * MAX_UNCHUNKED_BODY_BYTES),
     cors=st.booleans(),
 )
 
 
 @given(ANSWERS)
-def test_the_branch_for_common_answers_agrees_with_the_general_one(answer: Answer) -> None:
+def test_the_branch_for_common_answers_agrees_with_the_general_one(answer: Response) -> None:
     data, stays = rendered(answer)
     assert stays
     # HEAD, HTTP/1.0 and closing take the general branch.
@@ -162,8 +164,8 @@ def test_a_chunk() -> None:
 
 
 def test_cors_for_all_origins() -> None:
-    assert Cors(["*"]).block(b"") == Cors(["*", "http://a:1"]).block(b"http://b:1")
-    assert Cors(["*"]).block(b"") == (
+    assert Cors(["*"]).header_lines(b"") == Cors(["*", "http://a:1"]).header_lines(b"http://b:1")
+    assert Cors(["*"]).header_lines(b"") == (
         b"Access-Control-Allow-Headers: accept, content-type, authorization\r\n"
         b"Access-Control-Allow-Methods: POST, GET, OPTIONS, PUT, DELETE\r\n"
         b"Access-Control-Allow-Origin: *\r\n"
@@ -173,8 +175,8 @@ def test_cors_for_all_origins() -> None:
 @pytest.mark.parametrize("origin", [b"", b"http://b:1", b"http://a:1/", b"HTTP://A:1"])
 def test_cors_for_listed_origins_only(origin: bytes) -> None:
     cors = Cors(["http://a:1"])
-    assert cors.block(origin) == b""
-    assert cors.block(b"http://a:1").endswith(b"Access-Control-Allow-Origin: http://a:1\r\n")
+    assert cors.header_lines(origin) == b""
+    assert cors.header_lines(b"http://a:1").endswith(b"Access-Control-Allow-Origin: http://a:1\r\n")
 
 
 def test_the_date_changes_with_the_second(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -190,24 +192,24 @@ def test_headers_are_pairs_or_a_block() -> None:
     block = b"A: b: c\r\nD: \r\n"
     assert header_block(pairs) == block
     assert header_pairs(block) == pairs
-    assert Answer(200, block).pairs == Answer(200, pairs).pairs
-    assert Answer(200, pairs).block == block
+    assert Response(200, block).pairs == Response(200, pairs).pairs
+    assert Response(200, pairs).block == block
 
 
 def test_fixed_answers() -> None:
     plain = ((b"Content-Type", TEXT), (b"X-Content-Type-Options", b"nosniff"))
-    assert not_found() == Answer(404, plain, b"404 page not found\n")
+    assert not_found() == Response(404, plain, b"404 page not found\n")
     refused = method_not_allowed(b"GET")
-    assert refused == Answer(405, ((b"Allow", b"GET"), *plain), b"Method Not Allowed\n")
+    assert refused == Response(405, ((b"Allow", b"GET"), *plain), b"Method Not Allowed\n")
 
 
 def test_a_redirect_has_a_page_for_browsers_only() -> None:
     html = (b"Content-Type", b"text/html; charset=utf-8")
     location = (b"Location", b"/a?b&c<\"'>")
-    assert redirect(b"GET", b"/a", b"b&c<\"'>") == Answer(
+    assert redirect(b"GET", b"/a", b"b&c<\"'>") == Response(
         301,
         (html, location),
         b'<a href="/a?b&amp;c&lt;&#34;&#39;&gt;">Moved Permanently</a>.\n\n',
     )
-    assert redirect(b"HEAD", b"/a", b"b&c<\"'>") == Answer(301, (html, location))
-    assert redirect(b"PUT", b"/a", b"b&c<\"'>") == Answer(301, (location,))
+    assert redirect(b"HEAD", b"/a", b"b&c<\"'>") == Response(301, (html, location))
+    assert redirect(b"PUT", b"/a", b"b&c<\"'>") == Response(301, (location,))

@@ -12,7 +12,7 @@ from vard_http.gocompat.govalues import quote
 from vard_http.net.urls import (
     Form,
     UrlError,
-    clean,
+    clean_path,
     escape_non_ascii,
     escape_path,
     split_target,
@@ -92,12 +92,12 @@ def test_go_quotes(text: bytes, quoted: str) -> None:
     ],
 )
 def test_cleaning_paths(path: bytes, cleaned: bytes) -> None:
-    assert clean(path) == cleaned
+    assert clean_path(path) == cleaned
 
 
 @given(st.lists(st.sampled_from([b"/", b"/", b".", b"a"]), max_size=12).map(b"".join))
 def test_what_is_clean_stays_as_it_is(path: bytes) -> None:
-    assert clean(clean(path)) == clean(path)
+    assert clean_path(clean_path(path)) == clean_path(path)
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.peer.codec import MAX_FRAME, FrameDecoder, FrameError, encode_frame
+from vard_http.peer.codec import MAX_FRAME_BYTES, FrameDecoder, FrameError, encode_frame
 from vard_http.raft import CONFIGURATION, NORMAL, Configuration, SnapshotMeta
 from vard_http.raft.messages import (
     AnyMessage,
@@ -34,7 +34,7 @@ def test_frames_are_the_same_wherever_they_are_split() -> None:
 @pytest.mark.parametrize(
     "data",
     [
-        (MAX_FRAME + 1).to_bytes(4, "big"),
+        (MAX_FRAME_BYTES + 1).to_bytes(4, "big"),
         frame(b""),
         frame(b"\x91\x92\xa1?\x01"),
         frame(b"\x91\x92\xa1\xff\x01"),

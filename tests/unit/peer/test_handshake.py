@@ -6,16 +6,16 @@ import pytest
 
 from vard_http.peer.handshake import (
     Handshake,
-    HandshakeRefused,
-    parse_answer,
+    HandshakeRejected,
+    encode_request,
     parse_request,
-    request,
+    parse_response,
 )
 
 
 def test_a_handshake_is_understood_as_it_was_meant() -> None:
     said = Handshake(2**64 - 1, 1, 2**63, ("http://a:1", "http://b:2"))
-    assert parse_request(request(said, "host:1")) == said
+    assert parse_request(encode_request(said, "host:1")) == said
 
 
 @pytest.mark.parametrize(
@@ -30,6 +30,6 @@ def test_a_handshake_is_understood_as_it_was_meant() -> None:
     ],
 )
 def test_any_other_answer_is_a_refusal(answer: bytes, status: int) -> None:
-    with pytest.raises(HandshakeRefused) as refused:
-        parse_answer(answer)
+    with pytest.raises(HandshakeRejected) as refused:
+        parse_response(answer)
     assert refused.value.status == status

@@ -10,9 +10,9 @@ import pytest
 from tests.harness.timeouts import PATIENCE
 from vard_http.peer import (
     Handshake,
-    HandshakeRefused,
+    HandshakeGuard,
+    HandshakeRejected,
     PeerListener,
-    Refusals,
     Transport,
     check,
     codec,
@@ -37,7 +37,7 @@ class Server:
     def __init__(self, me: int) -> None:
         self.me = me
         self.transport = Transport(CLUSTER, me)
-        self.transport.on_answer = self.hear
+        self.transport.on_reply = self.hear
         self.received: asyncio.Queue[tuple[int, AnyMessage]] = asyncio.Queue()
         self.removed: frozenset[int] = frozenset()
         self.callers: list[int] = []
@@ -46,7 +46,7 @@ class Server:
 
     async def listen(self) -> None:
         loop = asyncio.get_running_loop()
-        refusals = Refusals()
+        refusals = HandshakeGuard()
         self._listener = await loop.create_server(
             lambda: PeerListener(
                 self.hear,
@@ -78,7 +78,7 @@ class Server:
     def _welcome(self, handshake: Handshake, line: asyncio.Transport) -> None:
         check(handshake, cluster_id=CLUSTER, me=self.me, removed=self.removed)
         self.callers.append(handshake.source)
-        self.transport.meet(handshake.source, handshake.urls, line)
+        self.transport.register_inbound(handshake.source, handshake.urls, line)
 
 
 @pytest.fixture
@@ -112,7 +112,7 @@ async def test_a_handshake_in_a_members_name_redirects_nothing(pair: tuple[Serve
     one.transport.set_peers({1: [one.url], 3: ["http://127.0.0.1:9"]})
     stranger.me = 3
     stranger.transport = Transport(CLUSTER, 3)
-    stranger.transport.on_answer = stranger.hear
+    stranger.transport.on_reply = stranger.hear
     stranger.transport.set_peers({1: [one.url], 3: [stranger.url]})
     await stranger.say(1)
     await one.received.get()
@@ -186,7 +186,7 @@ async def test_new_urls_are_used_when_the_old_ones_fail(pair: tuple[Server, Serv
     ],
 )
 def test_who_is_turned_away(handshake: Handshake, status: int) -> None:
-    with pytest.raises(HandshakeRefused) as refused:
+    with pytest.raises(HandshakeRejected) as refused:
         check(handshake, cluster_id=CLUSTER, me=1, removed=frozenset({9}))
     assert refused.value.status == status
 
@@ -195,7 +195,7 @@ async def test_small_messages_overtake_large_ones_which_travel_in_frames_of_thei
     pair: tuple[Server, Server], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Together they would be more than the other end takes."""
-    monkeypatch.setattr(codec, "MAX_FRAME", 3 << 20)
+    monkeypatch.setattr(codec, "MAX_FRAME_BYTES", 3 << 20)
     one, two = pair
     one.transport.set_peers({2: [two.url]})
     await one.say(2)

@@ -31,7 +31,7 @@ SETTINGS = Settings(heartbeat_interval=100, election_timeout=1000, initial_elect
 THREE = Configuration((1, 2, 3))
 
 
-class Earliest:
+class ShortestTimeout:
     """Always the shortest wait."""
 
     def randrange(self, start: int, stop: int) -> int:
@@ -63,10 +63,10 @@ def server(
     """A server that has just started with this in its storage."""
     meta = snapshot or SnapshotMeta(0, 0, configuration)
     recovered = Recovered(HardState(term, vote, commit), meta, log)
-    return Raft(me, recovered, settings, Earliest(), now)
+    return Raft(me, recovered, settings, ShortestTimeout(), now)
 
 
-def turn(raft: Raft) -> list[Ready]:
+def drain_ready(raft: Raft) -> list[Ready]:
     """Carry out all that the server wants done."""
     done = []
     while (ready := raft.ready()) is not None:
@@ -75,20 +75,20 @@ def turn(raft: Raft) -> list[Ready]:
     return done
 
 
-def said(raft: Raft) -> list[tuple[int, AnyMessage]]:
+def sent_messages(raft: Raft) -> list[tuple[int, AnyMessage]]:
     """What the server sends in this turn, in order."""
-    return [sent for ready in turn(raft) for sent in ready.appends + ready.messages]
+    return [sent for ready in drain_ready(raft) for sent in ready.appends + ready.messages]
 
 
-def said_to(raft: Raft, target: int, kind: type[M]) -> list[M]:
+def sent_to(raft: Raft, target: int, kind: type[M]) -> list[M]:
     """The messages of one kind to one server in this turn."""
-    return [m for to, m in said(raft) if to == target and isinstance(m, kind)]
+    return [m for to, m in sent_messages(raft) if to == target and isinstance(m, kind)]
 
 
-def answer(raft: Raft, source: int, message: AnyMessage, kind: type[M]) -> M:
+def reply_to(raft: Raft, source: int, message: AnyMessage, kind: type[M]) -> M:
     """The one answer of this kind that the sender gets."""
     raft.step(source, message)
-    (reply,) = said_to(raft, source, kind)
+    (reply,) = sent_to(raft, source, kind)
     return reply
 
 
@@ -101,7 +101,7 @@ def elect(raft: Raft) -> None:
     """Make the server leader by the votes of all others; its messages so far are dropped."""
     time_out(raft)
     for _ in range(2):
-        for to, m in said(raft):
+        for to, m in sent_messages(raft):
             if isinstance(m, RequestVote):
                 raft.step(to, RequestVoteReply(m.term, True, m.pre_vote))
     assert raft.is_leader
@@ -111,7 +111,7 @@ def leader(me: int = 1, configuration: Configuration = THREE, **state: Any) -> R
     """A new leader that has sent its first entries and got no answer yet."""
     raft = server(me, configuration, **state)
     elect(raft)
-    turn(raft)
+    drain_ready(raft)
     return raft
 
 

@@ -8,16 +8,16 @@ from msgspec import structs
 from tests.unit.raft.support import (
     SETTINGS,
     THREE,
-    answer,
     change_entry,
+    drain_ready,
     elect,
     entries,
     leader,
-    said,
-    said_to,
+    reply_to,
+    sent_messages,
+    sent_to,
     server,
     time_out,
-    turn,
 )
 from vard_http.raft import NOBODY, Configuration, HardState, Raft, Settings
 from vard_http.raft.messages import (
@@ -35,7 +35,7 @@ NO_PRE_VOTE = structs.replace(SETTINGS, pre_vote=False)
 
 def hear_from(raft: Raft, leader: int, term: int) -> None:
     raft.step(leader, AppendEntries(term, 0, 0, (), 0))
-    turn(raft)
+    drain_ready(raft)
 
 
 # Standing
@@ -45,7 +45,7 @@ def test_a_timeout_asks_first_and_changes_nothing() -> None:
     """Pre-vote, thesis 9.6."""
     raft = server(term=3, vote=2, log=entries(1, 3))
     time_out(raft)
-    (ready,) = turn(raft)
+    (ready,) = drain_ready(raft)
     request = RequestVote(4, 2, 3, pre_vote=True)
     assert ready.messages == [(2, request), (3, request)]
     assert ready.hard_state is None
@@ -55,9 +55,9 @@ def test_a_timeout_asks_first_and_changes_nothing() -> None:
 def test_with_a_majority_of_pre_votes_it_stands_in_the_next_term() -> None:
     raft = server(term=3)
     time_out(raft)
-    turn(raft)
+    drain_ready(raft)
     raft.step(2, RequestVoteReply(4, True, pre_vote=True))
-    (ready,) = turn(raft)
+    (ready,) = drain_ready(raft)
     assert ready.hard_state == HardState(4, 1, 0)
     assert (2, RequestVote(4, 0, 0)) in ready.messages
     assert raft.state.role is Role.CANDIDATE
@@ -66,7 +66,7 @@ def test_with_a_majority_of_pre_votes_it_stands_in_the_next_term() -> None:
 def test_without_pre_vote_it_stands_at_once() -> None:
     raft = server(settings=NO_PRE_VOTE)
     time_out(raft)
-    assert (2, RequestVote(1, 0, 0)) in said(raft)
+    assert (2, RequestVote(1, 0, 0)) in sent_messages(raft)
 
 
 @pytest.mark.parametrize(("advanced", "after"), [(False, 1100), (True, 300)])
@@ -81,7 +81,7 @@ def test_with_a_majority_of_votes_it_leads_and_appends_a_no_op() -> None:
     """Thesis 6.4: so that entries of earlier terms can be committed."""
     raft = server(log=entries(1, 1), term=1)
     elect(raft)
-    (ready, *_) = turn(raft)
+    (ready, *_) = drain_ready(raft)
     assert [(e.index, e.term, e.kind) for e in ready.entries] == [(3, 2, NOOP)]
     assert raft.leader_id == 1
 
@@ -89,7 +89,7 @@ def test_with_a_majority_of_votes_it_leads_and_appends_a_no_op() -> None:
 def test_alone_it_leads_at_once() -> None:
     raft = server(configuration=Configuration((1,)))
     time_out(raft)
-    turn(raft)
+    drain_ready(raft)
     assert raft.is_leader
     assert raft.commit_index == 1
 
@@ -106,7 +106,7 @@ def test_alone_it_leads_at_once() -> None:
 def test_replies_that_do_not_count(reply: RequestVoteReply, voter: int) -> None:
     raft = server(configuration=Configuration((1, 2, 3), (4,)), settings=NO_PRE_VOTE)
     time_out(raft)
-    turn(raft)
+    drain_ready(raft)
     raft.step(voter, reply)
     assert raft.state.role is Role.CANDIDATE
 
@@ -114,7 +114,7 @@ def test_replies_that_do_not_count(reply: RequestVoteReply, voter: int) -> None:
 def test_a_vote_counts_once() -> None:
     raft = server(configuration=Configuration((1, 2, 3, 4, 5)), settings=NO_PRE_VOTE)
     time_out(raft)
-    turn(raft)
+    drain_ready(raft)
     raft.step(2, RequestVoteReply(1, True))
     raft.step(2, RequestVoteReply(1, True))
     assert not raft.is_leader
@@ -124,7 +124,7 @@ def test_a_vote_counts_once() -> None:
 def test_neither_learner_nor_stranger_stands(me: int) -> None:
     raft = server(me, Configuration((1, 2, 3), (4,)))
     time_out(raft)
-    assert said(raft) == []
+    assert sent_messages(raft) == []
     assert raft.deadline() > raft.state.now
 
 
@@ -132,7 +132,7 @@ def test_a_failed_candidate_tries_again() -> None:
     raft = server()
     for _ in range(2):
         time_out(raft)
-        assert [to for to, _ in said(raft)] == [2, 3]
+        assert [to for to, _ in sent_messages(raft)] == [2, 3]
 
 
 def test_without_pre_vote_a_failed_candidate_leaves_others_the_time_to_win() -> None:
@@ -169,7 +169,7 @@ def test_a_candidate_that_was_outbid_stands_again_soon(settings: Settings) -> No
 def test_votes(term: int, vote: int, asked: RequestVote, granted: bool) -> None:
     """Raft.v `handleRequestVote`, thesis 3.4 and 3.6.1."""
     raft = server(term=term, vote=vote, log=entries(1, 2))
-    reply = answer(raft, 2, asked, RequestVoteReply)
+    reply = reply_to(raft, 2, asked, RequestVoteReply)
     assert reply == RequestVoteReply(max(term, asked.term), granted)
     assert (raft.state.voted_for == 2) is granted
 
@@ -185,7 +185,7 @@ def test_a_vote_is_durable_before_it_is_given() -> None:
 
 def test_a_vote_is_remembered_across_a_restart() -> None:
     raft = server(term=1, vote=2)
-    assert not answer(raft, 3, RequestVote(1, 0, 0), RequestVoteReply).vote_granted
+    assert not reply_to(raft, 3, RequestVote(1, 0, 0), RequestVoteReply).vote_granted
 
 
 @pytest.mark.parametrize(
@@ -200,14 +200,16 @@ def test_pre_votes_bind_nobody(request_term: int, granted: bool, reply_term: int
     """Thesis 9.6: neither term nor vote change; a refusal tells the term."""
     raft = server(term=2, vote=3)
     request = RequestVote(request_term, 0, 0, pre_vote=True)
-    assert answer(raft, 2, request, RequestVoteReply) == RequestVoteReply(reply_term, granted, True)
+    assert reply_to(raft, 2, request, RequestVoteReply) == RequestVoteReply(
+        reply_term, granted, True
+    )
     assert (raft.term, raft.state.voted_for) == (2, 3)
 
 
 def test_a_refused_pre_candidate_learns_the_term() -> None:
     raft = server(term=2)
     time_out(raft)
-    turn(raft)
+    drain_ready(raft)
     raft.step(2, RequestVoteReply(7, False, pre_vote=True))
     assert (raft.term, raft.state.role) == (7, Role.FOLLOWER)
 
@@ -219,15 +221,15 @@ def test_no_vote_while_a_leader_is_heard(pre_vote: bool) -> None:
     hear_from(raft, 3, 1)
     raft.tick(999)
     request = RequestVote(5, 9, 9, pre_vote)
-    assert answer(raft, 2, request, RequestVoteReply) == RequestVoteReply(1, False, pre_vote)
+    assert reply_to(raft, 2, request, RequestVoteReply) == RequestVoteReply(1, False, pre_vote)
     assert raft.term == 1
     raft.tick(1000)
-    assert answer(raft, 2, request, RequestVoteReply).vote_granted
+    assert reply_to(raft, 2, request, RequestVoteReply).vote_granted
 
 
 def test_a_leader_gives_no_vote() -> None:
     raft = leader()
-    assert not answer(raft, 2, RequestVote(9, 9, 9), RequestVoteReply).vote_granted
+    assert not reply_to(raft, 2, RequestVote(9, 9, 9), RequestVoteReply).vote_granted
     assert raft.is_leader
 
 
@@ -236,7 +238,7 @@ def test_a_transfer_overrides_the_lease() -> None:
     raft = server()
     hear_from(raft, 3, 1)
     request = RequestVote(2, 0, 0, transfer=True)
-    assert answer(raft, 2, request, RequestVoteReply) == RequestVoteReply(2, True)
+    assert reply_to(raft, 2, request, RequestVoteReply) == RequestVoteReply(2, True)
 
 
 # Terms
@@ -267,20 +269,20 @@ def test_old_leaders_and_candidates_are_told_the_term(
     message: AppendEntries | RequestVote, reply: AppendEntriesReply | RequestVoteReply
 ) -> None:
     raft = server(term=4)
-    assert answer(raft, 2, message, type(reply)) == reply
+    assert reply_to(raft, 2, message, type(reply)) == reply
 
 
 def test_timeout_now_stands_at_once() -> None:
     """Thesis 3.10: without a pre-vote, and saying that the leader wants it."""
     raft = server(term=1)
     raft.step(3, TimeoutNow(1))
-    assert said_to(raft, 2, RequestVote) == [RequestVote(2, 0, 0, transfer=True)]
+    assert sent_to(raft, 2, RequestVote) == [RequestVote(2, 0, 0, transfer=True)]
 
 
 def test_timeout_now_of_an_old_term_is_passed_over() -> None:
     raft = server(term=2)
     raft.step(3, TimeoutNow(1))
-    assert said(raft) == []
+    assert sent_messages(raft) == []
 
 
 def test_a_removed_server_stands_until_its_removal_is_committed() -> None:
@@ -289,7 +291,7 @@ def test_a_removed_server_stands_until_its_removal_is_committed() -> None:
     log = [*entries(1), removal]
     raft = server(1, Configuration((1, 2)), term=1, commit=1, log=log, settings=NO_PRE_VOTE)
     time_out(raft)
-    assert said_to(raft, 2, RequestVote) == [RequestVote(2, 2, 1)]
+    assert sent_to(raft, 2, RequestVote) == [RequestVote(2, 2, 1)]
     assert not raft.is_leader
     raft.step(2, RequestVoteReply(2, True))
     assert raft.is_leader
@@ -298,6 +300,6 @@ def test_a_removed_server_stands_until_its_removal_is_committed() -> None:
 def test_a_removed_server_does_not_stand_once_that_is_committed() -> None:
     log = [*entries(1), change_entry(2, 1, Configuration((2, 3)))]
     raft = server(1, THREE, term=1, commit=2, log=log)
-    turn(raft)
+    drain_ready(raft)
     time_out(raft)
-    assert said(raft) == []
+    assert sent_messages(raft) == []

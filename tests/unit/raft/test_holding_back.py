@@ -6,7 +6,15 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.unit.raft.support import SETTINGS, THREE, leader, propose, said, said_to, turn
+from tests.unit.raft.support import (
+    SETTINGS,
+    THREE,
+    drain_ready,
+    leader,
+    propose,
+    sent_messages,
+    sent_to,
+)
 from vard_http.raft import NORMAL, Configuration, Proposal, Raft, ReadState
 from vard_http.raft.messages import AppendEntries, AppendEntriesReply, Propose, ReadIndex
 
@@ -27,16 +35,16 @@ def acknowledge(raft: Raft, *followers: int) -> None:
 
 def asked(raft: Raft) -> list[int]:
     """Who is sent AppendEntries in this turn."""
-    return [to for to, message in said(raft) if isinstance(message, AppendEntries)]
+    return [to for to, message in sent_messages(raft) if isinstance(message, AppendEntries)]
 
 
 def settled(configuration: Configuration = THREE) -> Raft:
     """All have answered in the order of their ids, and have had a notice just now."""
     raft = leader(configuration=configuration)
     acknowledge(raft, *raft.state.peers())
-    turn(raft)
+    drain_ready(raft)
     raft.tick(raft.deadline())
-    turn(raft)
+    drain_ready(raft)
     return raft
 
 
@@ -69,7 +77,7 @@ def test_in_a_quiet_cluster_the_notice_comes_after_a_millisecond(
     raft = settled()
     raft.tick(raft.state.now + SETTINGS.notice_delay)
     work(raft)
-    turn(raft)
+    drain_ready(raft)
     assert raft.deadline() == raft.state.now + 1
 
 
@@ -77,11 +85,11 @@ def test_in_a_quiet_cluster_the_notice_comes_after_a_millisecond(
 def test_a_follower_that_stops_answering_is_waited_for_once(work: Callable[[Raft], object]) -> None:
     raft = settled()
     work(raft)
-    turn(raft)
+    drain_ready(raft)
     raft.tick(raft.deadline())
-    turn(raft)
+    drain_ready(raft)
     acknowledge(raft, 3)
-    reads = [state for ready in turn(raft) for state in ready.reads]
+    reads = [state for ready in drain_ready(raft) for state in ready.reads]
     assert raft.commit_index == 2 or reads == [ReadState(0, 1)]
     work(raft)
     assert asked(raft) == [3]
@@ -91,10 +99,10 @@ def test_what_was_held_back_leaves_in_one_message() -> None:
     raft = settled()
     for value in (b"a", b"b"):
         propose(raft, value)
-        turn(raft)
+        drain_ready(raft)
         acknowledge(raft, 2)
     raft.tick(raft.deadline())
-    (append,) = said_to(raft, 3, AppendEntries)
+    (append,) = sent_to(raft, 3, AppendEntries)
     assert ([entry.data for entry in append.entries], append.leader_commit) == ([b"a", b"b"], 3)
 
 
@@ -107,8 +115,8 @@ def test_a_follower_whose_client_writes_gets_the_entry_at_once() -> None:
 def test_a_follower_whose_client_reads_gets_what_is_committed_at_once() -> None:
     raft = settled()
     propose(raft, b"a")
-    turn(raft)
+    drain_ready(raft)
     acknowledge(raft, 2)
     raft.step(3, ReadIndex(7))
-    (append,) = said_to(raft, 3, AppendEntries)
+    (append,) = sent_to(raft, 3, AppendEntries)
     assert (len(append.entries), append.leader_commit) == (1, 2)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.raft.support import entries, leader, said_to
+from tests.unit.raft.support import entries, leader, sent_to
 from vard_http.raft import AnyMessage
 from vard_http.raft.messages import (
     AppendEntries,
@@ -40,6 +40,6 @@ def test_a_leader_passes_over_what_cannot_be_true(message: AnyMessage) -> None:
     raft = leader(log=entries(1, 1), term=1)
     raft.step(2, message)
     raft.tick(raft.state.heartbeat_deadline)
-    (heartbeat,) = said_to(raft, 2, AppendEntries)
+    (heartbeat,) = sent_to(raft, 2, AppendEntries)
     assert (heartbeat.term, heartbeat.prev_log_index) == (TERM, 2)
     assert (raft.is_leader, raft.commit_index, raft.state.progress[2].read_round) == (True, 0, 0)

@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.raft.support import THREE, change_entry, entries
 from vard_http.raft import Configuration, SnapshotMeta
-from vard_http.raft.log import ITEM_BYTES, Log
+from vard_http.raft.log import ITEM_OVERHEAD_BYTES, Log
 
 START = SnapshotMeta(0, 0, THREE)
 FOUR = Configuration((1, 2, 3, 4))
@@ -78,7 +78,7 @@ def test_up_to_date_compares_terms_then_lengths(
 
 def test_a_batch_is_cut_by_size_but_never_empty_for_it() -> None:
     log = Log(START, entries(1, 1, 1))
-    assert log.batch(1, 2 * (ITEM_BYTES + 1)) == entries(1, 1)
+    assert log.batch(1, 2 * (ITEM_OVERHEAD_BYTES + 1)) == entries(1, 1)
     assert log.batch(2, 0) == entries(1, start=2)
 
 

@@ -7,13 +7,13 @@ import pytest
 from tests.unit.raft.support import (
     THREE,
     change_entry,
+    drain_ready,
     entries,
     leader,
     propose,
-    said,
-    said_to,
+    sent_messages,
+    sent_to,
     server,
-    turn,
 )
 from vard_http.raft import (
     CONFIGURATION,
@@ -32,7 +32,7 @@ from vard_http.raft.state import Role
 def accept(raft: Raft, follower: int) -> None:
     """The follower has the whole log."""
     raft.step(follower, AppendEntriesReply(raft.term, True, raft.state.log.last_index))
-    turn(raft)
+    drain_ready(raft)
 
 
 def ready_to_change(configuration: Configuration = THREE) -> Raft:
@@ -62,9 +62,9 @@ def test_a_change_takes_effect_when_it_is_appended() -> None:
 def test_a_new_server_is_probed() -> None:
     raft = ready_to_change()
     raft.propose_change(Change("learn", 4))
-    turn(raft)
+    drain_ready(raft)
     raft.tick(raft.state.heartbeat_deadline)
-    (message,) = said_to(raft, 4, AppendEntries)
+    (message,) = sent_to(raft, 4, AppendEntries)
     assert message.prev_log_index == 2
 
 
@@ -117,7 +117,7 @@ def test_a_removed_leader_leads_until_that_is_committed() -> None:
     """Thesis 4.2.2: and does not count itself."""
     raft = ready_to_change()
     index = raft.propose_change(Change("remove", 1))
-    turn(raft)
+    drain_ready(raft)
     accept(raft, 2)
     assert (raft.is_leader, raft.commit_index) == (True, 1)
     accept(raft, 3)
@@ -128,10 +128,10 @@ def test_a_removed_leader_asks_the_most_advanced_voter_to_stand() -> None:
     raft = ready_to_change()
     raft.propose_change(Change("remove", 1))
     propose(raft, b"x")
-    turn(raft)
+    drain_ready(raft)
     raft.step(2, AppendEntriesReply(1, True, 2))
     raft.step(3, AppendEntriesReply(1, True, 3))
-    assert said(raft)[-1] == (3, TimeoutNow(1))
+    assert sent_messages(raft)[-1] == (3, TimeoutNow(1))
     assert not raft.is_leader
 
 
@@ -139,11 +139,11 @@ def test_a_change_is_pending_until_it_is_applied() -> None:
     raft = ready_to_change()
     assert not raft.change_pending
     raft.propose_change(Change("learn", 4))
-    turn(raft)
+    drain_ready(raft)
     assert raft.change_pending
     raft.step(2, AppendEntriesReply(1, True, 2))
     assert raft.change_pending
-    turn(raft)
+    drain_ready(raft)
     assert not raft.change_pending
 
 
@@ -189,19 +189,19 @@ def test_a_target_that_has_the_whole_log_is_told_to_stand() -> None:
     """Thesis 3.10."""
     raft = ready_to_change()
     assert hand_over(raft, 2) == 2
-    assert said_to(raft, 2, TimeoutNow) == [TimeoutNow(1)]
+    assert sent_to(raft, 2, TimeoutNow) == [TimeoutNow(1)]
 
 
 def test_a_target_that_lags_behind_catches_up_first() -> None:
     raft = leader()
     accept(raft, 2)
     propose(raft, b"a")
-    turn(raft)
+    drain_ready(raft)
     hand_over(raft, 2)
-    assert said_to(raft, 2, TimeoutNow) == []
+    assert sent_to(raft, 2, TimeoutNow) == []
     accept(raft, 2)
     raft.tick(raft.state.now)
-    assert said_to(raft, 2, TimeoutNow) == [TimeoutNow(1)]
+    assert sent_to(raft, 2, TimeoutNow) == [TimeoutNow(1)]
 
 
 def test_the_most_advanced_voter_is_chosen() -> None:

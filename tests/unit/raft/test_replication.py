@@ -7,19 +7,19 @@ from msgspec import structs
 
 from tests.unit.raft.support import (
     SETTINGS,
-    answer,
+    drain_ready,
     elect,
     entries,
     leader,
     propose,
-    said,
-    said_to,
+    reply_to,
+    sent_messages,
+    sent_to,
     server,
-    turn,
 )
 from vard_http.raft import NORMAL, Configuration, Entry, HardState, Proposal, Raft
 from vard_http.raft.messages import AppendEntries, AppendEntriesReply, CommitIndex, Propose
-from vard_http.raft.progress import MAX_INFLIGHT
+from vard_http.raft.progress import MAX_INFLIGHT_MESSAGES
 from vard_http.raft.replication import MAX_PROBE_BYTES
 
 
@@ -49,13 +49,13 @@ def test_append_entries(
     """Raft.v `handleAppendEntries`; a refusal says where to look next."""
     raft = server(term=3, log=entries(1, 1, 2))
     new = tuple(entries(*sent, start=previous[0] + 1))
-    assert answer(raft, 2, AppendEntries(3, *previous, new, 0), AppendEntriesReply) == reply
+    assert reply_to(raft, 2, AppendEntries(3, *previous, new, 0), AppendEntriesReply) == reply
 
 
 def test_a_refusal_changes_nothing_but_the_term() -> None:
     raft = server(term=1, log=entries(1, 1))
     raft.step(2, AppendEntries(4, 5, 3, tuple(entries(4, start=6)), 6))
-    (ready,) = turn(raft)
+    (ready,) = drain_ready(raft)
     assert (raft.term, raft.commit_index, ready.entries) == (4, 0, [])
 
 
@@ -95,10 +95,10 @@ def test_the_commit_index_never_goes_back() -> None:
 def test_entries_below_the_compaction_are_taken_for_equal() -> None:
     """What is committed here is the leader's too, whether or not it is still in the log."""
     raft = server(term=1, log=entries(1, 1, 1), commit=3)
-    turn(raft)
+    drain_ready(raft)
     raft.snapshot_taken(raft.applied_position(), keep=0)
     message = AppendEntries(1, 1, 1, tuple(entries(1, 1, 1, start=2)), 0)
-    assert answer(raft, 2, message, AppendEntriesReply) == AppendEntriesReply(1, True, 4)
+    assert reply_to(raft, 2, message, AppendEntriesReply) == AppendEntriesReply(1, True, 4)
     assert raft.state.log.last_index == 4
 
 
@@ -108,44 +108,44 @@ def test_entries_below_the_compaction_are_taken_for_equal() -> None:
 def test_a_new_leader_probes_at_its_end() -> None:
     raft = server(log=entries(1, 1), term=1)
     elect(raft)
-    (message,) = said_to(raft, 2, AppendEntries)
+    (message,) = sent_to(raft, 2, AppendEntries)
     assert (message.prev_log_index, message.prev_log_term, len(message.entries)) == (2, 1, 1)
 
 
 def test_a_probe_is_sent_once_until_it_is_answered() -> None:
     raft = leader()
     propose(raft, b"a")
-    assert said_to(raft, 2, AppendEntries) == []
+    assert sent_to(raft, 2, AppendEntries) == []
 
 
 def test_a_heartbeat_repeats_a_probe() -> None:
     raft = leader()
     raft.tick(raft.deadline())
-    (message,) = said_to(raft, 2, AppendEntries)
+    (message,) = sent_to(raft, 2, AppendEntries)
     assert (message.prev_log_index, message.entries) == (0, ())
 
 
 def test_entries_are_pipelined_once_the_logs_agree() -> None:
     raft = leader()
     accept(raft, 2, 1)
-    turn(raft)
+    drain_ready(raft)
     for index in (2, 3):
         propose(raft, b"a")
-        (message,) = [m for m in said_to(raft, 2, AppendEntries) if m.entries]
+        (message,) = [m for m in sent_to(raft, 2, AppendEntries) if m.entries]
         assert [entry.index for entry in message.entries] == [index]
 
 
 def test_no_more_than_so_many_messages_are_in_flight() -> None:
     raft = leader()
     accept(raft, 2, 1)
-    turn(raft)
+    drain_ready(raft)
     sent = 0
-    for _ in range(MAX_INFLIGHT + 5):
+    for _ in range(MAX_INFLIGHT_MESSAGES + 5):
         propose(raft, b"a")
-        sent += len([m for m in said_to(raft, 2, AppendEntries) if m.entries])
-    assert sent == MAX_INFLIGHT
+        sent += len([m for m in sent_to(raft, 2, AppendEntries) if m.entries])
+    assert sent == MAX_INFLIGHT_MESSAGES
     accept(raft, 2, 2)
-    assert len([m for m in said_to(raft, 2, AppendEntries) if m.entries]) == 1
+    assert len([m for m in sent_to(raft, 2, AppendEntries) if m.entries]) == 1
 
 
 def test_no_more_than_so_many_bytes_are_in_flight() -> None:
@@ -153,9 +153,9 @@ def test_no_more_than_so_many_bytes_are_in_flight() -> None:
     elect(raft)
     accept(raft, 2, 1)
     propose(raft, *[b"x" * 200] * 9)
-    assert [m.entries[0].index for m in said_to(raft, 2, AppendEntries) if m.entries] == [2, 3, 4]
+    assert [m.entries[0].index for m in sent_to(raft, 2, AppendEntries) if m.entries] == [2, 3, 4]
     accept(raft, 2, 3)
-    assert [m.entries[0].index for m in said_to(raft, 2, AppendEntries) if m.entries] == [5, 6]
+    assert [m.entries[0].index for m in sent_to(raft, 2, AppendEntries) if m.entries] == [5, 6]
 
 
 def test_a_sign_of_life_may_overtake_the_entries_on_their_way() -> None:
@@ -163,47 +163,47 @@ def test_a_sign_of_life_may_overtake_the_entries_on_their_way() -> None:
     raft = leader()
     accept(raft, 2, 1)
     propose(raft, b"large")
-    turn(raft)
+    drain_ready(raft)
     raft.tick(raft.state.heartbeat_deadline)
-    alive, in_order = said_to(raft, 2, AppendEntries)
+    alive, in_order = sent_to(raft, 2, AppendEntries)
     assert (alive.prev_log_index, alive.entries) == (0, ())
     assert (in_order.prev_log_index, in_order.entries) == (2, ())
     raft.step(2, AppendEntriesReply(raft.term, True, 0))
-    assert said_to(raft, 2, AppendEntries) == []
+    assert sent_to(raft, 2, AppendEntries) == []
 
 
 def test_a_probe_carries_nothing_large() -> None:
     raft = server()
     elect(raft)
     propose(raft, b"x" * (MAX_PROBE_BYTES + 1))
-    (probe,) = said_to(raft, 2, AppendEntries)
+    (probe,) = sent_to(raft, 2, AppendEntries)
     assert (probe.prev_log_index, probe.entries) == (0, ())
     accept(raft, 2, 0)
-    (message,) = said_to(raft, 2, AppendEntries)
+    (message,) = sent_to(raft, 2, AppendEntries)
     assert [entry.index for entry in message.entries] == [1, 2]
 
 
 def test_a_follower_cuts_what_it_passes_on() -> None:
     raft = server(settings=structs.replace(SETTINGS, max_append_bytes=100))
     raft.step(2, AppendEntries(1, 0, 0, (), 0))
-    turn(raft)
+    drain_ready(raft)
     propose(raft, b"a" * 60, b"b" * 60, b"c", b"d")
-    sent = [[p.data[:1] for p in m.proposals] for m in said_to(raft, 2, Propose)]
+    sent = [[p.data[:1] for p in m.proposals] for m in sent_to(raft, 2, Propose)]
     assert sent == [[b"a"], [b"b"], [b"c", b"d"]]
 
 
 def test_a_full_window_that_is_lost_is_noticed_at_the_next_heartbeat() -> None:
     raft = leader()
     accept(raft, 2, 1)
-    turn(raft)
-    for _ in range(MAX_INFLIGHT):
+    drain_ready(raft)
+    for _ in range(MAX_INFLIGHT_MESSAGES):
         propose(raft, b"a")
-        turn(raft)
+        drain_ready(raft)
     raft.tick(raft.state.heartbeat_deadline)
-    *_, heartbeat = said_to(raft, 2, AppendEntries)
+    *_, heartbeat = sent_to(raft, 2, AppendEntries)
     raft.step(2, AppendEntriesReply(1, False, heartbeat.prev_log_index, 1, 1))
-    (again,) = said_to(raft, 2, AppendEntries)
-    assert (again.prev_log_index, len(again.entries)) == (1, MAX_INFLIGHT)
+    (again,) = sent_to(raft, 2, AppendEntries)
+    assert (again.prev_log_index, len(again.entries)) == (1, MAX_INFLIGHT_MESSAGES)
 
 
 @pytest.mark.parametrize(
@@ -218,7 +218,7 @@ def test_a_refusal_moves_the_probe_back(hint: tuple[int, int], next_previous: in
     """Thesis 3.5; the leader's log has terms 1 1 3 3 3, then its no-op."""
     raft = leader(term=3, log=entries(1, 1, 3, 3, 3))
     raft.step(2, AppendEntriesReply(raft.term, False, 5, *hint))
-    (message,) = said_to(raft, 2, AppendEntries)
+    (message,) = sent_to(raft, 2, AppendEntries)
     assert message.prev_log_index == next_previous
 
 
@@ -226,18 +226,18 @@ def test_a_refusal_moves_the_probe_back(hint: tuple[int, int], next_previous: in
 def test_a_refusal_that_is_out_of_date_is_passed_over(index: int) -> None:
     raft = leader(term=1, log=entries(1, 1, 1))
     accept(raft, 2, 4)
-    turn(raft)
+    drain_ready(raft)
     raft.step(2, AppendEntriesReply(raft.term, False, index, 0, 0))
-    assert said_to(raft, 2, AppendEntries) == []
+    assert sent_to(raft, 2, AppendEntries) == []
 
 
 def test_entries_are_cut_by_size() -> None:
     raft = server(settings=structs.replace(SETTINGS, max_append_bytes=2))
     elect(raft)
-    turn(raft)
+    drain_ready(raft)
     propose(raft, b"aa", b"bb")
     accept(raft, 2, 1)
-    sent = [m.entries for m in said_to(raft, 2, AppendEntries) if m.entries]
+    sent = [m.entries for m in sent_to(raft, 2, AppendEntries) if m.entries]
     assert [[entry.data for entry in batch] for batch in sent] == [[b"aa"], [b"bb"]]
 
 
@@ -270,7 +270,7 @@ def test_a_leader_counts_itself_only_when_its_entries_are_durable() -> None:
     """Thesis 10.2.1: it replicates before that."""
     raft = leader(configuration=Configuration((1, 2)))
     accept(raft, 2, 1)
-    turn(raft)
+    drain_ready(raft)
     propose(raft, b"a")
     ready = raft.ready()
     assert ready is not None
@@ -284,10 +284,10 @@ def test_followers_are_told_a_little_later_what_is_committed() -> None:
     """Raft.v moves a follower's commit index only with new entries."""
     raft = leader()
     accept(raft, 2, 1)
-    assert said_to(raft, 2, CommitIndex) == []
+    assert sent_to(raft, 2, CommitIndex) == []
     assert raft.deadline() == raft.state.now + 1
     raft.tick(raft.deadline())
-    assert said_to(raft, 2, CommitIndex) == [CommitIndex(1, 1)]
+    assert sent_to(raft, 2, CommitIndex) == [CommitIndex(1, 1)]
     assert raft.deadline() == raft.state.heartbeat_deadline
 
 
@@ -295,26 +295,26 @@ def test_new_entries_tell_what_is_committed() -> None:
     raft = leader()
     accept(raft, 2, 1)
     propose(raft, b"a")
-    (append,) = said_to(raft, 2, AppendEntries)
+    (append,) = sent_to(raft, 2, AppendEntries)
     assert append.leader_commit == 1
     raft.tick(raft.state.now + SETTINGS.notice_delay)
-    assert said_to(raft, 2, CommitIndex) == []
+    assert sent_to(raft, 2, CommitIndex) == []
 
 
 def test_a_follower_whose_clients_wait_is_told_at_once() -> None:
     raft = leader()
     accept(raft, 2, 1)
     raft.step(2, Propose((Proposal(NORMAL, b"a"),)))
-    turn(raft)
+    drain_ready(raft)
     accept(raft, 2, 2)
-    assert said_to(raft, 2, CommitIndex) == [CommitIndex(1, 2)]
+    assert sent_to(raft, 2, CommitIndex) == [CommitIndex(1, 2)]
 
 
 def test_a_follower_takes_the_commit_index_without_an_answer() -> None:
     raft = server(term=1, log=entries(1, 1))
     raft.step(2, CommitIndex(1, 2))
     assert raft.commit_index == 2
-    assert said(raft) == []
+    assert sent_messages(raft) == []
 
 
 @pytest.mark.parametrize(("term", "commit"), [(0, 2), (1, 0)])
@@ -327,17 +327,17 @@ def test_an_old_commit_index_changes_nothing(term: int, commit: int) -> None:
 def test_a_follower_is_not_told_of_what_it_does_not_hold() -> None:
     raft = leader()
     accept(raft, 2, 1)
-    assert said_to(raft, 3, CommitIndex) == []
+    assert sent_to(raft, 3, CommitIndex) == []
 
 
 def test_committed_entries_are_handed_out_once_and_in_order() -> None:
     raft = leader()
     propose(raft, b"a", b"b")
-    turn(raft)
+    drain_ready(raft)
     accept(raft, 2, 3)
-    handed = [entry.index for ready in turn(raft) for entry in ready.committed]
+    handed = [entry.index for ready in drain_ready(raft) for entry in ready.committed]
     assert handed == [1, 2, 3]
-    assert turn(raft) == []
+    assert drain_ready(raft) == []
 
 
 # Proposals
@@ -346,13 +346,13 @@ def test_committed_entries_are_handed_out_once_and_in_order() -> None:
 def test_a_follower_passes_proposals_on() -> None:
     raft = server()
     raft.step(2, AppendEntries(1, 0, 0, (), 0))
-    turn(raft)
+    drain_ready(raft)
     propose(raft, b"a")
-    ((to, passed_on),) = said(raft)
+    ((to, passed_on),) = sent_messages(raft)
     assert to == 2
     other = leader(2)
     other.step(1, passed_on)
-    (ready,) = turn(other)
+    (ready,) = drain_ready(other)
     assert ready.entries == [Entry(2, 1, 0, b"a")]
 
 

@@ -6,13 +6,13 @@ import pytest
 
 from tests.unit.raft.support import (
     THREE,
-    answer,
     change_entry,
+    drain_ready,
     entries,
     leader,
-    said_to,
+    reply_to,
+    sent_to,
     server,
-    turn,
 )
 from vard_http.raft import Configuration, HardState, InstallSnapshot, Raft, SnapshotMeta
 from vard_http.raft.messages import AppendEntries, AppendEntriesReply, Chunk, InstallSnapshotReply
@@ -31,9 +31,9 @@ def chunk(number: int, *, term: int = 3, last: bool = False) -> InstallSnapshot:
 def test_chunks_of_two_transfers_of_one_snapshot_do_not_mix():
     raft = server(term=3)
     raft.step(2, InstallSnapshot(3, META, 0, b"early", False, transfer=1))
-    turn(raft)
+    drain_ready(raft)
     raft.step(2, InstallSnapshot(3, META, 1, b"late", True, transfer=2))
-    (ready,) = turn(raft)
+    (ready,) = drain_ready(raft)
     assert (ready.chunk, ready.messages) == (None, [(2, InstallSnapshotReply(3, 5, 0))])
 
 
@@ -41,11 +41,11 @@ def test_chunks_are_taken_in_order_and_the_last_installs() -> None:
     raft = server(term=3)
     for number in (0, 1):
         raft.step(2, chunk(number))
-        (ready,) = turn(raft)
+        (ready,) = drain_ready(raft)
         assert ready.chunk == Chunk(META, number, b"%d" % number, False)
         assert ready.messages == [(2, InstallSnapshotReply(3, 5, number + 1))]
     raft.step(2, chunk(2, last=True))
-    (ready,) = turn(raft)
+    (ready,) = drain_ready(raft)
     assert ready.chunk == Chunk(META, 2, b"2", True)
     assert ready.messages == [(2, AppendEntriesReply(3, True, 5))]
     assert (raft.last_applied, raft.commit_index, raft.state.snapshot.index) == (5, 5, 5)
@@ -54,31 +54,31 @@ def test_chunks_are_taken_in_order_and_the_last_installs() -> None:
 def test_the_first_chunk_begins_anew() -> None:
     raft = server(term=3)
     for number in (0, 1, 0):
-        assert answer(raft, 2, chunk(number), InstallSnapshotReply).next_chunk == number + 1
+        assert reply_to(raft, 2, chunk(number), InstallSnapshotReply).next_chunk == number + 1
 
 
 def test_who_begins_anew_promises_nothing_of_the_chunks_before() -> None:
     raft = server(term=3)
     for number in (0, 1):
         raft.step(2, chunk(number))
-        turn(raft)
+        drain_ready(raft)
     raft.step(2, chunk(7))
-    assert answer(raft, 2, chunk(0), InstallSnapshotReply).next_chunk == 1
+    assert reply_to(raft, 2, chunk(0), InstallSnapshotReply).next_chunk == 1
 
 
 @pytest.mark.parametrize("number", [2, 7])
 def test_a_chunk_out_of_turn_is_answered_with_the_one_that_is_wanted(number: int) -> None:
     raft = server(term=3)
     raft.step(2, chunk(0))
-    turn(raft)
-    assert answer(raft, 2, chunk(number), InstallSnapshotReply).next_chunk == 1
+    drain_ready(raft)
+    assert reply_to(raft, 2, chunk(number), InstallSnapshotReply).next_chunk == 1
 
 
 def test_chunks_that_come_together_are_made_durable_one_by_one() -> None:
     raft = server(term=3)
     for number in range(3):
         raft.step(2, chunk(number))
-    for number, ready in enumerate(turn(raft)):
+    for number, ready in enumerate(drain_ready(raft)):
         assert ready.chunk == Chunk(META, number, b"%d" % number, False)
         assert ready.messages == [(2, InstallSnapshotReply(3, 5, number + 1))]
 
@@ -91,28 +91,28 @@ def test_a_chunk_does_not_overtake_those_that_wait() -> None:
     assert first is not None
     raft.persisted(first)
     raft.step(2, chunk(2))
-    assert [ready.chunk.number for ready in turn(raft) if ready.chunk] == [1, 2]
+    assert [ready.chunk.number for ready in drain_ready(raft) if ready.chunk] == [1, 2]
 
 
 def test_chunks_of_two_leaders_are_not_mixed() -> None:
     """They may have cut the same state differently."""
     raft = server(term=3)
     raft.step(2, chunk(0))
-    turn(raft)
-    reply = answer(raft, 1, chunk(1, term=4), InstallSnapshotReply)
+    drain_ready(raft)
+    reply = reply_to(raft, 1, chunk(1, term=4), InstallSnapshotReply)
     assert reply == InstallSnapshotReply(4, 5, 0)
 
 
 def test_a_snapshot_of_what_is_committed_is_not_taken() -> None:
     raft = server(term=3, log=entries(1, 1, 1, 1, 2, 2), commit=6)
-    turn(raft)
-    assert answer(raft, 2, chunk(0), AppendEntriesReply) == AppendEntriesReply(3, True, 6)
+    drain_ready(raft)
+    assert reply_to(raft, 2, chunk(0), AppendEntriesReply) == AppendEntriesReply(3, True, 6)
 
 
 def test_a_snapshot_that_the_log_reaches_commits_and_keeps_the_log() -> None:
     """Thesis 5.3: entries that follow it stay."""
     raft = server(term=3, log=entries(1, 1, 1, 1, 2, 3))
-    assert answer(raft, 2, chunk(0), AppendEntriesReply) == AppendEntriesReply(3, True, 5)
+    assert reply_to(raft, 2, chunk(0), AppendEntriesReply) == AppendEntriesReply(3, True, 5)
     assert (raft.commit_index, raft.state.log.last_index) == (5, 6)
 
 
@@ -128,7 +128,7 @@ def test_entries_may_follow_in_the_same_turn() -> None:
     raft = server(term=3)
     raft.step(2, chunk(0, last=True))
     raft.step(2, AppendEntries(3, 5, 2, tuple(entries(3, start=6)), 6))
-    (ready,) = turn(raft)
+    (ready,) = drain_ready(raft)
     assert ready.chunk is not None
     assert ready.entries == ready.committed == entries(3, start=6)
 
@@ -138,7 +138,7 @@ def test_the_stored_commit_index_fits_the_snapshot_before_the_entries_are_there(
     raft = server(term=1)
     raft.step(2, chunk(0, last=True))
     raft.step(2, AppendEntries(3, 5, 2, tuple(entries(3, start=6)), 6))
-    (ready,) = turn(raft)
+    (ready,) = drain_ready(raft)
     assert ready.hard_state == HardState(3, 0, 5)
 
 
@@ -170,7 +170,7 @@ def next_chunk(number: int) -> InstallSnapshotReply:
 
 def test_a_follower_behind_the_compaction_gets_the_snapshot() -> None:
     raft = sending()
-    (message,) = said_to(raft, 2, InstallSnapshot)
+    (message,) = sent_to(raft, 2, InstallSnapshot)
     assert (message.meta, message.chunk, message.term) == (META, 0, raft.term)
     assert raft.snapshots_in_use() == {5}
 
@@ -197,7 +197,7 @@ def test_a_snapshot_that_the_log_has_left_behind_gives_way_unless_it_is_being_ta
     next_chunks(raft)
     raft.snapshot_taken(raft.applied_position(), keep)
     raft.tick(raft.state.now + raft.state.settings.election_timeout // 2)
-    (message,) = said_to(raft, 2, InstallSnapshot)
+    (message,) = sent_to(raft, 2, InstallSnapshot)
     assert (message.meta.index, message.chunk) == (index, taken)
 
 
@@ -238,16 +238,16 @@ def test_without_an_answer_one_chunk_is_repeated_and_what_is_wanted_then_follows
 
 def test_heartbeats_go_on_meanwhile() -> None:
     raft = sending()
-    turn(raft)
+    drain_ready(raft)
     raft.tick(raft.deadline())
-    assert said_to(raft, 2, AppendEntries) == [AppendEntries(raft.term, 0, 0, (), 5)]
+    assert sent_to(raft, 2, AppendEntries) == [AppendEntries(raft.term, 0, 0, (), 5)]
 
 
 def test_replication_goes_on_after_the_snapshot() -> None:
     raft = sending()
-    turn(raft)
+    drain_ready(raft)
     raft.step(2, AppendEntriesReply(raft.term, True, 5))
-    (message, *_) = said_to(raft, 2, AppendEntries)
+    (message, *_) = sent_to(raft, 2, AppendEntries)
     assert (message.prev_log_index, message.prev_log_term) == (5, 2)
     assert [entry.index for entry in message.entries] == [6]
 
@@ -257,7 +257,7 @@ def test_replication_goes_on_after_the_snapshot() -> None:
 
 def test_the_log_keeps_some_entries_before_a_snapshot() -> None:
     raft = server(term=1, log=entries(1, 1, 1, 1), commit=4)
-    turn(raft)
+    drain_ready(raft)
     raft.snapshot_taken(raft.applied_position(), keep=3)
     assert (raft.state.log.offset, raft.state.snapshot.index) == (1, 4)
 
@@ -265,6 +265,6 @@ def test_the_log_keeps_some_entries_before_a_snapshot() -> None:
 def test_a_snapshot_has_the_configuration_of_its_position() -> None:
     log = [*entries(1), change_entry(2, 1, FOUR)]
     raft = server(term=1, log=log, commit=1)
-    turn(raft)
+    drain_ready(raft)
     assert raft.configuration == FOUR
     assert raft.applied_position() == SnapshotMeta(1, 1, THREE)

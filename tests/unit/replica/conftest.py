@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from tests.unit.replica.support import (
-    CALM,
+    SLOW_ELECTIONS,
     Network,
-    lead_by_first,
-    make_node,
+    make_replica,
     new_storage,
-    settled,
+    start_with_first_as_leader,
+    wait_until_ready,
 )
 from vard_http.replica import ServerReplica
 from vard_http.storage import Storage
@@ -27,9 +27,9 @@ def storage(tmp_path: Path) -> Storage:
 @pytest.fixture
 async def node(storage: Storage) -> AsyncIterator[ServerReplica]:
     """A cluster of one that has settled."""
-    node = make_node(storage)
+    node = make_replica(storage)
     node.start()
-    await settled(node)
+    await wait_until_ready(node)
     yield node
     await node.stop()
 
@@ -39,9 +39,9 @@ async def trio(tmp_path: Path) -> AsyncIterator[list[ServerReplica]]:
     """A cluster of three that has settled, on a network of its own."""
     network = Network()
     nodes = [
-        make_node(new_storage(tmp_path / f"{me}", me, 3), network, settings=CALM)
+        make_replica(new_storage(tmp_path / f"{me}", me, 3), network, settings=SLOW_ELECTIONS)
         for me in (1, 2, 3)
     ]
-    await lead_by_first(nodes)
+    await start_with_first_as_leader(nodes)
     yield nodes
     await asyncio.gather(*(node.stop() for node in nodes))

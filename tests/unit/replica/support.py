@@ -30,27 +30,28 @@ from vard_http.replica.start import bootstrap_entries
 from vard_http.statemachine import ServerMachine
 from vard_http.storage import Identity, Storage, open_storage
 from vard_http.v2.store import Command, Event, Set, StoreError
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 
 CLUSTER = 0xC1
 KEY = b"/1/k"
 Outcome = Event | StoreError | ReplicaError | None
-QUICK = Settings(heartbeat_interval=10, election_timeout=50)
-CALM = Settings(heartbeat_interval=10, election_timeout=500)
-"""A busy machine causes no elections: the first has to be asked for, see `lead_by_first`."""
+FAST_ELECTIONS = Settings(heartbeat_interval=10, election_timeout=50)
+SLOW_ELECTIONS = Settings(heartbeat_interval=10, election_timeout=500)
+"""A busy machine causes no elections: the first has to be asked for, see
+`start_with_first_as_leader`."""
 
 
-class Settled(ReplicaSettings, frozen=True):
+class FixedTimeoutSettings(ReplicaSettings, frozen=True):
     """Node settings whose requests time out after `patience` seconds."""
 
-    patience: float = PATIENCE
+    timeout: float = PATIENCE
 
     @property
     def request_timeout(self) -> float:
-        return self.patience
+        return self.timeout
 
 
-class Adjustable:
+class AdjustableClock:
     """A clock that can be put forward; see Clock."""
 
     ahead = 0.0
@@ -66,48 +67,48 @@ class Network:
     """Carries messages between nodes, at once and in order, but for those to or from `cut`."""
 
     def __init__(self) -> None:
-        self.nodes: dict[int, Replica[Any]] = {}
+        self.replicas: dict[int, Replica[Any]] = {}
         self.cut: set[int] = set()
         self.sent: list[tuple[int, int, AnyMessage]] = []
 
     def reaches(self, source: int, target: int) -> bool:
-        return target in self.nodes and not self.cut & {source, target}
+        return target in self.replicas and not self.cut & {source, target}
 
-    def carry(self, source: int, target: int, message: AnyMessage) -> None:
+    def deliver(self, source: int, target: int, message: AnyMessage) -> None:
         self.sent.append((source, target, message))
         if self.reaches(source, target):
             asyncio.get_running_loop().call_soon(self._arrive, source, target, message)
 
     def _arrive(self, source: int, target: int, message: AnyMessage) -> None:
         if self.reaches(source, target):
-            self.nodes[target].receive(source, message)
+            self.replicas[target].receive(source, message)
 
 
-class Wire(Transport):
+class InMemoryTransport(Transport):
     """One node's end of a `Network`."""
 
     def __init__(self, network: Network, me: int) -> None:
         super().__init__(CLUSTER, me)
         self.network = network
         self.me = me
-        self.began = time.monotonic()
+        self.connected_at = time.monotonic()
 
     def set_peers(self, urls: Mapping[int, Sequence[str]], removed: Collection[int] = ()) -> None:
         """Who the members are does not matter: the network knows them."""
 
     def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> int:
         for target, message in messages:
-            self.network.carry(self.me, target, message)
+            self.network.deliver(self.me, target, message)
         return 0
 
     def active_since(self, node: int) -> float | None:
-        return self.began if self.network.reaches(self.me, node) else None
+        return self.connected_at if self.network.reaches(self.me, node) else None
 
-    def has_room(self, node: int) -> bool:
+    def can_send(self, node: int) -> bool:
         return self.network.reaches(self.me, node)
 
     async def close(self) -> None:
-        self.network.nodes.pop(self.me, None)
+        self.network.replicas.pop(self.me, None)
 
 
 def new_storage(directory: Path, me: int = 1, members: int = 1) -> Storage:
@@ -120,12 +121,12 @@ def new_storage(directory: Path, me: int = 1, members: int = 1) -> Storage:
     return storage
 
 
-def make_node(
+def make_replica(
     storage: Storage,
     network: Network | None = None,
     *,
-    settings: Settings = QUICK,
-    patience: float = PATIENCE,
+    settings: Settings = FAST_ELECTIONS,
+    timeout: float = PATIENCE,
     snapshot_count: int = 100_000,
     catch_up_entries: int = CATCH_UP_ENTRIES,
     clock: Clock = time,
@@ -133,20 +134,20 @@ def make_node(
     """A node with what `storage` holds, not yet started."""
     network = network or Network()
     recovered = storage.recover()
-    machine = ServerMachine((V3(MemoryRows()),))
+    machine = ServerMachine((V3Applier(MemoryRows()),))
     snapshot = SnapshotMeta(0, 0, Configuration(()))
     if recovered.snapshot is not None:
         snapshot = recovered.snapshot
         machine.restore(storage.read_snapshot(snapshot))
     me = storage.identity.node_id
     node = ServerReplica(
-        Settled(
+        FixedTimeoutSettings(
             name=storage.identity.name,
             client_urls=(f"http://127.0.0.1:{2378 + me}",),
             snapshot_count=snapshot_count,
             catch_up_entries=catch_up_entries,
             election_timeout=settings.election_timeout / 1000,
-            patience=patience,
+            timeout=timeout,
         ),
         Raft(
             me,
@@ -157,11 +158,11 @@ def make_node(
         ),
         storage,
         machine,
-        Wire(network, me),
+        InMemoryTransport(network, me),
         snapshot.index,
         clock,
     )
-    network.nodes[me] = node
+    network.replicas[me] = node
     return node
 
 
@@ -172,19 +173,19 @@ async def until(condition: Callable[[], bool]) -> None:
             await asyncio.sleep(0.001)
 
 
-async def settled(*nodes: ServerReplica) -> None:
+async def wait_until_ready(*nodes: ServerReplica) -> None:
     """Wait until all nodes have published themselves and know the cluster's version."""
     async with asyncio.timeout(PATIENCE):
         await asyncio.gather(*(node.presence.published for node in nodes))
     await until(lambda: all(node.cluster.version is not None for node in nodes))
 
 
-async def lead_by_first(nodes: Sequence[ServerReplica]) -> None:
+async def start_with_first_as_leader(nodes: Sequence[ServerReplica]) -> None:
     """Start a cluster of CALM nodes, and wait until it has settled."""
     for node in nodes:
         node.start()
     nodes[0].receive(nodes[1].me, TimeoutNow(nodes[0].term))
-    await settled(*nodes)
+    await wait_until_ready(*nodes)
 
 
 def put(value: bytes = b"v", key: bytes = KEY) -> Command:

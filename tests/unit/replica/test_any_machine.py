@@ -10,11 +10,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.replica.support import Network, Settled, Wire, new_storage, until
+from tests.unit.replica.support import (
+    FixedTimeoutSettings,
+    InMemoryTransport,
+    Network,
+    new_storage,
+    until,
+)
 from vard_http.raft import Change, Raft, Recovered, Settings
 from vard_http.raft.messages import TimeoutNow
 from vard_http.replica.replica import Replica
-from vard_http.replica.start import NOTHING
+from vard_http.replica.start import EMPTY_SNAPSHOT
 from vard_http.statemachine import UNFINISHED, Cluster, Member
 from vard_http.storage import Storage
 
@@ -52,25 +58,25 @@ class Words:
         members = {**self.cluster.members, change.node: Member(change.node, ())}
         self.cluster = Cluster(members, changed_at=index)
 
-    def introduction(self, now: int, me: int, name: str, client_urls: Iterable[str]) -> str:
+    def publish_command(self, now: int, me: int, name: str, client_urls: Iterable[str]) -> str:
         return f"hello from {name}"
 
-    def due(self, now: int, led: float) -> Iterable[str]:
+    def due_commands(self, now: int, leader_seconds: float) -> Iterable[str]:
         return () if "tick" in self.words else ("tick",)
 
     def freeze(self) -> Iterator[bytes]:
         return iter([word.encode() for word in self.words])
 
-    def freeze_kept(self) -> Iterator[bytes]:
+    def freeze_persistent(self) -> Iterator[bytes]:
         return iter(())
 
-    def is_kept(self, chunk: bytes) -> bool:
+    def is_persistent_chunk(self, chunk: bytes) -> bool:
         return False
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         self.words = [chunk.decode() for chunk in chunks]
 
-    def tidy(self) -> bool:
+    def sweep(self) -> bool:
         return False
 
     def digest(self) -> str:
@@ -82,13 +88,15 @@ Trio = list[Replica[Words]]
 
 def replica_of(storage: Storage, network: Network) -> Replica[Words]:
     me, recovered = storage.identity.node_id, storage.recover()
-    start = Recovered(recovered.hard_state, NOTHING, recovered.entries)
-    network.nodes[me] = replica = Replica(
-        Settled(name=f"n{me}", client_urls=(), snapshot_count=1000, election_timeout=0.05),
+    start = Recovered(recovered.hard_state, EMPTY_SNAPSHOT, recovered.entries)
+    network.replicas[me] = replica = Replica(
+        FixedTimeoutSettings(
+            name=f"n{me}", client_urls=(), snapshot_count=1000, election_timeout=0.05
+        ),
         Raft(me, start, STEADY, random.Random(me), int(time.monotonic() * 1000)),
         storage,
         Words(),
-        Wire(network, me),
+        InMemoryTransport(network, me),
         applied=0,
     )
     return replica

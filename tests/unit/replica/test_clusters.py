@@ -10,16 +10,16 @@ from typing import Any
 import pytest
 
 from tests.unit.replica.support import (
-    CALM,
-    Adjustable,
+    SLOW_ELECTIONS,
+    AdjustableClock,
     Network,
-    lead_by_first,
-    make_node,
+    make_replica,
     new_storage,
     propose,
     put,
-    settled,
+    start_with_first_as_leader,
     until,
+    wait_until_ready,
 )
 from vard_http.raft import (
     AnyMessage,
@@ -33,7 +33,7 @@ from vard_http.raft import (
 )
 from vard_http.raft.messages import NORMAL, RequestVoteReply
 from vard_http.replica import ServerReplica, snapshotting
-from vard_http.statemachine.key_history import Authored
+from vard_http.statemachine.key_history import AuthoredCommand
 from vard_http.storage import SnapshotWriter, Storage, database, open_storage
 from vard_http.v2.store import Delete, Event, encode, event_history
 
@@ -70,12 +70,12 @@ class Witness(Network):
         self.last[me], self.term[me] = len(recovered.entries), recovered.hard_state.term
         patch.setattr(storage, "append", noting)
 
-    def carry(self, source: int, target: int, message: AnyMessage) -> None:
+    def deliver(self, source: int, target: int, message: AnyMessage) -> None:
         if isinstance(message, AppendEntriesReply) and message.success:
             self._promise(message, message.index <= self.last[source])
         if isinstance(message, RequestVoteReply) and message.vote_granted and not message.pre_vote:
             self._promise(message, message.term <= self.term[source])
-        super().carry(source, target, message)
+        super().deliver(source, target, message)
 
     def _promise(self, message: AnyMessage, kept: bool) -> None:
         self.promises += 1
@@ -90,8 +90,8 @@ async def test_servers_promise_only_what_is_durable(
     for me in (1, 2, 3):
         storage = new_storage(tmp_path / f"{me}", me, 3)
         witness.watch(storage, monkeypatch)
-        nodes.append(make_node(storage, witness, settings=CALM))
-    await lead_by_first(nodes)
+        nodes.append(make_replica(storage, witness, settings=SLOW_ELECTIONS))
+    await start_with_first_as_leader(nodes)
     for _ in range(10):
         await asyncio.gather(*(propose(node) for node in nodes for _ in range(5)))
     assert witness.promises > 20
@@ -115,7 +115,7 @@ async def test_what_a_peer_proposes_is_dropped_if_nobody_could_apply_it(
 ) -> None:
     leader = leader_of(trio)
     junk = [Proposal(kind, b"x" * size) for kind in range(-1, 4) for size in (0, 8, 20)]
-    rootless = Authored("me", Delete(1, b"1", recursive=True))
+    rootless = AuthoredCommand("me", Delete(1, b"1", recursive=True))
     junk.append(Proposal(NORMAL, bytes(8) + leader.machine.encode(rootless)))
     sound = Proposal(NORMAL, bytes(8) + encode(put(b"sound")))
     index = leader.store.index
@@ -129,17 +129,19 @@ async def test_a_command_that_takes_all_members_long_costs_no_leader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     network = Network()
-    clocks = [Adjustable() for _ in range(3)]
+    clocks = [AdjustableClock() for _ in range(3)]
     nodes = [
-        make_node(new_storage(tmp_path / f"{me}", me, 3), network, settings=CALM, clock=clock)
+        make_replica(
+            new_storage(tmp_path / f"{me}", me, 3), network, settings=SLOW_ELECTIONS, clock=clock
+        )
         for me, clock in enumerate(clocks, 1)
     ]
-    await lead_by_first(nodes)
+    await start_with_first_as_leader(nodes)
     led = [(node.term, node.leader) for node in nodes]
     for node, clock in zip(nodes, clocks, strict=True):
         apply = node.machine.apply
 
-        def slowly(*entry: Any, apply: Any = apply, clock: Adjustable = clock) -> Any:
+        def slowly(*entry: Any, apply: Any = apply, clock: AdjustableClock = clock) -> Any:
             clock.ahead += 5
             return apply(*entry)
 
@@ -149,7 +151,7 @@ async def test_a_command_that_takes_all_members_long_costs_no_leader(
     await until(lambda: same(nodes))
     assert [(node.term, node.leader) for node in nodes] == led
     followers = [node for node in nodes if not node.is_leader]
-    assert all(node.core_time() - node.raft.state.leader_contact < 5000 for node in followers)
+    assert all(node.raft_time_ms() - node.raft.state.leader_contact < 5000 for node in followers)
     await asyncio.gather(*(node.stop() for node in nodes))
 
 
@@ -167,7 +169,7 @@ async def test_a_leader_that_stops_hands_over_first(trio: list[ServerReplica]) -
 async def test_a_leader_hands_over_to_whom_it_is_told(trio: list[ServerReplica]) -> None:
     leader = leader_of(trio)
     chosen = next(node for node in trio if node is not leader)
-    await leader.leadership.hand_over(chosen.me)
+    await leader.leadership.transfer(chosen.me)
     await until(lambda: all(node.metrics.leaders[-1][2] == chosen.me for node in trio))
     assert {node.metrics.leaders[-1][1] for node in trio} == {chosen.term}
 
@@ -177,8 +179,8 @@ async def test_only_a_leader_hands_over_and_only_to_a_voter_it_hears_from(
 ) -> None:
     leader = leader_of(trio)
     follower = next(node for node in trio if node is not leader)
-    assert not await follower.leadership.hand_over()
-    assert not await leader.leadership.hand_over(99)
+    assert not await follower.leadership.transfer()
+    assert not await leader.leadership.transfer(99)
     assert leader.is_leader
 
 
@@ -199,16 +201,16 @@ async def test_two_go_on_without_the_third_which_catches_up(trio: list[ServerRep
 async def with_short_logs(tmp_path: Path, network: Network) -> list[ServerReplica]:
     """Three at work, which take a snapshot every 20 entries."""
     nodes = [
-        make_node(
+        make_replica(
             new_storage(tmp_path / f"{me}", me, 3),
             network,
-            settings=CALM,
+            settings=SLOW_ELECTIONS,
             snapshot_count=20,
             catch_up_entries=5,
         )
         for me in (1, 2, 3)
     ]
-    await lead_by_first(nodes)
+    await start_with_first_as_leader(nodes)
     return nodes
 
 
@@ -229,7 +231,7 @@ async def test_one_that_was_away_too_long_gets_a_snapshot(tmp_path: Path) -> Non
     for node in nodes:
         await node.stop()
     storage = open_storage(tmp_path / f"{lost.me}", None)
-    assert make_node(storage).applied > 40  # it begins with what it was sent
+    assert make_replica(storage).applied > 40  # it begins with what it was sent
     storage.close()
 
 
@@ -251,7 +253,7 @@ class Narrow(Network):
 async def test_the_log_after_a_snapshot_that_is_being_sent(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chunks: int, size: int, stays: bool
 ) -> None:
-    monkeypatch.setattr(snapshotting, "SENDING_LOG_BYTES", 100_000)
+    monkeypatch.setattr(snapshotting, "TRANSFER_LOG_BYTES", 100_000)
     network = Narrow()
     network.chunks = chunks
     nodes = await with_short_logs(tmp_path, network)
@@ -277,9 +279,9 @@ async def test_a_snapshot_is_made_in_slices_while_writes_go_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     storage = new_storage(tmp_path / "data")
-    node = make_node(storage, snapshot_count=40, catch_up_entries=5)
+    node = make_replica(storage, snapshot_count=40, catch_up_entries=5)
     node.start()
-    await settled(node)
+    await wait_until_ready(node)
     log: list[str] = []
     begin = storage.begin_snapshot
 
@@ -301,10 +303,10 @@ async def test_a_snapshot_is_made_in_slices_while_writes_go_on(
     assert during.count("answer") > 3
     index = node.store.index
     await node.stop()
-    again = make_node(open_storage(tmp_path / "data", None))
+    again = make_replica(open_storage(tmp_path / "data", None))
     assert again.applied >= 40
     again.start()
-    await settled(again)
+    await wait_until_ready(again)
     assert again.store.index == index + 1  # it has published itself again
     await again.stop()
 
@@ -312,12 +314,12 @@ async def test_a_snapshot_is_made_in_slices_while_writes_go_on(
 async def test_the_log_is_bounded_in_bytes_whatever_the_number_of_entries(
     storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(snapshotting, "SHORT_LOG_BYTES", 100_000)
-    monkeypatch.setattr(snapshotting, "LOG_BYTES", 500_000)
-    monkeypatch.setattr(event_history, "HISTORY_BYTES", 500_000)
-    node = make_node(storage)
+    monkeypatch.setattr(snapshotting, "LOW_SPACE_LOG_BYTES", 100_000)
+    monkeypatch.setattr(snapshotting, "RETAINED_LOG_BYTES", 500_000)
+    monkeypatch.setattr(event_history, "MAX_HISTORY_BYTES", 500_000)
+    node = make_replica(storage)
     node.start()
-    await settled(node)
+    await wait_until_ready(node)
     kept = []
     for _ in range(100):
         await propose(node, put(b"v" * 100_000))
@@ -334,12 +336,12 @@ async def test_a_large_snapshot_does_not_pile_up_one_long_checkpoint(
 ) -> None:
     monkeypatch.setattr(database, "CHECKPOINT_PAGES", range(50, 51))
     storage = new_storage(tmp_path / "data")
-    node = make_node(storage, snapshot_count=20, catch_up_entries=5)
+    node = make_replica(storage, snapshot_count=20, catch_up_entries=5)
     frames: list[int] = []
     checkpoint = storage._database.checkpoint
     monkeypatch.setattr(storage._database, "checkpoint", lambda: frames.append(checkpoint()))
     node.start()
-    await settled(node)
+    await wait_until_ready(node)
     for number in range(20):
         await propose(node, put(b"v" * 100_000, b"/1/%d" % number))
     await until(lambda: node.raft.state.snapshot.index > 0)

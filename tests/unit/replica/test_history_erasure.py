@@ -7,17 +7,23 @@ from types import SimpleNamespace
 
 import msgspec
 
-from tests.unit.replica.support import Network, lead_by_first, new_storage, propose, until
-from tests.unit.v3.nodes import put, stored_node
+from tests.unit.replica.support import (
+    Network,
+    new_storage,
+    propose,
+    start_with_first_as_leader,
+    until,
+)
+from tests.unit.v3.nodes import put, stored_replica
 from vard_http.replica import history_erasure
-from vard_http.statemachine import PartCommand, purges
+from vard_http.statemachine import ApplierCommand, purges
 from vard_http.v3.mvcc.key_history import Purge
 
 
 async def test_waiting_for_room_costs_no_election_and_no_further_snapshot(tmp_path, monkeypatch):
     network = Network()
-    nodes = [stored_node(new_storage(tmp_path / f"{me}", me, 3), network) for me in (1, 2, 3)]
-    await lead_by_first(nodes)
+    nodes = [stored_replica(new_storage(tmp_path / f"{me}", me, 3), network) for me in (1, 2, 3)]
+    await start_with_first_as_leader(nodes)
     leader = next(node for node in nodes if node.is_leader)
     leader.settings = msgspec.structs.replace(
         leader.settings, data_dir=str(tmp_path), election_timeout=0.001
@@ -30,9 +36,9 @@ async def test_waiting_for_room_costs_no_election_and_no_further_snapshot(tmp_pa
 
     monkeypatch.setattr(history_erasure, "POLL_SECONDS", 0.01)
     monkeypatch.setattr(history_erasure, "RETRY_SECONDS", 0.01)
-    term, eraser = leader.term, history_erasure.Erasure(leader)
+    term, eraser = leader.term, history_erasure.HistoryEraser(leader)
     body = purges.encode(Purge(b"", 0, 0, time.time_ns()))
-    index = await propose(leader, PartCommand(purges.KIND, body))
+    index = await propose(leader, ApplierCommand(purges.KIND, body))
     with monkeypatch.context() as patch:
         patch.setattr(shutil, "disk_usage", no_room)
         running = asyncio.create_task(eraser.run())

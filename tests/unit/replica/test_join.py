@@ -11,7 +11,7 @@ import pytest
 
 from vard_http.replica import StartError
 from vard_http.replica.join import (
-    MAX_ANSWER,
+    MAX_RESPONSE_BYTES,
     RemoteMember,
     assign_ids,
     fetch_cluster,
@@ -49,7 +49,7 @@ def test_members_that_do_not_match(members: list[RemoteMember], reason: str) -> 
         ("c", b'[{"id":0,"peerURLs":["http://a:1"]}]'),
         ("-1", b'[{"id":1,"peerURLs":["http://a:1"]}]'),
         ("f" * 17, b'[{"id":1,"peerURLs":["http://a:1"]}]'),
-        ("c", b'[{"id":1,"peerURLs":["http://a:1"]}%b]' % (b" " * MAX_ANSWER)),
+        ("c", b'[{"id":1,"peerURLs":["http://a:1"]}%b]' % (b" " * MAX_RESPONSE_BYTES)),
     ],
     ids=["id too large", "nobody", "negative cluster", "cluster too large", "endless"],
 )

@@ -8,8 +8,8 @@ import pytest
 
 from vard_http.raft import CONFIGURATION, NORMAL, Change, Operation, Proposal, encode_change
 from vard_http.replica.errors import MemberConflict, MemberRemoved, MembershipError, MemberUnknown
-from vard_http.replica.membership import admissible, check_add, check_remove, validate
-from vard_http.statemachine import Cluster, Member, Reason, encode_reason
+from vard_http.replica.membership import check_add, check_remove, filter_admissible, validate
+from vard_http.statemachine import ChangeContext, Cluster, Member, encode_change_context
 
 
 def cluster(started: int, waiting: int = 0, removed: frozenset[int] = frozenset()) -> Cluster:
@@ -22,7 +22,7 @@ def cluster(started: int, waiting: int = 0, removed: frozenset[int] = frozenset(
 
 
 def change(operation: Operation, member: int, *peer_urls: str) -> Change:
-    return Change(operation, member, encode_reason(Reason(peer_urls)))
+    return Change(operation, member, encode_change_context(ChangeContext(peer_urls)))
 
 
 @pytest.mark.parametrize(
@@ -112,10 +112,10 @@ def test_validation(wanted: Change, error: type[MembershipError] | None, text: s
 
 def test_a_leader_takes_only_changes_decided_on_the_members_as_they_are() -> None:
     def proposed(basis: int) -> Proposal:
-        context = encode_reason(Reason(("http://a:1",), basis))
+        context = encode_change_context(ChangeContext(("http://a:1",), basis))
         return Proposal(CONFIGURATION, encode_change(Change("learn", 4, context)))
 
     write = Proposal(NORMAL, b"write")
     proposals = [proposed(7), write, proposed(8)]
-    assert admissible(proposals, 8, bool) == [write, proposed(8)]
-    assert admissible(proposals, None, bool) == [write]
+    assert filter_admissible(proposals, 8, bool) == [write, proposed(8)]
+    assert filter_admissible(proposals, None, bool) == [write]

@@ -2,21 +2,21 @@
 
 import pytest
 
-from tests.unit.replica.support import make_node, propose, settled, until
+from tests.unit.replica.support import make_replica, propose, until, wait_until_ready
 from vard_http.replica import loop
-from vard_http.replica.snapshotting import LOG_BYTES, Snapshotting
+from vard_http.replica.snapshotting import RETAINED_LOG_BYTES, Snapshotter
 from vard_http.storage import open_storage
 
 
 @pytest.fixture(autouse=True)
 def frequent_looks(monkeypatch):
-    monkeypatch.setattr(loop, "ROUND_TRIP_EVERY", 0.01)
+    monkeypatch.setattr(loop, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
 
 
 async def test_what_a_crash_left_of_log_and_snapshots_goes_after_the_start(storage, tmp_path):
-    node = make_node(storage)
+    node = make_replica(storage)
     node.start()
-    await settled(node)
+    await wait_until_ready(node)
     for _ in range(20):
         await propose(node)
     await node.stop()
@@ -26,11 +26,13 @@ async def test_what_a_crash_left_of_log_and_snapshots_goes_after_the_start(stora
     for chunk in node.machine.freeze():
         whole.write(chunk)
     whole.commit()
-    node = make_node(storage := reopened(storage, tmp_path), catch_up_entries=2)
+    node = make_replica(storage := reopened(storage, tmp_path), catch_up_entries=2)
     node.start()
     counts = "SELECT (SELECT count(*) FROM snapshot), (SELECT count(*) < 10 FROM log)"
     database = storage._database
-    await until(lambda: not storage.worker.is_elsewhere and database.query(counts) == [(1, 1)])
+    await until(
+        lambda: not storage.worker.is_busy_in_other_thread and database.query(counts) == [(1, 1)]
+    )
     await node.stop()
 
 
@@ -40,7 +42,7 @@ def reopened(storage, tmp_path):
 
 
 async def test_a_long_log_of_which_nothing_is_applied_makes_no_snapshot_due(storage):
-    node = make_node(storage)
-    storage.appended_bytes = 2 * LOG_BYTES
-    assert not Snapshotting(node).due
+    node = make_replica(storage)
+    storage.appended_bytes = 2 * RETAINED_LOG_BYTES
+    assert not Snapshotter(node).due
     await node.stop()

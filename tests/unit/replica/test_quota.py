@@ -10,10 +10,10 @@ from structlog.testing import capture_logs
 
 from tests.unit.replica.support import propose, put
 from vard_http.replica import ServerReplica
-from vard_http.replica.quota import RESERVE_BYTES, WAL_BYTES, Quota
-from vard_http.replica.snapshotting import Snapshotting
+from vard_http.replica.quota import RESERVE_BYTES, WAL_RESERVE_BYTES, Quota
+from vard_http.replica.snapshotting import Snapshotter
 from vard_http.statemachine import ServerMachine
-from vard_http.storage import Space, Storage
+from vard_http.storage import FreeSpace, Storage
 from vard_http.v2.store import (
     NODE_BYTES,
     Command,
@@ -30,7 +30,7 @@ from vard_http.v2.store import (
 NOW = 1_764_000_000_000_000_000
 PLENTY = 1 << 40
 MB = 1_000_000
-NOTHING = Space(0, 0)
+NOTHING = FreeSpace(0, 0)
 
 
 def quota(machine: ServerMachine, room: int) -> Quota:
@@ -38,7 +38,7 @@ def quota(machine: ServerMachine, room: int) -> Quota:
     return Quota(machine, machine.stored_bytes + room, lambda: PLENTY, lambda: NOTHING)
 
 
-def on_disk(machine: ServerMachine, free: int, space: Space = NOTHING) -> Quota:
+def on_disk(machine: ServerMachine, free: int, space: FreeSpace = NOTHING) -> Quota:
     """One whose disk has `free` bytes."""
     return Quota(machine, 0, lambda: free, lambda: space)
 
@@ -62,18 +62,18 @@ OTHERS: list[Command] = [
 @pytest.mark.parametrize("command", GROWING, ids=lambda command: type(command).__name__)
 def test_a_write_needs_room_for_key_value_and_node(command: Command) -> None:
     need = len(b"/1/k") + len(b"v") + NODE_BYTES
-    assert not quota(ServerMachine(), need).refuses(added_bytes(command))
-    assert quota(ServerMachine(), need - 1).refuses(added_bytes(command))
+    assert not quota(ServerMachine(), need).rejects(added_bytes(command))
+    assert quota(ServerMachine(), need - 1).rejects(added_bytes(command))
 
 
 @pytest.mark.parametrize("command", OTHERS, ids=lambda command: type(command).__name__)
 def test_what_adds_no_data_goes_on(command: Command) -> None:
-    assert not quota(ServerMachine(), 0).refuses(added_bytes(command))
+    assert not quota(ServerMachine(), 0).rejects(added_bytes(command))
 
 
 def test_without_a_limit_only_the_disk_counts() -> None:
-    assert not on_disk(ServerMachine(), PLENTY).refuses(added_bytes(GROWING[0]))
-    assert on_disk(ServerMachine(), RESERVE_BYTES).refuses(added_bytes(GROWING[0]))
+    assert not on_disk(ServerMachine(), PLENTY).rejects(added_bytes(GROWING[0]))
+    assert on_disk(ServerMachine(), RESERVE_BYTES).rejects(added_bytes(GROWING[0]))
 
 
 def test_the_disk_must_take_the_log_and_a_whole_snapshot() -> None:
@@ -82,35 +82,35 @@ def test_the_disk_must_take_the_log_and_a_whole_snapshot() -> None:
         machine.store.set(b"/1/k", b"v" * MB, now=NOW)
     # The value, and those that the history has of before and after each event.
     need = RESERVE_BYTES + 6 * MB
-    assert on_disk(machine, need).refuses(added_bytes(GROWING[0]))
-    assert not on_disk(machine, need + 10_000).refuses(added_bytes(GROWING[0]))
+    assert on_disk(machine, need).rejects(added_bytes(GROWING[0]))
+    assert not on_disk(machine, need + 10_000).rejects(added_bytes(GROWING[0]))
 
 
 @pytest.mark.parametrize(
     ("free", "space", "refused"),
     [
-        (RESERVE_BYTES, Space(pages=0, log=0), True),
-        (RESERVE_BYTES, Space(pages=3 * MB, log=0), False),
-        (WAL_BYTES - MB, Space(pages=PLENTY, log=0), True),
-        (WAL_BYTES + MB, Space(pages=PLENTY, log=0), False),
-        (WAL_BYTES - MB, Space(pages=PLENTY, log=2 * MB), False),
-        (WAL_BYTES + MB, Space(pages=PLENTY, log=-2 * MB), True),
+        (RESERVE_BYTES, FreeSpace(pages=0, log=0), True),
+        (RESERVE_BYTES, FreeSpace(pages=3 * MB, log=0), False),
+        (WAL_RESERVE_BYTES - MB, FreeSpace(pages=PLENTY, log=0), True),
+        (WAL_RESERVE_BYTES + MB, FreeSpace(pages=PLENTY, log=0), False),
+        (WAL_RESERVE_BYTES - MB, FreeSpace(pages=PLENTY, log=2 * MB), False),
+        (WAL_RESERVE_BYTES + MB, FreeSpace(pages=PLENTY, log=-2 * MB), True),
     ],
 )
 def test_a_snapshot_may_use_what_is_free_in_the_database_but_the_log_may_not(
-    free: int, space: Space, refused: bool
+    free: int, space: FreeSpace, refused: bool
 ) -> None:
     machine = ServerMachine()
     machine.store.set(b"/1/k", b"v" * MB, now=NOW)
-    assert on_disk(machine, free, space).refuses(added_bytes(GROWING[0])) is refused
+    assert on_disk(machine, free, space).rejects(added_bytes(GROWING[0])) is refused
 
 
 def test_what_was_let_through_counts_until_the_disk_is_looked_at_again() -> None:
     limited = on_disk(ServerMachine(), RESERVE_BYTES + 3 * MB)
     large = Set(NOW, b"/1/k", b"v" * MB)
-    assert [limited.refuses(added_bytes(large)) for _ in range(2)] == [False, True]
-    limited.look()
-    assert not limited.refuses(added_bytes(large))
+    assert [limited.rejects(added_bytes(large)) for _ in range(2)] == [False, True]
+    limited.refresh()
+    assert not limited.rejects(added_bytes(large))
 
 
 async def test_what_a_snapshot_takes_of_the_disk_is_gone_for_writes(
@@ -127,11 +127,11 @@ async def test_what_a_snapshot_takes_of_the_disk_is_gone_for_writes(
         limited = Quota(node.machine, 0, lambda: disk - storage.file_bytes, storage.space)
         node.quota = limited
         node.settings = replace(node.settings, snapshot_count=1, catch_up_entries=0)
-        snapshotting = Snapshotting(node)
+        snapshotting = Snapshotter(node)
         answers = []
         while not node.raft.state.snapshot.index:
-            snapshotting.work()
-            answers.append(limited.refuses(2 * MB))
+            snapshotting.run_slice()
+            answers.append(limited.rejects(2 * MB))
         refused.set_result(answers)
 
     node.when_free(take)
@@ -156,9 +156,9 @@ async def test_a_snapshot_takes_the_room_of_one_that_was_cut_short(
         storage.checkpoint()
         before = storage.file_bytes
         node.settings = replace(node.settings, snapshot_count=1)
-        snapshotting = Snapshotting(node)
+        snapshotting = Snapshotter(node)
         while snapshotting.due:
-            snapshotting.work()
+            snapshotting.run_slice()
         grown.set_result(storage.file_bytes - before)
 
     node.when_free(take)
@@ -171,13 +171,13 @@ def test_the_log_says_once_when_refusing_begins_and_once_when_it_ends() -> None:
     limited = Quota(ServerMachine(), 0, lambda: free, lambda: NOTHING)
     with capture_logs() as lines:
         for _ in range(3):
-            assert limited.refuses(added_bytes(GROWING[0]))
-            limited.look()
+            assert limited.rejects(added_bytes(GROWING[0]))
+            limited.refresh()
         assert [line["log_level"] for line in lines] == ["warning"]
         free = PLENTY
         for _ in range(3):
-            limited.look()
-            assert not limited.refuses(added_bytes(GROWING[0]))
+            limited.refresh()
+            assert not limited.rejects(added_bytes(GROWING[0]))
     assert [line["log_level"] for line in lines] == ["warning", "info"]
 
 
@@ -186,7 +186,7 @@ def test_the_alarm_is_raised_by_a_refusal_and_ends_when_there_is_room() -> None:
     machine.store.set(b"/1/big", b"v" * 1000, now=NOW)
     limited = quota(machine, 0)
     assert not limited.alarm
-    assert limited.refuses(added_bytes(GROWING[0]))
+    assert limited.rejects(added_bytes(GROWING[0]))
     assert limited.alarm
     machine.store.delete(b"/1/big", now=NOW)
     assert not limited.alarm
@@ -194,6 +194,6 @@ def test_the_alarm_is_raised_by_a_refusal_and_ends_when_there_is_room() -> None:
 
 def test_the_alarm_ends_with_a_write_that_fits() -> None:
     limited = quota(ServerMachine(), 1000)
-    assert limited.refuses(added_bytes(Set(NOW, b"/1/k", b"v" * 2000)))
-    assert not limited.refuses(added_bytes(GROWING[0]))
+    assert limited.rejects(added_bytes(Set(NOW, b"/1/k", b"v" * 2000)))
+    assert not limited.rejects(added_bytes(GROWING[0]))
     assert not limited.alarm

@@ -13,7 +13,15 @@ import pytest
 from structlog.testing import capture_logs
 
 from tests.harness.timeouts import PATIENCE
-from tests.unit.replica.support import KEY, make_node, propose, put, read, settled, until
+from tests.unit.replica.support import (
+    KEY,
+    make_replica,
+    propose,
+    put,
+    read,
+    until,
+    wait_until_ready,
+)
 from vard_http.raft import Entry, HardState
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.statemachine import machine as machine_module
@@ -120,11 +128,11 @@ async def test_a_refused_command_is_answered_with_its_error(node: ServerReplica)
 async def test_while_the_disk_hangs_requests_time_out_and_the_node_can_stop(
     storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node = make_node(storage, patience=0.3)
+    node = make_replica(storage, timeout=0.3)
     node.start()
-    await settled(node)
+    await wait_until_ready(node)
     disk = Disk(storage, monkeypatch)
-    monkeypatch.setattr(storage_module, "CLOSE_SECONDS", 0.05)
+    monkeypatch.setattr(storage_module, "CLOSE_TIMEOUT_SECONDS", 0.05)
     disk.gate.clear()
     outcomes = await asyncio.wait_for(
         asyncio.gather(propose(node), propose(node), read(node)), PATIENCE
@@ -179,9 +187,9 @@ async def test_what_was_answered_is_there_after_a_restart(
     await asyncio.gather(*(propose(node, put(b"%d" % n)) for n in range(5)))
     term, index = node.term, node.store.index
     await node.stop()
-    again = make_node(open_storage(tmp_path / "data", None))
+    again = make_replica(open_storage(tmp_path / "data", None))
     again.start()
-    await settled(again)
+    await wait_until_ready(again)
     assert again.term > term
     assert b'"value":"4"' in again.store.get(KEY, now=time.time_ns()).to_json()
     assert again.store.index == index + 1  # it has published itself again
@@ -200,14 +208,14 @@ class Stopped:
 async def test_no_entry_of_an_earlier_run_on_the_same_date_is_taken_for_this_runs(
     storage: Storage, tmp_path: Path
 ) -> None:
-    node = make_node(storage, clock=Stopped())
+    node = make_replica(storage, clock=Stopped())
     node.start()
-    await settled(node)
+    await wait_until_ready(node)
     await node.stop()
-    again = make_node(open_storage(tmp_path / "data", None), clock=Stopped())
+    again = make_replica(open_storage(tmp_path / "data", None), clock=Stopped())
     first = propose(again, put(b"new"))
     again.start()
-    await settled(again)
+    await wait_until_ready(again)
     outcome = await first
     assert isinstance(outcome, Event)
     assert outcome.index > node.store.index
@@ -225,7 +233,7 @@ async def test_expired_nodes_go_by_themselves(node: ServerReplica) -> None:
 async def test_many_that_expire_together_go_without_a_pause(
     node: ServerReplica, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(machine_module, "SWEPT_NODES", 10)
+    monkeypatch.setattr(machine_module, "MAX_EXPIRED_NODES_PER_SYNC", 10)
     due = time.time_ns() + 200_000_000
     names = [b"/1/%d" % number for number in range(300)]
     await asyncio.gather(

@@ -11,7 +11,7 @@ from tests.unit.replica.support import new_storage
 from tests.unit.replica.test_any_machine import Words
 from vard_http.raft import NORMAL, Configuration, Entry, SnapshotMeta
 from vard_http.replica import snapshot_sender
-from vard_http.replica.snapshot_sender import PATIENCE_SECONDS, Sending
+from vard_http.replica.snapshot_sender import TRANSFER_IDLE_TIMEOUT_SECONDS, SnapshotSender
 from vard_http.storage import Storage
 
 META = SnapshotMeta(3, 1, Configuration((1, 2)))
@@ -25,7 +25,7 @@ class Library(Words):
         self.books = books
         self.readers = 0
 
-    def freeze_kept(self) -> Iterator[bytes]:
+    def freeze_persistent(self) -> Iterator[bytes]:
         return self._read(list(self.books))
 
     def _read(self, books: list[bytes]) -> Iterator[bytes]:
@@ -35,7 +35,7 @@ class Library(Words):
         finally:
             self.readers -= 1
 
-    def is_kept(self, chunk: bytes) -> bool:
+    def is_persistent_chunk(self, chunk: bytes) -> bool:
         return chunk.startswith(b"book")
 
 
@@ -50,7 +50,7 @@ def stored(tmp_path: Path, *chunks: bytes) -> Storage:
     return storage
 
 
-def all_chunks(sent: Sending, to: int = 2) -> list[bytes]:
+def all_chunks(sent: SnapshotSender, to: int = 2) -> list[bytes]:
     chunks: list[bytes] = []
     last = False
     while not last:
@@ -73,13 +73,13 @@ def all_chunks(sent: Sending, to: int = 2) -> list[bytes]:
 def test_what_is_not_in_the_snapshot_follows_on_it(
     tmp_path: Path, chunks: tuple[bytes, ...], books: list[bytes], expected: list[bytes]
 ) -> None:
-    sent = Sending(stored(tmp_path, *chunks), Library(books))
+    sent = SnapshotSender(stored(tmp_path, *chunks), Library(books))
     assert all_chunks(sent) == expected
 
 
 def test_a_follower_may_ask_again_and_gets_the_same(tmp_path: Path) -> None:
     library = Library([b"book 1", b"book 2", b"book 3"])
-    sent = Sending(stored(tmp_path, b"a"), library)
+    sent = SnapshotSender(stored(tmp_path, b"a"), library)
     before = [sent.chunk(2, META, number, 0.0) for number in (0, 1, 2)]
     library.books = [b"another"]
     assert [sent.chunk(2, META, number, 0.0) for number in (1, 2)] == before[1:]
@@ -90,8 +90,8 @@ def test_a_follower_may_ask_again_and_gets_the_same(tmp_path: Path) -> None:
 def test_what_cannot_be_had_any_more_is_not_made_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(snapshot_sender, "KEPT_BYTES", 12)
-    sent = Sending(stored(tmp_path, b"a"), Library([b"book 1", b"book 2", b"book 3"]))
+    monkeypatch.setattr(snapshot_sender, "RESEND_BUFFER_BYTES", 12)
+    sent = SnapshotSender(stored(tmp_path, b"a"), Library([b"book 1", b"book 2", b"book 3"]))
     assert sent.chunk(2, META, 1, 0.0) is None, "its transfer has not begun"
     all_chunks(sent)
     assert sent.chunk(2, META, 1, 0.0) is None, "it left long ago"
@@ -103,19 +103,19 @@ def test_what_cannot_be_had_any_more_is_not_made_up(
 
 def test_a_follower_that_is_gone_holds_nothing_back_for_long(tmp_path: Path) -> None:
     library = Library([b"book 1", b"book 2", b"book 3"])
-    sent = Sending(stored(tmp_path, b"a"), library)
+    sent = SnapshotSender(stored(tmp_path, b"a"), library)
     for number in (0, 1):
         sent.chunk(2, META, number, 0.0)
-    sent.chunk(2, META, 1, PATIENCE_SECONDS)
-    sent.look(PATIENCE_SECONDS)
+    sent.chunk(2, META, 1, TRANSFER_IDLE_TIMEOUT_SECONDS)
+    sent.expire_idle(TRANSFER_IDLE_TIMEOUT_SECONDS)
     assert library.readers == 1
-    sent.look(PATIENCE_SECONDS + 1)
+    sent.expire_idle(TRANSFER_IDLE_TIMEOUT_SECONDS + 1)
     assert library.readers == 0
-    assert sent.chunk(2, META, 1, PATIENCE_SECONDS + 1) is None
+    assert sent.chunk(2, META, 1, TRANSFER_IDLE_TIMEOUT_SECONDS + 1) is None
 
 
 def test_a_transfer_that_starts_over_has_another_number(tmp_path):
-    sent, numbers = Sending(stored(tmp_path, b"a"), Library([b"book 1"])), []
+    sent, numbers = SnapshotSender(stored(tmp_path, b"a"), Library([b"book 1"])), []
     for number in (0, 1, 1, 0):
         sent.chunk(2, META, number, 0.0)
         numbers.append(sent.transfer_number(2))

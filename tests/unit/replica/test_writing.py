@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import cast
 
 from vard_http.replica.metrics import Metrics
-from vard_http.replica.ready import Writer
+from vard_http.replica.ready import StorageWriter
 from vard_http.storage import Storage
 from vard_http.storage.worker import Worker
 
@@ -19,7 +19,7 @@ def test_a_read_that_waits_for_the_storage_comes_before_the_next_write() -> None
 
 async def _write_twice() -> None:
     worker = Worker()
-    writer = Writer(cast(Storage, SimpleNamespace(worker=worker)), Metrics())
+    writer = StorageWriter(cast(Storage, SimpleNamespace(worker=worker)), Metrics())
     order: list[str] = []
     first, second = threading.Event(), threading.Event()
     written, done = asyncio.Event(), asyncio.Event()

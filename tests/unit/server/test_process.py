@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.timeouts import PATIENCE
-from vard_http.server.process import keep_watchdog, notify, watchdog_seconds
+from vard_http.server.process import notify, run_watchdog, watchdog_seconds
 
 
 def manager(address: str) -> socket.socket:
@@ -58,7 +58,7 @@ async def test_the_watchdog_hears_from_a_loop_that_runs(tmp_path: Path) -> None:
     with manager(path) as listening:
         listening.setblocking(False)
         asked = {"NOTIFY_SOCKET": path, "WATCHDOG_USEC": "2000"}
-        keeping = asyncio.ensure_future(keep_watchdog(asked))
+        keeping = asyncio.ensure_future(run_watchdog(asked))
         for _ in range(3):
             message = await asyncio.get_running_loop().sock_recv(listening, 100)
             assert message == b"WATCHDOG=1"
@@ -66,4 +66,4 @@ async def test_the_watchdog_hears_from_a_loop_that_runs(tmp_path: Path) -> None:
 
 
 async def test_without_a_watchdog_nobody_keeps_it() -> None:
-    await keep_watchdog({"NOTIFY_SOCKET": "/nowhere"})
+    await run_watchdog({"NOTIFY_SOCKET": "/nowhere"})

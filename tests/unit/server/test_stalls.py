@@ -7,24 +7,24 @@ import time
 from types import FunctionType
 
 from tests.unit.replica.support import until
-from vard_http.server.stalls import BEAT_SECONDS, NO_CODE, Stalls
+from vard_http.server.stalls import TICK_INTERVAL_SECONDS, UNKNOWN_LOCATION, StallMonitor
 
 HOUR = 3600
 """What a stall of these tests seems to take: none that a busy machine adds is longer."""
 
 
-def stand_still(stalls: Stalls, deadline: float) -> None:
+def stand_still(stalls: StallMonitor, deadline: float) -> None:
     while not stalls._place and time.monotonic() < deadline:
         time.sleep(0.01)
     stalls._beat -= HOUR
 
 
-async def noted(stalls: Stalls) -> None:
-    await until(lambda: stalls.longest >= HOUR - BEAT_SECONDS)
+async def noted(stalls: StallMonitor) -> None:
+    await until(lambda: stalls.longest >= HOUR - TICK_INTERVAL_SECONDS)
 
 
 def test_the_longest_stall_is_told_with_the_line_where_the_loop_stood() -> None:
-    stalls = Stalls()
+    stalls = StallMonitor()
     ours = FunctionType(
         stand_still.__code__,
         {"__name__": "vard_http.example", "time": time, "HOUR": HOUR},
@@ -47,7 +47,7 @@ def test_the_longest_stall_is_told_with_the_line_where_the_loop_stood() -> None:
 
 
 def test_a_process_that_did_not_run_is_not_blamed_on_our_code() -> None:
-    stalls = Stalls()
+    stalls = StallMonitor()
 
     async def run() -> None:
         watching = asyncio.ensure_future(stalls.watch())
@@ -57,11 +57,11 @@ def test_a_process_that_did_not_run_is_not_blamed_on_our_code() -> None:
         watching.cancel()
 
     asyncio.run(run())
-    assert stalls.longest_at == NO_CODE
+    assert stalls.longest_at == UNKNOWN_LOCATION
 
 
 def test_a_stall_in_generated_code_is_blamed_on_its_caller() -> None:
-    stalls = Stalls()
+    stalls = StallMonitor()
     generated = FunctionType(stand_still.__code__, {"time": time, "HOUR": HOUR})
     caller = {"__name__": "vard_http.example", "generated": generated}
     exec("def encode(*arguments): generated(*arguments)", caller)

@@ -12,7 +12,7 @@ class Lists:
     """machine.Part. The body `!` is what it refuses."""
 
     kinds = (KIND,)
-    is_kept = False
+    is_persistent = False
 
     def __init__(self) -> None:
         self.items: list[bytes] = []

@@ -9,14 +9,14 @@ import pytest
 
 from vard_http.raft import Change as RaftChange
 from vard_http.statemachine import (
-    NotYetKnown,
-    PartCommand,
-    Reason,
+    ApplierCommand,
+    ChangeContext,
     ServerMachine,
-    encode_reason,
+    UnsupportedByCluster,
+    encode_change_context,
     purges,
 )
-from vard_http.statemachine.key_history import KIND, Authored, History
+from vard_http.statemachine.key_history import KIND, AuthoredCommand, HistoryApplier
 from vard_http.statemachine.members import attributes, attributes_path
 from vard_http.storage import Identity, Storage, open_storage
 from vard_http.v2.store import Command, CompareAndSwap, Delete, Set, Sync
@@ -35,16 +35,16 @@ def storages(tmp_path: Path) -> Iterator[list[Storage]]:
 
 
 def machine(storage: Storage) -> ServerMachine:
-    return ServerMachine((History(storage.history),))
+    return ServerMachine((HistoryApplier(storage.history),))
 
 
 def do(machine: ServerMachine, *commands: Command, by: str = "me") -> None:
     for command in commands:
-        machine.apply(1, machine.decode(machine.encode(Authored(by, command))))
+        machine.apply(1, machine.decode(machine.encode(AuthoredCommand(by, command))))
 
 
 def kept(storage: Storage) -> list[Change]:
-    while not storage.settle_history():
+    while not storage.request_history_flush():
         storage.write_slice()
     history = storage.history
     return [change for span in history.spans() for change in reversed(history.read(span))]
@@ -82,7 +82,7 @@ def test_it_goes_to_a_member_that_was_away_and_not_back(storages: list[Storage])
     one, other = map(machine, storages)
     do(one, SET, Set(6, b"/1/a", b"2"))
     expected = kept(storages[0])
-    share = [*one.freeze(), *one.freeze_kept()]
+    share = [*one.freeze(), *one.freeze_persistent()]
     other.restore(share)
     assert kept(storages[1]) == expected
     do(other, Set(7, b"/1/a", b"3"))
@@ -97,24 +97,24 @@ def test_a_member_of_an_older_version_is_not_told(storages: list[Storage]) -> No
         one.apply(1, Set(0, b"/0/members/%d/raftAttributes" % member, b'{"peerURLs":[]}'))
         one.apply(1, Set(0, attributes_path(member), attributes("n", [], kinds)))
     plain = ServerMachine()
-    assert one.encode(Authored("me", SET)) == plain.encode(SET)
+    assert one.encode(AuthoredCommand("me", SET)) == plain.encode(SET)
     do(one, SET)
     assert [change.by for change in kept(storages[0])] == [""]
-    assert not list(one.freeze_kept())
+    assert not list(one.freeze_persistent())
     one.apply(1, Set(0, attributes_path(2), attributes("n", [], [KIND])))
-    assert one.encode(Authored("me", SET)) != plain.encode(SET)
-    assert list(one.freeze_kept())
+    assert one.encode(AuthoredCommand("me", SET)) != plain.encode(SET)
+    assert list(one.freeze_persistent())
 
 
-def purge(machine: ServerMachine, prefix: bytes) -> PartCommand:
-    return PartCommand(purges.KIND, purges.encode(Purge(prefix, machine.store.index, 0, 9)))
+def purge(machine: ServerMachine, prefix: bytes) -> ApplierCommand:
+    return ApplierCommand(purges.KIND, purges.encode(Purge(prefix, machine.store.index, 0, 9)))
 
 
 def test_a_purge_waits_until_all_members_know_it(storages: list[Storage]) -> None:
     one = machine(storages[0])
-    one.reconfigure(1, RaftChange("add", 7, encode_reason(Reason(("http://a:1",)))))
+    one.reconfigure(1, RaftChange("add", 7, encode_change_context(ChangeContext(("http://a:1",)))))
     one.apply(2, Set(1, attributes_path(7), attributes("old", (), [KIND])))
-    with pytest.raises(NotYetKnown, match="member old does not know 'history purge"):
+    with pytest.raises(UnsupportedByCluster, match="member old does not know 'history purge"):
         one.encode(purge(one, b""))
 
 

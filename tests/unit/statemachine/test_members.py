@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from vard_http.raft import Change, Operation
-from vard_http.statemachine import Reason, encode_reason, members
+from vard_http.statemachine import ChangeContext, encode_change_context, members
 from vard_http.statemachine.members import read_cluster
 from vard_http.v2.store import Store
 
 
 def reason(*peer_urls: str) -> bytes:
-    return encode_reason(Reason(peer_urls))
+    return encode_change_context(ChangeContext(peer_urls))
 
 
 def with_member() -> Store:

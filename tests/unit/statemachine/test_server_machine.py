@@ -12,24 +12,24 @@ from vard_http import __version__
 from vard_http.raft import Change
 from vard_http.statemachine import (
     MORE_DUE,
-    NotYetKnown,
-    PartCommand,
-    Reason,
+    ApplierCommand,
+    ChangeContext,
     ServerMachine,
     UnknownCommand,
-    encode_reason,
+    UnsupportedByCluster,
+    encode_change_context,
 )
 from vard_http.statemachine import machine as machine_module
 from vard_http.statemachine.machine import Command
 from vard_http.v2.store import Event, Set, StoreError, Sync, encode
-from vard_http.v3.mvcc.apply import V3
-from vard_http.v3.mvcc.commands import KIND as V3_KIND
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.commands import KIND_V3 as V3_KIND
 from vard_http.v3.mvcc.commands import encode_command
 from vard_http.v3.mvcc.errors import TIMED_OUT
 from vard_http.v3.pb.messages import PutRequest
 
 NOW = 1_700_000_000 * 10**9
-APPEND = PartCommand(KIND, b"a")
+APPEND = ApplierCommand(KIND, b"a")
 
 
 def old() -> ServerMachine:
@@ -44,8 +44,10 @@ def new() -> ServerMachine:
 
 def join(machine: ServerMachine, member: int, like: ServerMachine) -> None:
     """A member joins and tells what a machine like that one knows."""
-    machine.reconfigure(1, Change("learn", member, encode_reason(Reason((f"http://{member}",)))))
-    machine.apply(2, like.introduction(NOW, member, f"n{member}", ("http://c",)))
+    machine.reconfigure(
+        1, Change("learn", member, encode_change_context(ChangeContext((f"http://{member}",))))
+    )
+    machine.apply(2, like.publish_command(NOW, member, f"n{member}", ("http://c",)))
 
 
 def test_a_command_of_every_version_is_in_the_log_as_ever() -> None:
@@ -65,43 +67,43 @@ def test_members_and_version_are_known_once_they_are_applied() -> None:
     machine = old()
     join(machine, 7, old())
     assert machine.cluster.members[7].name == "n7"
-    (version,) = machine.due(NOW, led=0.0)
+    (version,) = machine.due_commands(NOW, leader_seconds=0.0)
     machine.apply(3, version)
     assert machine.cluster.version == "3.4.0"
-    assert not list(machine.due(NOW, led=0.0))
+    assert not list(machine.due_commands(NOW, leader_seconds=0.0))
     assert machine.store.index == 3
 
 
 def test_the_version_waits_for_members_that_have_not_started_but_not_for_ever() -> None:
     machine = old()
-    machine.reconfigure(1, Change("learn", 7, encode_reason(Reason(("http://7",)))))
-    assert not list(machine.due(NOW, led=4.0))
-    assert len(list(machine.due(NOW, led=6.0))) == 1
+    machine.reconfigure(1, Change("learn", 7, encode_change_context(ChangeContext(("http://7",)))))
+    assert not list(machine.due_commands(NOW, leader_seconds=4.0))
+    assert len(list(machine.due_commands(NOW, leader_seconds=6.0))) == 1
 
 
 def test_a_new_kind_is_proposed_only_when_every_member_knows_it(new: ServerMachine) -> None:
     join(new, 1, like=new)
     join(new, 2, like=old())
-    with pytest.raises(NotYetKnown, match="member n2 does not know 'lists"):
+    with pytest.raises(UnsupportedByCluster, match="member n2 does not know 'lists"):
         new.encode(APPEND)
     join(new, 2, like=new)
     data = new.encode(APPEND)
     assert new.decode(data) == APPEND
     new.check(data)
     join(new, 2, like=old())
-    with pytest.raises(NotYetKnown):
+    with pytest.raises(UnsupportedByCluster):
         new.check(data)
 
 
 def test_a_member_that_has_not_started_yet_holds_no_kind_back(new: ServerMachine) -> None:
     join(new, 1, like=new)
-    new.reconfigure(2, Change("add", 7, encode_reason(Reason(("http://7",)))))
+    new.reconfigure(2, Change("add", 7, encode_change_context(ChangeContext(("http://7",)))))
     new.check(new.encode(APPEND))
 
 
 def test_a_part_checks_what_other_members_propose(new: ServerMachine) -> None:
     with pytest.raises(ValueError, match="not for lists"):
-        new.check(new.encode(PartCommand(KIND, b"!")))
+        new.check(new.encode(ApplierCommand(KIND, b"!")))
 
 
 def test_a_kind_names_a_version_that_there_is() -> None:
@@ -123,11 +125,11 @@ def test_bytes_that_are_no_command_are_refused(data: bytes) -> None:
 
 def test_a_part_has_its_commands_and_its_share(new: ServerMachine) -> None:
     assert new.apply(1, APPEND) == 1
-    assert new.apply(2, PartCommand(KIND, b"b")) == 2
+    assert new.apply(2, ApplierCommand(KIND, b"b")) == 2
     new.apply(3, Set(NOW, b"/1/k", b"v"))
     chunks = list(new.freeze())
     digest = new.digest()
-    (lists,) = new.parts
+    (lists,) = new.appliers
     assert isinstance(lists, Lists)
     assert new.apply(4, APPEND) == 3
     assert new.digest() != digest
@@ -156,14 +158,14 @@ def test_an_older_member_takes_a_snapshot_without_new_parts_and_no_other(
 
 def test_a_snapshot_leaves_out_what_is_on_disk_by_itself() -> None:
     rows = MemoryRows()
-    ours, other = ServerMachine((V3(rows),)), ServerMachine((V3(MemoryRows()),))
+    ours, other = ServerMachine((V3Applier(rows),)), ServerMachine((V3Applier(MemoryRows()),))
     ours.apply(1, Set(NOW, b"/1/k", b"v"))
-    put = PartCommand(V3_KIND, encode_command(PutRequest(key=b"a", value=b"b"), NOW, ""))
+    put = ApplierCommand(V3_KIND, encode_command(PutRequest(key=b"a", value=b"b"), NOW, ""))
     ours.apply(2, put)
-    own, kept = list(ours.freeze()), list(ours.freeze_kept())
-    assert not any(map(ours.is_kept, own))
-    assert all(map(ours.is_kept, kept))
-    again = ServerMachine((V3(rows),))
+    own, kept = list(ours.freeze()), list(ours.freeze_persistent())
+    assert not any(map(ours.is_persistent_chunk, own))
+    assert all(map(ours.is_persistent_chunk, kept))
+    again = ServerMachine((V3Applier(rows),))
     again.restore(own)
     assert again.digest() == ours.digest()
     other.restore([*own, *kept])
@@ -182,7 +184,7 @@ def test_a_damaged_share_is_refused(new: ServerMachine) -> None:
 def test_what_expires_together_goes_in_slices_to_the_same_end(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(machine_module, "SWEPT_NODES", 10)
+    monkeypatch.setattr(machine_module, "MAX_EXPIRED_NODES_PER_SYNC", 10)
     at_once, sliced = old(), old()
     for machine in (at_once, sliced):
         for number in range(95):
@@ -193,7 +195,7 @@ def test_what_expires_together_goes_in_slices_to_the_same_end(
     outcome: object = MORE_DUE
     left = []
     while outcome is MORE_DUE:
-        (command, _) = sliced.due(later, led=99.0)
+        (command, _) = sliced.due_commands(later, leader_seconds=99.0)
         outcome = sliced.apply(2, command)
         left.append(len(sliced.store.peek(b"/1").children))  # type: ignore[union-attr]
     assert outcome is None

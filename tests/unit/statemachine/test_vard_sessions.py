@@ -10,21 +10,21 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit.v2.store.support import NOW, SECOND, Heard
+from tests.unit.v2.store.support import NOW, SECOND, EventCollector
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.vard_sessions import (
-    CACHE_BYTES,
-    CAPACITY,
-    MAX_VALUE,
+    MAX_CACHE_BYTES,
+    MAX_CLIENTS,
+    MAX_VALUE_BYTES,
     ClientCache,
     ClientEntry,
     ClientRequest,
     Operation,
     Output,
-    Refusal,
+    Rejection,
     is_word,
 )
-from vard_http.v2.store import DumpError, Node, Store, write_image
+from vard_http.v2.store import Node, Store, StoreSnapshotError, encode_store_snapshot
 
 ALICE, BOB = b"a" * 16, b"b" * 16
 
@@ -135,17 +135,17 @@ def test_a_key_is_the_file_of_that_name(key: bytes, path: bytes) -> None:
 @pytest.mark.parametrize(
     ("operation", "value", "expected", "refusal"),
     [
-        ("get", b"", None, Refusal.NONE),
-        ("del", b"", None, Refusal.NONE),
-        ("cad", b"", b"x", Refusal.NONE),
-        ("cas", b"y", b"x", Refusal.NONE),
-        ("put", b"y", None, Refusal.DIRECTORY),
-        ("cas", b"y", None, Refusal.DIRECTORY),
+        ("get", b"", None, Rejection.NONE),
+        ("del", b"", None, Rejection.NONE),
+        ("cad", b"", b"x", Rejection.NONE),
+        ("cas", b"y", b"x", Rejection.NONE),
+        ("put", b"y", None, Rejection.DIRECTORY),
+        ("cas", b"y", None, Rejection.DIRECTORY),
     ],
 )
 @pytest.mark.parametrize("key", [b"d", b"/"])
 def test_a_directory_is_no_key_and_cannot_become_one(
-    key: bytes, operation: Operation, value: bytes, expected: bytes | None, refusal: Refusal
+    key: bytes, operation: Operation, value: bytes, expected: bytes | None, refusal: Rejection
 ) -> None:
     machine = machine_with(b"/1/d/f")
     before = machine.digest()
@@ -158,19 +158,21 @@ def test_there_is_no_key_below_a_key() -> None:
     machine = machine_with(b"/1/f")
     assert ask(machine, "get", b"f/g") == Output(b"f/g", None, None)
     refused = ask(machine, "put", b"f/g", b"x", number=2)
-    assert refused == Output(b"f/g", None, None, Refusal.BELOW_A_KEY)
+    assert refused == Output(b"f/g", None, None, Rejection.BELOW_A_KEY)
 
 
-@pytest.mark.parametrize("foreign", [b"", b"a b", b"a_b", b"\xff", b"--", b"x" * (MAX_VALUE + 1)])
+@pytest.mark.parametrize(
+    "foreign", [b"", b"a b", b"a_b", b"\xff", b"--", b"x" * (MAX_VALUE_BYTES + 1)]
+)
 @pytest.mark.parametrize("operation", ["get", "put", "del", "cas", "cad"])
 def test_a_value_that_vard_cannot_tell_stays_as_it_is(operation: Operation, foreign: bytes) -> None:
     machine = machine_with(b"/1/k", value=foreign)
     output = ask(machine, operation, b"k", b"x", b"x")
-    assert output == Output(b"k", None, None, Refusal.FOREIGN_VALUE)
+    assert output == Output(b"k", None, None, Rejection.FOREIGN_VALUE)
     assert value_of(machine.store, b"/1/k") == foreign
 
 
-@pytest.mark.parametrize("word", [b"a", b"0/Z", b"-", b"x" * MAX_VALUE])
+@pytest.mark.parametrize("word", [b"a", b"0/Z", b"-", b"x" * MAX_VALUE_BYTES])
 def test_words_are_what_vards_alphabet_can_say(word: bytes) -> None:
     assert is_word(word)
 
@@ -179,11 +181,11 @@ def test_a_write_ends_a_ttl_and_is_told_to_watchers() -> None:
     machine = ServerMachine()
     store = machine.store
     store.set(b"/1/k", b"x", expires=NOW + SECOND, now=NOW)
-    heard = Heard()
+    heard = EventCollector()
     store.watch(b"/1/k", stream=True, deliver=heard)
     ask(machine, "cas", b"k", b"y", b"x")
     assert not store.has_ttl
-    assert heard.told == [("compareAndSwap", b"/1/k")]
+    assert heard.received == [("compareAndSwap", b"/1/k")]
 
 
 def test_a_request_is_carried_out_once_however_often_it_comes() -> None:
@@ -270,11 +272,11 @@ def test_a_snapshot_of_many_clients_takes_several_chunks() -> None:
 
 def test_a_snapshot_whose_clients_are_damaged_changes_nothing() -> None:
     machine = machine_with(b"/1/a")
-    junk = ClientEntry(b"c", -1, Output(b"k", None, None, Refusal.NONE))
+    junk = ClientEntry(b"c", -1, Output(b"k", None, None, Rejection.NONE))
     damaged = msgspec.structs.replace(machine.image(), clients=[junk])
     before = machine.digest()
-    with pytest.raises(DumpError):
-        machine.restore(write_image(damaged))
+    with pytest.raises(StoreSnapshotError):
+        machine.restore(encode_store_snapshot(damaged))
     assert machine.digest() == before
 
 
@@ -287,22 +289,22 @@ def test_the_digest_looks_at_the_cache() -> None:
 
 def test_the_client_that_was_served_longest_ago_is_forgotten_first() -> None:
     cache = ClientCache()
-    for number in range(CAPACITY):
+    for number in range(MAX_CLIENTS):
         cache.save(ClientEntry(b"%016d" % number, 0, Output(b"k", None, None)))
     cache.save(ClientEntry(b"%016d" % 0, 1, Output(b"k", None, None)))
     cache.save(ClientEntry(ALICE, 0, Output(b"k", None, None)))
-    assert len(cache) == CAPACITY
+    assert len(cache) == MAX_CLIENTS
     assert cache.last(b"%016d" % 1) is None
     assert cache.last(b"%016d" % 0) is not None
 
 
 def test_large_outputs_push_others_out_but_never_the_last() -> None:
     cache = ClientCache()
-    large = Output(b"k", b"x" * (CACHE_BYTES // 2), None)
+    large = Output(b"k", b"x" * (MAX_CACHE_BYTES // 2), None)
     for client in (ALICE, BOB, b"c" * 16):
         cache.save(ClientEntry(client, 0, large))
     assert [entry.client for entry in cache.entries()] == [b"c" * 16]
-    cache.save(ClientEntry(BOB, 0, Output(b"k", b"x" * CACHE_BYTES, b"x")))
+    cache.save(ClientEntry(BOB, 0, Output(b"k", b"x" * MAX_CACHE_BYTES, b"x")))
     assert [entry.client for entry in cache.entries()] == [BOB]
     cache.save(ClientEntry(BOB, 1, Output(b"k", None, None)))
     cache.save(ClientEntry(ALICE, 1, large))

@@ -13,7 +13,7 @@ class FillableDisk:
         self.is_full = is_full
         self.can_merge = True
         """False: the main file cannot grow, so no checkpoint succeeds."""
-        self.refused = 0
+        self.failures = 0
         self._connection = storage._database._connection
         storage._database._connection = self
 
@@ -24,7 +24,7 @@ class FillableDisk:
         alone = sql.startswith("INSERT") and not self._connection.in_transaction
         cannot_merge = "wal_checkpoint" in sql and not self.can_merge
         if cannot_merge or ((sql == "COMMIT" or alone) and self.is_full()):
-            self.refused += 1
+            self.failures += 1
             error = sqlite3.OperationalError("database or disk is full")
             error.sqlite_errorcode = sqlite3.SQLITE_FULL
             raise error

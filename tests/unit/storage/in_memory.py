@@ -49,28 +49,28 @@ class MemoryDatabase:
         """Nothing is checkpointed, so nothing is counted."""
 
 
-def use_tiny_slices(monkeypatch, chance):
+def use_tiny_slices(monkeypatch, rng):
     """Make every piece of work take many slices, so that crashes fall between them."""
-    monkeypatch.setattr(revisions, "WAITING_ROWS", chance.choice((2, 6, 20)))
-    monkeypatch.setattr(revisions, "SLICE_ROWS", chance.choice((1, 2, 5)))
-    monkeypatch.setattr(revisions, "SLICE_BYTES", chance.choice((60, 1000)))
-    monkeypatch.setattr(revisions, "DELETING_BYTES", chance.choice((60, 1000)))
-    monkeypatch.setattr(revisions, "DELETING_SECONDS", math.inf)  # a seed must repeat exactly
-    monkeypatch.setattr(apply, "SWEPT_ROWS", chance.choice((1, 3, 50)))
-    monkeypatch.setattr(watches, "MAX_ROWS", chance.choice((1, 3, 1000)))
-    monkeypatch.setattr(store, "DELETED_AT_ONCE", chance.choice((1, 2, 50)))
+    monkeypatch.setattr(revisions, "FLUSH_THRESHOLD_ROWS", rng.choice((2, 6, 20)))
+    monkeypatch.setattr(revisions, "SLICE_ROWS", rng.choice((1, 2, 5)))
+    monkeypatch.setattr(revisions, "SLICE_BYTES", rng.choice((60, 1000)))
+    monkeypatch.setattr(revisions, "DELETE_SLICE_BYTES", rng.choice((60, 1000)))
+    monkeypatch.setattr(revisions, "DELETE_SLICE_SECONDS", math.inf)  # a seed must repeat exactly
+    monkeypatch.setattr(apply, "SWEEP_SLICE_ROWS", rng.choice((1, 3, 50)))
+    monkeypatch.setattr(watches, "MAX_BUFFERED_ROWS", rng.choice((1, 3, 1000)))
+    monkeypatch.setattr(store, "DELETE_SLICE_KEYS", rng.choice((1, 2, 50)))
 
 
-def discard_unwritten_rows_at_once(monkeypatch):
+def discard_unwritten_rows_immediately(monkeypatch):
     """Bring back the fault of 0.5: a deletion that is still in memory never reaches the disk."""
-    original = revisions.KeptRevisions.drop
+    original = revisions.SqliteRevisions.drop
 
     def drop(kept, freed):
         for number in freed.keys() & kept._rows.keys():
             size = len(kept._rows[number].kv)
-            kept._waiting_bytes -= size
+            kept._pending_bytes -= size
             kept.size -= size
         written = {number: row for number, row in freed.items() if not kept._rows.pop(number, None)}
         original(kept, written)
 
-    monkeypatch.setattr(revisions.KeptRevisions, "drop", drop)
+    monkeypatch.setattr(revisions.SqliteRevisions, "drop", drop)

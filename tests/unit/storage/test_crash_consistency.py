@@ -12,13 +12,13 @@ import pytest
 
 from tests.unit.storage.in_memory import (
     MemoryDatabase,
-    discard_unwritten_rows_at_once,
+    discard_unwritten_rows_immediately,
     use_tiny_slices,
 )
-from vard_http.storage.revisions import KeptRevisions
+from vard_http.storage.revisions import SqliteRevisions
 from vard_http.storage.worker import Worker
-from vard_http.v3.mvcc.apply import V3
-from vard_http.v3.mvcc.commands import KIND, encode_command
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.commands import KIND_V3, encode_command
 from vard_http.v3.mvcc.keyvalue import fields_of, key_of
 from vard_http.v3.pb import messages as pb
 
@@ -90,7 +90,7 @@ class Model:
         revisions = store.revisions
         assert revisions.revision == self.revision
         for revision in range(max(1, self.compacted), self.revision + 1):
-            kvs = revisions.kvs(revisions.some(b"", None, revision, 100)[0])
+            kvs = revisions.kvs(revisions.stamps_at(b"", None, revision, 100)[0])
             assert {key_of(kv): fields_of(kv)[:5] for kv in kvs} == self.states[revision]
             before, after = self.states.get(revision - 1, {}), self.states[revision]
             events = {row.key for row in revisions.since(revision) if row.revision == revision}
@@ -118,10 +118,10 @@ class CopyingDatabase(MemoryDatabase):
 
 def start(database, log):
     """Open the store in `database`, and replay the log."""
-    rows = KeptRevisions(database, 1000, Worker())
-    part = V3(rows)
+    rows = SqliteRevisions(database, 1000, Worker())
+    part = V3Applier(rows)
     for index, command in enumerate(log, 1):
-        while part.apply(index, KIND, command) is None:
+        while part.apply(index, KIND_V3, command) is None:
             pass
     return part, rows
 
@@ -133,7 +133,7 @@ def run(seed, monkeypatch):
     part, rows = start(CopyingDatabase(None, copies), log)
     while len(log) < WRITES:
         log.append(encode_command(model.random_request(chance), len(log), ""))
-        while part.apply(len(log), KIND, log[-1]) is None:
+        while part.apply(len(log), KIND_V3, log[-1]) is None:
             pass
         for _ in range(chance.choice((0, 0, 1, 3))):
             chance.choice((part.sweep, part.sweep, rows.write_slice))()
@@ -165,6 +165,6 @@ def test_a_deletion_that_goes_before_the_older_rows_of_its_key_is_found(monkeypa
         for seed in range(SEEDS):
             run(seed, monkeypatch)
 
-    discard_unwritten_rows_at_once(monkeypatch)
+    discard_unwritten_rows_immediately(monkeypatch)
     with pytest.raises(AssertionError):
         run_all()

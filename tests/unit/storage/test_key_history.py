@@ -10,7 +10,7 @@ from sqlite_utils import Database as SqliteUtils
 
 from vard_http.storage import StorageFull, database, key_history
 from vard_http.storage.database import Database
-from vard_http.storage.key_history import KeptHistory
+from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.schema import MIGRATIONS
 from vard_http.storage.worker import Worker
 from vard_http.v3.mvcc.key_history import V2, V3, Change, Purge
@@ -30,54 +30,54 @@ def opened(tmp_path: Path) -> Iterator[Database]:
     opened.close()
 
 
-def write(kept: KeptHistory, opened: Database, *changes: Change) -> None:
+def write(kept: SqliteKeyHistory, opened: Database, *changes: Change) -> None:
     for one in changes:
         kept.add(one)
-    while kept.waits:
+    while kept.has_pending:
         with opened.transaction() as connection:
             kept.write(connection)
 
 
-def unpack(kept: KeptHistory, opened: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+def unpack(kept: SqliteKeyHistory, opened: Database, monkeypatch: pytest.MonkeyPatch) -> None:
     """Let there be time."""
     monkeypatch.setattr(key_history, "IDLE_SECONDS", 0)
-    while kept.has_time:
+    while kept.should_unpack:
         with opened.transaction() as connection:
             kept.unpack(connection)
 
 
-def revisions(kept: KeptHistory) -> list[int]:
+def revisions(kept: SqliteKeyHistory) -> list[int]:
     return [one.revision for span in kept.spans() for one in reversed(kept.read(span))]
 
 
 def test_changes_are_read_as_they_were_written_and_after_a_start(
     opened: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    kept = KeptHistory(opened, Worker())
+    kept = SqliteKeyHistory(opened, Worker())
     changes = [change(index, key=b"/%d\xff" % index) for index in range(1, 1001)]
     write(kept, opened, *changes[:700])
     unpack(kept, opened, monkeypatch)
     write(kept, opened, *changes[700:])
-    for each in (kept, KeptHistory(opened, Worker())):
+    for each in (kept, SqliteKeyHistory(opened, Worker())):
         found = [one for span in each.spans() for one in reversed(each.read(span))]
         assert found == changes
 
 
 def test_a_large_removal_is_written_in_slices_and_in_its_place(opened: Database) -> None:
-    kept = KeptHistory(opened, Worker())
+    kept = SqliteKeyHistory(opened, Worker())
     kept.add(change(1))
     kept.add_all(change(2, key=b"/d/%d" % number) for number in range(5000))
     kept.add(change(3))
     with opened.transaction() as connection:
         kept.write(connection)
-    assert kept.crowded
+    assert kept.needs_own_write
     write(kept, opened)
-    assert not kept.crowded
+    assert not kept.needs_own_write
     assert revisions(kept) == [1, *[2] * 5000, 3]
 
 
 def test_only_those_of_the_wanted_keys_are_read(opened: Database) -> None:
-    kept = KeptHistory(opened, Worker())
+    kept = SqliteKeyHistory(opened, Worker())
     keys = (b"/a", b"/b", b"/b/c", b"/b\xff", b"/c")
     write(kept, opened, *(change(9, key=key) for key in keys), change(9, key=b"/b", api=V3))
     (span,) = kept.spans()
@@ -86,8 +86,8 @@ def test_only_those_of_the_wanted_keys_are_read(opened: Database) -> None:
 
 
 def test_the_oldest_go_when_there_are_too_many_bytes(opened: Database) -> None:
-    kept = KeptHistory(opened, Worker())
-    kept.keep(10_000, HOUR)
+    kept = SqliteKeyHistory(opened, Worker())
+    kept.set_limits(10_000, HOUR)
     for index in range(100):
         write(kept, opened, change(index, size=1000))
         assert kept.size <= 10_000
@@ -95,23 +95,23 @@ def test_the_oldest_go_when_there_are_too_many_bytes(opened: Database) -> None:
 
 
 def test_what_is_too_old_goes_when_more_comes(opened: Database) -> None:
-    kept = KeptHistory(opened, Worker())
-    kept.keep(10_000, HOUR)
+    kept = SqliteKeyHistory(opened, Worker())
+    kept.set_limits(10_000, HOUR)
     for hours in (0, 1, 3):
         write(kept, opened, change(hours, at=hours * HOUR))
     assert revisions(kept) == [3]
 
 
 def test_without_room_nothing_is_kept_and_what_was_is_deleted(opened: Database) -> None:
-    kept = KeptHistory(opened, Worker())
+    kept = SqliteKeyHistory(opened, Worker())
     write(kept, opened, change(1))
-    kept.keep(0, HOUR)
-    assert not kept.wanted
+    kept.set_limits(0, HOUR)
+    assert not kept.is_enabled
     assert opened.query("SELECT count(*) FROM history_packed") == [(0,)]
 
 
 def test_a_change_that_a_crash_has_cut_is_written_anew(opened: Database) -> None:
-    kept = KeptHistory(opened, Worker())
+    kept = SqliteKeyHistory(opened, Worker())
     write(
         kept, opened, change(1), change(2, key=b"/d/a"), change(2, key=b"/d/b"), change(7, api=V3)
     )
@@ -126,21 +126,21 @@ def test_between_two_values_that_become_rows_there_is_a_rest(
 ) -> None:
     now = 0.0
     monkeypatch.setattr(key_history, "monotonic", lambda: now)
-    kept = KeptHistory(opened, Worker())
+    kept = SqliteKeyHistory(opened, Worker())
     write(kept, opened, change(2))
     write(kept, opened, change(3))
     now += 2
     with opened.transaction() as connection:
         kept.unpack(connection)
-    at_once = kept.has_time
+    at_once = kept.should_unpack
     now += 0.1
-    assert (at_once, kept.has_time) == (False, True)
+    assert (at_once, kept.should_unpack) == (False, True)
 
 
 def test_sqlite_utils_shows_keys_and_values_as_text(
     opened: Database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    kept = KeptHistory(opened, Worker())
+    kept = SqliteKeyHistory(opened, Worker())
     write(kept, opened, change(2, key="/é".encode()))
     unpack(kept, opened, monkeypatch)
     opened.close()
@@ -160,49 +160,49 @@ def test_a_write_that_is_rolled_back_can_be_repeated(
     opened: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(key_history, "IDLE_SECONDS", 0)
-    kept = KeptHistory(opened, Worker())
-    kept.keep(3500, HOUR)
+    kept = SqliteKeyHistory(opened, Worker())
+    kept.set_limits(3500, HOUR)
     for index in range(1, 9):
         kept.add(change(index, size=1000))
         before = kept.size, revisions(kept)
         with pytest.raises(StorageFull), opened.transaction() as connection:  # noqa: PT012
-            if kept.has_time:
+            if kept.should_unpack:
                 kept.unpack(connection)
             kept.write(connection)
             kept.insert(connection, [change(99, size=1000)])
             raise StorageFull
         assert (kept.size, revisions(kept)) == before
         write(kept, opened)
-    assert revisions(kept) == revisions(KeptHistory(opened, Worker())) == [6, 7, 8]
+    assert revisions(kept) == revisions(SqliteKeyHistory(opened, Worker())) == [6, 7, 8]
 
 
 def test_spans_are_bounded_in_bytes_after_a_start_too(
     opened: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    kept = KeptHistory(opened, Worker())
+    kept = SqliteKeyHistory(opened, Worker())
     write(kept, opened, *(change(index, size=600_000) for index in range(1, 10)))
     unpack(kept, opened, monkeypatch)
-    kept = KeptHistory(opened, Worker())
+    kept = SqliteKeyHistory(opened, Worker())
     assert [len(kept.read(span)) for span in kept.spans()] == [2, 2, 2, 2, 1]
 
 
 def test_what_waits_is_due_once_nothing_more_comes(opened: Database) -> None:
-    kept = KeptHistory(opened, Worker())
+    kept = SqliteKeyHistory(opened, Worker())
     for index in (1, 2):
         kept.add(change(index))
         kept.check_idle()
-        assert not kept.crowded
+        assert not kept.needs_own_write
     kept.check_idle()
-    assert kept.crowded
+    assert kept.needs_own_write
     write(kept, opened)
-    assert not kept.crowded
+    assert not kept.needs_own_write
 
 
 @pytest.mark.parametrize("as_rows", [False, True])
 def test_excluded_and_purged_changes_are_hidden_at_once_and_then_scrubbed(
     opened: Database, monkeypatch: pytest.MonkeyPatch, as_rows: bool
 ) -> None:
-    kept = KeptHistory(opened, Worker())
+    kept = SqliteKeyHistory(opened, Worker())
     keys = (b"/secret", b"/purged", b"/other", b"/purged")
     changes = [change(index, key=key) for index, key in enumerate(keys, 1)]
     write(kept, opened, *changes)
@@ -211,14 +211,14 @@ def test_excluded_and_purged_changes_are_hidden_at_once_and_then_scrubbed(
     kept.excluded, kept.purges = (b"/secret",), [Purge(b"/p", 3, 0, 0)]
     assert revisions(kept) == [3, 4]
     kept.scrub(kept.spans()[0])
-    assert revisions(KeptHistory(opened, Worker())) == [3, 4]
+    assert revisions(SqliteKeyHistory(opened, Worker())) == [3, 4]
     kept.replace([changes])  # as from a snapshot
-    assert revisions(KeptHistory(opened, Worker())) == [3, 4]
+    assert revisions(SqliteKeyHistory(opened, Worker())) == [3, 4]
 
 
 def test_a_span_from_before_a_snapshot_is_not_scrubbed(opened: Database) -> None:
     """A leader's snapshot and another purge may come between two steps of an erasure."""
-    kept = KeptHistory(opened, Worker())
+    kept = SqliteKeyHistory(opened, Worker())
     write(kept, opened, *(change(index) for index in range(1, 6)))
     (stale,) = kept.spans()
     kept.replace([[change(6, key=b"/purged"), change(7, key=b"/other")]])
@@ -226,4 +226,4 @@ def test_a_span_from_before_a_snapshot_is_not_scrubbed(opened: Database) -> None
     kept.scrub(stale)
     assert revisions(kept) == [7]
     kept.scrub(kept.spans()[0])
-    assert revisions(KeptHistory(opened, Worker())) == [7]
+    assert revisions(SqliteKeyHistory(opened, Worker())) == [7]

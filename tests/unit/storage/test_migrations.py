@@ -79,7 +79,7 @@ def test_a_refusal_after_a_crash_amid_a_checkpoint_costs_nothing(
     crashed = tmp_path / "crashed"
     with closing(open_storage(data_dir, IDENTITY, migrations=versions(6))) as storage:
         expected = storage.recover()
-        storage._database._mark(files.IN_USE)
+        storage._database._set_mark(files.IN_USE)
         storage._database.query("PRAGMA wal_checkpoint(PASSIVE)")
         shutil.copytree(data_dir, crashed)
     for _ in range(2):

@@ -12,12 +12,12 @@ import pytest
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.storage import StorageError, database
 from vard_http.storage.database import Database
-from vard_http.storage.revisions import SLICE_ROWS, WAITING_ROWS, KeptRevisions
+from vard_http.storage.revisions import FLUSH_THRESHOLD_ROWS, SLICE_ROWS, SqliteRevisions
 from vard_http.storage.schema import MIGRATIONS
 from vard_http.storage.worker import Worker
-from vard_http.v3.mvcc.apply import V3
-from vard_http.v3.mvcc.commands import KIND, encode_command
-from vard_http.v3.mvcc.keyvalue import encode_end, encode_kv
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.commands import KIND_V3, encode_command
+from vard_http.v3.mvcc.keyvalue import encode_kv, encode_kv_suffix
 from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.rows import Busy, Row
 from vard_http.v3.pb.messages import DeleteRangeRequest, PutRequest
@@ -26,18 +26,18 @@ CACHE = 10_000
 
 
 def row(number: int, revision: int, *, position: int = 0, size: int = 20) -> Row:
-    kv = encode_kv(b"key", 1, revision, 1, encode_end(b"%d" % number * size, 0))
+    kv = encode_kv(b"key", 1, revision, 1, encode_kv_suffix(b"%d" % number * size, 0))
     return Row(number, revision, position, number % 7 == 0, kv)
 
 
-def write(kept: KeptRevisions, opened: Database) -> None:
+def write(kept: SqliteRevisions, opened: Database) -> None:
     with opened.transaction() as connection:
         kept.write(connection)
     kept.written()
 
 
 def test_rows_are_the_same_written_or_waiting(opened: Database) -> None:
-    kept = KeptRevisions(opened, CACHE, Worker())
+    kept = SqliteRevisions(opened, CACHE, Worker())
     rows = [row(number, number // 2 + 2, position=number % 2) for number in range(1, 1000)]
     for one in rows:
         kept.add([one])
@@ -56,15 +56,15 @@ def test_rows_are_the_same_written_or_waiting(opened: Database) -> None:
 def test_rows_of_a_whole_snapshot_do_not_pile_up_in_the_wal(
     opened: Database, tmp_path: Path
 ) -> None:
-    kept = KeptRevisions(opened, CACHE, Worker())
+    kept = SqliteRevisions(opened, CACHE, Worker())
     for number in range(1, 10):
         kept.add([row(number, number, size=1 << 20)])
-        kept.settle()
+        kept.flush_excess()
     assert (tmp_path / "vard.db-wal").stat().st_size < 5 << 20
 
 
 def test_dropped_rows_are_gone_and_the_others_found(opened: Database) -> None:
-    kept = KeptRevisions(opened, CACHE, Worker())
+    kept = SqliteRevisions(opened, CACHE, Worker())
     for number in range(1, 101):
         kept.add([row(number, number + 1)])
     write(kept, opened)
@@ -75,19 +75,19 @@ def test_dropped_rows_are_gone_and_the_others_found(opened: Database) -> None:
     assert [one.number for one in kept.read(0)] == left
     while kept.pending_drops:
         write(kept, opened)
-    assert [one.number for one in KeptRevisions(opened, CACHE, Worker()).read(0)] == left
+    assert [one.number for one in SqliteRevisions(opened, CACHE, Worker()).read(0)] == left
     for revision, first in ((2, 50), (61, 61), (102, 102)):
         assert next(kept.read(kept.first_of(revision))).number == first
 
 
 def test_an_empty_store_has_no_rows_and_begins_at_one(opened: Database) -> None:
-    kept = KeptRevisions(opened, CACHE, Worker())
+    kept = SqliteRevisions(opened, CACHE, Worker())
     assert list(kept.read(0)) == []
     assert kept.first_of(2) == 1
 
 
 def test_the_cache_keeps_to_its_bytes(opened: Database) -> None:
-    kept = KeptRevisions(opened, CACHE, Worker())
+    kept = SqliteRevisions(opened, CACHE, Worker())
     for number in range(1, 301):
         kept.add([row(number, number + 1, size=100)])
     write(kept, opened)
@@ -97,25 +97,25 @@ def test_the_cache_keeps_to_its_bytes(opened: Database) -> None:
 
 
 def test_facts_are_kept_until_they_are_taken_back(opened: Database) -> None:
-    kept = KeptRevisions(opened, CACHE, Worker())
-    kept.set("lease/1", b"60")
-    kept.set("lease/2", b"5")
+    kept = SqliteRevisions(opened, CACHE, Worker())
+    kept.set_metadata("lease/1", b"60")
+    kept.set_metadata("lease/2", b"5")
     write(kept, opened)
-    kept.set("lease/1", None)
-    kept.set("lease/2", b"6")
+    kept.set_metadata("lease/1", None)
+    kept.set_metadata("lease/2", b"6")
     write(kept, opened)
-    assert KeptRevisions(opened, CACHE, Worker()).facts() == {"lease/2": b"6"}
+    assert SqliteRevisions(opened, CACHE, Worker()).metadata() == {"lease/2": b"6"}
 
 
 def test_writing_is_due_by_rows_and_by_bytes(opened: Database) -> None:
-    kept = KeptRevisions(opened, CACHE, Worker())
-    for number in range(1, WAITING_ROWS):
+    kept = SqliteRevisions(opened, CACHE, Worker())
+    for number in range(1, FLUSH_THRESHOLD_ROWS):
         kept.add([row(number, number + 1)])
     assert not kept.due
-    kept.add([row(WAITING_ROWS, WAITING_ROWS + 1)])
+    kept.add([row(FLUSH_THRESHOLD_ROWS, FLUSH_THRESHOLD_ROWS + 1)])
     assert kept.due
     write(kept, opened)
-    kept.add([row(WAITING_ROWS + 1, WAITING_ROWS + 2, size=1 << 20)])
+    kept.add([row(FLUSH_THRESHOLD_ROWS + 1, FLUSH_THRESHOLD_ROWS + 2, size=1 << 20)])
     assert kept.due
 
 
@@ -131,18 +131,18 @@ def test_a_crash_between_the_slices_of_a_large_write_loses_nothing(tmp_path: Pat
     ]
     commands = [encode_command(request, 1, "") for request in log]
 
-    def replay(part: V3) -> str:
+    def replay(part: V3Applier) -> str:
         for index, command in enumerate(commands, 1):
-            while part.apply(index, KIND, command) is None:
+            while part.apply(index, KIND_V3, command) is None:
                 pass
         return "".join(part.digest())
 
-    expected = replay(V3(MemoryRows()))
+    expected = replay(V3Applier(MemoryRows()))
     passed = []
     for slices in range(1, 7):
         opened = Database(path, MIGRATIONS)
-        kept = KeptRevisions(opened, CACHE, Worker())
-        part = V3(kept)
+        kept = SqliteRevisions(opened, CACHE, Worker())
+        part = V3Applier(kept)
         passed.append(part.store.applied)
         assert replay(part) == expected
         for _ in range(slices):
@@ -152,25 +152,25 @@ def test_a_crash_between_the_slices_of_a_large_write_loses_nothing(tmp_path: Pat
 
 
 def test_damage_is_found(opened: Database) -> None:
-    kept = KeptRevisions(opened, CACHE, Worker())
+    kept = SqliteRevisions(opened, CACHE, Worker())
     kept.add([row(1, 2)])
-    kept.set("applied", b"7")
+    kept.set_metadata("applied", b"7")
     write(kept, opened)
     with opened.transaction() as connection:
         connection.execute("UPDATE change SET kv = x'00'")
         connection.execute("UPDATE fact SET value = x'00'")
-    damaged = KeptRevisions(opened, CACHE, Worker())
+    damaged = SqliteRevisions(opened, CACHE, Worker())
     with pytest.raises(StorageError, match="change 1 fails its checksum"):
         damaged.kv(1)
     with pytest.raises(StorageError, match="'applied' fails its checksum"):
-        damaged.facts()
+        damaged.metadata()
 
 
 def test_while_the_thread_is_at_work_others_get_what_is_in_memory_and_do_not_wait(
     opened: Database,
 ) -> None:
     worker = Worker()
-    kept = KeptRevisions(opened, CACHE, worker)
+    kept = SqliteRevisions(opened, CACHE, worker)
     rows = [row(number, number + 1, size=100) for number in range(1, 301)]
     for one in rows:
         kept.add([one])
@@ -202,11 +202,11 @@ def test_while_the_thread_is_at_work_others_get_what_is_in_memory_and_do_not_wai
 
 def test_what_is_compacted_while_the_disk_is_busy_is_dropped_later(opened: Database) -> None:
     worker = Worker()
-    kept = KeptRevisions(opened, CACHE, worker)
+    kept = SqliteRevisions(opened, CACHE, worker)
     revisions = Revisions(kept)
     revisions.put(b"gone", b"", 0)
     revisions.commit()
-    revisions.delete(revisions.living_between(b"gone", b""))
+    revisions.delete(revisions.live_in_range(b"gone", b""))
     revisions.commit()
     revisions.put(b"kept", b"", 0)
     revisions.commit()

@@ -17,24 +17,24 @@ from tests.unit.storage.test_revisions import CACHE, row, write
 from vard_http.storage import StorageError, database, revisions
 from vard_http.storage import row_batches as packs
 from vard_http.storage.database import PAGE_SIZE, Database
-from vard_http.storage.revisions import KeptRevisions
+from vard_http.storage.revisions import SqliteRevisions
 from vard_http.storage.schema import MIGRATIONS
 from vard_http.storage.worker import Worker
 from vard_http.v3.mvcc.rows import Row
 
 
-def kept_with(opened: Database, rows: list[Row]) -> KeptRevisions:
+def kept_with(opened: Database, rows: list[Row]) -> SqliteRevisions:
     """They are on disk, and not in memory."""
-    kept = KeptRevisions(opened, CACHE, Worker())
+    kept = SqliteRevisions(opened, CACHE, Worker())
     kept.add(rows)
     while kept._rows:
         write(kept, opened)
-    return KeptRevisions(opened, CACHE, Worker())
+    return SqliteRevisions(opened, CACHE, Worker())
 
 
 def assert_holds(opened: Database, rows: list[Row]) -> None:
     """As a start would find it."""
-    kept = KeptRevisions(opened, CACHE, Worker())
+    kept = SqliteRevisions(opened, CACHE, Worker())
     assert list(kept.read(0)) == rows
     assert [kept.row(one.number) for one in reversed(rows)] == rows[::-1]
     assert kept.size == sum(len(one.kv) for one in rows)
@@ -116,14 +116,14 @@ def test_a_page_of_large_packs_after_small_ones_is_bounded_in_bytes(opened, monk
 @pytest.mark.parametrize("end", [0, 1, 2, 70, 199, 200])
 def test_a_cut_may_go_through_a_pack(opened: Database, end: int) -> None:
     rows = [row(n, n + 1) for n in range(1, 200)]
-    kept_with(opened, rows).cut(end)
+    kept_with(opened, rows).truncate(end)
     assert_holds(opened, [one for one in rows if one.number < end])
 
 
 def test_what_was_cut_off_is_not_read_in_place_of_what_follows(opened: Database) -> None:
     kept = kept_with(opened, [row(1, 2), row(2, 3)])
     kept.row(2)
-    kept.cut(2)
+    kept.truncate(2)
     kept.add([other := row(2, 3, size=5)])
     write(kept, opened)
     assert kept.row(2) == other

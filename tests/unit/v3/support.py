@@ -12,11 +12,11 @@ from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.net.hpack import Encoder, Field
 from vard_http.net.http2 import PREFACE
 from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
-from vard_http.net.limits import Crowd
-from vard_http.net.memory import Memory
+from vard_http.net.limits import ConnectionLimiter
+from vard_http.net.memory import MemoryBudget
 from vard_http.replica import ServerReplica
-from vard_http.v3.mvcc.apply import V3
-from vard_http.v3.mvcc.commands import KIND, encode_command
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.commands import KIND_V3, encode_command
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.leases import Lease
 from vard_http.v3.mvcc.rows import Busy
@@ -24,25 +24,25 @@ from vard_http.v3.pb import messages
 from vard_http.v3.pb.messages import ResponseHeader, StatusResponse
 from vard_http.v3.pb.protobuf import Message, encode
 from vard_http.v3.rpc.calls import Methods
-from vard_http.v3.rpc.grpc import GrpcLimits, Server
-from vard_http.v3.rpc.grpc_connection import Grpc
+from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
+from vard_http.v3.rpc.grpc_connection import GrpcConnection
 from vard_http.v3.rpc.slices import SliceScheduler
-from vard_http.v3.services.authorizer import Door
+from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.kv import ServiceLimits, Services
 from vard_http.v3.services.lease import LeaseService
-from vard_http.v3.services.lease_forwarding import PeerClient, Relay
-from vard_http.v3.services.lessor import Lessor, Question
+from vard_http.v3.services.lease_forwarding import LeaseForwarder, PeerClient
+from vard_http.v3.services.lessor import LeaseQuery, Lessor
 from vard_http.v3.services.member import MemberHost
 
 
-class LocalMember(MemberHost):
+class FakeMember(MemberHost):
     """One without a replica."""
 
     has_leader = True
     short_of_space = False
 
     def __init__(self) -> None:
-        self.part = V3(MemoryRows())
+        self.part = V3Applier(MemoryRows())
         self.part.on_work = self.catch_up
         self._loop = asyncio.get_running_loop()
         self.slices = SliceScheduler(self.when_free, time.monotonic)
@@ -76,7 +76,7 @@ class LocalMember(MemberHost):
 
     def _apply(self, body: bytes, done: Callable[[Message | StatusError], None]) -> None:
         self._index += 1
-        outcome = self.part.apply(self._index, KIND, body)
+        outcome = self.part.apply(self._index, KIND_V3, body)
         done(outcome)
 
     def read(self, done: Callable[[StatusError | None], None]) -> None:
@@ -106,7 +106,7 @@ class NoLeases:
     def prepare_grant(self) -> None:
         """There are no deadlines."""
 
-    def ask(self, question: Question, done: Callable[[int | StatusError], None]) -> None:
+    def ask(self, question: LeaseQuery, done: Callable[[int | StatusError], None]) -> None:
         done(0 if question.renew else -1)
 
     def leases(self) -> Iterable[Lease]:
@@ -115,7 +115,7 @@ class NoLeases:
 
 def lease_service(member: MemberHost, lessor=None, relay=None) -> LeaseService:
     propose, none = Services(member, ServiceLimits()).propose, NoLeases(member)
-    return LeaseService(member, lessor or none, relay or none, Door(member), propose, 2)
+    return LeaseService(member, lessor or none, relay or none, Authorizer(member), propose, 2)
 
 
 def methods_of(member: MemberHost, lessor=None, relay=None) -> Methods:
@@ -124,24 +124,24 @@ def methods_of(member: MemberHost, lessor=None, relay=None) -> Methods:
     return {**Services(member, ServiceLimits()).methods(), **leases.methods()}
 
 
-class NoShortWay:
+class NoFastPath:
     """Leaves all Ranges to the services; see grpc.Ranges."""
 
-    def __init__(self, member: LocalMember) -> None:
+    def __init__(self, member: FakeMember) -> None:
         self.confirm = member.read
 
-    def answer(self, body: bytes) -> None:
+    def range_response(self, body: bytes) -> None:
         return None
 
 
 @contextlib.asynccontextmanager
-async def server_of(node: ServerReplica) -> AsyncIterator[Server]:
+async def server_of(node: ServerReplica) -> AsyncIterator[GrpcServer]:
     """The same services on a member with a log."""
-    member = MemberHost(node, 1 << 20, 1 << 30, Memory())
+    member = MemberHost(node, 1 << 20, 1 << 30, MemoryBudget())
     lessor = Lessor(node, None)
     peers = PeerClient(node, ssl.create_default_context)
-    relay = Relay(node, lessor, peers.ask)
-    server = Server(methods_of(member, lessor, relay), GrpcLimits(), member.usual)
+    relay = LeaseForwarder(node, lessor, peers.send_queries)
+    server = GrpcServer(methods_of(member, lessor, relay), GrpcLimits(), member.usual)
     server.quick = member.usual.methods()
     yield server
     server.close()
@@ -151,7 +151,7 @@ async def server_of(node: ServerReplica) -> AsyncIterator[Server]:
     await peers.close()
 
 
-class Wire(asyncio.Transport):
+class FakeTransport(asyncio.Transport):
     """The client's end: what was written, and whether the server reads."""
 
     def __init__(self) -> None:
@@ -185,15 +185,18 @@ class Client:
     """A connection to a member of its own; `held` is the limit of what waits for clients."""
 
     def __init__(
-        self, member: LocalMember | None = None, held: int = 1 << 30, server: Server | None = None
+        self,
+        member: FakeMember | None = None,
+        held: int = 1 << 30,
+        server: GrpcServer | None = None,
     ) -> None:
-        self.member = member or LocalMember()
-        self.server = server or Server(
-            methods_of(self.member), GrpcLimits(), NoShortWay(self.member)
+        self.member = member or FakeMember()
+        self.server = server or GrpcServer(
+            methods_of(self.member), GrpcLimits(), NoFastPath(self.member)
         )
-        self.crowd = Crowd(memory=Memory(held))
-        self.wire = Wire()
-        self.grpc = Grpc(self.server, self.crowd)
+        self.crowd = ConnectionLimiter(memory=MemoryBudget(held))
+        self.wire = FakeTransport()
+        self.grpc = GrpcConnection(self.server, self.crowd)
         self.grpc.connection_made(self.wire)
         self.grpc.data_received(PREFACE)
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.unit.httpapi.support import Line
+from tests.unit.httpapi.support import FakeTransport
 from vard_http.vard.codec import take_frame
-from vard_http.vard.session import Session, VardClients
+from vard_http.vard.session import Session, VardServer
 
 ALICE = b"0aac4d743ccc4473a2e04f4072734722"
 BOB = b"0f5f33f091094d5db68a72e9f4cf9b14"
@@ -14,27 +14,27 @@ def framed(*texts: bytes) -> bytes:
     return b"".join(len(text).to_bytes(4, "little") + text for text in texts)
 
 
-class Caller:
+class FakeVardClient:
     """A connection of a vard client, without a socket."""
 
-    def __init__(self, clients: VardClients, name: bytes | None = ALICE) -> None:
-        self.line = Line()
+    def __init__(self, clients: VardServer, name: bytes | None = ALICE) -> None:
+        self.transport = FakeTransport()
         self.session: Session = clients.make_session()
         self._buffer = bytearray()
-        self.session.connection_made(self.line)
+        self.session.connection_made(self.transport)
         if name is not None:
             self.send(name)
 
     def send(self, *texts: bytes) -> None:
         self.session.data_received(framed(*texts))
 
-    def heard(self) -> list[bytes]:
+    def responses(self) -> list[bytes]:
         """The answers since the last look."""
-        self._buffer += self.line.take()
+        self._buffer += self.transport.take()
         texts = []
         while (text := take_frame(self._buffer)) is not None:
             texts.append(text)
         return texts
 
-    def hang_up(self) -> None:
+    def disconnect(self) -> None:
         self.session.connection_lost(None)

@@ -6,17 +6,17 @@ import re
 
 import pytest
 
-from vard_http.statemachine.vard_sessions import Output, Refusal
+from vard_http.statemachine.vard_sessions import Output, Rejection
 from vard_http.vard.codec import (
-    MAX_FRAME,
-    MAX_NUMBER,
+    MAX_FRAME_BYTES,
+    MAX_REQUEST_NUMBER,
     FrameError,
     Request,
-    error,
-    not_leader,
-    parse_client,
+    encode_error,
+    encode_not_leader,
+    encode_response,
+    parse_client_id,
     parse_request,
-    response,
     take_frame,
 )
 
@@ -41,9 +41,9 @@ def test_frames_come_out_however_their_bytes_come_in(piece: int) -> None:
 
 def test_a_frame_may_have_so_many_bytes_and_no_more() -> None:
     buffer = bytearray()
-    buffer += MAX_FRAME.to_bytes(4, "little") + b"x" * MAX_FRAME
-    assert take_frame(buffer) == b"x" * MAX_FRAME
-    for size in (MAX_FRAME + 1, 2**32 - 1):
+    buffer += MAX_FRAME_BYTES.to_bytes(4, "little") + b"x" * MAX_FRAME_BYTES
+    assert take_frame(buffer) == b"x" * MAX_FRAME_BYTES
+    for size in (MAX_FRAME_BYTES + 1, 2**32 - 1):
         buffer = bytearray()
         buffer += size.to_bytes(4, "little")
         with pytest.raises(FrameError):
@@ -51,7 +51,7 @@ def test_a_frame_may_have_so_many_bytes_and_no_more() -> None:
 
 
 def test_a_client_is_a_random_uuid() -> None:
-    client = parse_client(b"0aac4d743ccc4473a2e04f4072734722")
+    client = parse_client_id(b"0aac4d743ccc4473a2e04f4072734722")
     assert client.hex() == "0aac4d743ccc4473a2e04f4072734722"
 
 
@@ -71,7 +71,7 @@ def test_a_client_is_a_random_uuid() -> None:
 )
 def test_other_ids_are_refused(frame: bytes) -> None:
     with pytest.raises(FrameError):
-        parse_client(frame)
+        parse_client_id(frame)
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_other_ids_are_refused(frame: bytes) -> None:
         (b"007 GET   /A/z9   -   - \r\n", Request(7, "get", b"/A/z9")),
         (b"\t1 GET a - -\n", Request(1, "get", b"a")),
         (b"1 GET a - -;!", Request(1, "get", b"a")),
-        (b"%d GET a - -" % MAX_NUMBER, Request(MAX_NUMBER, "get", b"a")),
+        (b"%d GET a - -" % MAX_REQUEST_NUMBER, Request(MAX_REQUEST_NUMBER, "get", b"a")),
         (b"0" * 1000 + b"1 GET a - -", Request(1, "get", b"a")),
     ],
 )
@@ -117,7 +117,7 @@ def test_requests_are_read_as_vard_reads_them(frame: bytes, request_: Request) -
         b"1 CAS a old new_value",
         b"1 GET a - -\n2 DEL b - -",
         b"1 GETa - - -",
-        b"%d GET a - -" % (MAX_NUMBER + 1),
+        b"%d GET a - -" % (MAX_REQUEST_NUMBER + 1),
         b"9" * 5000 + b" GET a - -",
         b"\xff" * 100,
     ],
@@ -137,7 +137,7 @@ def test_what_is_not_wholly_understood_is_refused(frame: bytes) -> None:
     ],
 )
 def test_answers_are_written_as_vard_writes_them(output: Output, text: bytes) -> None:
-    frame = response(34, output)
+    frame = encode_response(34, output)
     assert frame == len(text).to_bytes(4, "little") + text
     match = RESPONSE_OF_VARD_PY.match(text.decode())
     assert match is not None
@@ -146,12 +146,12 @@ def test_answers_are_written_as_vard_writes_them(output: Output, text: bytes) ->
 
 
 def test_another_leader_is_told_of_without_a_name() -> None:
-    assert not_leader(15) == b"\x0c\x00\x00\x00NotLeader 15"
+    assert encode_not_leader(15) == b"\x0c\x00\x00\x00NotLeader 15"
 
 
-@pytest.mark.parametrize("refusal", [each for each in Refusal if each])
-def test_vards_client_takes_no_refusal_for_an_answer(refusal: Refusal) -> None:
-    frame = response(3, Output(b"a", None, None, refusal))
+@pytest.mark.parametrize("refusal", [each for each in Rejection if each])
+def test_vards_client_takes_no_refusal_for_an_answer(refusal: Rejection) -> None:
+    frame = encode_response(3, Output(b"a", None, None, refusal))
     assert frame[4:].startswith(b"Error 3 a: ")
     assert RESPONSE_OF_VARD_PY.match(frame[4:].decode()) is None
-    assert frame != error(3, b"a", b"")
+    assert frame != encode_error(3, b"a", b"")

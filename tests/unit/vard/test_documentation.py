@@ -10,7 +10,7 @@ import pytest
 from tests.unit.v2.store.support import NOW
 from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.vard_sessions import ClientRequest, Operation
-from vard_http.vard.codec import parse_client, parse_request, response
+from vard_http.vard.codec import encode_response, parse_client_id, parse_request
 
 PAGE = (Path(__file__).parents[3] / "docs/vard-protocol.md").read_text()
 FRAMES = re.findall(r"^    (client|server)  ((?:[0-9a-f]{2} ){4}) (.*)$", PAGE, re.MULTILINE)
@@ -27,13 +27,13 @@ def answer(machine: ServerMachine, text: str) -> bytes:
     machine.apply(1, command)
     last = machine.clients.last(client)
     assert last is not None
-    return response(last.number, last.output)
+    return encode_response(last.number, last.output)
 
 
 def test_the_example_is_a_conversation() -> None:
     (_, length, client), *talk = FRAMES
     assert int.from_bytes(bytes.fromhex(length), "little") == len(client)
-    assert parse_client(client.encode())
+    assert parse_client_id(client.encode())
     machine = ServerMachine()
     assert len(talk) == 4
     for (_, asked_length, asked), (_, told_length, told) in zip(talk[::2], talk[1::2], strict=True):

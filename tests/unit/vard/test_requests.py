@@ -11,14 +11,22 @@ import pytest
 import pytest_asyncio
 
 from tests.harness.timeouts import PATIENCE
-from tests.unit.httpapi.support import running_node
-from tests.unit.replica.support import Network, make_node, new_storage, propose, put, settled, until
+from tests.unit.httpapi.support import running_replica
+from tests.unit.replica.support import (
+    Network,
+    make_replica,
+    new_storage,
+    propose,
+    put,
+    until,
+    wait_until_ready,
+)
 from vard_http.raft import InstallSnapshot, Settings
 from vard_http.replica import ServerReplica
 from vard_http.storage import open_storage
 from vard_http.v2.store import Set
 from vard_http.vard.codec import Request
-from vard_http.vard.requests import Requests
+from vard_http.vard.requests import RequestProposer
 
 ALICE = b"a" * 16
 
@@ -26,10 +34,10 @@ UNHURRIED = Settings(heartbeat_interval=25, election_timeout=250)
 """On a busy machine, leaders stay leaders."""
 
 
-def ask(requests: Requests, request: Request) -> asyncio.Future[bytes | None]:
+def ask(requests: RequestProposer, request: Request) -> asyncio.Future[bytes | None]:
     """A future of the text that answers, b"" for none, None for a connection that is closed."""
     answered: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
-    requests.ask(
+    requests.submit(
         ALICE, request, lambda frame: answered.set_result(None if frame is None else frame[4:])
     )
     return answered
@@ -41,17 +49,17 @@ class Trio:
     def __init__(self, directory: Path, *, patience: float = PATIENCE) -> None:
         self.network = Network()
         self.nodes = [
-            make_node(
+            make_replica(
                 new_storage(directory / f"{me}", me, 3),
                 self.network,
                 settings=UNHURRIED,
-                patience=patience,
+                timeout=patience,
                 snapshot_count=50,
                 catch_up_entries=5,
             )
             for me in (1, 2, 3)
         ]
-        self.requests = {node.me: Requests(node) for node in self.nodes}
+        self.requests = {node.me: RequestProposer(node) for node in self.nodes}
 
     @property
     def leader(self) -> ServerReplica:
@@ -80,7 +88,7 @@ async def trio(tmp_path: Path) -> AsyncIterator[Trio]:
     trio = Trio(tmp_path)
     for node in trio.nodes:
         node.start()
-    await settled(*trio.nodes)
+    await wait_until_ready(*trio.nodes)
     yield trio
     trio.network.cut.clear()
     for node in trio.nodes:
@@ -149,7 +157,7 @@ async def test_without_a_quorum_the_connection_is_closed_in_the_end(tmp_path: Pa
     trio = Trio(tmp_path, patience=1)
     for node in trio.nodes:
         node.start()
-    await settled(*trio.nodes)
+    await wait_until_ready(*trio.nodes)
     leader = trio.leader
     trio.network.cut.update(node.me for node in trio.nodes)
     assert await ask(trio.requests[leader.me], Request(1, "get", b"a")) is None
@@ -163,10 +171,12 @@ async def test_outputs_are_remembered_over_a_restart(tmp_path: Path) -> None:
         storage = (
             new_storage(tmp_path / "data") if life == 0 else open_storage(tmp_path / "data", None)
         )
-        node = make_node(storage, snapshot_count=10)
+        node = make_replica(storage, snapshot_count=10)
         node.start()
-        await settled(node)
-        assert await ask(Requests(node), Request(7, "cas", b"a", b"x")) == b"Response 7 a x -"
+        await wait_until_ready(node)
+        assert (
+            await ask(RequestProposer(node), Request(7, "cas", b"a", b"x")) == b"Response 7 a x -"
+        )
         if life == 1:
             await asyncio.gather(*(propose(node) for _ in range(20)))
             await until(lambda node=node: node.raft.state.snapshot.index > 10)  # type: ignore[misc]  # mypy cannot type the default
@@ -174,14 +184,14 @@ async def test_outputs_are_remembered_over_a_restart(tmp_path: Path) -> None:
 
 
 async def test_requests_need_the_rights_of_a_guest(tmp_path: Path) -> None:
-    async with running_node() as node:
+    async with running_replica() as node:
         role = {"role": "guest", "permissions": {"kv": {"read": ["/*"], "write": ["/open/*"]}}}
         for path, value in (
             (b"/2/roles/guest", json.dumps(role).encode()),
             (b"/2/enabled", b"true"),
         ):
             await propose(node, Set(0, path, value))
-        requests = Requests(node)
+        requests = RequestProposer(node)
         answers = [
             await ask(requests, Request(1, "get", b"a")),
             await ask(requests, Request(2, "put", b"a", b"x")),
@@ -199,11 +209,11 @@ async def test_requests_need_the_rights_of_a_guest(tmp_path: Path) -> None:
 
 
 async def test_writes_that_find_no_space_are_refused() -> None:
-    async with running_node() as node:
-        requests = Requests(node)
+    async with running_replica() as node:
+        requests = RequestProposer(node)
         await ask(requests, Request(1, "put", b"a", b"x"))
         node.quota.limit = node.store.size
-        node.quota.look()
+        node.quota.refresh()
         answers = [
             await ask(requests, Request(2, "put", b"b", b"y")),
             await ask(requests, Request(3, "cas", b"a", b"y", b"x")),

@@ -9,8 +9,8 @@ import msgspec
 
 from tests.verification.model.scope import Scope
 from tests.verification.model.scopes import SCOPES
-from tests.verification.model.search import Explored, explore
-from tests.verification.model.world import Left
+from tests.verification.model.search import SearchResult, explore
+from tests.verification.model.world import Budget
 
 
 def wider(scope: Scope) -> Scope:
@@ -19,26 +19,26 @@ def wider(scope: Scope) -> Scope:
 
 
 def bounded(scope: Scope, bounds: list[str]) -> Scope:
-    """`scope` with other bounds: NAME=NUMBER of `Left`, or terms=NUMBER."""
+    """`scope` with other bounds: NAME=NUMBER of `Budget`, or terms=NUMBER."""
     for bound in bounds:
         name, _, number = bound.partition("=")
         if name == "terms":
             scope = msgspec.structs.replace(scope, terms=int(number))
-        elif name in Left._fields:
+        elif name in Budget._fields:
             left = scope.bounds._replace(**{name: int(number)})
             scope = msgspec.structs.replace(scope, bounds=left)
         else:
-            raise SystemExit(f"no bound {name}: terms, {', '.join(Left._fields)}")
+            raise SystemExit(f"no bound {name}: terms, {', '.join(Budget._fields)}")
     return scope
 
 
-def spelled(scope: Scope) -> str:
+def format_bounds(scope: Scope) -> str:
     """The bounds that are not 0."""
     counts = {name: count for name, count in scope.bounds._asdict().items() if count}
     return ", ".join(f"{name}={count}" for name, count in {"terms": scope.terms, **counts}.items())
 
 
-def figures(explored: Explored) -> str:
+def format_counts(explored: SearchResult) -> str:
     return (
         f"{explored.states} distinct states, {explored.transitions} transitions,"
         f" depth {explored.depth}"
@@ -57,14 +57,16 @@ def main() -> int:
     for name in options.scope or SCOPES:
         scope = wider(SCOPES[name]) if options.wide else SCOPES[name]
         scope = bounded(scope, options.bounds)
-        print(f"{name}: {scope.about}\n  {spelled(scope)}", flush=True)
-        tell = (lambda e: print(f"  ... {figures(e)}", flush=True)) if options.progress else None
+        print(f"{name}: {scope.about}\n  {format_bounds(scope)}", flush=True)
+        tell = (
+            (lambda e: print(f"  ... {format_counts(e)}", flush=True)) if options.progress else None
+        )
         explored = explore(scope, options.limit, tell)
         if explored.violation is not None:
             failures += 1
-            print(explored.story)
+            print(explored.trace)
         end = "all of them" if explored.finished else "not all"
-        print(f"  {figures(explored)} ({end})", flush=True)
+        print(f"  {format_counts(explored)} ({end})", flush=True)
     return 1 if failures else 0
 
 

@@ -28,7 +28,7 @@ from vard_http.raft import (
 from vard_http.raft.log import Log
 from vard_http.raft.messages import AppendEntries, InstallSnapshot
 from vard_http.raft.progress import Progress
-from vard_http.raft.reads import Reads
+from vard_http.raft.reads import ReadQueue
 from vard_http.raft.state import NEVER, State
 
 Names = tuple[int, ...]
@@ -49,7 +49,7 @@ CLOCK = {
 """Variables of `State` that say only when something happens."""
 
 CONSTANT = {"settings", "chance"}
-PASSING = {"notice_due"}
+TRANSIENT = {"notice_due"}
 """Set anew before each use."""
 
 packed = msgspec.msgpack.Encoder().encode
@@ -120,20 +120,20 @@ def progress(p: Progress, names: Names, now: int, timeout: int) -> Form:
         p.waiting,
         tuple(p.inflight),
         p.inflight_bytes,
-        now - p.contact > timeout,
+        now - p.last_contact > timeout,
         p.commit_sent,
-        p.awaited,
-        p.quick,
+        p.awaited_index,
+        p.in_last_quorum,
         p.read_round,
         p.read_sent,
         meta(p.snapshot, names),
         p.chunk,
         p.chunk_end,
-        p.whole,
+        p.last_chunk_sent,
     )
 
 
-def reads(r: Reads, names: Names) -> Form:
+def reads(r: ReadQueue, names: Names) -> Form:
     return (
         r.round,
         r._round_open,
@@ -168,8 +168,8 @@ def state(s: State, names: Names) -> Form:
         tuple((names[to], message(m, names)) for to, m in s.messages),
         tuple((r.context, r.index) for r in s.read_states),
         s.chunk and (meta(s.chunk.meta, names), s.chunk.number, s.chunk.data, s.chunk.last),
-        tuple((names[leader], message(m, names)) for leader, m in s.more_chunks),
-        s.notice_deadline != NEVER,
+        tuple((names[leader], message(m, names)) for leader, m in s.queued_chunks),
+        s.flush_deadline != NEVER,
     )
 
 
@@ -192,7 +192,7 @@ def server(s: Server, names: Names) -> Form:
         disk(s.disk, names),
         entries(s.machine, names),
         s.held,
-        (s.spoken[0], names[s.spoken[1]]),
+        (s.sent_vote[0], names[s.sent_vote[1]]),
     )
 
 
@@ -210,5 +210,5 @@ def signature(s: Server) -> Form:
         state.voted_for == NOBODY,
         state.leader_id == NOBODY,
         len(state.votes_received),
-        s.spoken[0],
+        s.sent_vote[0],
     )

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tests.verification.model.scope import Scope
 from tests.verification.model.server import Event, Server
-from tests.verification.model.world import Left, Space, World
+from tests.verification.model.world import Budget, StateSpace, World
 from vard_http.raft import NOBODY
 from vard_http.raft.messages import RequestVote
 
@@ -17,7 +17,7 @@ TIMEOUT = Event("timeout")
 HEARTBEAT = Event("heartbeat")
 SILENCE = Event("silence")
 OVERDUE = Event("transfer overdue")
-TURN = Event("turn")
+FINISH_CYCLE = Event("turn")
 CRASH = Event("crash")
 SNAPSHOT = Event("snapshot")
 
@@ -28,10 +28,10 @@ class Choice(NamedTuple):
     node: int
     event: Event
     taken: int | None
-    left: Left
+    budget: Budget
 
 
-def choices(space: Space, scope: Scope, world: World) -> Iterator[Choice]:
+def choices(space: StateSpace, scope: Scope, world: World) -> Iterator[Choice]:
     """All that may happen, crashes within turns included.
 
     A server that crashes starts again at once: being down for a while is no more than getting no
@@ -39,7 +39,7 @@ def choices(space: Space, scope: Scope, world: World) -> Iterator[Choice]:
     each write (with all sent that may be sent before it; any of that may be lost) and after the
     turn. A crash between a write and the messages after it is one after the turn, those being lost.
     """
-    for choice in _whole(space, scope, world):
+    for choice in _events_and_holds(space, scope, world):
         yield choice
         node, event, taken, left = choice
         if left.crashes and not event.hold and event.kind != "crash":
@@ -49,17 +49,17 @@ def choices(space: Space, scope: Scope, world: World) -> Iterator[Choice]:
                 yield Choice(node, replace(event, crash_at=ready), taken, spent)
 
 
-def _whole(space: Space, scope: Scope, world: World) -> Iterator[Choice]:
+def _events_and_holds(space: StateSpace, scope: Scope, world: World) -> Iterator[Choice]:
     """Whole turns, and such that are left open for more events."""
     for choice in _events(space, scope, world):
         yield choice
-        if choice.left.holds and choice.event.kind not in ("crash", "turn"):
-            spent = choice.left._replace(holds=choice.left.holds - 1)
-            yield choice._replace(event=replace(choice.event, hold=True), left=spent)
+        if choice.budget.holds and choice.event.kind not in ("crash", "turn"):
+            spent = choice.budget._replace(holds=choice.budget.holds - 1)
+            yield choice._replace(event=replace(choice.event, hold=True), budget=spent)
 
 
-def _events(space: Space, scope: Scope, world: World) -> Iterator[Choice]:
-    left = world.left
+def _events(space: StateSpace, scope: Scope, world: World) -> Iterator[Choice]:
+    left = world.budget
     for node in range(1, len(world.servers) + 1):
         server = space.server(world, node)
         for event, budget in _local(scope, world, server):
@@ -72,9 +72,9 @@ def _events(space: Space, scope: Scope, world: World) -> Iterator[Choice]:
 
 def _local(scope: Scope, world: World, server: Server) -> Iterator[tuple[Event, str | None]]:
     """What needs no message, and of what it uses one."""
-    raft, left = server.raft, world.left
+    raft, left = server.raft, world.budget
     if server.held:
-        yield TURN, None
+        yield FINISH_CYCLE, None
     yield CRASH, "crashes"
     if raft.last_applied > raft.state.snapshot.index:
         yield SNAPSHOT, "snapshots"
@@ -98,9 +98,9 @@ def _local(scope: Scope, world: World, server: Server) -> Iterator[tuple[Event, 
         yield OVERDUE, None
 
 
-def _deliveries(space: Space, scope: Scope, world: World) -> Iterator[Choice]:
+def _deliveries(space: StateSpace, scope: Scope, world: World) -> Iterator[Choice]:
     """Any message may be the next to arrive, and arrive again."""
-    left = world.left
+    left = world.budget
     for number in dict.fromkeys(world.network):
         source, target, message = space.packets[number]
         if (source, target) in scope.cut:

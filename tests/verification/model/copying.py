@@ -10,12 +10,12 @@ from typing import Any, TypeVar
 from vard_http.raft import Raft
 from vard_http.raft.log import Log
 from vard_http.raft.progress import Progress
-from vard_http.raft.reads import Reads
+from vard_http.raft.reads import ReadQueue
 from vard_http.raft.state import State
 
 T = TypeVar("T")
 
-_OWN = (Raft, State, Log, Progress, Reads)
+_OWN = (Raft, State, Log, Progress, ReadQueue)
 
 
 def copied(value: T) -> T:

@@ -33,7 +33,7 @@ class Violation(Exception):
         self.name = name
 
 
-class Led(msgspec.Struct, frozen=True):
+class Elected(msgspec.Struct, frozen=True):
     """`node` has become leader of `term`."""
 
     node: int
@@ -75,7 +75,7 @@ class Readable(msgspec.Struct, frozen=True):
     index: int
 
 
-Fact = Led | Committed | Applied | Installed | Readable
+Observation = Elected | Committed | Applied | Installed | Readable
 
 History = tuple[tuple[Entry, int], ...]
 """Every entry ever committed, from index 1 on, and the term in which that happened first."""
@@ -104,7 +104,7 @@ def check_durable(node: int, raft: Raft, disk: Disk) -> None:
         raise Violation("durability", f"{node} has a log that is not that on its disk")
 
 
-def check_said(node: int, disk: Disk, raft: Raft, target: int, m: AnyMessage) -> None:
+def check_sent(node: int, disk: Disk, raft: Raft, target: int, m: AnyMessage) -> None:
     """durability: a message leaves only after what it promises is on disk."""
     durable = disk.hard_state
     wish = isinstance(m, RequestVote | RequestVoteReply) and m.pre_vote

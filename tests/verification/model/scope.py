@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from tests.verification.model.world import Left
+from tests.verification.model.world import Budget
 from vard_http.raft import Change, Configuration, Settings
 from vard_http.raft.state import NEVER
 
@@ -32,11 +32,11 @@ class Scope(msgspec.Struct, frozen=True):
 
     name: str
     about: str
-    bounds: Left
+    bounds: Budget
     members: Configuration = Configuration((1, 2, 3))
     joiners: tuple[int, ...] = ()
     terms: int = 2
-    wider: Left = Left()
+    wider: Budget = Budget()
     wider_terms: int = 2
     changes: tuple[Change, ...] = ()
     forward: bool = False

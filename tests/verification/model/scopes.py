@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from tests.verification.model.scope import Scope
 from tests.verification.model.script import Script
-from tests.verification.model.world import Left
+from tests.verification.model.world import Budget
 from vard_http.raft import Change, Configuration
 
 FOUR = Configuration((1, 2, 3, 4))
 
 
-def led(script: Script) -> None:
+def elect_first(script: Script) -> None:
     """1 leads term 1, and all have its first entry committed."""
     script.elect(1)
     script.settle()
@@ -18,9 +18,9 @@ def led(script: Script) -> None:
     script.settle()
 
 
-def behind(script: Script) -> None:
+def leave_third_behind(script: Script) -> None:
     """... and an entry more, of which 3 knows nothing."""
-    led(script)
+    elect_first(script)
     script.propose(1, b"old")
     script.settle(1, 2)
     script.lose()
@@ -28,14 +28,14 @@ def behind(script: Script) -> None:
 
 def compacted(script: Script) -> None:
     """... which 1 has in a snapshot only."""
-    behind(script)
+    leave_third_behind(script)
     script.snapshot(1)
 
 
 def two_leaders(script: Script) -> None:
     """1 leads four servers and adds a fifth, but nobody hears; then 3 and 4 elect 2 in term 2
     (the bug of 2015, up to the second leader's change)."""
-    led(script)
+    elect_first(script)
     script.change(1, Change("add", 5))
     script.lose()
     script.elect(2, 2, 3, 4)
@@ -52,14 +52,14 @@ SCOPES = {
         Scope(
             "election",
             "three servers with empty logs stand for election, crash and vote again",
-            Left(timeouts=2, crashes=1),
-            wider=Left(timeouts=3, crashes=1),
+            Budget(timeouts=2, crashes=1),
+            wider=Budget(timeouts=3, crashes=1),
         ),
         Scope(
             "pre-vote",
             "the same, asking first",
-            Left(timeouts=2),
-            wider=Left(timeouts=2, duplicates=1, crashes=1),
+            Budget(timeouts=2),
+            wider=Budget(timeouts=2, duplicates=1, crashes=1),
             wider_terms=1,
             terms=1,
             pre_vote=True,
@@ -67,67 +67,67 @@ SCOPES = {
         Scope(
             "replication",
             "entries and a change of leader, messages overtaking one another",
-            Left(timeouts=1, entries=1, duplicates=1),
-            wider=Left(timeouts=2, entries=1),
+            Budget(timeouts=1, entries=1, duplicates=1),
+            wider=Budget(timeouts=2, entries=1),
             wider_terms=3,
-            prologue=led,
+            prologue=elect_first,
         ),
         Scope(
             "forwarding",
             "followers pass on their clients' entries, and hear of the commit at once",
-            Left(timeouts=1, entries=1),
-            wider=Left(timeouts=1, entries=1, duplicates=1),
+            Budget(timeouts=1, entries=1),
+            wider=Budget(timeouts=1, entries=1, duplicates=1),
             forward=True,
             notice=True,
-            prologue=led,
+            prologue=elect_first,
         ),
         Scope(
             "held-back",
             "an entry goes to one follower, and to the other one later",
-            Left(entries=1, heartbeats=1, duplicates=1),
-            wider=Left(timeouts=1, entries=1, heartbeats=1),
+            Budget(entries=1, heartbeats=1, duplicates=1),
+            wider=Budget(timeouts=1, entries=1, heartbeats=1),
             holds_back=True,
-            prologue=led,
+            prologue=elect_first,
         ),
         Scope(
             "crash",
             "an entry, and a crash at any moment",
-            Left(timeouts=1, entries=1, crashes=1),
-            wider=Left(timeouts=1, entries=1, duplicates=1, crashes=1),
-            prologue=led,
+            Budget(timeouts=1, entries=1, crashes=1),
+            wider=Budget(timeouts=1, entries=1, duplicates=1, crashes=1),
+            prologue=elect_first,
         ),
         Scope(
             "snapshot",
             "a follower that is behind gets a snapshot, in two pieces, and leaders change",
-            Left(timeouts=1, heartbeats=1),
-            wider=Left(timeouts=1, heartbeats=1, duplicates=1),
+            Budget(timeouts=1, heartbeats=1),
+            wider=Budget(timeouts=1, heartbeats=1, duplicates=1),
             chunks=2,
             prologue=compacted,
         ),
         Scope(
             "learner",
             "two voters make a learner the third",
-            Left(entries=1, changes=1, duplicates=1),
-            wider=Left(timeouts=1, changes=1, heartbeats=1),
+            Budget(entries=1, changes=1, duplicates=1),
+            wider=Budget(timeouts=1, changes=1, heartbeats=1),
             members=Configuration((1, 2), (3,)),
             changes=(Change("add", 3),),
             groups=(),
-            prologue=led,
+            prologue=elect_first,
         ),
         Scope(
             "removal",
             "a leader removes a follower or itself",
-            Left(timeouts=1, changes=1, duplicates=1),
-            wider=Left(timeouts=1, changes=1, heartbeats=1, duplicates=1),
+            Budget(timeouts=1, changes=1, duplicates=1),
+            wider=Budget(timeouts=1, changes=1, heartbeats=1, duplicates=1),
             changes=(Change("remove", 1), Change("remove", 3)),
             groups=(),
-            prologue=led,
+            prologue=elect_first,
         ),
         Scope(
             "two-changes",
             "two leaders of different terms each make a change (the bug of 2015)",
-            Left(timeouts=2, silences=1, changes=1),
-            wider=Left(timeouts=2, silences=1, changes=1, duplicates=1, crashes=1),
+            Budget(timeouts=2, silences=1, changes=1),
+            wider=Budget(timeouts=2, silences=1, changes=1, duplicates=1, crashes=1),
             wider_terms=3,
             members=FOUR,
             joiners=(5,),
@@ -140,22 +140,22 @@ SCOPES = {
         Scope(
             "reads",
             "a linearizable read while leaders change",
-            Left(timeouts=1, reads=1),
-            wider=Left(timeouts=1, reads=1, entries=1),
-            prologue=led,
+            Budget(timeouts=1, reads=1),
+            wider=Budget(timeouts=1, reads=1, entries=1),
+            prologue=elect_first,
         ),
         Scope(
             "transfer",
             "leadership is handed over while an entry is on its way",
-            Left(transfers=1, entries=1),
-            wider=Left(transfers=1, entries=1, duplicates=1),
-            prologue=led,
+            Budget(transfers=1, entries=1),
+            wider=Budget(transfers=1, entries=1, duplicates=1),
+            prologue=elect_first,
         ),
         Scope(
             "gathering",
             "a turn takes in several messages before it writes anything",
-            Left(timeouts=2, holds=1),
-            wider=Left(timeouts=2, holds=2, crashes=1),
+            Budget(timeouts=2, holds=1),
+            wider=Budget(timeouts=2, holds=2, crashes=1),
         ),
     )
 }

@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection
 
 from tests.verification.model.choices import HEARTBEAT, TIMEOUT, Choice
 from tests.verification.model.scope import Scope
-from tests.verification.model.server import Event, Node, Outcome
-from tests.verification.model.world import Space, World
+from tests.verification.model.server import Event, Outcome, ServerModel
+from tests.verification.model.world import StateSpace, World
 from vard_http.raft import Change
 from vard_http.raft.messages import RequestVote
 
@@ -18,19 +18,19 @@ class Script:
     A retelling needs the search's `space`, by which its packets are numbered.
     """
 
-    def __init__(self, scope: Scope, space: Space | None = None) -> None:
+    def __init__(self, scope: Scope, space: StateSpace | None = None) -> None:
         configurations = scope.configurations
-        model = Node(scope.settings, scope.chunks, scope.holds_back)
-        self.space = space or Space(model, scope.groups, len(configurations))
+        model = ServerModel(scope.settings, scope.chunks, scope.holds_back)
+        self.space = space or StateSpace(model, scope.groups, len(configurations))
         self.world: World = self.space.first(configurations, scope.terms, scope.bounds)
         self.steps: list[tuple[int, Event]] = []
         self.watch: Callable[[int, Event, Outcome], None] = lambda node, event, outcome: None
 
-    def _happen(self, node: int, event: Event, taken: int | None = None) -> None:
+    def _apply_event(self, node: int, event: Event, taken: int | None = None) -> None:
         self.steps.append((node, event))
         world = self.world
         outcome = self.space.outcome(world.servers[node - 1], event)
-        after = self.space.step(world, node, event, taken, world.left)
+        after = self.space.step(world, node, event, taken, world.budget)
         if after is world and taken is not None:
             network = list(world.network)
             network.remove(taken)
@@ -39,19 +39,19 @@ class Script:
         self.watch(node, event, outcome)
 
     def timeout(self, node: int) -> None:
-        self._happen(node, TIMEOUT)
+        self._apply_event(node, TIMEOUT)
 
     def heartbeat(self, node: int) -> None:
-        self._happen(node, HEARTBEAT)
+        self._apply_event(node, HEARTBEAT)
 
     def propose(self, node: int, data: bytes) -> None:
-        self._happen(node, Event("propose", data=data))
+        self._apply_event(node, Event("propose", data=data))
 
     def change(self, node: int, change: Change) -> None:
-        self._happen(node, Event("change", change=change))
+        self._apply_event(node, Event("change", change=change))
 
     def snapshot(self, node: int) -> None:
-        self._happen(node, Event("snapshot"))
+        self._apply_event(node, Event("snapshot"))
 
     def settle(self, *among: int) -> None:
         """Deliver all messages among these servers, or all, and what comes of them; votes are
@@ -65,7 +65,7 @@ class Script:
         source, target, message = self.space.packets[number]
         state = self.space.server(self.world, target).raft.state
         late = isinstance(message, RequestVote) and not state.is_leader and state.lease_holds()
-        self._happen(target, Event("deliver", source, message, late=late), number)
+        self._apply_event(target, Event("deliver", source, message, late=late), number)
         return True
 
     def _next(self, among: Collection[int]) -> int | None:
@@ -85,7 +85,7 @@ class Script:
         while not self.space.server(self.world, node).raft.is_leader:
             assert self._deliver(among)
 
-    def retell(self, choice: Choice) -> None:
+    def replay(self, choice: Choice) -> None:
         """Do what the search did."""
         node, event, taken, left = choice
         self.steps.append((node, event))

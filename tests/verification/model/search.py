@@ -11,11 +11,11 @@ from tests.verification.model.choices import Choice, choices
 from tests.verification.model.properties import Violation
 from tests.verification.model.scope import Scope
 from tests.verification.model.script import Script
-from tests.verification.model.story import story
+from tests.verification.model.story import format_counterexample
 from tests.verification.model.world import World
 
 
-class Explored(msgspec.Struct, frozen=True):
+class SearchResult(msgspec.Struct, frozen=True):
     """states: distinct worlds, equal ones under other names counted once. transitions: steps taken
     from them. depth: the most steps that any of them needs. finished: no other world can be reached
     within the bounds. violation, story: what did not hold, and how it came about."""
@@ -25,13 +25,13 @@ class Explored(msgspec.Struct, frozen=True):
     depth: int
     finished: bool
     violation: Violation | None = None
-    story: str = ""
+    trace: str = ""
 
 
-Progress = Callable[[Explored], None]
+Progress = Callable[[SearchResult], None]
 
 
-def explore(scope: Scope, limit: int = 0, progress: Progress | None = None) -> Explored:
+def explore(scope: Scope, limit: int = 0, progress: Progress | None = None) -> SearchResult:
     """Visit all worlds of `scope`, or `limit` of them unless that is 0."""
     return _Search(scope, limit, progress).run()
 
@@ -49,11 +49,13 @@ class _Search:
         self._transitions = 0
         self._depth = 0
 
-    def run(self) -> Explored:
+    def run(self) -> SearchResult:
         try:
             self._scope.prologue(self._script)
         except Violation as violation:
-            return self._explored(False, violation, story(self._scope, self._space, [], violation))
+            return self._explored(
+                False, violation, format_counterexample(self._scope, self._space, [], violation)
+            )
         frontier = self._admit([], self._script.world, -1, None)
         while frontier:
             found: list[tuple[World, int]] = []
@@ -96,16 +98,20 @@ class _Search:
             found.append((world, len(self._parents) - 1))
         return found
 
-    def _refuted(self, number: int, last: Choice, violation: Violation) -> Explored:
+    def _refuted(self, number: int, last: Choice, violation: Violation) -> SearchResult:
         path = [last]
         while (choice := self._taken[number]) is not None:
             path.append(choice)
             number = self._parents[number]
         path.reverse()
         self._depth = len(path)
-        return self._explored(False, violation, story(self._scope, self._space, path, violation))
+        return self._explored(
+            False, violation, format_counterexample(self._scope, self._space, path, violation)
+        )
 
     def _explored(
         self, finished: bool, violation: Violation | None = None, told: str = ""
-    ) -> Explored:
-        return Explored(len(self._seen), self._transitions, self._depth, finished, violation, told)
+    ) -> SearchResult:
+        return SearchResult(
+            len(self._seen), self._transitions, self._depth, finished, violation, told
+        )

@@ -15,13 +15,13 @@ from tests.verification.model.copying import copied
 from tests.verification.model.properties import (
     Applied,
     Committed,
-    Fact,
+    Elected,
     Installed,
-    Led,
+    Observation,
     Readable,
     Violation,
     check_durable,
-    check_said,
+    check_sent,
 )
 from vard_http.raft import (
     NOBODY,
@@ -41,7 +41,7 @@ from vard_http.raft import (
     SnapshotMeta,
 )
 from vard_http.raft.messages import NORMAL, RequestVote, RequestVoteReply
-from vard_http.replica.ready import carry_out
+from vard_http.replica.ready import process_ready
 
 Kind = Literal[
     "deliver",
@@ -123,7 +123,7 @@ class Server(msgspec.Struct, frozen=True, eq=False):
     disk: Disk
     machine: tuple[Entry, ...] = ()
     held: bool = False
-    spoken: tuple[int, int] = (0, NOBODY)
+    sent_vote: tuple[int, int] = (0, NOBODY)
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -132,12 +132,12 @@ class Outcome(msgspec.Struct, frozen=True):
 
     server: Server
     sent: tuple[tuple[int, AnyMessage], ...]
-    facts: tuple[Fact, ...]
+    observations: tuple[Observation, ...]
     readies: int
     violation: Violation | None
 
 
-class Frozen:
+class NoRandomness:
     """A chance that leaves none: when a timer fires is the search's choice."""
 
     def randrange(self, start: int, stop: int) -> int:
@@ -148,7 +148,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(tuple[Entry, ...]).decode
 
 
-class Node:
+class ServerModel:
     """Takes steps; `chunks` is how many pieces a snapshot is sent in; see Scope.holds_back."""
 
     def __init__(self, settings: Settings, chunks: int, holds_back: bool) -> None:
@@ -163,11 +163,11 @@ class Node:
 
     def _started(self, node: int, disk: Disk, now: int = 0) -> Raft:
         recovered = Recovered(disk.hard_state, disk.meta, disk.entries)
-        return Raft(node, recovered, self._settings, Frozen(), now)
+        return Raft(node, recovered, self._settings, NoRandomness(), now)
 
     def step(self, server: Server, event: Event) -> Outcome:
         """What `event` makes of `server`, which itself stays as it is."""
-        turn = _Turn(server, event.crash_at, self)
+        turn = _Step(server, event.crash_at, self)
         violation = None
         try:
             turn.take(event)
@@ -175,17 +175,19 @@ class Node:
             violation = found
         except Exception as error:
             violation = Violation("the core fails", f"{type(error).__name__}: {error}")
-        return Outcome(turn.done(), tuple(turn.sent), tuple(turn.facts), turn.readies, violation)
+        return Outcome(
+            turn.done(), tuple(turn.sent), tuple(turn.observations), turn.readies, violation
+        )
 
-    def restarted(self, turn: _Turn) -> None:
+    def restarted(self, turn: _Step) -> None:
         """Come back with what is durable."""
         turn.disk = disk = msgspec.structs.replace(turn.disk, partial=())
         turn.raft = self._started(turn.node, disk, turn.raft.state.now)
         turn.machine = disk.content(disk.meta.index)
-        if turn.raft.term < turn.spoken[0]:
+        if turn.raft.term < turn.sent_vote[0]:
             raise Violation(
                 "terms_never_go_back",
-                f"{turn.node} spoke of term {turn.spoken[0]} and came back in {turn.raft.term}",
+                f"{turn.node} spoke of term {turn.sent_vote[0]} and came back in {turn.raft.term}",
             )
 
     def chunk(self, disk: Disk, raft: Raft, to: int, m: InstallSnapshot) -> InstallSnapshot:
@@ -200,18 +202,18 @@ class _Crashed(Exception):
     """The process dies here."""
 
 
-class _Turn:
+class _Step:
     """The variables of one step."""
 
-    def __init__(self, server: Server, crash_at: int, model: Node) -> None:
+    def __init__(self, server: Server, crash_at: int, model: ServerModel) -> None:
         self.node = server.node
         self.raft = copied(server.raft)
         self.disk = server.disk
         self.machine = server.machine
-        self.spoken = server.spoken
+        self.sent_vote = server.sent_vote
         self.held = False
         self.sent: list[tuple[int, AnyMessage]] = []
-        self.facts: list[Fact] = []
+        self.observations: list[Observation] = []
         self.readies = 0
         self._crash_at = crash_at
         self._model = model
@@ -219,19 +221,19 @@ class _Turn:
         self._led = server.raft.term if server.raft.is_leader else 0
 
     def done(self) -> Server:
-        return Server(self.node, self.raft, self.disk, self.machine, self.held, self.spoken)
+        return Server(self.node, self.raft, self.disk, self.machine, self.held, self.sent_vote)
 
     def take(self, event: Event) -> None:
         if event.kind == "crash":
             self._restart()
             return
-        self._happen(event)
+        self._apply_event(event)
         self._observe()
         if event.hold:
             self.held = True
             return
         try:
-            self._work()
+            self._process_ready()
         except _Crashed:
             self._restart()
         check_durable(self.node, self.raft, self.disk)
@@ -241,9 +243,9 @@ class _Turn:
         self._commit = self.raft.commit_index
         self._led = 0
         self._crash_at = 0
-        self._work()
+        self._process_ready()
 
-    def _happen(self, event: Event) -> None:
+    def _apply_event(self, event: Event) -> None:
         raft, state = self.raft, self.raft.state
         if event.kind != "deliver" or not event.late:
             raft.tick(self._time(event.kind))
@@ -302,16 +304,16 @@ class _Turn:
             snapshots=tuple(content for content in disk.snapshots if len(content) in used),
         )
 
-    def _work(self) -> None:
+    def _process_ready(self) -> None:
         """Carry out what the core wants."""
         self._forget_quorum()
-        for _ in carry_out(self.raft, self):
+        for _ in process_ready(self.raft, self):
             self._forget_quorum()
         self._observe()
 
     def _forget_quorum(self) -> None:
         for progress in self.raft.state.progress.values():
-            progress.quick |= not self._model.holds_back
+            progress.in_last_quorum |= not self._model.holds_back
 
     # Its hands (turn.Hands)
 
@@ -361,7 +363,7 @@ class _Turn:
             self._send(target, message)
 
     def _send(self, target: int, message: AnyMessage) -> None:
-        check_said(self.node, self.disk, self.raft, target, message)
+        check_sent(self.node, self.disk, self.raft, target, message)
         if isinstance(message, RequestVote) and not message.pre_vote:
             self._vote(message.term, self.node)
         elif isinstance(message, RequestVoteReply) and (message.vote_granted > message.pre_vote):
@@ -369,18 +371,18 @@ class _Turn:
         self.sent.append((target, message))
 
     def _vote(self, term: int, candidate: int) -> None:
-        if term == self.spoken[0] and self.spoken[1] not in (NOBODY, candidate):
+        if term == self.sent_vote[0] and self.sent_vote[1] not in (NOBODY, candidate):
             raise Violation(
                 "votes_correct",
-                f"{self.node} votes in term {term} for {self.spoken[1]} and for {candidate}",
+                f"{self.node} votes in term {term} for {self.sent_vote[1]} and for {candidate}",
             )
-        if term >= self.spoken[0]:
-            self.spoken = (term, candidate)
+        if term >= self.sent_vote[0]:
+            self.sent_vote = (term, candidate)
 
     def install(self, meta: SnapshotMeta) -> None:
         self._observe()
         self.machine = self.disk.content(meta.index)
-        self.facts.append(Installed(self.node, self.machine))
+        self.observations.append(Installed(self.node, self.machine))
         self._forget(0)
 
     def apply(self, entries: Sequence[Entry]) -> None:
@@ -392,17 +394,17 @@ class _Turn:
                     f"{self.node} applies {entry} after {len(self.machine)}",
                 )
             self.machine = (*self.machine, entry)
-        self.facts.append(Applied(self.node, tuple(entries)))
+        self.observations.append(Applied(self.node, tuple(entries)))
 
     def confirm(self, state: ReadState) -> None:
-        self.facts.append(Readable(self.node, state.context, state.index))
+        self.observations.append(Readable(self.node, state.context, state.index))
 
     def _observe(self) -> None:
         """Note what the whole cluster has a say in."""
         raft, log = self.raft, self.raft.state.log
         if raft.is_leader and self._led != raft.term:
             self._led = raft.term
-            self.facts.append(Led(self.node, raft.term))
+            self.observations.append(Elected(self.node, raft.term))
         if raft.commit_index < self._commit:
             raise Violation(
                 "commit_index_monotonic",
@@ -414,4 +416,4 @@ class _Turn:
             entries = tuple(log.slice(start, raft.commit_index + 1))
             leads = raft.configuration if raft.is_leader else None
             if entries:
-                self.facts.append(Committed(self.node, raft.term, entries, leads, self.disk))
+                self.observations.append(Committed(self.node, raft.term, entries, leads, self.disk))

@@ -9,25 +9,30 @@ from tests.verification.model.properties import Violation
 from tests.verification.model.scope import Scope
 from tests.verification.model.script import Script
 from tests.verification.model.server import Event, Server
-from tests.verification.model.world import Space
+from tests.verification.model.world import StateSpace
 from vard_http.raft import CONFIGURATION, AppendEntries, Entry, InstallSnapshot, decode_data
 from vard_http.raft.messages import NOOP
 
 
-def story(scope: Scope, space: Space, path: Sequence[Choice], violation: Violation) -> str:
+def format_counterexample(
+    scope: Scope, space: StateSpace, path: Sequence[Choice], violation: Violation
+) -> str:
     """Each event, and what its server was like after it; the last event is the one that failed."""
     script = Script(scope, space)
     lines = [f"{scope.name}: {scope.about}"]
     try:
         scope.prologue(script)
-        lines += [f"    before  {told(node, event)}" for node, event in script.steps]
+        lines += [f"    before  {describe_event(node, event)}" for node, event in script.steps]
         lines += [
-            f"            {described(script.space.server(script.world, n))}" for n in names(script)
+            f"            {describe_server(script.space.server(script.world, n))}"
+            for n in names(script)
         ]
         for step, choice in enumerate(path, 1):
-            lines.append(f"{step:>4}  {told(choice.node, choice.event)}")
-            script.retell(choice)
-            lines.append(f"            {described(script.space.server(script.world, choice.node))}")
+            lines.append(f"{step:>4}  {describe_event(choice.node, choice.event)}")
+            script.replay(choice)
+            lines.append(
+                f"            {describe_server(script.space.server(script.world, choice.node))}"
+            )
     except Violation:
         pass
     lines.append(f"      {violation}")
@@ -38,10 +43,10 @@ def names(script: Script) -> range:
     return range(1, len(script.world.servers) + 1)
 
 
-def told(node: int, event: Event) -> str:
+def describe_event(node: int, event: Event) -> str:
     """One event in a few words."""
     what = {
-        "deliver": f"{event.source} -> {node}: {spelled(event.message)}",
+        "deliver": f"{event.source} -> {node}: {describe_message(event.message)}",
         "timeout": f"{node} waits no longer for a leader",
         "heartbeat": f"{node} sends heartbeats",
         "silence": f"{node} has led without an answer for an election timeout",
@@ -63,9 +68,9 @@ def told(node: int, event: Event) -> str:
     return what
 
 
-def spelled(message: object) -> str:
+def describe_message(message: object) -> str:
     if isinstance(message, AppendEntries):
-        held = " ".join(shortly(entry) for entry in message.entries)
+        held = " ".join(describe_entry(entry) for entry in message.entries)
         return (
             f"AppendEntries(term {message.term}, after {message.prev_log_index}"
             f" of term {message.prev_log_term}, [{held}], commit {message.leader_commit},"
@@ -79,7 +84,7 @@ def spelled(message: object) -> str:
     return str(message)
 
 
-def shortly(entry: Entry) -> str:
+def describe_entry(entry: Entry) -> str:
     """index.term:content"""
     if entry.kind == NOOP:
         content = "noop"
@@ -93,10 +98,12 @@ def shortly(entry: Entry) -> str:
     return f"{entry.index}.{entry.term}:{content}"
 
 
-def described(server: Server) -> str:
+def describe_server(server: Server) -> str:
     state, disk = server.raft.state, server.disk
     log = state.log
-    held = " ".join(shortly(entry) for entry in log.slice(log.offset + 1, log.last_index + 1))
+    held = " ".join(
+        describe_entry(entry) for entry in log.slice(log.offset + 1, log.last_index + 1)
+    )
     start = f"{log.offset}.{log.offset_term} | " if log.offset else ""
     text = (
         f"= {server.node}: {state.role.value}, term {state.current_term},"

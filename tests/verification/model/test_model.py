@@ -10,11 +10,11 @@ from tests.verification.model.__main__ import bounded
 from tests.verification.model.choices import choices
 from tests.verification.model.copying import attributes, copied
 from tests.verification.model.scope import Scope
-from tests.verification.model.scopes import SCOPES, led
+from tests.verification.model.scopes import SCOPES, elect_first
 from tests.verification.model.script import Script
 from tests.verification.model.search import explore
 from tests.verification.model.walks import Walk
-from tests.verification.model.world import Left
+from tests.verification.model.world import Budget
 from tests.verification.mutation.faults.elections import vote_for_shorter_log
 from vard_http.raft import Raft
 from vard_http.raft.log import Log
@@ -26,16 +26,16 @@ WALKED = [scope for name, scope in SCOPES.items() if name != "learner"]
 """A promoted learner may complete a quorum of those who have an entry already: nobody accepts it
 then, and theorems/incremental.py looks only when somebody does."""
 
-LEAST = 3000
+MIN_STATES = 3000
 """A search in which little happens shows little."""
 
 
 @pytest.mark.parametrize("scope", SCOPES.values(), ids=lambda scope: scope.name)
 def test_every_state_holds_the_properties(scope: Scope) -> None:
     explored = explore(scope)
-    assert explored.violation is None, explored.story
+    assert explored.violation is None, explored.trace
     assert explored.finished
-    assert explored.states > LEAST
+    assert explored.states > MIN_STATES
 
 
 @pytest.mark.parametrize("scope", WALKED, ids=lambda scope: scope.name)
@@ -47,7 +47,7 @@ def test_verdis_theorems_hold_along_random_walks(scope: Scope) -> None:
 
 
 def small(**bounds: int) -> Scope:
-    return Scope("small", "for a test", Left(**bounds), terms=2)
+    return Scope("small", "for a test", Budget(**bounds), terms=2)
 
 
 def test_names_make_no_difference_to_what_can_be_reached() -> None:
@@ -75,7 +75,7 @@ def test_a_story_names_each_event_and_ends_with_what_is_wrong(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     vote_for_shorter_log(monkeypatch)
-    lines = explore(SCOPES["election"]).story.splitlines()
+    lines = explore(SCOPES["election"]).trace.splitlines()
     assert lines[0] == f"election: {SCOPES['election'].about}"
     assert lines[4].endswith("waits no longer for a leader")
     assert "Candidate, term 1" in lines[5]
@@ -87,7 +87,7 @@ def test_a_story_names_each_event_and_ends_with_what_is_wrong(
 def test_steps_leave_the_server_as_it_was() -> None:
     scope = SCOPES["crash"]
     script = Script(scope)
-    led(script)
+    elect_first(script)
     plain = (0, 1, 2, 3)
     for choice in choices(script.space, scope, script.world):
         server = script.space.server(script.world, choice.node)
@@ -98,11 +98,11 @@ def test_steps_leave_the_server_as_it_was() -> None:
 
 def test_a_copy_shares_nothing_that_changes() -> None:
     script = Script(SCOPES["replication"])
-    led(script)
+    elect_first(script)
     raft = script.space.server(script.world, 1).raft
     twin = copied(raft)
     twin.state.log._entries.clear()
-    twin.state.progress[2].sent(7, 1)
+    twin.state.progress[2].record_sent(7, 1)
     twin.state.progress[2].match_index = 0
     twin.state.reads.round = 9
     assert raft.state.log.last_index == 1
@@ -114,7 +114,7 @@ def test_a_copy_shares_nothing_that_changes() -> None:
 @pytest.mark.parametrize(
     ("kind", "seen"),
     [
-        (State, 21 + len(canonical.CLOCK | canonical.CONSTANT | canonical.PASSING) + 1),
+        (State, 21 + len(canonical.CLOCK | canonical.CONSTANT | canonical.TRANSIENT) + 1),
         (Log, 5 + 1),
         (Progress, 16 + 1),
     ],
@@ -126,7 +126,7 @@ def test_the_form_of_a_server_leaves_out_no_variable(kind: type, seen: int) -> N
     `State.is_leader` and `Log.last_index` follow from others.
     """
     script = Script(SCOPES["replication"])
-    led(script)
+    elect_first(script)
     state = script.space.server(script.world, 1).raft.state
     held: object = {State: state, Log: state.log, Progress: state.progress[2]}[kind]
     assert len(attributes(held)) == seen

@@ -25,7 +25,7 @@ class Walk:
 
     def __init__(self, scope: Scope, seed: int) -> None:
         self._scope = scope
-        self._chance = Random(f"{scope.name} {seed}")
+        self._rng = Random(f"{scope.name} {seed}")
         self._starts: Counter[int] = Counter()
         self._script = Script(scope)
         self._checker = Checker()
@@ -43,13 +43,13 @@ class Walk:
             if not possible:
                 return
             self.steps += 1
-            self._take(self._chance.choice(possible))
+            self._take(self._rng.choice(possible))
 
     def _take(self, choice: Choice) -> None:
         script = self._script
         outcome = script.space.outcome(script.world.servers[choice.node - 1], choice.event)
         if outcome.server.raft.term <= self._scope.terms:
-            script.retell(choice)
+            script.replay(choice)
 
     def _watch(self, node: int, event: Event, outcome: Outcome) -> None:
         if event.kind == "crash" or event.crash_at:

@@ -17,10 +17,10 @@ from tests.verification.model.canonical import Names
 from tests.verification.model.properties import (
     Applied,
     Committed,
-    Fact,
+    Elected,
     History,
     Installed,
-    Led,
+    Observation,
     Readable,
     Violation,
     check_applied,
@@ -30,11 +30,11 @@ from tests.verification.model.properties import (
     check_quorum_holds,
     extended,
 )
-from tests.verification.model.server import Event, Node, Outcome, Server
+from tests.verification.model.server import Event, Outcome, Server, ServerModel
 from vard_http.raft import NOBODY, AnyMessage, AppendEntriesReply, Configuration
 from vard_http.raft.messages import InstallSnapshotReply, RequestVoteReply, TimeoutNow
 
-FORGOTTEN = AppendEntriesReply | InstallSnapshotReply | RequestVoteReply | TimeoutNow
+IGNORED_WHEN_STALE = AppendEntriesReply | InstallSnapshotReply | RequestVoteReply | TimeoutNow
 """Messages that change nothing if their term is over, and are not answered either."""
 
 
@@ -44,7 +44,7 @@ class Packet(NamedTuple):
     message: AnyMessage
 
 
-class Left(NamedTuple):
+class Budget(NamedTuple):
     """How often each of these may still happen."""
 
     timeouts: int = 0
@@ -71,13 +71,13 @@ class World(NamedTuple):
     leaders: tuple[int, ...]
     history: History
     floors: tuple[int, ...]
-    left: Left
+    budget: Budget
 
 
-class Space:
+class StateSpace:
     """All that worlds of one scope are made of; `groups` are the names that may be swapped."""
 
-    def __init__(self, model: Node, groups: tuple[tuple[int, ...], ...], size: int) -> None:
+    def __init__(self, model: ServerModel, groups: tuple[tuple[int, ...], ...], size: int) -> None:
         self._model = model
         self._groups = groups
         self._plain: Names = tuple(range(size + 1))
@@ -94,7 +94,7 @@ class Space:
         self._history_forms: dict[tuple[History, Names], int] = {}
         self._matching: set[tuple[int, int]] = set()
 
-    def first(self, configurations: dict[int, Configuration], terms: int, left: Left) -> World:
+    def first(self, configurations: dict[int, Configuration], terms: int, left: Budget) -> World:
         servers = tuple(
             self._intern(self._model.first(node, c)) for node, c in sorted(configurations.items())
         )
@@ -127,7 +127,7 @@ class Space:
 
     # One step of a world
 
-    def step(self, world: World, node: int, event: Event, taken: int | None, left: Left) -> World:
+    def step(self, world: World, node: int, event: Event, taken: int | None, left: Budget) -> World:
         """The world after `event` at `node`, with packet number `taken` gone; the same world if
         nothing changed but that. Raises Violation."""
         number = world.servers[node - 1]
@@ -135,20 +135,20 @@ class Space:
         if outcome.violation is not None:
             raise outcome.violation
         after = self._after[number, event]
-        if after == number and not outcome.sent and not outcome.facts:
+        if after == number and not outcome.sent and not outcome.observations:
             return world
         servers = (*world.servers[: node - 1], after, *world.servers[node:])
-        network = self._carried(world, servers, node, outcome, taken)
+        network = self._next_network(world, servers, node, outcome, taken)
         floors = world.floors
         if event.kind == "read":
             floors = (*floors, len(world.history))
         leaders, history = world.leaders, world.history
-        for fact in outcome.facts:
+        for fact in outcome.observations:
             leaders, history = self._note(fact, servers, leaders, history, floors)
         self._logs_match(servers, node)
         return World(servers, network, leaders, history, floors, left)
 
-    def _carried(
+    def _next_network(
         self,
         world: World,
         servers: tuple[int, ...],
@@ -166,25 +166,25 @@ class Space:
             for target, message in outcome.sent
             if target < known
         )
-        return tuple(sorted(n for n in network if not self._in_vain(self.packets[n], servers)))
+        return tuple(sorted(n for n in network if not self._is_obsolete(self.packets[n], servers)))
 
-    def _in_vain(self, packet: Packet, servers: tuple[int, ...]) -> bool:
+    def _is_obsolete(self, packet: Packet, servers: tuple[int, ...]) -> bool:
         """Whether it can have no effect any more: terms on disk never go back."""
         message = packet.message
-        if not isinstance(message, FORGOTTEN):
+        if not isinstance(message, IGNORED_WHEN_STALE):
             return False
         return message.term < self.servers[servers[packet.target - 1]].disk.hard_state.term
 
     def _note(
         self,
-        fact: Fact,
+        fact: Observation,
         servers: tuple[int, ...],
         leaders: tuple[int, ...],
         history: History,
         floors: tuple[int, ...],
     ) -> tuple[tuple[int, ...], History]:
         match fact:
-            case Led(node, term):
+            case Elected(node, term):
                 before = leaders[term - 1]
                 if before not in (NOBODY, node):
                     raise Violation("one_leader_per_term", f"{before} and {node} lead term {term}")
@@ -262,7 +262,7 @@ class Space:
         network = sorted([self._packet_form(number, names) for number in world.network])
         leaders = [names[node] for node in world.leaders]
         history = self._history_form(world.history, names)
-        numbers = (*servers, *leaders, history, len(world.floors), *world.floors, *world.left)
+        numbers = (*servers, *leaders, history, len(world.floors), *world.floors, *world.budget)
         return blake2b(array("q", (*numbers, *network)).tobytes(), digest_size=16).digest()
 
     def _server_form(self, number: int, names: Names) -> int:

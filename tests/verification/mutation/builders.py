@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
-from tests.verification.mutation.checks import Campaigned, Check, Modelled, Simulated, Tested
+from tests.verification.mutation.checks import (
+    CampaignCheck,
+    Check,
+    ModelCheck,
+    PytestCheck,
+    SimulationCheck,
+)
 from tests.verification.mutation.mutant import Break, Mutant
 
 NODE_MILLISECONDS = 3000
@@ -14,27 +20,27 @@ def caught(broken: Break, *checks: Check) -> Mutant:
 
 def core(profile: str, *names: str, first: int = 0) -> Check:
     """The simulation of cores."""
-    return Simulated(profile, names, first)
+    return SimulationCheck(profile, names, first)
 
 
 def nodes(profile: str, *names: str, first: int = 0) -> Check:
     """The simulation of whole nodes."""
-    return Simulated(profile, names, first, NODE_MILLISECONDS)
+    return SimulationCheck(profile, names, first, NODE_MILLISECONDS)
 
 
 def lease_faults(*names: str) -> Check:
     """The simulation of whole nodes, long enough for a fault, an election and a lease."""
-    return Simulated("nodes-leases", names, 0, 2 * NODE_MILLISECONDS)
+    return SimulationCheck("nodes-leases", names, 0, 2 * NODE_MILLISECONDS)
 
 
 def campaign(broken: Break, fault: str) -> Check:
     """Real members that have the fault `broken` of `faults/leases.py`, under one kind of fault."""
-    return Campaigned(broken.__name__, fault)
+    return CampaignCheck(broken.__name__, fault)
 
 
 def model(scope: str, *names: str) -> Check:
-    return Modelled(scope, names)
+    return ModelCheck(scope, names)
 
 
 def unit(test: str) -> Check:
-    return Tested(f"unit/{test}")
+    return PytestCheck(f"unit/{test}")

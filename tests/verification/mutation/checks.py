@@ -40,7 +40,7 @@ class Check(Protocol):
     def run(self) -> Catch | None: ...
 
 
-class Simulated(msgspec.Struct, frozen=True):
+class SimulationCheck(msgspec.Struct, frozen=True):
     """The simulation of a profile, from seed `first` on."""
 
     profile: str
@@ -59,7 +59,7 @@ class Simulated(msgspec.Struct, frozen=True):
         return None
 
 
-class Modelled(msgspec.Struct, frozen=True):
+class ModelCheck(msgspec.Struct, frozen=True):
     """The model checker, in CI's bounds of a scope."""
 
     scope: str
@@ -73,7 +73,7 @@ class Modelled(msgspec.Struct, frozen=True):
         return Catch(f"model checker, {self.scope}", explored.violation.name, after)
 
 
-class Campaigned(msgspec.Struct, frozen=True):
+class CampaignCheck(msgspec.Struct, frozen=True):
     """The lock checker of a campaign on three real members, which all run `mutant`."""
 
     mutant: str
@@ -91,7 +91,7 @@ class Campaigned(msgspec.Struct, frozen=True):
         return None
 
 
-class Tested(msgspec.Struct, frozen=True):
+class PytestCheck(msgspec.Struct, frozen=True):
     """One test, named as pytest names it, from tests/ on."""
 
     test: str

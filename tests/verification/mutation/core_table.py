@@ -44,7 +44,7 @@ ELECTIONS = (
         core("membership", "one_leader_per_term", "leader_completeness"),
     ),
     caught(
-        elections.count_refusals,
+        elections.count_rejections,
         model("election", "one_leader_per_term"),
         core("lossy", "leader_completeness"),
     ),
@@ -59,7 +59,7 @@ ELECTIONS = (
     caught(elections.pre_vote_takes_the_vote, core("calm", "votes_correct")),
     caught(elections.pre_vote_raises_the_term, core("lossy", "liveness")),
     caught(
-        elections.stand_in_the_same_term,
+        elections.campaign_in_the_same_term,
         model("election", "votes_correct"),
         core("lossy", "votes_correct"),
     ),
@@ -118,7 +118,7 @@ REPLICATION = (
         core("calm", "committed_by_quorum"),
     ),
     caught(
-        replication.count_refused_entries,
+        replication.count_rejected_entries,
         core("lossy", "committed_by_quorum"),
         model("snapshot", "committed_by_quorum"),
     ),
@@ -150,7 +150,7 @@ REPLICATION = (
         model("replication", "committed_by_quorum"),
         core("lossy", "committed_by_quorum"),
     ),
-    caught(replication.ignore_refusals, core("partition", "liveness")),
+    caught(replication.ignore_rejections, core("partition", "liveness")),
     caught(replication.step_back_below_one, core("crashy", "KeyError")),
     caught(
         replication.apply_twice,
@@ -212,7 +212,7 @@ MEMBERSHIP_CHANGES = (
         membership.keep_a_change_that_was_cut_off,
         unit("raft/test_log.py::test_cutting_a_configuration_entry_restores_the_one_before"),
     ),
-    caught(membership.removed_leader_never_stands, core("membership", "liveness")),
+    caught(membership.removed_leader_never_campaigns, core("membership", "liveness")),
     caught(membership.removed_leader_leads_on, core("membership", "liveness", first=12)),
     caught(
         membership.transfer_without_the_lock,
@@ -223,7 +223,7 @@ MEMBERSHIP_CHANGES = (
         unit(f"{MEMBERSHIP}::test_a_target_that_lags_behind_catches_up_first"),
     ),
     caught(
-        membership.successor_takes_over_unasked,
+        membership.successor_skips_the_election,
         model("transfer", "leader_completeness"),
     ),
 )
@@ -248,4 +248,4 @@ SNAPSHOTS = (
     caught(snapshots.append_after_the_compaction, core("snapshot", "liveness")),
 )
 
-OF_THE_CORE = (*ELECTIONS, *DURABILITY, *REPLICATION, *READS, *MEMBERSHIP_CHANGES, *SNAPSHOTS)
+CORE_MUTANTS = (*ELECTIONS, *DURABILITY, *REPLICATION, *READS, *MEMBERSHIP_CHANGES, *SNAPSHOTS)

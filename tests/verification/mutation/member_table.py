@@ -14,7 +14,7 @@ STORAGE = (
     ),
     caught(storage.commit_at_the_next_write, unit(f"{LOG}::test_a_new_storage_recovers_empty")),
     caught(
-        storage.go_on_after_a_failed_write,
+        storage.continue_after_a_failed_write,
         unit("storage/test_crash.py::test_a_write_that_fails_for_another_reason_is_final"),
     ),
     caught(
@@ -76,13 +76,13 @@ STORAGE = (
 
 NODE = (
     caught(
-        node.answer_before_the_write,
+        node.respond_before_the_write,
         nodes("nodes", "durability_order"),
         nodes("nodes-disk", "committed_by_quorum"),
     ),
     caught(node.send_before_the_write, nodes("nodes", "durability_order")),
     caught(
-        node.go_on_without_a_disk,
+        node.ignore_storage_errors,
         nodes("nodes-disk", "committed_by_quorum"),
         unit("node/test_turn.py::test_when_the_storage_fails_nothing_is_answered_any_more"),
     ),
@@ -91,7 +91,7 @@ NODE = (
         nodes("nodes-disk", "state_machine_safety", "liveness"),
     ),
     caught(
-        node.apply_a_refused_command_as_nothing,
+        node.report_a_rejected_command_as_success,
         unit("node/test_turn.py::test_a_refused_command_is_answered_with_its_error"),
     ),
     caught(
@@ -114,11 +114,11 @@ NODE = (
         unit(f"{WAITING}::test_request_numbers_are_the_nodes_own"),
     ),
     caught(
-        node.answer_whoever_waits_longest,
+        node.respond_to_the_oldest_request,
         nodes("nodes", "answered_once", "output_correct", "vard_once"),
     ),
     caught(
-        node.propose_what_was_given_up,
+        node.propose_timed_out_requests,
         unit(f"{WAITING}::test_what_has_timed_out_is_not_proposed_later"),
     ),
     caught(
@@ -145,7 +145,7 @@ STORE = (
         unit("store/test_dump.py::test_a_loaded_store_is_the_dumped_one"),
     ),
     caught(
-        store.tell_watchers_nothing_of_a_snapshot,
+        store.skip_watchers_after_a_snapshot,
         unit("store/test_dump.py::test_watchers_are_told_what_was_missed"),
     ),
     caught(
@@ -153,18 +153,18 @@ STORE = (
         unit("store/test_watch_history.py::test_history_holds_the_last_thousand_events"),
     ),
     caught(
-        store.tell_one_shot_watchers_again,
+        store.notify_one_shot_watchers_again,
         unit(
             "store/test_watch_live.py"
             "::test_a_one_shot_watcher_hears_one_event_even_when_it_is_in_and_above_the_removed"
         ),
     ),
     caught(
-        store.tell_watchers_of_refreshes,
+        store.notify_watchers_of_refreshes,
         unit("store/test_refresh.py::test_a_refresh_takes_an_index_but_no_watcher_is_told"),
     ),
     caught(
-        store.take_an_index_for_a_refusal,
+        store.use_an_index_for_a_rejection,
         unit("store/test_checks.py::test_a_refused_operation_names_its_cause_and_changes_nothing"),
     ),
     caught(
@@ -189,7 +189,7 @@ STORE = (
         unit("store/test_dump.py::test_writes_between_the_chunks_do_not_reach_the_dump"),
     ),
     caught(
-        store.carry_out_requests_again,
+        store.execute_duplicate_requests,
         nodes("nodes", "vard_once"),
         unit("machine/test_clients.py::test_a_request_is_carried_out_once_however_often_it_comes"),
     ),
@@ -199,7 +199,7 @@ STORE = (
         unit("machine/test_clients.py::test_what_was_answered_survives_a_snapshot"),
     ),
     caught(
-        store.never_count_clients_less,
+        store.keep_counting_evicted_clients,
         unit("machine/test_clients.py::test_large_outputs_push_others_out_but_never_the_last"),
     ),
 )
@@ -233,4 +233,4 @@ LEASES = (
     ),
 )
 
-OF_A_MEMBER = (*STORAGE, *NODE, *STORE, *LEASES)
+MEMBER_MUTANTS = (*STORAGE, *NODE, *STORE, *LEASES)

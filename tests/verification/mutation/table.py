@@ -1,6 +1,6 @@
 """Every mutant, and the checks that must catch it."""
 
-from tests.verification.mutation.core_table import OF_THE_CORE
-from tests.verification.mutation.member_table import OF_A_MEMBER
+from tests.verification.mutation.core_table import CORE_MUTANTS
+from tests.verification.mutation.member_table import MEMBER_MUTANTS
 
-MUTANTS = (*OF_THE_CORE, *OF_A_MEMBER)
+MUTANTS = (*CORE_MUTANTS, *MEMBER_MUTANTS)

@@ -8,7 +8,7 @@ import pytest
 
 from tests.verification.model.scopes import SCOPES
 from tests.verification.mutation import checks as checking
-from tests.verification.mutation.checks import Modelled
+from tests.verification.mutation.checks import ModelCheck
 from tests.verification.mutation.mutant import Mutant
 from tests.verification.mutation.table import MUTANTS
 
@@ -24,7 +24,7 @@ def test_a_fault_is_caught(mutant: Mutant) -> None:
 def test_every_scope_of_the_model_checker_can_fail() -> None:
     """Its mutants are caught in it: all checks of all mutants are run by the command."""
     checks = [check for mutant in MUTANTS for check in mutant.checks]
-    assert {check.scope for check in checks if isinstance(check, Modelled)} == SCOPES.keys()
+    assert {check.scope for check in checks if isinstance(check, ModelCheck)} == SCOPES.keys()
 
 
 def test_every_fault_is_there_once_and_says_what_it_breaks() -> None:
@@ -37,7 +37,7 @@ def test_every_unit_test_that_shall_catch_a_fault_is_there() -> None:
     """Only each fault's fastest check runs here: the others' names could go stale."""
     checks = [check for mutant in MUTANTS for check in mutant.checks]
     for check in checks:
-        if isinstance(check, checking.Tested):
+        if isinstance(check, checking.PytestCheck):
             file = check.test.partition("::")[0]
             text = (Path(__file__).parents[2] / file).read_text(encoding="utf-8")
             assert f"def {check.names[0]}(" in text, check.test

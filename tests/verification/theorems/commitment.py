@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Protocol
 
-from tests.verification.theorems.theorem import Complaints, Theorems
+from tests.verification.theorems.theorem import Theorems, Violations
 from tests.verification.theorems.view import (
     AnyEntry,
     AppendEntries,
@@ -68,7 +68,7 @@ def lacks(log: Log, entry: AnyEntry) -> bool:
 
 
 @THEOREMS.define("LeaderCompleteness", "Raft/LeaderCompletenessInterface.v")
-def leader_completeness(view: View) -> Complaints:
+def leader_completeness(view: View) -> Violations:
     """A leader has all that was committed in earlier terms, and all that precedes it."""
     committed = directly_committed(view)
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
@@ -87,7 +87,7 @@ def preceding(view: View, committed: list[AnyEntry]) -> Iterator[AnyEntry]:
 
 
 @THEOREMS.define("CommitRecordedCommitted", "Raft/CommitRecordedCommittedInterface.v")
-def commit_recorded_committed(view: View) -> Complaints:
+def commit_recorded_committed(view: View) -> Violations:
     """What a server holds for committed, is; this needs ghosts kept after every handler."""
     committed = directly_committed(view)
     logs = [Log(view.applied), *(server.log for server in view.servers)]
@@ -108,7 +108,7 @@ def is_committed(entry: AnyEntry, term: int, directly: list[AnyEntry], logs: lis
 
 
 @THEOREMS.define("StateMachineSafety", "Raft/StateMachineSafetyInterface.v")
-def state_machine_safety(view: View) -> Complaints:
+def state_machine_safety(view: View) -> Violations:
     """Nobody holds two different entries for committed at one index, whoever applied the first; and
     no message that would still be heard brings another one."""
     committed = dict(enumerate(view.applied, start=1))
@@ -121,7 +121,7 @@ def state_machine_safety(view: View) -> Complaints:
             yield from overwrites(packet, server)
 
 
-def overwrites(packet: Packet, server: Server) -> Complaints:
+def overwrites(packet: Packet, server: Server) -> Violations:
     """`state_machine_safety_nw`."""
     m, log = packet.message, server.log
     if not isinstance(m, AppendEntries) or m.term < server.term:
@@ -137,7 +137,7 @@ def overwrites(packet: Packet, server: Server) -> Complaints:
 
 
 @THEOREMS.define("LastAppliedLeCommitIndex", "Raft/LastAppliedLeCommitIndexInterface.v")
-def last_applied_le_commit_index(view: View) -> Complaints:
+def last_applied_le_commit_index(view: View) -> Violations:
     for server in view.servers:
         if not server.last_applied <= server.commit_index <= server.log.last_index:
             yield (
@@ -147,13 +147,13 @@ def last_applied_le_commit_index(view: View) -> Complaints:
 
 
 @THEOREMS.define("StateMachineCorrect", "Raft/StateMachineCorrectInterface.v")
-def state_machine_correct(view: View) -> Complaints:
+def state_machine_correct(view: View) -> Violations:
     """The state is that which the applied entries make, so equal where as many are applied."""
     for server in view.servers:
         yield from other_state(view, server, server.last_applied, server.state)
 
 
-def other_state(past: Past, server: Server, index: int, state: object) -> Complaints:
+def other_state(past: Past, server: Server, index: int, state: object) -> Violations:
     known = past.states[index - 1] if 0 < index <= len(past.states) else None
     if None not in (known, state) and known != state:
         yield f"{server.node} has another state at {index}: {state}, not {known}"

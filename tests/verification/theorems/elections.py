@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from tests.verification.theorems.theorem import Complaints, Theorems
+from tests.verification.theorems.theorem import Theorems, Violations
 from tests.verification.theorems.view import RequestVoteReply, Role, Server, View
 
 THEOREMS: Theorems[View] = Theorems()
 
 
 @THEOREMS.define("OneLeaderPerTerm", "Raft/OneLeaderPerTermInterface.v")
-def one_leader_per_term(view: View) -> Complaints:
+def one_leader_per_term(view: View) -> Violations:
     leaders: dict[int, int] = {}
     for server in view.servers:
         if server.role is Role.LEADER:
@@ -19,7 +19,7 @@ def one_leader_per_term(view: View) -> Complaints:
 
 
 @THEOREMS.define("OneLeaderLogPerTerm", "Raft/OneLeaderLogPerTermInterface.v")
-def one_leader_log_per_term(view: View) -> Complaints:
+def one_leader_log_per_term(view: View) -> Violations:
     """As OneLeaderPerTerm, but of all who ever led, and of what they began with."""
     begun: dict[int, object] = {}
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
@@ -29,7 +29,7 @@ def one_leader_log_per_term(view: View) -> Complaints:
 
 
 @THEOREMS.define("VotesCorrect", "Raft/VotesCorrectInterface.v")
-def votes_correct(view: View) -> Complaints:
+def votes_correct(view: View) -> Violations:
     """`one_vote_per_term`, and the vote that is stored is the one that was given."""
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
         stored = server.stored
@@ -44,7 +44,7 @@ def votes_correct(view: View) -> Complaints:
 
 
 @THEOREMS.define("CroniesCorrect", "Raft/CroniesCorrectInterface.v")
-def cronies_correct(view: View) -> Complaints:
+def cronies_correct(view: View) -> Violations:
     """Whoever counts on a vote was given it: `votes_received_cronies`, `cronies_votes`, `votes_nw`,
     `votes_received_leaders`."""
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
@@ -64,7 +64,7 @@ def cronies_correct(view: View) -> Complaints:
             yield f"{packet.source} says that it voted for {packet.target}: {m}"
 
 
-def won_election(view: View, leader: Server) -> Complaints:
+def won_election(view: View, leader: Server) -> Violations:
     """Raft.v clears no votes of a leader; of one that has, the voters tell."""
     voters = leader.votes_received
     if voters is None:
@@ -75,7 +75,7 @@ def won_election(view: View, leader: Server) -> Complaints:
 
 
 @THEOREMS.define("CandidatesVoteForSelves", "Raft/CandidatesVoteForSelvesInterface.v")
-def candidates_vote_for_selves(view: View) -> Complaints:
+def candidates_vote_for_selves(view: View) -> Violations:
     for server in view.servers:
         if server.role is Role.CANDIDATE and server.voted_for != server.node:
             yield f"candidate {server.node} voted for {server.voted_for}"

@@ -7,7 +7,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator
 from msgspec import Struct
 
 from tests.verification.linearizability import Operation, check
-from tests.verification.theorems.theorem import Complaints, Theorems
+from tests.verification.theorems.theorem import Theorems, Violations
 from tests.verification.theorems.view import Entry
 
 HISTORY: Theorems[History] = Theorems()
@@ -89,7 +89,7 @@ def responses(history: History) -> Iterator[Responded]:
 
 
 @HISTORY.define("OutputImpliesApplied", "Raft/OutputImpliesAppliedInterface.v")
-def output_implies_applied(history: History) -> Complaints:
+def output_implies_applied(history: History) -> Violations:
     applied = {(entry.client, entry.id) for entry in history.applied}
     for event in responses(history):
         if (event.client, event.id) not in applied:
@@ -97,7 +97,7 @@ def output_implies_applied(history: History) -> Complaints:
 
 
 @HISTORY.define("OutputCorrect", "Raft/OutputCorrectInterface.v")
-def output_correct(history: History) -> Complaints:
+def output_correct(history: History) -> Violations:
     """Each answer is what the applied entries, executed in order, give at that request."""
     state = history.machine.initial
     correct: dict[Request, Hashable] = {}
@@ -111,7 +111,7 @@ def output_correct(history: History) -> Complaints:
 
 
 @HISTORY.define("InputBeforeOutput", "Raft/InputBeforeOutputInterface.v")
-def input_before_output(history: History) -> Complaints:
+def input_before_output(history: History) -> Violations:
     asked: set[Request] = set()
     for event in history.events:
         if isinstance(event, Invoked):
@@ -121,7 +121,7 @@ def input_before_output(history: History) -> Complaints:
 
 
 @HISTORY.define("CausalOrderPreserved", "Raft/CausalOrderPreservedInterface.v")
-def causal_order_preserved(history: History) -> Complaints:
+def causal_order_preserved(history: History) -> Violations:
     """Who is answered before another one asks is applied before it."""
     first: dict[Request, int] = {}
     for position, entry in enumerate(history.applied):
@@ -138,7 +138,7 @@ def causal_order_preserved(history: History) -> Complaints:
 
 
 @HISTORY.define("EndToEndLinearizability", "RaftProofs/EndToEndLinearizability.v")
-def end_to_end_linearizability(history: History) -> Complaints:
+def end_to_end_linearizability(history: History) -> Violations:
     """`raft_linearizable`: there is an order of all requests that respects real time and in which
     a single state machine gives each answer. Found from the events alone."""
     machine = history.machine
@@ -164,12 +164,12 @@ def operations(history: History) -> list[Operation[Hashable, Hashable]]:
             case Responded(client, id, output):
                 answered.setdefault((client, id), (time, output))
     return [
-        Operation(history.machine.key(payload), time, *answered_at(answered, request, payload))
+        Operation(history.machine.key(payload), time, *response_fields(answered, request, payload))
         for request, (time, payload) in asked.items()
     ]
 
 
-def answered_at(
+def response_fields(
     answered: dict[Request, tuple[int, Hashable]], request: Request, payload: Hashable
 ) -> tuple[int | None, Hashable, Hashable]:
     time, output = answered.get(request, (None, None))
@@ -177,12 +177,12 @@ def answered_at(
 
 
 @HISTORY.define("NoStaleQuorumRead", "thesis 6.4")
-def no_stale_quorum_read(history: History) -> Complaints:
+def no_stale_quorum_read(history: History) -> Violations:
     """A quorum read sees all that anybody had learnt of when it was asked for."""
     return stale_quorum_reads(history.events)
 
 
-def stale_quorum_reads(events: Iterable[Event]) -> Complaints:
+def stale_quorum_reads(events: Iterable[Event]) -> Violations:
     known = 0
     asked: dict[Hashable, int] = {}
     for event in events:

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator
 
 from tests.verification.theorems.commitment import last_applied_le_commit_index, other_state
 from tests.verification.theorems.elections import candidates_vote_for_selves
-from tests.verification.theorems.memory import Commits, Complaint, Elections, Logs, named
+from tests.verification.theorems.memory import Commits, Elections, Logs, NamedViolation, named
 from tests.verification.theorems.production import (
     not_durable,
     standing_learner,
@@ -51,15 +51,15 @@ class Checker:
     ) -> None:
         """One step: the servers that are not as they were, and what was sent. `delivered` is the
         message that made the step, if one did. Raises Violation."""
-        for name, detail in self.complaints(changed, sent, delivered):
+        for name, detail in self.violations(changed, sent, delivered):
             raise Violation(name, detail)
 
-    def complaints(
+    def violations(
         self,
         changed: Iterable[Server],
         sent: Iterable[Packet] = (),
         delivered: Packet | None = None,
-    ) -> Iterator[Complaint]:
+    ) -> Iterator[NamedViolation]:
         """As `observe`, but yields the name and the detail of each violation."""
         pairs = [(self.servers.get(server.node), server) for server in changed]
         for before, after in pairs:
@@ -79,7 +79,7 @@ class Checker:
         for packet in sent:
             yield from self._packet(packet)
 
-    def _alone(self, server: Server) -> Iterator[Complaint]:
+    def _alone(self, server: Server) -> Iterator[NamedViolation]:
         """What concerns one server and what was committed before."""
         view, commits = View((server,), (Ghost(),)), self._commits
         yield from named("CandidatesVoteForSelves", candidates_vote_for_selves(view))
@@ -93,7 +93,7 @@ class Checker:
             changes = unsafe_changes(server, commits.highest)
             yield from named("AdjacentQuorumsIntersect", changes)
 
-    def _packet(self, packet: Packet) -> Iterator[Complaint]:
+    def _packet(self, packet: Packet) -> Iterator[NamedViolation]:
         yield from self._elections.check_packet(packet)
         yield from self._logs.check_packet(packet)
         yield from self._commits.check_packet(packet, self.servers.values())
@@ -103,8 +103,8 @@ class Checker:
             yield from named("SpokenIsDurable", complaints)
 
 
-def _step(before: Server, after: Server, delivered: Packet | None) -> Iterator[Complaint]:
+def _step(before: Server, after: Server, delivered: Packet | None) -> Iterator[NamedViolation]:
     ghosts = (Ghost(),)
     step = Transition(View((before,), ghosts), View((after,), ghosts), delivered)
     for theorem in STEPS.all:
-        yield from named(theorem.name, theorem.complaints(step))
+        yield from named(theorem.name, theorem.violations(step))

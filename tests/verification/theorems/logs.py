@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import combinations, pairwise
 
-from tests.verification.theorems.theorem import Complaints, Theorems
+from tests.verification.theorems.theorem import Theorems, Violations
 from tests.verification.theorems.view import (
     AnyEntry,
     AppendEntries,
@@ -39,7 +39,7 @@ def piece(m: AppendEntries) -> Log:
 
 
 @THEOREMS.define("LogMatching", "Raft/LogMatchingInterface.v")
-def log_matching(view: View) -> Complaints:
+def log_matching(view: View) -> Violations:
     """No gaps; and two logs that share an index and a term are equal up to there."""
     # Many messages carry the same entries.
     names = {log: name for name, log in pieces(view)}
@@ -76,7 +76,7 @@ def first_disagreement(log: Log, other: Log) -> int | None:
 
 
 @THEOREMS.define("Sorted", "Raft/SortedInterface.v")
-def logs_sorted(view: View) -> Complaints:
+def logs_sorted(view: View) -> Violations:
     for name, log in pieces(view):
         for index, term, entry in unsorted(log):
             yield f"{name} has {entry} after ({index}, {term})"
@@ -94,14 +94,14 @@ def unsorted(log: Log) -> Iterator[tuple[int, int, AnyEntry]]:
 
 
 @THEOREMS.define("UniqueIndices", "Raft/UniqueIndicesInterface.v")
-def unique_indices(view: View) -> Complaints:
+def unique_indices(view: View) -> Violations:
     for name, log in pieces(view):
         if len({entry.index for entry in log.entries}) != len(log.entries):
             yield f"{name} has an index twice"
 
 
 @THEOREMS.define("TermSanity", "Raft/TermSanityInterface.v")
-def no_entries_past_current_term(view: View) -> Complaints:
+def no_entries_past_current_term(view: View) -> Violations:
     for server in view.servers:
         if any(entry.term > server.term for entry in server.log.entries):
             yield f"{server.node} has an entry from after its term {server.term}"
@@ -112,7 +112,7 @@ def no_entries_past_current_term(view: View) -> Complaints:
 
 
 @THEOREMS.define("LeaderSublog", "Raft/LeaderSublogInterface.v")
-def leader_sublog(view: View) -> Complaints:
+def leader_sublog(view: View) -> Violations:
     """Nobody has an entry of a leader's term that it does not have itself."""
     all_pieces = list(pieces(view))
     for leader in view.servers:
@@ -134,7 +134,7 @@ def foreign(leader: Server, log: Log) -> Iterator[AnyEntry]:
 
 
 @THEOREMS.define("LeaderLogsContiguous", "Raft/LeaderLogsContiguousInterface.v")
-def leader_logs_contiguous(view: View) -> Complaints:
+def leader_logs_contiguous(view: View) -> Violations:
     """CommonTheorems.v `contiguous_range_exact_lo`: from the start on there is one entry each."""
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
         for term, log in ghost.leader_logs:
@@ -148,14 +148,14 @@ def contiguous(log: Log) -> bool:
 
 
 @THEOREMS.define("AppendEntriesReplySublog", "Raft/AppendEntriesReplySublogInterface.v")
-def append_entries_reply_sublog(view: View) -> Complaints:
+def append_entries_reply_sublog(view: View) -> Violations:
     """What a follower says it has of a leader, that leader has."""
     for packet in view.in_flight:
         for server in view.servers:
             yield from unknown_to_leader(packet, server)
 
 
-def unknown_to_leader(packet: Packet, leader: Server) -> Complaints:
+def unknown_to_leader(packet: Packet, leader: Server) -> Violations:
     m, leads = packet.message, leader.role is Role.LEADER
     held = m.index if isinstance(m, AppendEntriesReply) and m.success else 0
     if leads and leader.term == m.term and held > leader.log.last_index:

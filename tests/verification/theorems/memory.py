@@ -16,7 +16,7 @@ from tests.verification.theorems.logs import (
     unsorted,
 )
 from tests.verification.theorems.production import won_by_others
-from tests.verification.theorems.theorem import Complaints
+from tests.verification.theorems.theorem import Violations
 from tests.verification.theorems.view import (
     AnyEntry,
     AppendEntries,
@@ -31,11 +31,11 @@ from tests.verification.theorems.view import (
 NEVER = 1 << 62
 """A term that does not come."""
 
-Complaint = tuple[str, str]
+NamedViolation = tuple[str, str]
 """The name of a theorem, and how it does not hold."""
 
 
-def named(name: str, complaints: Complaints) -> Iterator[Complaint]:
+def named(name: str, complaints: Violations) -> Iterator[NamedViolation]:
     return ((name, detail) for detail in complaints)
 
 
@@ -65,7 +65,7 @@ class Elections:
         if before is not None and self._leading.get(before.term) == server.node:
             del self._leading[before.term]
 
-    def check(self, before: Server | None, server: Server) -> Iterator[Complaint]:
+    def check(self, before: Server | None, server: Server) -> Iterator[NamedViolation]:
         stored = server.stored
         given = self._votes[server.node, stored.term]
         if given != ({stored.voted_for} - {None}):
@@ -79,7 +79,7 @@ class Elections:
         if server.role is Role.LEADER:
             yield from self._check_leader(server)
 
-    def _check_leader(self, server: Server) -> Iterator[Complaint]:
+    def _check_leader(self, server: Server) -> Iterator[NamedViolation]:
         term, node = server.term, server.node
         other = self._leading.setdefault(term, node)
         if other != node:
@@ -102,7 +102,7 @@ class Elections:
         if not contiguous(log):
             yield "LeaderLogsContiguous", f"{node} began term {term} with a gap in its log"
 
-    def check_packet(self, packet: Packet) -> Iterator[Complaint]:
+    def check_packet(self, packet: Packet) -> Iterator[NamedViolation]:
         m = packet.message
         promised = isinstance(m, RequestVoteReply) and m.granted and not m.pre_vote
         if promised and packet.target not in self._votes[packet.source, m.term]:
@@ -126,7 +126,7 @@ class Logs:
         if server.role is Role.LEADER:
             self._leaders[server.term][server.node] = server
 
-    def check(self, before: Server | None, server: Server) -> Iterator[Complaint]:
+    def check(self, before: Server | None, server: Server) -> Iterator[NamedViolation]:
         log, first = server.log, self.fresh[server.node]
         if before is not None:
             # What was not durable then may be now.
@@ -148,7 +148,7 @@ class Logs:
             return False
         return self.fresh[server.node] > before.log.last_index
 
-    def check_packet(self, packet: Packet) -> Iterator[Complaint]:
+    def check_packet(self, packet: Packet) -> Iterator[NamedViolation]:
         m = packet.message
         if isinstance(m, AppendEntries):
             name = f"a message from {packet.source}"
@@ -156,7 +156,9 @@ class Logs:
         for leader in self._leaders[m.term].values():
             yield from named("AppendEntriesReplySublog", unknown_to_leader(packet, leader))
 
-    def _check_piece(self, name: str, log: Log, term: int, durable: int) -> Iterator[Complaint]:
+    def _check_piece(
+        self, name: str, log: Log, term: int, durable: int
+    ) -> Iterator[NamedViolation]:
         """Entries that are not durable are compared, but not remembered: a crash undoes them."""
         if not log.entries:
             return
@@ -183,7 +185,7 @@ class Logs:
 
     def _check_entry(
         self, name: str, entry: AnyEntry, previous: int, durable: bool
-    ) -> Iterator[Complaint]:
+    ) -> Iterator[NamedViolation]:
         position, fact = (entry.index, entry.term), (previous, entry)
         known = self.known.get(position)
         if known is not None and known != fact:
@@ -226,7 +228,7 @@ class Commits:
         self.states: list[Hashable] = []
         self.highest = 0
 
-    def note(self, before: Server | None, server: Server) -> Iterator[Complaint]:
+    def note(self, before: Server | None, server: Server) -> Iterator[NamedViolation]:
         yield from self._accept(before, server)
         self.highest = max(self.highest, server.commit_index)
         for index in range(len(self.applied) + 1, server.last_applied + 1):
@@ -241,7 +243,7 @@ class Commits:
         if 0 < index <= len(self.states) and self.states[index - 1] is None:
             self.states[index - 1] = server.state
 
-    def _accept(self, before: Server | None, server: Server) -> Iterator[Complaint]:
+    def _accept(self, before: Server | None, server: Server) -> Iterator[NamedViolation]:
         pending, log, first = self._pending[server.node], server.log, self._logs.fresh[server.node]
         if before is not None and before.incarnation != server.incarnation:
             pending.clear()
@@ -256,7 +258,7 @@ class Commits:
                 self._holders[entry].add(server.node)
                 yield from self._commit(entry)
 
-    def _commit(self, entry: AnyEntry) -> Iterator[Complaint]:
+    def _commit(self, entry: AnyEntry) -> Iterator[NamedViolation]:
         """If a quorum has it now, it is committed and with it all that precedes it."""
         holders = frozenset(self._holders[entry])
         if not is_quorum_for(entry, holders, self._elections.led_with[entry.term]):
@@ -280,14 +282,14 @@ class Commits:
         before = self._logs.known.get((entry.index - 1, known[0]))
         return None if before is None else before[1]
 
-    def check(self, before: Server | None, server: Server) -> Iterator[Complaint]:
+    def check(self, before: Server | None, server: Server) -> Iterator[NamedViolation]:
         election = (server.term, server.node)
         if server.role is Role.LEADER and election not in self._begun:
             self._begun.add(election)
             yield from self._check_leader(server)
         yield from self._check_recorded(before, server)
 
-    def _check_leader(self, server: Server) -> Iterator[Complaint]:
+    def _check_leader(self, server: Server) -> Iterator[NamedViolation]:
         log = before_term(server.log, server.term)
         for entries in self._committed.values():
             for entry, term in entries.items():
@@ -297,7 +299,7 @@ class Commits:
                         f"{server.node} began term {server.term} without {entry}",
                     )
 
-    def _check_recorded(self, before: Server | None, server: Server) -> Iterator[Complaint]:
+    def _check_recorded(self, before: Server | None, server: Server) -> Iterator[NamedViolation]:
         """What it holds for committed and did not before, or has changed since."""
         end = max(server.commit_index, server.last_applied)
         first = 1
@@ -316,7 +318,7 @@ class Commits:
                 f"{server.node} in term {server.term} holds {entries[-1]} for committed",
             )
 
-    def check_packet(self, packet: Packet, servers: Iterable[Server]) -> Iterator[Complaint]:
+    def check_packet(self, packet: Packet, servers: Iterable[Server]) -> Iterator[NamedViolation]:
         if isinstance(packet.message, AppendEntries):
             for server in servers:
                 yield from named("StateMachineSafety", overwrites(packet, server))

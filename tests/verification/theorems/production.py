@@ -6,7 +6,7 @@ from __future__ import annotations
 from itertools import pairwise
 
 from tests.verification.theorems.commitment import Past, other_state
-from tests.verification.theorems.theorem import Complaints, Theorems
+from tests.verification.theorems.theorem import Theorems, Violations
 from tests.verification.theorems.view import (
     AppendEntriesReply,
     Configuration,
@@ -23,7 +23,7 @@ THEOREMS: Theorems[View] = Theorems()
 
 
 @THEOREMS.define("SnapshotIsAppliedPrefix", "thesis 5.1")
-def snapshot_is_applied_prefix(view: View) -> Complaints:
+def snapshot_is_applied_prefix(view: View) -> Violations:
     """A snapshot covers what was applied, no more, at the term it had, and holds that state; a log
     starts where applied entries end."""
     for server in view.servers:
@@ -32,7 +32,7 @@ def snapshot_is_applied_prefix(view: View) -> Complaints:
         yield from unfounded_message(view, packet)
 
 
-def unfounded_snapshot(past: Past, server: Server) -> Complaints:
+def unfounded_snapshot(past: Past, server: Server) -> Violations:
     snapshot, log = server.snapshot, server.log
     if not snapshot.index <= server.last_applied:
         yield f"{server.node} applied {server.last_applied}, but has {snapshot}"
@@ -43,20 +43,20 @@ def unfounded_snapshot(past: Past, server: Server) -> Complaints:
     yield from other_state(past, server, snapshot.index, snapshot.state)
 
 
-def unfounded_message(past: Past, packet: Packet) -> Complaints:
+def unfounded_message(past: Past, packet: Packet) -> Violations:
     m = packet.message
     if isinstance(m, InstallSnapshot):
         yield from never_applied(past, packet.source, m.index, m.index_term)
 
 
-def never_applied(past: Past, node: int, index: int, term: int) -> Complaints:
+def never_applied(past: Past, node: int, index: int, term: int) -> Violations:
     applied = past.applied[index - 1].term if 0 < index <= len(past.applied) else None
     if (index or term) and applied != term:
         yield f"{node} holds ({index}, {term}) for applied, where term {applied} was"
 
 
 @THEOREMS.define("AdjacentQuorumsIntersect", "thesis 4.1")
-def adjacent_quorums_intersect(view: View) -> Complaints:
+def adjacent_quorums_intersect(view: View) -> Violations:
     """Every quorum of a configuration meets every quorum of the next one in any log; and a log has
     only one change that nobody has committed yet."""
     committed = max([len(view.applied), *(server.commit_index for server in view.servers)])
@@ -64,7 +64,7 @@ def adjacent_quorums_intersect(view: View) -> Complaints:
         yield from unsafe_changes(server, committed)
 
 
-def unsafe_changes(server: Server, committed: int) -> Complaints:
+def unsafe_changes(server: Server, committed: int) -> Violations:
     for (_, old), (index, new) in pairwise(server.configurations):
         # A server that has just joined begins with nobody.
         if old.voters and not old.overlaps(new):
@@ -75,7 +75,7 @@ def unsafe_changes(server: Server, committed: int) -> Complaints:
 
 
 @THEOREMS.define("LearnersNeverVote", "thesis 4.2.1")
-def learners_never_vote(view: View) -> Complaints:
+def learners_never_vote(view: View) -> Violations:
     """Learners do not stand for election, and no election is won by their votes."""
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
         yield from standing_learner(server)
@@ -83,20 +83,20 @@ def learners_never_vote(view: View) -> Complaints:
             yield from won_by_others(server.node, term, voters, configuration)
 
 
-def standing_learner(server: Server) -> Complaints:
+def standing_learner(server: Server) -> Violations:
     if server.role is not Role.FOLLOWER and server.node in server.configuration.learners:
         yield f"learner {server.node} is a {server.role.value}"
 
 
 def won_by_others(
     node: int, term: int, voters: frozenset[int], configuration: Configuration
-) -> Complaints:
+) -> Violations:
     if not voters - {node} <= configuration.voters:
         yield f"{node} won term {term} by {sorted(voters)} of {configuration}"
 
 
 @THEOREMS.define("SpokenIsDurable", "thesis 3.8")
-def spoken_is_durable(view: View) -> Complaints:
+def spoken_is_durable(view: View) -> Violations:
     """A candidate that asks for votes and a follower that acknowledges entries have on disk what
     they say. (That voters have, CroniesCorrect demands.)"""
     stored = {server.node: server for server in view.servers}
@@ -105,7 +105,7 @@ def spoken_is_durable(view: View) -> Complaints:
             yield from not_durable(packet, stored[packet.source])
 
 
-def not_durable(packet: Packet, server: Server) -> Complaints:
+def not_durable(packet: Packet, server: Server) -> Violations:
     """In a later term its entries may be gone again, but then nobody counts what it said."""
     m, durable = packet.message, server.stored
     if isinstance(m, RequestVote | RequestVoteReply) and m.pre_vote:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from tests.verification.theorems.theorem import Complaints, Theorems
+from tests.verification.theorems.theorem import Theorems, Violations
 from tests.verification.theorems.view import (
     Log,
     Packet,
@@ -41,7 +41,7 @@ class Transition(Struct, frozen=True):
 
 
 @STEPS.define("TermsNeverGoBack", "Raft/SpecLemmas.v")
-def terms_never_go_back(step: Transition) -> Complaints:
+def terms_never_go_back(step: Transition) -> Violations:
     for before, after in step.changed():
         if after.stored.term < before.stored.term or after.term < after.stored.term:
             yield f"{after.node} goes from {before.stored} to {after.stored}"
@@ -50,7 +50,7 @@ def terms_never_go_back(step: Transition) -> Complaints:
 
 
 @STEPS.define("VotesAreKept", "Raft/VotesCorrectInterface.v")
-def votes_are_kept(step: Transition) -> Complaints:
+def votes_are_kept(step: Transition) -> Violations:
     """Within a term, a vote that is stored stays."""
     for before, after in step.changed():
         old, new = before.stored, after.stored
@@ -59,27 +59,27 @@ def votes_are_kept(step: Transition) -> Complaints:
 
 
 @STEPS.define("LeaderAppendOnly", "thesis 3.2")
-def leader_append_only(step: Transition) -> Complaints:
+def leader_append_only(step: Transition) -> Violations:
     """While it leads, a leader only adds to its log."""
     for before, after in step.changed():
         leads = before.role is after.role is Role.LEADER and before.term == after.term
-        if leads and not kept(before.log, after.log, before.log.last_index):
+        if leads and not preserves(before.log, after.log, before.log.last_index):
             yield f"{after.node} changed its log while leading term {after.term}"
 
 
 @STEPS.define("CommitIndexMonotonic", "Raft/SpecLemmas.v")
-def commit_index_monotonic(step: Transition) -> Complaints:
+def commit_index_monotonic(step: Transition) -> Violations:
     """And what it covers stays in the log, or becomes part of a snapshot."""
     for before, after in step.changed():
         if after.incarnation != before.incarnation:
             continue
         if after.commit_index < before.commit_index:
             yield f"{after.node} goes from {before.commit_index} committed to {after.commit_index}"
-        elif not kept(before.log, after.log, before.commit_index):
+        elif not preserves(before.log, after.log, before.commit_index):
             yield f"{after.node} lost some of {before.commit_index} committed entries"
 
 
-def kept(old: Log, new: Log, index: int) -> bool:
+def preserves(old: Log, new: Log, index: int) -> bool:
     """Whether all entries up to `index` are still there, or compacted."""
     length = max(0, index - old.start_index)
     gone = max(0, new.start_index - old.start_index)
@@ -89,7 +89,7 @@ def kept(old: Log, new: Log, index: int) -> bool:
 
 
 @STEPS.define("AppliedEntriesMonotonic", "Raft/AppliedEntriesMonotonicInterface.v")
-def applied_entries_monotonic(step: Transition) -> Complaints:
+def applied_entries_monotonic(step: Transition) -> Violations:
     """What the most advanced server has applied only grows, and so does what each has, until one
     crashes: in production a server then applies again what its snapshot does not hold."""
     if any(before.incarnation != after.incarnation for before, after in step.changed()):
@@ -98,7 +98,7 @@ def applied_entries_monotonic(step: Transition) -> Complaints:
         if after.last_applied < before.last_applied:
             yield f"{after.node} goes from {before.last_applied} applied to {after.last_applied}"
     old, new = applied_entries(step.before), applied_entries(step.after)
-    if not kept(old, new, old.last_index):
+    if not preserves(old, new, old.last_index):
         yield f"{old} was applied, and now {new}"
 
 
@@ -109,10 +109,10 @@ def applied_entries(view: View) -> Log:
 
 
 @STEPS.define("PreVoteChangesNothing", "thesis 9.6")
-def pre_vote_changes_nothing(step: Transition) -> Complaints:
+def pre_vote_changes_nothing(step: Transition) -> Violations:
     """Neither asking whether one would be elected nor being asked changes term, vote or log."""
     for before, after in step.changed():
-        asked = is_asked(after, step.delivered)
+        asked = receives_pre_vote(after, step.delivered)
         asks = step.delivered is None and after.role is Role.PRE_CANDIDATE
         same_life = before.incarnation == after.incarnation
         if (asked or asks) and same_life and position(after) != position(before):
@@ -124,7 +124,7 @@ def position(server: Server) -> tuple[int, int | None, int, int]:
     return server.term, server.voted_for, server.log.last_index, server.log.last_term
 
 
-def is_asked(server: Server, delivered: Packet | None) -> bool:
+def receives_pre_vote(server: Server, delivered: Packet | None) -> bool:
     """Whether this step is the delivery of a pre-vote request to that server."""
     if delivered is None or delivered.target != server.node:
         return False

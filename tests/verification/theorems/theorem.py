@@ -9,7 +9,7 @@ from msgspec import Struct
 
 Subject = TypeVar("Subject")
 
-Complaints = Iterator[str]
+Violations = Iterator[str]
 """One line for each way in which a theorem does not hold; nothing if it does."""
 
 
@@ -27,10 +27,10 @@ class Theorem(Struct, Generic[Subject], frozen=True):
 
     name: str
     stated_in: str
-    complaints: Callable[[Subject], Complaints]
+    violations: Callable[[Subject], Violations]
 
     def holds(self, subject: Subject) -> bool:
-        return next(self.complaints(subject), None) is None
+        return next(self.violations(subject), None) is None
 
 
 class Theorems(Generic[Subject]):
@@ -41,12 +41,12 @@ class Theorems(Generic[Subject]):
 
     def define(
         self, name: str, stated_in: str
-    ) -> Callable[[Callable[[Subject], Complaints]], Callable[[Subject], Complaints]]:
+    ) -> Callable[[Callable[[Subject], Violations]], Callable[[Subject], Violations]]:
         """Decorates what yields the complaints."""
 
         def add(
-            complaints: Callable[[Subject], Complaints],
-        ) -> Callable[[Subject], Complaints]:
+            complaints: Callable[[Subject], Violations],
+        ) -> Callable[[Subject], Violations]:
             self.all.append(Theorem(name, stated_in, complaints))
             return complaints
 
@@ -59,5 +59,5 @@ class Theorems(Generic[Subject]):
     def require(self, subject: Subject) -> None:
         """Raises Violation for the first that does not hold."""
         for theorem in self.all:
-            for complaint in theorem.complaints(subject):
+            for complaint in theorem.violations(subject):
                 raise Violation(theorem.name, complaint)

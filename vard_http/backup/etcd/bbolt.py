@@ -15,7 +15,7 @@ from typing import BinaryIO, Final
 
 from vard_http.backup import TransferError
 
-PAGE: Final = 4096
+PAGE_BYTES: Final = 4096
 _BRANCH, _LEAF, _META, _FREELIST = 1, 2, 4, 16
 _IS_BUCKET: Final = 1
 _MAGIC: Final = 0xED0CDAED
@@ -33,7 +33,7 @@ _Meta: Final = struct.Struct("<IIII QQ QQQ")
 """Magic, version, size of a page, flags, root bucket, free pages, number of pages, transaction."""
 
 _MAX_DEPTH: Final = 32
-_PAGE_SIZES: Final = tuple(PAGE << shift for shift in range(5))
+_PAGE_SIZES: Final = tuple(PAGE_BYTES << shift for shift in range(5))
 """Those of the machines that etcd runs on."""
 
 
@@ -58,13 +58,13 @@ class DatabaseWriter:
     @property
     def size(self) -> int:
         """Bytes of all pages so far, the meta pages included."""
-        return self._next * PAGE
+        return self._next * PAGE_BYTES
 
     def put(self, pairs: Iterable[tuple[bytes, bytes]]) -> None:
         """Add keys with their values to the bucket that is being written, in their order."""
         for key, value in pairs:
             size = _LeafElement.size + len(key) + len(value)
-            if self._leaf and self._leaf_bytes + size > PAGE:
+            if self._leaf and self._leaf_bytes + size > PAGE_BYTES:
                 self._end_leaf()
             self._leaf.append((key, value))
             self._leaf_bytes += size
@@ -86,9 +86,9 @@ class DatabaseWriter:
         free = self._page(_FREELIST, 0, ())
         pages = []
         for number in (0, 1):
-            meta = _Meta.pack(_MAGIC, _VERSION, PAGE, 0, root, 0, free, self._next, number)
+            meta = _Meta.pack(_MAGIC, _VERSION, PAGE_BYTES, 0, root, 0, free, self._next, number)
             page = _PageHead.pack(number, _META, 0, 0) + meta + _fnv(meta).to_bytes(8, "little")
-            pages.append(page + bytes(PAGE - len(page)))
+            pages.append(page + bytes(PAGE_BYTES - len(page)))
         return b"".join(pages)
 
     def _end_leaf(self) -> None:
@@ -105,7 +105,7 @@ class DatabaseWriter:
             self._branches.append([])
             self._branch_bytes.append(_PageHead.size)
         size = _BranchElement.size + len(key)
-        if self._branch_bytes[level] + size > PAGE and len(self._branches[level]) > 2:
+        if self._branch_bytes[level] + size > PAGE_BYTES and len(self._branches[level]) > 2:
             last = self._branches[level].pop()
             self._end_branch(level)
             self._add_child(level, *last)
@@ -132,11 +132,11 @@ class DatabaseWriter:
     def _page(self, kind: int, count: int, body: Sequence[bytes]) -> int:
         """Write a page, with as many overflow pages as `body` needs; return its number."""
         number, size = self._next, _PageHead.size + sum(map(len, body))
-        pages = -(-size // PAGE)
+        pages = -(-size // PAGE_BYTES)
         self._next += pages
         if self._write is not None:
             head = _PageHead.pack(number, kind, count, pages - 1)
-            self._write(b"".join([head, *body, bytes(pages * PAGE - size)]))
+            self._write(b"".join([head, *body, bytes(pages * PAGE_BYTES - size)]))
         return number
 
 

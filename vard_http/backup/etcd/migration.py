@@ -33,11 +33,11 @@ def read_migration(file: Path, hidden: Sequence[str], now: int) -> list[Migrated
         raise TransferError(f"{file} is not a snapshot of etcd 0.4: {error}") from error
     found = list(_keys("", root, now, hidden=False))
     for top in hidden:
-        found += _keys("/" + top.strip("/"), _look_up(root, top, file), now, hidden=True)
+        found += _keys("/" + top.strip("/"), _find_node(root, top, file), now, hidden=True)
     return found
 
 
-def _look_up(root: Directory, path: str, file: Path) -> Node | Directory:
+def _find_node(root: Directory, path: str, file: Path) -> Node | Directory:
     here: Node | Directory | None = root
     for name in path.strip("/").split("/"):
         child = name.encode(errors="surrogateescape")

@@ -16,14 +16,14 @@ import orjson
 
 from vard_http.backup import TransferError
 from vard_http.backup.etcd import messages as pb
-from vard_http.backup.tree import clean
+from vard_http.backup.tree import clean_path
 from vard_http.raft import Change
 from vard_http.statemachine import members
-from vard_http.statemachine.protocol import Reason, encode_reason
+from vard_http.statemachine.protocol import ChangeContext, encode_change_context
 from vard_http.v2 import store as v2
 from vard_http.v2.store import Store, StoreError
-from vard_http.v3.mvcc.apply import V3
-from vard_http.v3.mvcc.commands import ACCESS, encode_command, encode_for
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.commands import KIND_ACCESS, encode_command, encode_user_command
 from vard_http.v3.pb.administration import AuthUserAddRequest, AuthUserChangePasswordRequest
 from vard_http.v3.pb.protobuf import DecodeError, decode
 
@@ -37,18 +37,18 @@ _ADD, _REMOVE, _UPDATE, _LEARN = range(4)
 """Kinds of ConfChange."""
 
 
-def replay_log(store: Store, part: V3, entries: Sequence[pb.EtcdEntry]) -> None:
+def replay_log(store: Store, part: V3Applier, entries: Sequence[pb.EtcdEntry]) -> None:
     """Apply the entries to both stores as etcd did. Raises TransferError for what none writes.
 
     The log tells the time of an event only by its next SYNC, at most 0.5 s later while something
     has a TTL. That time is used only for the TTLs that watchers see in the history.
     """
-    read = [_understood(entry) for entry in entries]
-    for entry, request, now in zip(entries, read, _times(read), strict=True):
+    read = [_decode_entry(entry) for entry in entries]
+    for entry, request, now in zip(entries, read, _estimate_times(read), strict=True):
         try:
             match request:
                 case pb.ConfChange():
-                    _change(store, request)
+                    _apply_conf_change(store, request)
                 case pb.EtcdRequest():
                     _apply(store, command_of(request, now))
                 case pb.InternalRequest(version_set=pb.VersionSet(version=version)):
@@ -61,16 +61,18 @@ def replay_log(store: Store, part: V3, entries: Sequence[pb.EtcdEntry]) -> None:
                 case pb.InternalRequest():
                     _apply_v3(part, entry.index, request)
         except ValueError as error:
-            raise _unknown(entry, str(error)) from error
+            raise _invalid_entry(entry, str(error)) from error
 
 
-def _understood(entry: pb.EtcdEntry) -> pb.ConfChange | pb.EtcdRequest | pb.InternalRequest | None:
+def _decode_entry(
+    entry: pb.EtcdEntry,
+) -> pb.ConfChange | pb.EtcdRequest | pb.InternalRequest | None:
     """What an entry asks for; None for an empty one. Raises TransferError."""
     try:
         if entry.kind == CONFIGURATION:
             return decode(pb.ConfChange, entry.data)
         if entry.kind != NORMAL:
-            raise _unknown(entry, f"its type is {entry.kind}")
+            raise _invalid_entry(entry, f"its type is {entry.kind}")
         if not entry.data:
             return None
         with contextlib.suppress(DecodeError):
@@ -79,10 +81,10 @@ def _understood(entry: pb.EtcdEntry) -> pb.ConfChange | pb.EtcdRequest | pb.Inte
         internal = decode(pb.InternalRequest, entry.data)
         return internal.v2 or internal
     except DecodeError as error:
-        raise _unknown(entry, str(error)) from error
+        raise _invalid_entry(entry, str(error)) from error
 
 
-def _times(read: Sequence[object]) -> list[int]:
+def _estimate_times(read: Sequence[object]) -> list[int]:
     """When each of the requests was applied, roughly: the time of the next SYNC.
 
     Behind the last one it is a request's own expiry, for which no TTL is shown, or that SYNC's.
@@ -106,7 +108,7 @@ def _apply(store: Store, command: v2.Command) -> None:
         v2.apply(store, command)
 
 
-def _apply_v3(part: V3, index: int, request: pb.InternalRequest) -> None:
+def _apply_v3(part: V3Applier, index: int, request: pb.InternalRequest) -> None:
     """Carry out an entry of the log that concerns the v3 API, unless the file has it already.
 
     Raises ValueError for a request that no etcd proposes.
@@ -121,15 +123,15 @@ def _apply_v3(part: V3, index: int, request: pb.InternalRequest) -> None:
         write.hashedPassword = hashed.decode()
         write.password = ""
     user = request.header.username if request.header is not None else ""
-    body = encode_for(user, encode_command(write, 0, user))
-    part.check(ACCESS, body)
-    while part.apply(index, ACCESS, body) is None:
+    body = encode_user_command(user, encode_command(write, 0, user))
+    part.check(KIND_ACCESS, body)
+    while part.apply(index, KIND_ACCESS, body) is None:
         pass
 
 
 def command_of(request: pb.EtcdRequest, now: int) -> v2.Command:
     """The command of a request. Raises TransferError for an unknown method."""
-    path, value, expires = clean(request.path), request.value, request.expires
+    path, value, expires = clean_path(request.path), request.value, request.expires
     prev_value, prev_index = request.prev_value, request.prev_index
     match request.method:
         case b"POST":
@@ -156,7 +158,7 @@ def command_of(request: pb.EtcdRequest, now: int) -> v2.Command:
             raise TransferError(f"the log of etcd has a request of the unknown method {method!r}")
 
 
-def _change(store: Store, change: pb.ConfChange) -> None:
+def _apply_conf_change(store: Store, change: pb.ConfChange) -> None:
     """Carry out a change of members, unless etcd refused it. Raises ValueError."""
     kind, member = change.kind, change.member
     told = orjson.loads(change.context) if kind != _REMOVE else {}
@@ -174,12 +176,12 @@ def _change(store: Store, change: pb.ConfChange) -> None:
         )
     if member in cluster.removed or refused or kind not in (_ADD, _REMOVE, _UPDATE, _LEARN):
         return
-    reason = encode_reason(Reason(tuple(urls)))
+    reason = encode_change_context(ChangeContext(tuple(urls)))
     made = Change("remove" if kind == _REMOVE else "update", member, reason)
     members.apply_change(store, made)
 
 
-def _unknown(entry: pb.EtcdEntry, why: str) -> TransferError:
+def _invalid_entry(entry: pb.EtcdEntry, why: str) -> TransferError:
     return TransferError(
         f"entry {entry.index} of etcd's log cannot be understood ({why}); it was not written by"
         " etcd 2.x to 3.7"

@@ -15,7 +15,15 @@ from google_crc32c import extend
 from vard_http.backup import TransferError
 from vard_http.backup.etcd.messages import EtcdSnapshot, Position, SnapshotFile, SnapshotMetadata
 from vard_http.backup.etcd.wal import damaged
-from vard_http.v2.store import Directory, Event, Image, Node, Stats, Store, write_image
+from vard_http.v2.store import (
+    Directory,
+    Event,
+    Node,
+    Stats,
+    Store,
+    StoreSnapshot,
+    encode_store_snapshot,
+)
 from vard_http.v3.pb.protobuf import DecodeError, decode
 
 _TIME: Final = re.compile(
@@ -34,7 +42,7 @@ class _Node(msgspec.Struct, rename="pascal"):
     children: "dict[str, _Node] | None"
 
 
-class _Shown(msgspec.Struct, rename="camel"):
+class _EventNode(msgspec.Struct, rename="camel"):
     """A node in an event."""
 
     key: str = "/"
@@ -48,8 +56,8 @@ class _Shown(msgspec.Struct, rename="camel"):
 
 class _Event(msgspec.Struct, rename="camel"):
     action: str
-    node: _Shown
-    prev_node: _Shown | None = None
+    node: _EventNode
+    prev_node: _EventNode | None = None
     refresh: bool = False
 
 
@@ -69,7 +77,7 @@ class _Hub(msgspec.Struct, rename="pascal"):
     event_history: _History
 
 
-class _Rooted(msgspec.Struct, rename="pascal"):
+class _RootOnly(msgspec.Struct, rename="pascal"):
     root: _Node
 
 
@@ -90,7 +98,7 @@ def restore_snapshot(store: Store, path: Path, position: Position) -> None:
         metadata = decode(SnapshotMetadata, snapshot.metadata)
         if Position(metadata.index, metadata.term) != position:
             raise damaged(path, "it is not the snapshot that its name says")
-        store.restore(write_image(read_store(snapshot.data)))
+        store.restore(encode_store_snapshot(read_store(snapshot.data)))
     except OverflowError:
         raise damaged(path, "it has a number of more than 64 bits") from None
     except DecodeError as error:
@@ -104,7 +112,7 @@ def restore_snapshot(store: Store, path: Path, position: Position) -> None:
         ) from error
 
 
-def read_store(text: bytes) -> Image:
+def read_store(text: bytes) -> StoreSnapshot:
     """The v2 store in etcd's JSON. Raises msgspec.DecodeError, ValueError."""
     stored = msgspec.json.decode(text, type=_Store)
     queue = stored.watcher_hub.event_history.queue
@@ -114,13 +122,13 @@ def read_store(text: bytes) -> Image:
     root = _directory(stored.root)
     for name in (b"0", b"1"):
         root.children.setdefault(name, Directory(Node(None, 0, 0, 0), {}, 0))
-    history = _unbroken([_read_event(event) for event in events], stored.current_index)
-    return Image(stored.current_index, stored.stats, history, root)
+    history = _contiguous_suffix([_read_event(event) for event in events], stored.current_index)
+    return StoreSnapshot(stored.current_index, stored.stats, history, root)
 
 
 def read_root(text: bytes) -> Directory:
     """Only the nodes of a store in etcd's JSON. Raises msgspec.DecodeError, ValueError."""
-    return _directory(msgspec.json.decode(text, type=_Rooted).root)
+    return _directory(msgspec.json.decode(text, type=_RootOnly).root)
 
 
 def read_time(text: str) -> int:
@@ -142,12 +150,12 @@ def _expires(text: str | None) -> int:
 
 def _directory(top: _Node) -> Directory:
     """`top` with all below it; directories may be nested deeper than Python recurses."""
-    root = Directory(_own(top), {}, 0)
+    root = Directory(_node_without_children(top), {}, 0)
     waiting = [(top, root)]
     while waiting:
         stored, directory = waiting.pop()
         for name, child in (stored.children or {}).items():
-            node = _own(child)
+            node = _node_without_children(child)
             if child.children is None:
                 directory.children[name.encode()] = node
             else:
@@ -156,7 +164,7 @@ def _directory(top: _Node) -> Directory:
     return root
 
 
-def _own(stored: _Node) -> Node:
+def _node_without_children(stored: _Node) -> Node:
     value = stored.value.encode() if stored.children is None else None
     return Node(value, stored.modified_index, stored.created_index, _expires(stored.expire_time))
 
@@ -165,7 +173,7 @@ def _read_event(event: _Event) -> Event:
     shown, before = event.node, event.prev_node
     removed = event.action in _REMOVALS
     if removed and before is None:
-        before = _Shown(shown.key, None if shown.dir else "", shown.dir)
+        before = _EventNode(shown.key, None if shown.dir else "", shown.dir)
     return Event(
         action=event.action,
         path=shown.key.encode(),
@@ -177,12 +185,12 @@ def _read_event(event: _Event) -> Event:
     )
 
 
-def _as_node(shown: _Shown) -> Node:
+def _as_node(shown: _EventNode) -> Node:
     value = None if shown.dir else (shown.value or "").encode()
     return Node(value, shown.modified_index, shown.created_index, _expires(shown.expiration))
 
 
-def _time_of(*nodes: _Shown | None) -> int:
+def _time_of(*nodes: _EventNode | None) -> int:
     """The earliest time at which the expirations were just the TTLs away that the event shows."""
     times = [
         _expires(node.expiration) - node.ttl * _NANOSECONDS
@@ -192,7 +200,7 @@ def _time_of(*nodes: _Shown | None) -> int:
     return max(times, default=0)
 
 
-def _unbroken(events: list[Event], index: int) -> list[Event]:
+def _contiguous_suffix(events: list[Event], index: int) -> list[Event]:
     """The latest events without a gap up to `index`, which are all in a sound store."""
     for place, event in enumerate(reversed(events)):
         if event.index != index - place:

@@ -21,9 +21,9 @@ from vard_http.backup.etcd import messages as pb
 from vard_http.v3.pb.protobuf import DecodeError, decode
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
-_FRAME_HEADER: Final = 8
-_SECTOR: Final = 512
-_MAX_RECORD: Final = 1 << 26
+_FRAME_HEADER_BYTES: Final = 8
+_SECTOR_BYTES: Final = 512
+_MAX_RECORD_BYTES: Final = 1 << 26
 
 
 class Wal(msgspec.Struct, frozen=True):
@@ -46,7 +46,7 @@ class _Kind(IntEnum):
     SNAPSHOT = 5
 
 
-class _Torn(Exception):
+class _TornWrite(Exception):
     """The last record was not written to its end."""
 
 
@@ -126,9 +126,9 @@ def _records(files: Sequence[Path]) -> Iterator[tuple[Path, pb.Record]]:
                     continue
                 crc = extend(crc, record.data)
                 if crc != record.crc:
-                    raise _Torn if not intact else damaged(path, "a checksum is wrong")
+                    raise _TornWrite if not intact else damaged(path, "a checksum is wrong")
                 yield path, record
-        except _Torn:
+        except _TornWrite:
             if path != files[-1]:
                 raise damaged(path, "it ends within a record") from None
 
@@ -140,30 +140,32 @@ def _frames(path: Path, content: bytes) -> Iterator[tuple[pb.Record, bool]]:
     """
     position, end = 0, len(content)
     while position < end:
-        if end - position < _FRAME_HEADER:
-            raise _Torn
-        length = int.from_bytes(content[position : position + _FRAME_HEADER], "little")
+        if end - position < _FRAME_HEADER_BYTES:
+            raise _TornWrite
+        length = int.from_bytes(content[position : position + _FRAME_HEADER_BYTES], "little")
         if not length:
             return
         size = length & ((1 << 56) - 1)
         padding = length >> 56 & 7 if length >> 63 else 0
-        if size > _MAX_RECORD:
+        if size > _MAX_RECORD_BYTES:
             raise damaged(path, f"a record of {size} bytes is announced at {position}")
-        start = position + _FRAME_HEADER
+        start = position + _FRAME_HEADER_BYTES
         position = start + size + padding
         if position > end:
-            raise _Torn
+            raise _TornWrite
         intact = not _has_unwritten_sector(content, start, position)
         try:
             yield decode(pb.Record, content[start : start + size]), intact
         except DecodeError as error:
-            raise damaged(path, f"the record at {start}: {error}") if intact else _Torn from error
+            raise (
+                damaged(path, f"the record at {start}: {error}") if intact else _TornWrite
+            ) from error
 
 
 def _has_unwritten_sector(content: bytes, start: int, end: int) -> bool:
     """Whether the part of some disk sector between both is all zeros, and so was never written."""
     while start < end:
-        sector_end = min(end, start - start % _SECTOR + _SECTOR)
+        sector_end = min(end, start - start % _SECTOR_BYTES + _SECTOR_BYTES)
         if not content[start:sector_end].strip(b"\0"):
             return True
         start = sector_end

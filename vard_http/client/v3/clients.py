@@ -5,23 +5,30 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any, Generic, TypeVar
 
-from vard_http.client.asking import Asking, AsynchronousAsking, BlockingAsking
+from vard_http.client.asking import AsyncBaseClient, BaseClient, BlockingBaseClient
 from vard_http.client.errors import KeyNotFound
 from vard_http.client.exchange import Operation
-from vard_http.client.faces import Asynchronous, Blocking, Shared, calls, drives, tells
+from vard_http.client.faces import (
+    Asynchronous,
+    Blocking,
+    ClientResource,
+    call_method,
+    operation_method,
+    stream_method,
+)
 from vard_http.client.model import Node
 from vard_http.client.requests import Call, Data, Request, raw
-from vard_http.client.space import Lease, Space
+from vard_http.client.space import KeyApi, Lease
 from vard_http.client.v3 import keys
 from vard_http.client.v3.keys import Range
-from vard_http.client.v3.messages import Api, KeyValue, Refused, text
-from vard_http.client.v3.watching import Compacted, Event, Watching
-from vard_http.client.watching import Listening
+from vard_http.client.v3.messages import Api, KeyValue, Refused, to_base64
+from vard_http.client.v3.watching import Compacted, Event, Watcher
+from vard_http.client.watching import BaseWatcher
 
 T = TypeVar("T")
 
 
-class LeasedSpace(Space):
+class V3KeyApi(KeyApi):
     """What locks, kept keys and mirrors need of an API, as v3 does it.
 
     Queues are as etcdctl's `lock` and `elect` have them: a key's last part is its lease.
@@ -61,10 +68,10 @@ class LeasedSpace(Space):
     def remove(self, key: str, lease: Lease) -> Operation[None]:
         yield from self._api.exchange(keys.revoke(lease.id))
 
-    def watch(self, key: str, index: int) -> Watching:
-        return Watching(self._api, key, prefix=key.endswith("/"), revision=index + 1)
+    def watch(self, key: str, index: int) -> Watcher:
+        return Watcher(self._api, key, prefix=key.endswith("/"), revision=index + 1)
 
-    def change(self, watch: Listening[Event]) -> Operation[Node | None]:
+    def change(self, watch: BaseWatcher[Event]) -> Operation[Node | None]:
         try:
             kv, deleted = yield from watch.next()
         except Compacted:
@@ -72,7 +79,7 @@ class LeasedSpace(Space):
         return Node(kv.name, None if deleted else kv.text)
 
 
-class Transacting(Shared):
+class BaseTxn(ClientResource):
     """Several keys at once: `with client.txn() as txn:`, or `async with`.
 
     All reads are of one revision, and see what the transaction has written itself. At the end of
@@ -80,7 +87,7 @@ class Transacting(Shared):
     a key that was read. An exception in the block writes nothing.
     """
 
-    def __init__(self, client: Shared, api: Api, *, again: bool = False) -> None:
+    def __init__(self, client: ClientResource, api: Api, *, again: bool = False) -> None:
         super().__init__(client)
         self._api = api
         self._again = again
@@ -90,7 +97,7 @@ class Transacting(Shared):
         self.revision: int | None = None
         """That of the writes, once they are done."""
 
-    @drives
+    @operation_method
     def get(self, key: Data) -> Operation[KeyValue | None]:
         """A key; None if there is none."""
         if raw(key) in self._written:
@@ -108,47 +115,47 @@ class Transacting(Shared):
         """Delete a key at the end."""
         self._written[raw(key)] = None
 
-    async def _leave(self, failed: bool) -> None:
+    async def _exit_block(self, failed: bool) -> None:
         if failed:
             return
-        compare = [keys.changed_at(key, revision) for key, revision in self._read.items()]
+        compare = [keys.compare_mod_revision(key, revision) for key, revision in self._read.items()]
         wanted = [
-            keys.written(*kv[:3]) if kv else {"request_delete_range": {"key": text(key)}}
+            keys.put_operation(*kv[:3]) if kv else {"request_delete_range": {"key": to_base64(key)}}
             for key, kv in self._written.items()
         ]
         try:
             commit = self._api.exchange(keys.commit(compare, wanted))
-            self.revision = await self._carry_out(commit) if wanted else self._at
+            self.revision = await self._execute(commit) if wanted else self._at
         except keys.Conflict:
             if not self._again:
                 raise
 
 
-class Txn(Blocking, Transacting): ...
+class Txn(Blocking, BaseTxn): ...
 
 
-class AsyncTxn(Asynchronous, Transacting): ...
+class AsyncTxn(Asynchronous, BaseTxn): ...
 
 
 TxnT = TypeVar("TxnT", Txn, AsyncTxn)
 
 
-class Operations(Asking, Generic[TxnT]):
+class Operations(BaseClient, Generic[TxnT]):
     _txn: Callable[..., TxnT]
 
     def __init__(self, *endpoints: Any, **options: Any) -> None:
         super().__init__(*endpoints, **options)
         name, password = options.get("username"), options.get("password")
         self.api = Api(self._endpoints, None if name is None else (name, password or ""))
-        self._space = LeasedSpace(self.api)
+        self._key_api = V3KeyApi(self.api)
 
-    get = calls(keys.get)
-    put = calls(keys.put)
-    delete = calls(keys.delete)
-    grant = calls(keys.grant)
-    revoke = calls(keys.revoke)
+    get = call_method(keys.get)
+    put = call_method(keys.put)
+    delete = call_method(keys.delete)
+    grant = call_method(keys.grant)
+    revoke = call_method(keys.revoke)
 
-    @drives
+    @operation_method
     def range(self, first: Data, end: Data | None = None, *, revision: int = 0) -> Operation[Range]:
         """All keys that begin with `first`, or from `first` to before `end`, in their order.
 
@@ -156,15 +163,15 @@ class Operations(Asking, Generic[TxnT]):
         """
         return keys.read_range(self.api, first, end, revision)
 
-    @tells
-    def watch(self, key: Data, *, prefix: bool = False, revision: int = 0) -> Watching:
+    @stream_method
+    def watch(self, key: Data, *, prefix: bool = False, revision: int = 0) -> Watcher:
         """Events of a key, or of all that begin with it, none lost, none twice.
 
         `revision` is the first whose events are told; without it they begin behind all that is
         committed at the call, or when an AsyncWatch is first awaited. Raises Compacted if the
         cluster no longer has the events that are next.
         """
-        return Watching(self.api, key, prefix=prefix, revision=revision)
+        return Watcher(self.api, key, prefix=prefix, revision=revision)
 
     def txn(self) -> TxnT:
         """A transaction, for `with`, which raises Conflict if somebody else was faster."""
@@ -185,17 +192,17 @@ class Operations(Asking, Generic[TxnT]):
     def _exchange(self, call: Call[T]) -> Operation[T]:
         return self.api.exchange(call)
 
-    def _signed(self, request: Request) -> Request:
+    def _with_credentials(self, request: Request) -> Request:
         return self.api.signed(request)
 
 
-class Client(BlockingAsking, Operations[Txn]):
+class Client(BlockingBaseClient, Operations[Txn]):
     """A client of etcd's v3 API that blocks. Threads may share one."""
 
     _txn = Txn
 
 
-class AsyncClient(AsynchronousAsking, Operations[AsyncTxn]):
+class AsyncClient(AsyncBaseClient, Operations[AsyncTxn]):
     """A client of etcd's v3 API for asyncio. It belongs to one event loop."""
 
     _txn = AsyncTxn

@@ -8,7 +8,15 @@ from typing import Any, NamedTuple
 from vard_http.client.errors import ClientError
 from vard_http.client.exchange import Operation
 from vard_http.client.requests import Call, Data, raw
-from vard_http.client.v3.messages import COMPACTED, Api, KeyValue, Refused, ask, read_keys, text
+from vard_http.client.v3.messages import (
+    COMPACTED,
+    Api,
+    KeyValue,
+    Refused,
+    read_keys,
+    rpc_call,
+    to_base64,
+)
 
 PAGE_KEYS = 200
 
@@ -23,27 +31,27 @@ class Range(tuple[KeyValue, ...]):
     revision: int
 
 
-def end_of(prefix: bytes) -> bytes:
+def prefix_range_end(prefix: bytes) -> bytes:
     """The first key behind all that begin with `prefix`; a zero byte where there is none."""
     kept = prefix.rstrip(b"\xff")
     return kept[:-1] + bytes([kept[-1] + 1]) if kept else b"\0"
 
 
-def span(key: Data, prefix: bool) -> dict[str, Any]:
+def key_range(key: Data, prefix: bool) -> dict[str, Any]:
     """A key, or all that begin with it, as messages have it."""
     first = raw(key)
-    end = {"range_end": text(end_of(first))} if prefix else {}
-    return {"key": text(first or b"\0"), **end}
+    end = {"range_end": to_base64(prefix_range_end(first))} if prefix else {}
+    return {"key": to_base64(first or b"\0"), **end}
 
 
-def changed_at(key: Data, revision: int) -> dict[str, Any]:
+def compare_mod_revision(key: Data, revision: int) -> dict[str, Any]:
     """The condition that a key was last changed at `revision`; 0 stands for no such key."""
-    return {"key": text(raw(key)), "target": "MOD", "mod_revision": revision}
+    return {"key": to_base64(raw(key)), "target": "MOD", "mod_revision": revision}
 
 
 def get(key: Data, *, revision: int = 0) -> Call[KeyValue | None]:
     """A key, as it is now or was at `revision`; None if there is none. Linearizable."""
-    call = ask("kv/range", {**span(key, False), "revision": revision})
+    call = rpc_call("kv/range", {**key_range(key, False), "revision": revision})
     return call.returning(lambda answer: next(read_keys(answer.get("kvs", ())), None))
 
 
@@ -53,13 +61,15 @@ def put(key: Data, value: Data, *, lease: int = 0, if_revision: int | None = Non
     With `if_revision` only if the key's `revision` is still that, 0 standing for no such key; else
     Conflict is raised. With a `lease` the key goes when that ends.
     """
-    compare = [] if if_revision is None else [changed_at(key, if_revision)]
-    return commit(compare, [written(key, value, lease)])
+    compare = [] if if_revision is None else [compare_mod_revision(key, if_revision)]
+    return commit(compare, [put_operation(key, value, lease)])
 
 
-def written(key: Data, value: Data, lease: int) -> dict[str, Any]:
+def put_operation(key: Data, value: Data, lease: int) -> dict[str, Any]:
     """A write as a transaction has it."""
-    return {"request_put": {"key": text(raw(key)), "value": text(raw(value)), "lease": lease}}
+    return {
+        "request_put": {"key": to_base64(raw(key)), "value": to_base64(raw(value)), "lease": lease}
+    }
 
 
 def commit(compare: list[dict[str, Any]], wanted: list[dict[str, Any]]) -> Call[int]:
@@ -71,24 +81,24 @@ def commit(compare: list[dict[str, Any]], wanted: list[dict[str, Any]]) -> Call[
         return int(answer["header"]["revision"])
 
     message = {"compare": compare, "success": wanted}
-    return ask("kv/txn", message, repeatable=False).returning(read)
+    return rpc_call("kv/txn", message, repeatable=False).returning(read)
 
 
 def delete(key: Data, *, prefix: bool = False) -> Call[int]:
     """Delete a key, or all that begin with it; returns how many there were."""
-    call = ask("kv/deleterange", span(key, prefix), repeatable=False)
+    call = rpc_call("kv/deleterange", key_range(key, prefix), repeatable=False)
     return call.returning(lambda answer: int(answer.get("deleted", 0)))
 
 
 def grant(ttl: int) -> Call[int]:
     """A lease that ends after `ttl` seconds, for keys that are to go then; returns its id."""
-    call = ask("lease/grant", {"TTL": ttl}, repeatable=False)
+    call = rpc_call("lease/grant", {"TTL": ttl}, repeatable=False)
     return call.returning(lambda answer: int(answer["ID"]))
 
 
 def revoke(lease: int) -> Call[Mapping[str, Any]]:
     """End a lease, and its keys."""
-    return ask("lease/revoke", {"ID": lease})
+    return rpc_call("lease/revoke", {"ID": lease})
 
 
 class Page(NamedTuple):
@@ -107,14 +117,19 @@ def read_page(first: bytes, end: bytes, revision: int) -> Call[Page]:
         behind = found[-1].key + b"\0" if answer.get("more") else None
         return Page(found, int(answer["header"]["revision"]), behind)
 
-    wanted = {"key": text(first), "range_end": text(end), "limit": PAGE_KEYS, "revision": revision}
-    return ask("kv/range", wanted).returning(read)
+    wanted = {
+        "key": to_base64(first),
+        "range_end": to_base64(end),
+        "limit": PAGE_KEYS,
+        "revision": revision,
+    }
+    return rpc_call("kv/range", wanted).returning(read)
 
 
 def read_range(api: Api, first: Data, end: Data | None, revision: int) -> Operation[Range]:
     """All keys from `first` to before `end`, or that begin with `first`, as at one revision."""
     start: bytes | None = raw(first) or b"\0"
-    behind = end_of(raw(first)) if end is None else raw(end)
+    behind = prefix_range_end(raw(first)) if end is None else raw(end)
     found: list[KeyValue] = []
     at = revision
     while start is not None:

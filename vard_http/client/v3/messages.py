@@ -14,9 +14,9 @@ from vard_http.client.exchange import Operation, exchange
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request, json_request
 
-INVALID = 3
-DENIED = 7
-NO_USERS = 9
+INVALID_ARGUMENT = 3
+PERMISSION_DENIED = 7
+AUTH_NOT_ENABLED = 9
 COMPACTED = 11
 """Codes of gRPC, by what etcd means with them."""
 
@@ -58,7 +58,7 @@ class KeyValue(NamedTuple):
         return self.value.decode(errors="surrogateescape")
 
 
-def ask(
+def rpc_call(
     path: str, message: Mapping[str, Any], token: str | None = None, *, repeatable: bool = True
 ) -> Call[Mapping[str, Any]]:
     """The answer of a method such as `kv/range`.
@@ -66,11 +66,11 @@ def ask(
     What is not `repeatable` is sent to another endpoint only if it has surely not been carried out.
     Raises Refused, V3Missing, ClusterUnavailable, OutcomeUnknown.
     """
-    made = Call(json_request("POST", f"/v3/{path}", message, token=token), read_answer)
+    made = Call(json_request("POST", f"/v3/{path}", message, token=token), read_response)
     return made.repeatable() if repeatable else made
 
 
-def read_answer(response: Response) -> Mapping[str, Any]:
+def read_response(response: Response) -> Mapping[str, Any]:
     """The message in an answer. Raises Refused, V3Missing."""
     # With this status etcd also says that a lease is not there.
     if response.status == HTTPStatus.NOT_FOUND and not response.body.startswith(b"{"):
@@ -81,7 +81,7 @@ def read_answer(response: Response) -> Mapping[str, Any]:
     return answer
 
 
-def text(data: bytes) -> str:
+def to_base64(data: bytes) -> str:
     """Bytes as they stand in a message."""
     return b64encode(data).decode()
 
@@ -98,7 +98,7 @@ def read_keys(kvs: Iterable[Mapping[str, Any]]) -> Iterator[KeyValue]:
         )
 
 
-class Lines:
+class LineSplitter:
     """Cuts a stream of answers, which comes in pieces, into lines."""
 
     def __init__(self) -> None:
@@ -117,7 +117,11 @@ class Lines:
 
 T = TypeVar("T")
 
-_STALE = ("invalid auth token", "revision of auth store is old", "user name is empty")
+_STALE_TOKEN_MESSAGES = (
+    "invalid auth token",
+    "revision of auth store is old",
+    "user name is empty",
+)
 
 
 class Api:
@@ -149,19 +153,19 @@ class Api:
         self, path: str, message: Mapping[str, Any], timeout: float | None = None
     ) -> Operation[Mapping[str, Any]]:
         """The answer of a method that may be called twice."""
-        return self.exchange(ask(path, message), timeout)
+        return self.exchange(rpc_call(path, message), timeout)
 
     def forgives(self, refusal: Refused) -> bool:
         """Whether another token may do."""
-        return self._login is not None and any(why in str(refusal) for why in _STALE)
+        return self._login is not None and any(why in str(refusal) for why in _STALE_TOKEN_MESSAGES)
 
     def log_in(self) -> Operation[None]:
         assert self._login is not None
         name, password = self._login
-        call = ask("auth/authenticate", {"name": name, "password": password}, "")
+        call = rpc_call("auth/authenticate", {"name": name, "password": password}, "")
         try:
             self.token = (yield from exchange(call, self.endpoints))["token"]
         except Refused as refusal:
-            if refusal.code != NO_USERS:
+            if refusal.code != AUTH_NOT_ENABLED:
                 raise
             self.token = ""

@@ -14,9 +14,9 @@ from vard_http.client.errors import ClientError, ClusterUnavailable
 from vard_http.client.exchange import Open, Operation
 from vard_http.client.requests import Data, json_request
 from vard_http.client.v3 import messages
-from vard_http.client.v3.keys import span
-from vard_http.client.v3.messages import Api, KeyValue, Lines, Refused, read_keys
-from vard_http.client.watching import CHECK_SECONDS, Listening
+from vard_http.client.v3.keys import key_range
+from vard_http.client.v3.messages import Api, KeyValue, LineSplitter, Refused, read_keys
+from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS, BaseWatcher
 
 
 class Compacted(ClientError):
@@ -41,15 +41,15 @@ class Event(NamedTuple):
     deleted: bool
 
 
-class Watching(Listening[Event]):
+class Watcher(BaseWatcher[Event]):
     """The state of one watch of a key, or of all that begin with it."""
 
     def __init__(self, api: Api, key: Data, *, prefix: bool, revision: int) -> None:
         """`revision` is the first whose events are told; 0 stands for what comes now."""
         super().__init__(api.endpoints, revision - 1)
         self._api = api
-        self._span = span(key, prefix)
-        self._lines, self._token = Lines(), api.token
+        self._span = key_range(key, prefix)
+        self._lines, self._token = LineSplitter(), api.token
         self._events: deque[Event] = deque()
 
     def start(self) -> Operation[None]:
@@ -72,7 +72,7 @@ class Watching(Listening[Event]):
         if self._open is None:
             if self._api.token is None:
                 yield from self._newest(None)
-            self._lines, self._token = Lines(), self._api.token
+            self._lines, self._token = LineSplitter(), self._api.token
         wanted = {**self._span, "start_revision": self.after + 1, "progress_notify": True}
         request = json_request("POST", "/v3/watch", {"create_request": wanted}, self._api.token)
         outcome = yield from self._listen(replace(request, streamed=True), seconds)
@@ -89,7 +89,7 @@ class Watching(Listening[Event]):
                 yield from self._newest(self._asked())  # which logs in again, if that is needed
             if self._api.token == self._token and not self._api.forgives(refusal):
                 raise
-        if self._quiet >= CHECK_SECONDS:
+        if self._quiet >= LEADER_CHECK_INTERVAL_SECONDS:
             self._quiet = 0.0
             if (newest := (yield from self._newest(self._asked()))) < self.after:
                 raise Compacted(self.after + 1, newest + 1)  # the cluster was set back
@@ -109,6 +109,6 @@ class Watching(Listening[Event]):
             self.after = max(self.after, int(result["header"]["revision"]))
 
     def _newest(self, endpoint: str | None) -> Operation[int]:
-        call = messages.ask("kv/range", {**self._span, "count_only": True})
+        call = messages.rpc_call("kv/range", {**self._span, "count_only": True})
         answer = yield from self._api.exchange(replace(call, endpoint=endpoint))
         return int(answer["header"]["revision"])

@@ -1,12 +1,12 @@
 """TLS: certificates, who may connect, and servers that begin with a handshake.
 
-A `Security` is made of the `TlsSettings` of one side, the clients' or the peers'.
+A `TlsContexts` is made of the `TlsSettings` of one side, the clients' or the peers'.
 """
 
 from vard_http.config.model import TlsSettings as TlsSettings
 from vard_http.net.tls.contexts import TlsError as TlsError
-from vard_http.net.tls.security import Security as Security
-from vard_http.net.tls.security import caller_names as caller_names
+from vard_http.net.tls.security import TlsContexts as TlsContexts
 from vard_http.net.tls.security import client_settings as client_settings
+from vard_http.net.tls.security import peer_common_names as peer_common_names
 from vard_http.net.tls.security import peer_settings as peer_settings
 from vard_http.net.tls.server import TlsServer as TlsServer

@@ -8,7 +8,7 @@ from typing import Any, Final
 from vard_http.config.model import TlsSettings
 from vard_http.config.setting import CIPHERS
 
-Check = Callable[[ssl.SSLObject], None]
+CertificateCheck = Callable[[ssl.SSLObject], None]
 """Raises HandshakeFailed if the other end's certificate will not do."""
 
 _PHRASES: Final = {
@@ -43,7 +43,7 @@ class TlsSession(ssl.SSLObject):
     written for the other end.
     """
 
-    check: Check | None = None
+    check: CertificateCheck | None = None
     outgoing: ssl.MemoryBIO
 
     def do_handshake(self) -> None:
@@ -52,7 +52,7 @@ class TlsSession(ssl.SSLObject):
         except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
             raise
         except ssl.SSLError as error:
-            raise HandshakeFailed(describe(error), self.outgoing.read()) from error
+            raise HandshakeFailed(describe_error(error), self.outgoing.read()) from error
         if self.check is not None:
             self.check(self)
 
@@ -61,7 +61,7 @@ class Context(ssl.SSLContext):
     """Makes `TlsSession`s."""
 
     sslobject_class = TlsSession
-    check: Check | None = None
+    check: CertificateCheck | None = None
 
     def wrap_bio(self, incoming: Any, outgoing: Any, *args: Any, **kwargs: Any) -> TlsSession:
         made = super().wrap_bio(incoming, outgoing, *args, **kwargs)
@@ -70,18 +70,20 @@ class Context(ssl.SSLContext):
         return made
 
 
-def server_context(settings: TlsSettings, authorities: bytes, check: Check | None) -> Context:
+def server_context(
+    settings: TlsSettings, authorities: bytes, check: CertificateCheck | None
+) -> Context:
     """For those who call us; `authorities` is what the CA file holds. Raises OSError, TlsError.
 
     TLS 1.2 is the least.
     """
     context = Context(ssl.PROTOCOL_TLS_SERVER)
-    _prepare(context, settings)
+    _configure(context, settings)
     # HTTP/2 is for gRPC, whose clients offer nothing else; who offers both gets HTTP/1.1.
     context.set_alpn_protocols(["http/1.1", "h2"])
-    if settings.wants_certificates:
+    if settings.requires_client_cert:
         context.verify_mode = ssl.CERT_REQUIRED
-        _trust(context, settings, authorities, ssl.Purpose.CLIENT_AUTH)
+        _load_trusted_cas(context, settings, authorities, ssl.Purpose.CLIENT_AUTH)
         # A session that is resumed would not have its certificates verified again.
         context.options |= ssl.OP_NO_TICKET
         context.num_tickets = 0
@@ -89,21 +91,23 @@ def server_context(settings: TlsSettings, authorities: bytes, check: Check | Non
     return context
 
 
-def client_context(settings: TlsSettings, authorities: bytes, check: Check | None) -> Context:
+def client_context(
+    settings: TlsSettings, authorities: bytes, check: CertificateCheck | None
+) -> Context:
     """For those whom we call, with our certificate if we have one. Raises OSError, TlsError."""
     context = Context(ssl.PROTOCOL_TLS_CLIENT)
-    _prepare(context, settings)
+    _configure(context, settings)
     if settings.unverified:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
         return context
     context.hostname_checks_common_name = False
-    _trust(context, settings, authorities, ssl.Purpose.SERVER_AUTH)
+    _load_trusted_cas(context, settings, authorities, ssl.Purpose.SERVER_AUTH)
     context.check = check
     return context
 
 
-def read(path: str) -> bytes:
+def read_file(path: str) -> bytes:
     """The contents; raises OSError with the text that Go gives it."""
     try:
         with open(path, "rb") as file:
@@ -113,7 +117,7 @@ def read(path: str) -> bytes:
         raise OSError(error.errno, f"open {path}: {reason}") from error
 
 
-def describe(error: Exception) -> str:
+def describe_error(error: Exception) -> str:
     if isinstance(error, ssl.SSLCertVerificationError) and error.verify_message:
         return f"certificate verify failed: {error.verify_message}"
     # Python's own errors of this class, not from OpenSSL, have no reason.
@@ -125,23 +129,23 @@ def describe(error: Exception) -> str:
     return str(error.args[-1]) if error.args else type(error).__name__
 
 
-def _prepare(context: Context, settings: TlsSettings) -> None:
+def _configure(context: Context, settings: TlsSettings) -> None:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     if settings.cert_file:
         for path in (settings.cert_file, settings.key_file):
-            read(path)
-        with _blaming(f"certificate {settings.cert_file} with key {settings.key_file}"):
-            context.load_cert_chain(settings.cert_file, settings.key_file, _refuse_encrypted)
+            read_file(path)
+        with _as_tls_error(f"certificate {settings.cert_file} with key {settings.key_file}"):
+            context.load_cert_chain(settings.cert_file, settings.key_file, _reject_encrypted_key)
     if not settings.cipher_suites:
         return
     if names := openssl_names(settings.cipher_suites):
-        with _blaming(f"cipher suites {','.join(settings.cipher_suites)}"):
+        with _as_tls_error(f"cipher suites {','.join(settings.cipher_suites)}"):
             context.set_ciphers(":".join(names))
     else:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
 
 
-def _trust(
+def _load_trusted_cas(
     context: Context, settings: TlsSettings, authorities: bytes, purpose: ssl.Purpose
 ) -> None:
     """The CAs of the file, or without one the system's; intermediate ones are enough, as in Go."""
@@ -149,19 +153,19 @@ def _trust(
     if not settings.trusted_ca_file:
         context.load_default_certs(purpose)
         return
-    with _blaming(f"trusted CA file {settings.trusted_ca_file}"):
+    with _as_tls_error(f"trusted CA file {settings.trusted_ca_file}"):
         context.load_verify_locations(cadata=authorities.decode("ascii", "replace"))
 
 
 @contextlib.contextmanager
-def _blaming(what: str) -> Iterator[None]:
+def _as_tls_error(what: str) -> Iterator[None]:
     try:
         yield
     except (ssl.SSLError, ValueError) as error:
-        raise TlsError(f"{what}: {describe(error)}") from error
+        raise TlsError(f"{what}: {describe_error(error)}") from error
 
 
-def _refuse_encrypted() -> str:
+def _reject_encrypted_key() -> str:
     """Instead of OpenSSL's own question on the terminal."""
     raise ValueError("the key is encrypted")
 

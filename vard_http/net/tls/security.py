@@ -17,21 +17,21 @@ from typing import Any
 import structlog
 
 from vard_http.config import Config
-from vard_http.config.model import TlsSettings, tls_among_peers, tls_for_clients
+from vard_http.config.model import TlsSettings, client_tls_settings, peer_tls_settings
 from vard_http.config.urls import address_of
 from vard_http.gocompat.govalues import quote
 from vard_http.net.tls import contexts
-from vard_http.net.tls.contexts import Context, HandshakeFailed, TlsError, read
+from vard_http.net.tls.contexts import Context, HandshakeFailed, TlsError, read_file
 
 log = structlog.get_logger("tls")
 
 Certificate = Mapping[str, Any]
 """As `ssl.SSLObject.getpeercert()` gives it; empty if there is none."""
 
-Version = tuple[int, int, int, int] | None
+FileVersion = tuple[int, int, int, int] | None
 
 
-class Security:
+class TlsContexts:
     """Certificate and key are read again when they change; the CA file is not, as in etcd.
 
     A pair that cannot be used, perhaps because only one of its files has been written so far, does
@@ -48,22 +48,22 @@ class Security:
         self._versions = self._read_versions()
         try:
             ca_file = settings.trusted_ca_file
-            self._authorities = read(ca_file) if ca_file else b""
+            self._authorities = read_file(ca_file) if ca_file else b""
             self._server, self._client = self._build()
         except OSError as error:
             raise TlsError(error.strerror) from error
 
     def server_context(self) -> Context:
         """For a connection that comes in now."""
-        self._follow_files()
+        self._reload_if_changed()
         return self._server
 
     def client_context(self) -> Context:
         """For a connection that is opened now."""
-        self._follow_files()
+        self._reload_if_changed()
         return self._client
 
-    def _follow_files(self) -> None:
+    def _reload_if_changed(self) -> None:
         versions = self._read_versions()
         if versions == self._versions:
             return
@@ -75,22 +75,22 @@ class Security:
         else:
             log.info("certificate renewed", path=self.settings.cert_file)
 
-    def _read_versions(self) -> tuple[Version, Version]:
-        return version_of(self.settings.cert_file), version_of(self.settings.key_file)
+    def _read_versions(self) -> tuple[FileVersion, FileVersion]:
+        return file_version(self.settings.cert_file), file_version(self.settings.key_file)
 
     def _build(self) -> tuple[Context, Context]:
         settings, authorities = self.settings, self._authorities
         return (
-            contexts.server_context(settings, authorities, self._check_caller),
+            contexts.server_context(settings, authorities, self._check_client),
             contexts.client_context(settings, authorities, self._check_name),
         )
 
-    def _check_caller(self, session: ssl.SSLObject) -> None:
+    def _check_client(self, session: ssl.SSLObject) -> None:
         self._check_name(session)
         if not (path := self.settings.crl_file):
             return
         try:
-            serials, listed = presented_serials(session), _revocations(path, version_of(path))
+            serials, listed = presented_serials(session), _load_crl(path, file_version(path))
         except (OSError, ValueError) as error:
             raise HandshakeFailed(f"no usable revocation list: {error.args[-1]}") from error
         for serial in serials:  # as in etcd, whoever has issued it
@@ -107,11 +107,11 @@ class Security:
 
 
 @lru_cache(maxsize=4)
-def _revocations(path: str, _: Version) -> Any:
+def _load_crl(path: str, _: FileVersion) -> Any:
     """The list in a file, read once for each version of it. Raises OSError, ValueError."""
     from cryptography import x509  # it takes 8 MB, and most members never need it
 
-    data = read(path)
+    data = read_file(path)
     is_pem = data.lstrip().startswith(b"-----BEGIN")
     return x509.load_pem_x509_crl(data) if is_pem else x509.load_der_x509_crl(data)
 
@@ -130,7 +130,7 @@ def presented_serials(session: ssl.SSLObject) -> list[int]:
     return [x509.load_der_x509_certificate(one).serial_number for one in chain]
 
 
-def version_of(path: str) -> Version:
+def file_version(path: str) -> FileVersion:
     """Another one once the file was written to or replaced; None while there is no such file."""
     try:
         found = os.stat(path)
@@ -145,7 +145,7 @@ def common_name(certificate: Certificate) -> str:
     return str(subject.get("commonName", ""))
 
 
-def caller_names(transport: asyncio.BaseTransport) -> tuple[bytes, ...]:
+def peer_common_names(transport: asyncio.BaseTransport) -> tuple[bytes, ...]:
     """The CN of the verified certificate at the other end, if one with a name was shown there."""
     name = common_name(transport.get_extra_info("peercert") or {})
     return (name.encode(),) if name else ()
@@ -155,24 +155,29 @@ def is_valid_for(certificate: Certificate, host: str) -> bool:
     """Whether the certificate's alternative names include `host`, a name or an IP address."""
     with contextlib.suppress(ValueError):
         wanted = ipaddress.ip_address(host.strip("[]"))
-        return any(ipaddress.ip_address(own) == wanted for own in _names(certificate, "IP Address"))
+        return any(
+            ipaddress.ip_address(own) == wanted
+            for own in _alternative_names(certificate, "IP Address")
+        )
     name = host.lower().removesuffix(".")
-    return any(_matches(pattern.lower(), name) for pattern in _names(certificate, "DNS"))
+    return any(
+        _matches(pattern.lower(), name) for pattern in _alternative_names(certificate, "DNS")
+    )
 
 
-async def names_address(certificate: Certificate, address: str) -> bool:
+async def certificate_matches_address(certificate: Certificate, address: str) -> bool:
     """Whether a caller from IP `address` may show this certificate.
 
     He may if the certificate names no host at all, the address itself, or a name that belongs to
     the address: one it resolves to, or one that resolves to it.
     """
-    names = list(_names(certificate, "DNS"))
-    if not names and not any(_names(certificate, "IP Address")):
+    names = list(_alternative_names(certificate, "DNS"))
+    if not names and not any(_alternative_names(certificate, "IP Address")):
         return True
-    return is_valid_for(certificate, address) or await _belongs(address, names)
+    return is_valid_for(certificate, address) or await _dns_links_address(address, names)
 
 
-def _names(certificate: Certificate, kind: str) -> Iterable[str]:
+def _alternative_names(certificate: Certificate, kind: str) -> Iterable[str]:
     names = certificate.get("subjectAltName", ())
     return (value.strip() for found, value in names if found == kind)
 
@@ -187,7 +192,7 @@ def _matches(pattern: str, name: str) -> bool:
     return bool(name) and pattern == name
 
 
-async def _belongs(address: str, names: Iterable[str]) -> bool:
+async def _dns_links_address(address: str, names: Iterable[str]) -> bool:
     loop = asyncio.get_running_loop()
     suffixes = [name[1:] for name in names if name.startswith("*.")]
     plain = [name for name in names if not name.startswith("*.")]
@@ -207,12 +212,14 @@ def client_settings(config: Config) -> TlsSettings:
 
     Raises OSError if it cannot be written.
     """
-    return _with_certificate(tls_for_clients(config), config, "client", config.listen_client_urls)
+    return _with_certificate(
+        client_tls_settings(config), config, "client", config.listen_client_urls
+    )
 
 
 def peer_settings(config: Config) -> TlsSettings:
     """For both ends of the connections between peers, like `client_settings`."""
-    return _with_certificate(tls_among_peers(config), config, "peer", config.listen_peer_urls)
+    return _with_certificate(peer_tls_settings(config), config, "peer", config.listen_peer_urls)
 
 
 def _with_certificate(

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from vard_http.files import fsync_directory, replacing
+from vard_http.files import atomic_write, fsync_directory
 
 log = structlog.get_logger("tls")
 
@@ -32,10 +32,10 @@ def self_signed(directory: Path, hosts: Iterable[str]) -> tuple[Path, Path]:
     _make_directory(directory)
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = _certificate(key, hosts)
-    with replacing(key_file) as file:
+    with atomic_write(key_file) as file:
         plain = Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption()
         file.write(key.private_bytes(*plain))
-    with replacing(cert_file) as file:
+    with atomic_write(cert_file) as file:
         file.write(certificate.public_bytes(Encoding.PEM))
     log.info(
         "created a self-signed certificate",

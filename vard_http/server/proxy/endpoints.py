@@ -13,15 +13,15 @@ import msgspec
 import structlog
 
 from vard_http.config import Config
-from vard_http.files import replacing
-from vard_http.net.tls import Security
+from vard_http.files import atomic_write
+from vard_http.net.tls import TlsContexts
 from vard_http.replica.join import RemoteMember
 
 log = structlog.get_logger("proxy")
 
-ASK_SECONDS: Final = 10.0
-DEFAULT_INTERVAL: Final = 30.0
-IMPATIENT_INTERVAL: Final = 1.0
+MEMBERS_TIMEOUT_SECONDS: Final = 10.0
+DEFAULT_REFRESH_INTERVAL_SECONDS: Final = 30.0
+FAST_REFRESH_INTERVAL_SECONDS: Final = 1.0
 """Instead of an interval of DEFAULT_INTERVAL or more, while no endpoint is known."""
 
 
@@ -43,7 +43,7 @@ def read_peer_urls(path: Path) -> tuple[str, ...] | None:
 
 def write_peer_urls(path: Path, peer_urls: Sequence[str]) -> None:
     """Replace the file as a whole. Raises OSError."""
-    with replacing(path) as file:
+    with atomic_write(path) as file:
         file.write(msgspec.json.encode(ClusterFile(tuple(peer_urls))))
 
 
@@ -59,7 +59,7 @@ class Upstreams:
     peer_urls: Sequence[str]
     path: Path
     session: aiohttp.ClientSession
-    security: Security
+    security: TlsContexts
     _rest_until: dict[str, float] = field(default_factory=dict)
 
     def available(self) -> list[str]:
@@ -67,7 +67,7 @@ class Upstreams:
         now = time.monotonic()
         return [url for url, until in self._rest_until.items() if until <= now]
 
-    def failed(self, url: str) -> None:
+    def mark_failed(self, url: str) -> None:
         """Let an endpoint rest, unless it does already."""
         if url in self.available():
             self._rest_until[url] = time.monotonic() + self.config.proxy_failure_wait / 1000
@@ -78,7 +78,7 @@ class Upstreams:
         found = sorted(set(urls))
         self._rest_until = dict.fromkeys(random.sample(found, len(found)), 0.0)
 
-    async def follow(self) -> None:
+    async def refresh_periodically(self) -> None:
         """Refresh until cancelled."""
         told = False
         while True:
@@ -86,8 +86,8 @@ class Upstreams:
             if available and not told:
                 told = True
                 log.info("endpoints found", urls=available)
-            if not available and interval >= DEFAULT_INTERVAL:
-                interval = IMPATIENT_INTERVAL
+            if not available and interval >= DEFAULT_REFRESH_INTERVAL_SECONDS:
+                interval = FAST_REFRESH_INTERVAL_SECONDS
             await asyncio.sleep(interval)
             await self.refresh()
 
@@ -113,7 +113,7 @@ class Upstreams:
                 async with self.session.get(
                     f"{url}/members",
                     ssl=self.security.client_context(),
-                    timeout=aiohttp.ClientTimeout(total=ASK_SECONDS),
+                    timeout=aiohttp.ClientTimeout(total=MEMBERS_TIMEOUT_SECONDS),
                     raise_for_status=True,
                 ) as response:
                     return msgspec.json.decode(await response.read(), type=list[RemoteMember])

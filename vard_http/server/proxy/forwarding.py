@@ -20,26 +20,42 @@ from yarl import URL
 from vard_http.config import Config
 from vard_http.httpapi.metrics import exposition, family
 from vard_http.httpapi.routes import BAD_ASTERISK, GENERAL_OPTIONS, redirect
-from vard_http.net import BadRequest, BrokenBody, Cors, Crowd, Head, Http1Connection, Reply, Site
+from vard_http.net import (
+    BadRequest,
+    BrokenBody,
+    ConnectionLimiter,
+    Cors,
+    Head,
+    Http1Connection,
+    RequestHandler,
+    ResponseWriter,
+)
 from vard_http.net.http1 import all_fields
 from vard_http.net.listeners import bind, serve
 from vard_http.net.render import LAST_CHUNK, chunk
-from vard_http.net.responses import PHRASES, header_block, header_pairs
-from vard_http.net.tls import Security, client_settings, peer_settings
-from vard_http.net.urls import UrlError, clean, escape_non_ascii, escape_path, split_target
+from vard_http.net.responses import REASON_PHRASES, header_block, header_pairs
+from vard_http.net.tls import TlsContexts, client_settings, peer_settings
+from vard_http.net.urls import UrlError, clean_path, escape_non_ascii, escape_path, split_target
 from vard_http.replica import Histogram
-from vard_http.replica.metrics import REQUEST_SECONDS
-from vard_http.server.discovery import peer_urls_of
-from vard_http.server.process import keep_watchdog, notify, stop_signal, unless_stopped
+from vard_http.replica.metrics import REQUEST_BUCKETS_SECONDS
+from vard_http.server.discovery import discover_peer_urls
+from vard_http.server.process import notify, run_watchdog, stop_signal, unless_stopped
 from vard_http.server.proxy.endpoints import Upstreams, read_peer_urls
-from vard_http.v2.api.request import TEXT, Answer, bare, message, method_not_allowed, not_found
+from vard_http.v2.api.request import (
+    TEXT,
+    Response,
+    message_response,
+    method_not_allowed,
+    not_found,
+    without_cors,
+)
 
 log = structlog.get_logger("proxy")
 
-PIECE: Final = 1 << 16
+WRITE_CHUNK_BYTES: Final = 1 << 16
 """Bytes of a body that are written at once, within the time limit for a write."""
 
-MAX_BODY: Final = 16 << 20
+MAX_BODY_BYTES: Final = 16 << 20
 """Bytes that are forwarded; no member takes more."""
 
 CONFIG_PATH: Final = b"/v2/config/local/proxy"
@@ -48,8 +64,8 @@ METRICS_PATH: Final = b"/metrics"
 _ADDED: Final = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
 """Headers that aiohttp would add of its own."""
 
-DIRECTORY: Final = "proxy"
-IDLE_SECONDS: Final = 90.0
+PROXY_DIRECTORY: Final = "proxy"
+IDLE_TIMEOUT_SECONDS: Final = 90.0
 """For how long unused connections to endpoints stay open, as in Go."""
 
 
@@ -77,13 +93,13 @@ class ProxyMetrics:
                 yield family(f"etcd_proxy_{name}", values, *labels)
 
 
-class ProxySite(Site):
+class ProxyHandler(RequestHandler):
     """Sends requests to the first endpoint that answers; its places are paths.
 
     With --proxy=readonly it refuses all but GET.
     """
 
-    def __init__(self, config: Config, endpoints: Upstreams, security: Security) -> None:
+    def __init__(self, config: Config, endpoints: Upstreams, security: TlsContexts) -> None:
         super().__init__(Cors(config.cors))
         self._endpoints = endpoints
         self._security = security
@@ -96,43 +112,45 @@ class ProxySite(Site):
             sock_read=config.proxy_read_timeout / 1000 or None,
         )
 
-    def find(self, head: Head, *, secure: bool) -> Answer | bytes:
+    def find_route(self, head: Head, *, secure: bool) -> Response | bytes:
         method, target = head.method, head.target
         if target == b"*":
-            return GENERAL_OPTIONS if method == b"OPTIONS" else bare(BAD_ASTERISK)
+            return GENERAL_OPTIONS if method == b"OPTIONS" else without_cors(BAD_ASTERISK)
         if method == b"CONNECT" and not target.startswith(b"/"):
-            return bare(not_found())
+            return without_cors(not_found())
         try:
             path, query = split_target(target)
         except UrlError as error:
             raise BadRequest("400 Bad Request") from error
-        cleaned = clean(path)
+        cleaned = clean_path(path)
         if cleaned != path and method != b"CONNECT":
-            return bare(redirect(method, cleaned, query))
+            return without_cors(redirect(method, cleaned, query))
         if path == METRICS_PATH:
             return path
         if self._readonly and method != b"GET":
-            return Answer(501, (), cors=False)
+            return Response(501, (), cors=False)
         if method == b"OPTIONS":
-            return Answer(200, ())
+            return Response(200, ())
         if path == CONFIG_PATH and method != b"GET":
             return method_not_allowed(b"GET")
         return path
 
-    def wants(self, head: Head, place: bytes) -> int:
-        return 0 if place in (METRICS_PATH, CONFIG_PATH) else MAX_BODY
+    def body_limit(self, head: Head, place: bytes) -> int:
+        return 0 if place in (METRICS_PATH, CONFIG_PATH) else MAX_BODY_BYTES
 
-    def serve(self, head: Head, place: bytes, body: bytes | BrokenBody, reply: Reply) -> None:
+    def serve(
+        self, head: Head, place: bytes, body: bytes | BrokenBody, reply: ResponseWriter
+    ) -> None:
         if place == METRICS_PATH:
             accepted = head.fields.get(b"accept-encoding")
-            reply.respond(bare(exposition(self._metrics.collect(), accepted)))
+            reply.respond(without_cors(exposition(self._metrics.collect(), accepted)))
         elif place == CONFIG_PATH:
             text = msgspec.json.encode({"endpoints": self._endpoints.available()}) + b"\n"
-            reply.respond(Answer(200, (), text, guessed=TEXT))
+            reply.respond(Response(200, (), text, sniffed_type=TEXT))
         else:
-            self.work(self._forward(head, body, reply), reply)
+            self.spawn(self._forward(head, body, reply), reply)
 
-    async def _forward(self, head: Head, body: bytes | BrokenBody, reply: Reply) -> None:
+    async def _forward(self, head: Head, body: bytes | BrokenBody, reply: ResponseWriter) -> None:
         start, method, metrics = time.monotonic(), head.method.decode(), self._metrics
         metrics.requests[method,] += 1
         if isinstance(body, BrokenBody):
@@ -145,10 +163,10 @@ class ProxySite(Site):
             except (aiohttp.ClientError, OSError, TimeoutError) as error:
                 metrics.dropped[method, "failed_sending_request"] += 1
                 log.warning(f"failed to direct request to {url}: {error}")
-                self._endpoints.failed(url)
+                self._endpoints.mark_failed(url)
                 continue
             metrics.handled[method, str(response.status)] += 1
-            took = metrics.seconds.setdefault((method,), Histogram(REQUEST_SECONDS))
+            took = metrics.seconds.setdefault((method,), Histogram(REQUEST_BUCKETS_SECONDS))
             took.observe(time.monotonic() - start)
             async with response:
                 await relay(head, response, self.cors, reply)
@@ -180,16 +198,16 @@ class ProxySite(Site):
     async def _written(self, body: bytes, limit: asyncio.Timeout) -> AsyncIterator[bytes]:
         """The body in pieces; `limit` is on while one of them is being written."""
         loop = asyncio.get_running_loop()
-        for start in range(0, len(body), PIECE):
+        for start in range(0, len(body), WRITE_CHUNK_BYTES):
             if self._write_timeout:
                 limit.reschedule(loop.time() + self._write_timeout)
-            yield body[start : start + PIECE]
+            yield body[start : start + WRITE_CHUNK_BYTES]
         limit.reschedule(None)
 
 
-def _failed(status: int, reason: str) -> Answer:
+def _failed(status: int, reason: str) -> Response:
     log.warning(reason)
-    return message(status, f"httpproxy: {reason}")
+    return message_response(status, f"httpproxy: {reason}")
 
 
 def _target(target: bytes) -> str:
@@ -205,7 +223,7 @@ def _target(target: bytes) -> str:
 
 Pairs = Iterable[tuple[bytes, bytes]]
 
-SINGLE_HOP: Final = frozenset(
+HOP_BY_HOP_HEADERS: Final = frozenset(
     b"connection keep-alive proxy-authenticate proxy-authorization te trailers transfer-encoding"
     b" upgrade".split()
 )
@@ -221,7 +239,7 @@ def request_headers(received: Pairs, client: str) -> list[tuple[str, str]]:
     is empty for a client on a unix socket.
     """
     pairs = [(name, value.decode("utf-8", "surrogateescape")) for name, value in received]
-    left_out = SINGLE_HOP | {_FORWARDED, b"content-length", b"expect"}
+    left_out = HOP_BY_HOP_HEADERS | {_FORWARDED, b"content-length", b"expect"}
     kept = [(name.decode(), value) for name, value in pairs if name.lower() not in left_out]
     passed = [value for name, value in pairs if name.lower() == _FORWARDED]
     passed += [client] if client else []
@@ -233,27 +251,31 @@ def response_block(received: Pairs, ours: Pairs) -> bytes:
     theirs = [
         (b"-".join(part.capitalize() for part in name.split(b"-")), value)
         for name, value in received
-        if name.lower() not in SINGLE_HOP
+        if name.lower() not in HOP_BY_HOP_HEADERS
     ]
     return header_block(tuple(sorted([*ours, *theirs], key=lambda pair: pair[0])))
 
 
-MEASURED: Final = 512
+MAX_BUFFERED_BODY_BYTES: Final = 512
 """Bytes; a shorter body of unknown length is sent as a whole, with its length. So a watch shows
 nothing before its event."""
 
 
-async def relay(head: Head, response: aiohttp.ClientResponse, cors: Cors, reply: Reply) -> None:
+async def relay(
+    head: Head, response: aiohttp.ClientResponse, cors: Cors, reply: ResponseWriter
+) -> None:
     """Send the response; one that breaks off ends where it does, as in etcd."""
     status, minor = response.status, min(head.minor, 1)
     bodiless = head.method == b"HEAD" or status in (204, 304)
     measured = bodiless or "Content-Length" in response.headers
     kept = b""
-    while not measured and len(kept) < MEASURED and (data := await _next(response)):
+    while not measured and len(kept) < MAX_BUFFERED_BODY_BYTES and (data := await _next(response)):
         kept += data
-    is_long = len(kept) >= MEASURED
+    is_long = len(kept) >= MAX_BUFFERED_BODY_BYTES
     stays = head.fields.keep_alive and (minor > 0 or not (bodiless or is_long))
-    lines = response_block(response.raw_headers, header_pairs(cors.block(head.fields.origin)))
+    lines = response_block(
+        response.raw_headers, header_pairs(cors.header_lines(head.fields.origin))
+    )
     if not (measured or is_long):
         lines += b"Content-Length: %d\r\n" % len(kept)
     if minor and not stays:
@@ -263,7 +285,7 @@ async def relay(head: Head, response: aiohttp.ClientResponse, cors: Cors, reply:
     framed = chunk if is_long and minor else bytes
     if framed is chunk:
         lines += b"Transfer-Encoding: chunked\r\n"
-    phrase = PHRASES.get(status, b"status code %d" % status)
+    phrase = REASON_PHRASES.get(status, b"status code %d" % status)
     first = b"HTTP/1.%d %d %b\r\n%b\r\n" % (minor, status, phrase, lines)
     reply.write(first + framed(kept) if kept else first)
     while data := await _next(response):
@@ -271,7 +293,7 @@ async def relay(head: Head, response: aiohttp.ClientResponse, cors: Cors, reply:
         await reply.drained()
     if framed is chunk:
         reply.write(LAST_CHUNK)
-    reply.done(stays=stays and not (measured and response.content.exception()))
+    reply.finish_response(keep_alive=stays and not (measured and response.content.exception()))
 
 
 async def _next(response: aiohttp.ClientResponse) -> bytes:
@@ -289,28 +311,28 @@ async def run_proxy(config: Config) -> signal.Signals:
     Stopped.
     """
     log.info("this proxy supports v2 API only!", notice=True)
-    for_clients = Security(client_settings(config))
-    among_peers = Security(peer_settings(config))
+    for_clients = TlsContexts(client_settings(config))
+    among_peers = TlsContexts(peer_settings(config))
     own = for_clients.settings
     to_members = for_clients if own.cert_file or own.trusted_ca_file else among_peers
     listening = bind(config.listen_client_urls)
-    path = Path(config.data_dir, DIRECTORY, "cluster")
+    path = Path(config.data_dir, PROXY_DIRECTORY, "cluster")
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     peer_urls = await _peer_urls(config, path)
     async with AsyncExitStack() as stack:
         session = await stack.enter_async_context(_session())
         endpoints = Upstreams(config, tuple(peer_urls), path, session, among_peers)
         await unless_stopped(endpoints.refresh())
-        following = asyncio.ensure_future(endpoints.follow())
+        following = asyncio.ensure_future(endpoints.refresh_periodically())
         stack.callback(following.cancel)
-        site, crowd = ProxySite(config, endpoints, to_members), Crowd()
+        site, crowd = ProxyHandler(config, endpoints, to_members), ConnectionLimiter()
         stack.callback(crowd.close)
         for server in await serve(listening, partial(Http1Connection, site, crowd), for_clients):
             stack.callback(server.close)
         for url in config.listen_client_urls:
             log.info(f"v2 proxy started listening on client requests on {url}")
         stop = stop_signal()
-        stack.callback(asyncio.ensure_future(keep_watchdog()).cancel)
+        stack.callback(asyncio.ensure_future(run_watchdog()).cancel)
         notify("READY=1\nSTATUS=forwarding to members")
         await asyncio.wait((stop, following), return_when=asyncio.FIRST_COMPLETED)
         notify("STOPPING=1")
@@ -322,7 +344,7 @@ async def run_proxy(config: Config) -> signal.Signals:
 def _session() -> aiohttp.ClientSession:
     """Responses come as they are: no cookies are kept, nothing is decoded, no number is too big."""
     return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_SECONDS),
+        connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_TIMEOUT_SECONDS),
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,
         max_line_size=1 << 20,
@@ -334,7 +356,7 @@ async def _peer_urls(config: Config, path: Path) -> Sequence[str]:
     """Those that were kept, or else those of the configuration."""
     kept = read_peer_urls(path)
     if kept is None:
-        found = await unless_stopped(peer_urls_of(config))
+        found = await unless_stopped(discover_peer_urls(config))
         log.info(f"using peer urls {found}")
         return found
     if config.discovery or config.discovery_srv:

@@ -7,12 +7,12 @@ Each function returns the response that refuses a request, or None to let it in.
 
 from typing import Final
 
-from vard_http.v2.api.passwords import NO_HASH, of_v3
-from vard_http.v2.api.request import Answer, Request, message
+from vard_http.v2.api.passwords import NO_HASH, as_v3_user
+from vard_http.v2.api.request import Request, Response, message_response
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import StoreError
-from vard_http.v2.store.auth_store import read_basic
-from vard_http.v3.mvcc.auth_store import ROOT, Access
+from vard_http.v2.store.auth_store import parse_basic_auth
+from vard_http.v3.mvcc.auth_store import ROOT, AuthStore
 from vard_http.v3.mvcc.errors import StatusError
 
 _TOKEN_HEADER: Final = b"grpc-metadata-token"
@@ -21,41 +21,41 @@ _TOKEN_HEADER: Final = b"grpc-metadata-token"
 
 async def require_administrator(
     service: Service, request: Request, *, even_with_auth_off: bool = False
-) -> Answer | None:
+) -> Response | None:
     """Refuse a caller who is not root in each API whose auth is on.
 
     With `even_with_auth_off`, an API also counts as soon as it has users.
     """
-    accounts, access = service.guard.accounts, service.v3_access
-    v2 = accounts.enabled or (even_with_auth_off and accounts.exist)
+    accounts, access = service.authorizer.accounts, service.v3_access
+    v2 = accounts.enabled or (even_with_auth_off and accounts.has_users)
     v3 = access is not None and (access.enabled or (even_with_auth_off and bool(access.users)))
-    return await _refusal(service, request, v2=v2, v3=access if v3 else None)
+    return await _check_root(service, request, v2=v2, v3=access if v3 else None)
 
 
-async def require_v2_root(service: Service, request: Request) -> Answer | None:
+async def require_v2_root(service: Service, request: Request) -> Response | None:
     """Refuse a caller who may not manage v2's own users and roles."""
-    return await _refusal(service, request, v2=service.guard.accounts.enabled, v3=None)
+    return await _check_root(service, request, v2=service.authorizer.accounts.enabled, v3=None)
 
 
-async def _refusal(
-    service: Service, request: Request, *, v2: bool, v3: Access | None
-) -> Answer | None:
+async def _check_root(
+    service: Service, request: Request, *, v2: bool, v3: AuthStore | None
+) -> Response | None:
     try:
-        allowed = not v2 or await service.guard.is_root(request.credentials)
+        allowed = not v2 or await service.authorizer.is_root(request.credentials)
         if allowed and v3 is not None:
             user = v3.users.get(await _v3_caller(service, request, v3))
             allowed = user is not None and ROOT in user.roles
     except StoreError:  # too many password checks are waiting
-        return message(500, "Internal Server Error")
-    return None if allowed else message(401, "Insufficient credentials")
+        return message_response(500, "Internal Server Error")
+    return None if allowed else message_response(401, "Insufficient credentials")
 
 
-async def _v3_caller(service: Service, request: Request, access: Access) -> str:
+async def _v3_caller(service: Service, request: Request, access: AuthStore) -> str:
     """The v3 user that a token, a password or a client certificate proves; empty if none does."""
     shown = request.headers.get(_TOKEN_HEADER) or request.credentials.authorization
     if not shown:
         return _text(request.peer_names[0]) if request.peer_names else ""
-    if (basic := read_basic(shown)) is None:
+    if (basic := parse_basic_auth(shown)) is None:
         try:
             return service.user_of_token(access, _text(shown))
         except StatusError:
@@ -63,8 +63,8 @@ async def _v3_caller(service: Service, request: Request, access: Access) -> str:
     name, password = basic
     user = access.users.get(_text(name))
     # An unknown user costs a check, too, so that the time does not tell who exists.
-    known = of_v3(name, NO_HASH if user is None else user.password)
-    right = await service.guard.passwords.is_right(known, password, request.address)
+    known = as_v3_user(name, NO_HASH if user is None else user.password)
+    right = await service.authorizer.passwords.verify(known, password, request.address)
     return _text(name) if right else ""
 
 

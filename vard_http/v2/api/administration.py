@@ -7,27 +7,27 @@ from typing import Final
 
 import structlog
 
-from vard_http.replica import ReplicaError, outcome_of
+from vard_http.replica import ReplicaError, await_callback
 from vard_http.v2.api.backend import Backend
-from vard_http.v2.api.passwords import Passwords
+from vard_http.v2.api.passwords import PasswordChecker
 from vard_http.v2.store import Command, Create, Delete, StoreError, Update, auth_store
 from vard_http.v2.store.auth_store import AuthError
 from vard_http.v2.store.errors import KEY_EXISTS, KEY_NOT_FOUND
 
-_USER: Final = auth_store.USERS + b"/"
-_ROLE: Final = auth_store.ROLES + b"/"
+_USER_PREFIX: Final = auth_store.USERS_PATH + b"/"
+_ROLE_PREFIX: Final = auth_store.ROLES_PATH + b"/"
 
 log = structlog.get_logger("auth")
 
 
-class Administration:
+class AuthAdministration:
     """Users, roles and the switch.
 
     All of it raises AuthError, and StoreError or ReplicaError if the cluster does not do its part.
     """
 
     def __init__(
-        self, backend: Backend, accounts: auth_store.Accounts, passwords: Passwords
+        self, backend: Backend, accounts: auth_store.Accounts, passwords: PasswordChecker
     ) -> None:
         self._backend = backend
         self._accounts = accounts
@@ -55,52 +55,52 @@ class Administration:
             )
         password = await self._passwords.hash(change.password)
         user = auth_store.with_root_role(auth_store.User(change.name, password, change.roles))
-        stored = auth_store.write_user(user)
-        if not await self._write(Create, _USER + user.name, stored, unless=KEY_EXISTS):
+        stored = auth_store.encode_user(user)
+        if not await self._write(Create, _USER_PREFIX + user.name, stored, unless=KEY_EXISTS):
             raise AuthError(409, b"auth: User %b already exists." % user.name)
-        log.info("created user", user=_shown(user.name))
+        log.info("created user", user=_for_log(user.name))
         return user
 
     async def update_user(self, change: auth_store.UserChange) -> auth_store.User:
         """Grant, revoke and give a new password."""
         await self._backend.caught_up()
-        user = self._accounts.known_user(change.name)
+        user = self._accounts.require_user(change.name)
         password = await self._passwords.hash(change.password) if change.password else None
-        user = auth_store.changed_user(user, change, password)
-        await self._write(Update, _USER + user.name, auth_store.write_user(user))
-        log.info("updated user", user=_shown(user.name))
+        user = auth_store.apply_user_change(user, change, password)
+        await self._write(Update, _USER_PREFIX + user.name, auth_store.encode_user(user))
+        log.info("updated user", user=_for_log(user.name))
         return user
 
     async def delete_user(self, name: bytes) -> None:
         """Remove a user; root only while auth is off."""
         if self._accounts.enabled and name == auth_store.ROOT:
             raise AuthError(403, b"auth: Cannot delete root user while auth is enabled.")
-        if not await self._write(Delete, _USER + name, unless=KEY_NOT_FOUND):
+        if not await self._write(Delete, _USER_PREFIX + name, unless=KEY_NOT_FOUND):
             raise AuthError(404, b"auth: User %b does not exist" % name)
-        log.info("deleted user", user=_shown(name))
+        log.info("deleted user", user=_for_log(name))
 
     async def create_role(self, role: auth_store.Role) -> None:
         _check_not_root(role.name)
-        stored = auth_store.write_role(role)
-        if not await self._write(Create, _ROLE + role.name, stored, unless=KEY_EXISTS):
+        stored = auth_store.encode_role(role)
+        if not await self._write(Create, _ROLE_PREFIX + role.name, stored, unless=KEY_EXISTS):
             raise AuthError(409, b"auth: Role %b already exists." % role.name)
-        log.info("created role", role=_shown(role.name))
+        log.info("created role", role=_for_log(role.name))
 
     async def update_role(self, change: auth_store.Role) -> auth_store.Role:
         """Grant and revoke permissions."""
         _check_not_root(change.name)
         await self._backend.caught_up()
-        role = auth_store.changed_role(self._accounts.known_role(change.name), change)
-        await self._write(Update, _ROLE + role.name, auth_store.write_role(role))
-        log.info("updated role", role=_shown(role.name))
+        role = auth_store.apply_role_change(self._accounts.require_role(change.name), change)
+        await self._write(Update, _ROLE_PREFIX + role.name, auth_store.encode_role(role))
+        log.info("updated role", role=_for_log(role.name))
         return role
 
     async def delete_role(self, name: bytes) -> None:
         """Remove a role; users keep its name."""
         _check_not_root(name)
-        if not await self._write(Delete, _ROLE + name, unless=KEY_NOT_FOUND):
+        if not await self._write(Delete, _ROLE_PREFIX + name, unless=KEY_NOT_FOUND):
             raise AuthError(404, b"auth: Role %b doesn't exist." % name)
-        log.info("deleted role", role=_shown(name))
+        log.info("deleted role", role=_for_log(name))
 
     async def enable(self) -> None:
         """Switch auth on; the guest may do all, unless their role says otherwise."""
@@ -111,13 +111,13 @@ class Administration:
             raise AuthError(409, b"auth: No root user available, please create one")
         if self._accounts.role(auth_store.GUEST) is None:
             await self.create_role(auth_store.GUEST_ROLE)
-        await self._write(Update, auth_store.ENABLED, b"true")
+        await self._write(Update, auth_store.ENABLED_PATH, b"true")
         log.info("enabled auth")
 
     async def disable(self) -> None:
         if not self._accounts.enabled:
             raise AuthError(409, b"auth: already disabled")
-        await self._write(Update, auth_store.ENABLED, b"false")
+        await self._write(Update, auth_store.ENABLED_PATH, b"false")
         log.info("disabled auth")
 
     async def _write(self, kind: Callable[..., Command], *fields: bytes, unless: int = 0) -> bool:
@@ -127,15 +127,15 @@ class Administration:
         """
         if not self._prepared:
             now = time.time_ns()
-            for path in (auth_store.AUTH, auth_store.USERS, auth_store.ROLES):
-                await self._attempt(Create(now, path, b"", directory=True), KEY_EXISTS)
-            await self._attempt(Create(now, auth_store.ENABLED, b"false"), KEY_EXISTS)
+            for path in (auth_store.AUTH_PATH, auth_store.USERS_PATH, auth_store.ROLES_PATH):
+                await self._execute(Create(now, path, b"", directory=True), KEY_EXISTS)
+            await self._execute(Create(now, auth_store.ENABLED_PATH, b"false"), KEY_EXISTS)
             self._prepared = True
-        return await self._attempt(kind(time.time_ns(), *fields), unless)
+        return await self._execute(kind(time.time_ns(), *fields), unless)
 
-    async def _attempt(self, command: Command, unless: int) -> bool:
+    async def _execute(self, command: Command, unless: int) -> bool:
         try:
-            await outcome_of(partial(self._backend.do, command))
+            await await_callback(partial(self._backend.do, command))
         except StoreError as error:
             if error.code != unless:
                 raise
@@ -148,5 +148,5 @@ def _check_not_root(role: bytes) -> None:
         raise AuthError(403, b"auth: Cannot modify role root: is root role.")
 
 
-def _shown(name: bytes) -> str:
+def _for_log(name: bytes) -> str:
     return name.decode("utf-8", "replace")

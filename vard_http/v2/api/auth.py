@@ -7,61 +7,67 @@ from typing import Final, TypeVar
 from vard_http.net.urls import Form
 from vard_http.replica import ReplicaError
 from vard_http.v2.api.admin_access import require_v2_root
-from vard_http.v2.api.request import CONTENT_JSON, Answer, Request, message, method_not_allowed
+from vard_http.v2.api.request import (
+    CONTENT_JSON,
+    Request,
+    Response,
+    message_response,
+    method_not_allowed,
+)
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import StoreError, auth_store, errors, json_string
 
 T = TypeVar("T")
-_Body = tuple[int, bytes]
-_OfAll = Callable[[Service, Request], Awaitable[_Body]]
-_OfOne = Callable[[Service, Request, bytes], Awaitable[_Body]]
+_StatusAndBody = tuple[int, bytes]
+_ListHandler = Callable[[Service, Request], Awaitable[_StatusAndBody]]
+_ItemHandler = Callable[[Service, Request, bytes], Awaitable[_StatusAndBody]]
 
 _INTERNAL: Final = "Internal Server Error"
 
 
-async def enable(service: Service, request: Request) -> Answer:
+async def enable(service: Service, request: Request) -> Response:
     """/v2/auth/enable (contract 14.4)."""
     if request.method != b"GET" and (refused := await require_v2_root(service, request)):
         return refused
-    enabled = service.guard.accounts.enabled
+    enabled = service.authorizer.accounts.enabled
     if request.method == b"GET":
         body = b'{"enabled":%b}\n' % (b"true" if enabled else b"false")
-        return Answer(200, (CONTENT_JSON, service.cluster_id), body)
+        return Response(200, (CONTENT_JSON, service.cluster_id), body)
     administration = service.administration
     change = administration.enable if request.method == b"PUT" else administration.disable
-    return await _answer(service, _done(change()))
+    return await _build_response(service, _empty_ok(change()))
 
 
-async def _collection(
-    of_all: _OfAll, of_one: Mapping[bytes, _OfOne], service: Service, request: Request
-) -> Answer:
+async def _serve_collection(
+    of_all: _ListHandler, of_one: Mapping[bytes, _ItemHandler], service: Service, request: Request
+) -> Response:
     """Serve a collection, or one of its members by the name behind it."""
     names = request.path.rstrip(b"/").split(b"/")[4:]
     if len(names) > 1:
-        return message(400, "Invalid path")
+        return message_response(400, "Invalid path")
     methods = tuple(of_one) if names else (b"GET",)
     if request.method not in methods:
         return method_not_allowed(b",".join(methods))
     if refused := await require_v2_root(service, request):
         return refused
     if names:
-        return await _answer(service, of_one[request.method](service, request, names[0]))
-    return await _answer(service, of_all(service, request))
+        return await _build_response(service, of_one[request.method](service, request, names[0]))
+    return await _build_response(service, of_all(service, request))
 
 
-async def _answer(service: Service, work: Awaitable[_Body]) -> Answer:
+async def _build_response(service: Service, work: Awaitable[_StatusAndBody]) -> Response:
     try:
         status, body = await work
     except auth_store.AuthError as error:
-        return message(error.status, error.message, service.cluster_id)
+        return message_response(error.status, error.message, service.cluster_id)
     except (StoreError, ReplicaError) as error:
         if isinstance(error, StoreError) and error.code != errors.RAFT_INTERNAL:
-            return service.refused(error)
-        return message(500, _INTERNAL, service.cluster_id)
-    return Answer(status, (CONTENT_JSON, service.cluster_id), body)
+            return service.error_response(error)
+        return message_response(500, _INTERNAL, service.cluster_id)
+    return Response(status, (CONTENT_JSON, service.cluster_id), body)
 
 
-async def _done(change: Awaitable[None]) -> _Body:
+async def _empty_ok(change: Awaitable[None]) -> _StatusAndBody:
     await change
     return 200, b""
 
@@ -71,15 +77,15 @@ def _check_query(request: Request) -> None:
         raise auth_store.AuthError(500, _INTERNAL.encode())
 
 
-def _parsed(read: Callable[[bytes], T], request: Request) -> T:
+def _parse_body(read: Callable[[bytes], T], request: Request) -> T:
     try:
         return read(request.body)
     except ValueError:
         raise auth_store.AuthError(400, b"Invalid JSON in request body.") from None
 
 
-async def _all_users(service: Service, request: Request) -> _Body:
-    accounts = service.guard.accounts
+async def _list_users(service: Service, request: Request) -> _StatusAndBody:
+    accounts = service.authorizer.accounts
     names = accounts.user_names()
     _check_query(request)
     shown = [
@@ -89,21 +95,21 @@ async def _all_users(service: Service, request: Request) -> _Body:
     return 200, b'{"users":%b}\n' % (b"[%b]" % b",".join(shown) if shown else b"null")
 
 
-async def _show_user(service: Service, request: Request, name: bytes) -> _Body:
-    accounts = service.guard.accounts
-    user = accounts.known_user(name)
+async def _get_user(service: Service, request: Request, name: bytes) -> _StatusAndBody:
+    accounts = service.authorizer.accounts
+    user = accounts.require_user(name)
     _check_query(request)
-    return 200, _user_with_roles(user, map(accounts.known_role, user.roles or ())) + b"\n"
+    return 200, _user_with_roles(user, map(accounts.require_role, user.roles or ())) + b"\n"
 
 
 def _user_with_roles(user: auth_store.User, found: Iterable[auth_store.Role]) -> bytes:
-    if not (shown := b",".join(map(auth_store.write_role, found))):
+    if not (shown := b",".join(map(auth_store.encode_role, found))):
         return b'{"user":%b}' % json_string(user.name)
     return b'{"user":%b,"roles":[%b]}' % (json_string(user.name), shown)
 
 
-async def _put_user(service: Service, request: Request, name: bytes) -> _Body:
-    change = _parsed(auth_store.read_user_change, request)
+async def _put_user(service: Service, request: Request, name: bytes) -> _StatusAndBody:
+    change = _parse_body(auth_store.parse_user_change, request)
     if change.name != name:
         raise auth_store.AuthError(400, b"User JSON name does not match the name in the URL")
     administration, is_new = service.administration, False
@@ -117,48 +123,48 @@ async def _put_user(service: Service, request: Request, name: bytes) -> _Body:
         user, is_new = await administration.create_or_update_user(change)
     body = b'{"user":%b,"roles":%b}\n' % (
         json_string(user.name),
-        auth_store.write_names(user.roles),
+        auth_store.encode_names(user.roles),
     )
     return 201 if is_new else 200, body
 
 
-async def _all_roles(service: Service, request: Request) -> _Body:
-    accounts = service.guard.accounts
+async def _list_roles(service: Service, request: Request) -> _StatusAndBody:
+    accounts = service.authorizer.accounts
     names = accounts.role_names()
     _check_query(request)
-    shown = b",".join(map(auth_store.write_role, filter(None, map(accounts.role, names))))
+    shown = b",".join(map(auth_store.encode_role, filter(None, map(accounts.role, names))))
     return 200, b'{"roles":[%b]}\n' % shown
 
 
-async def _show_role(service: Service, _: Request, name: bytes) -> _Body:
-    role = service.guard.accounts.known_role(name)
-    return 200, auth_store.write_role(role) + b"\n"
+async def _get_role(service: Service, _: Request, name: bytes) -> _StatusAndBody:
+    role = service.authorizer.accounts.require_role(name)
+    return 200, auth_store.encode_role(role) + b"\n"
 
 
-async def _put_role(service: Service, request: Request, name: bytes) -> _Body:
-    role = _parsed(auth_store.read_role, request)
+async def _put_role(service: Service, request: Request, name: bytes) -> _StatusAndBody:
+    role = _parse_body(auth_store.parse_role, request)
     if role.name != name:
         raise auth_store.AuthError(400, b"Role JSON name does not match the name in the URL")
     if not role.grant and not role.revoke:
         await service.administration.create_role(role)
-        return 201, auth_store.write_role(role) + b"\n"
+        return 201, auth_store.encode_role(role) + b"\n"
     if role.permissions:
         raise auth_store.AuthError(400, b"Role JSON contains both permissions and grant/revoke")
-    return 200, auth_store.write_role(await service.administration.update_role(role)) + b"\n"
+    return 200, auth_store.encode_role(await service.administration.update_role(role)) + b"\n"
 
 
-_USER: Final[Mapping[bytes, _OfOne]] = {
-    b"GET": _show_user,
+_USER_HANDLERS: Final[Mapping[bytes, _ItemHandler]] = {
+    b"GET": _get_user,
     b"PUT": _put_user,
-    b"DELETE": lambda service, _, name: _done(service.administration.delete_user(name)),
+    b"DELETE": lambda service, _, name: _empty_ok(service.administration.delete_user(name)),
 }
-_ROLE: Final[Mapping[bytes, _OfOne]] = {
-    b"GET": _show_role,
+_ROLE_HANDLERS: Final[Mapping[bytes, _ItemHandler]] = {
+    b"GET": _get_role,
     b"PUT": _put_role,
-    b"DELETE": lambda service, _, name: _done(service.administration.delete_role(name)),
+    b"DELETE": lambda service, _, name: _empty_ok(service.administration.delete_role(name)),
 }
 
-users: Final = partial(_collection, _all_users, _USER)
+users: Final = partial(_serve_collection, _list_users, _USER_HANDLERS)
 """/v2/auth/users and all below it (contract 14.2)."""
-roles: Final = partial(_collection, _all_roles, _ROLE)
+roles: Final = partial(_serve_collection, _list_roles, _ROLE_HANDLERS)
 """/v2/auth/roles and all below it (contract 14.3)."""

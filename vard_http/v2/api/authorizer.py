@@ -5,11 +5,11 @@ from functools import partial
 
 import msgspec
 
-from vard_http.replica import outcome_of
-from vard_http.v2.api.passwords import NO_HASH, Passwords
-from vard_http.v2.store.auth_store import GUEST, ROOT, Accounts, User, allows, read_basic
+from vard_http.replica import await_callback
+from vard_http.v2.api.passwords import NO_HASH, PasswordChecker
+from vard_http.v2.store.auth_store import GUEST, ROOT, Accounts, User, allows, parse_basic_auth
 
-Verdict = Callable[[bool], None]
+DecisionCallback = Callable[[bool], None]
 
 
 class Credentials(msgspec.Struct, frozen=True):
@@ -30,23 +30,23 @@ class Credentials(msgspec.Struct, frozen=True):
         return []
 
 
-class Guard:
+class KeysAuthorizer:
     """Decides by the users and roles in the store, once auth is on."""
 
     def __init__(self, accounts: Accounts) -> None:
         self.accounts = accounts
-        self.passwords = Passwords()
+        self.passwords = PasswordChecker()
 
-    def keys(
+    def authorize(
         self,
         method: bytes,
         key: bytes,
         *,
         recursive: bool,
         credentials: Credentials,
-        verdict: Verdict,
+        on_decision: DecisionCallback,
     ) -> None:
-        """Tell `verdict`, at once or later, whether a request may touch `key`.
+        """Tell `on_decision`, at once or later, whether a request may touch `key`.
 
         `key` is the decoded path behind /v2/keys. Raises StoreError (300) when overloaded.
         """
@@ -54,46 +54,50 @@ class Guard:
 
         def decide(user: User | None) -> None:
             roles = filter(None, map(self.accounts.role, (user and user.roles) or ()))
-            verdict(any(allows(role, key, write=write, recursive=recursive) for role in roles))
+            on_decision(any(allows(role, key, write=write, recursive=recursive) for role in roles))
 
         if credentials.authorization:
-            self._prove(credentials, decide)
-        elif (user := self._certified(credentials)) is not None:
+            self._check_password(credentials, decide)
+        elif (user := self._user_of_certificate(credentials)) is not None:
             decide(user)
         else:
             # The guest's rights are compared without a look at `recursive`.
             guest = self.accounts.role(GUEST)
-            verdict(guest is not None and allows(guest, key, write=write, recursive=False))
+            on_decision(guest is not None and allows(guest, key, write=write, recursive=False))
 
     def author(self, credentials: Credentials) -> str:
         """Who sends a request that is allowed, for the history: USER@ADDRESS, or an address."""
         name = b""
-        if (credentials.authorization or credentials.peer_names) and self.accounts.seen_enabled:
+        if (
+            credentials.authorization or credentials.peer_names
+        ) and self.accounts.enabled_uncounted:
             if credentials.authorization:
-                name = (read_basic(credentials.authorization) or (b"",))[0]
-            elif (user := self._certified(credentials)) is not None:
+                name = (parse_basic_auth(credentials.authorization) or (b"",))[0]
+            elif (user := self._user_of_certificate(credentials)) is not None:
                 name = user.name
         address = credentials.address
         return f"{name.decode('utf-8', 'replace')}@{address}" if name else address
 
     async def is_root(self, credentials: Credentials) -> bool:
         """Whether the sender has role root. Raises StoreError (300) when overloaded."""
-        user = await self.sender(credentials)
+        user = await self.authenticate(credentials)
         return user is not None and ROOT in (user.roles or ())
 
-    async def sender(self, credentials: Credentials) -> User | None:
+    async def authenticate(self, credentials: Credentials) -> User | None:
         """The user that the sender has proved to be. Raises StoreError (300) when overloaded."""
         if not credentials.authorization:
-            return self._certified(credentials)
-        user: User | None = await outcome_of(partial(self._prove, credentials))
+            return self._user_of_certificate(credentials)
+        user: User | None = await await_callback(partial(self._check_password, credentials))
         return user
 
-    def _prove(self, credentials: Credentials, then: Callable[[User | None], None]) -> None:
+    def _check_password(
+        self, credentials: Credentials, then: Callable[[User | None], None]
+    ) -> None:
         """Call `then` with the user if the password is theirs.
 
         A user who does not exist is checked as one who does: the time tells nobody which it is.
         """
-        basic = read_basic(credentials.authorization)
+        basic = parse_basic_auth(credentials.authorization)
         if basic is None:
             then(None)
             return
@@ -103,5 +107,5 @@ class Guard:
             user, password, lambda right: then(user if right else None), credentials.address
         )
 
-    def _certified(self, credentials: Credentials) -> User | None:
+    def _user_of_certificate(self, credentials: Credentials) -> User | None:
         return next(filter(None, map(self.accounts.user, credentials.peer_names)), None)

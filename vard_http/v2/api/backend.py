@@ -18,19 +18,19 @@ from vard_http.replica import (
     ServerReplica,
 )
 from vard_http.statemachine import Cluster, Member, count_lookups
-from vard_http.statemachine.key_history import Authored
+from vard_http.statemachine.key_history import AuthoredCommand
 from vard_http.v2.store import Command, Event, Store, StoreError, Watcher, added_bytes, errors
 from vard_http.v2.store.auth_store import Accounts
 from vard_http.v3.pb.messages import AlarmType
 
 log = structlog.get_logger("api")
 
-HEALTH_SECONDS: Final = 1.0
+HEALTH_TIMEOUT_SECONDS: Final = 1.0
 
 _NO_SPACE: Final = b"etcdserver: mvcc: database space exceeded"
 
 Outcome = Event | StoreError | ReplicaError
-Done = Callable[[Outcome], None]
+OutcomeCallback = Callable[[Outcome], None]
 T = TypeVar("T")
 
 
@@ -46,7 +46,7 @@ class Backend(Protocol):
     @property
     def cluster_id(self) -> int: ...
 
-    def do(self, command: Command, done: Done, by: str = "") -> None:
+    def do(self, command: Command, done: OutcomeCallback, by: str = "") -> None:
         """Carry out a write; `done` gets what came of it. `by` is who asks, for the history."""
 
     def get(self, path: bytes, recursive: bool = ..., sorted: bool = ..., *, now: int) -> Event:
@@ -73,7 +73,7 @@ class Backend(Protocol):
     ) -> Watcher:
         """Tell `deliver` of events, as Store.watch. Raises StoreError (401)."""
 
-    def position(self) -> tuple[int, int]:
+    def raft_position(self) -> tuple[int, int]:
         """The index and the term of Raft."""
 
     @property
@@ -90,10 +90,10 @@ class Backend(Protocol):
     async def update_member(self, member: int, peer_urls: tuple[str, ...]) -> None: ...
     async def remove_member(self, member: int) -> None: ...
 
-    async def is_well(self, *, with_room: bool) -> bool:
+    async def is_healthy(self, *, check_space: bool) -> bool:
         """Whether there is a leader, and a linearizable read ends within a second.
 
-        `with_room`: and whether there is room for another write.
+        `check_space`: and whether there is room for another write.
         """
 
 
@@ -107,17 +107,17 @@ class MemberBackend:
         self.cluster_id = replica.cluster_id
         self.accounts = Accounts(store)
         # Each request passes here: these are the very functions.
-        self.get, self.hold, self.watch = store.get, store.hold, store.watch
+        self.get, self.hold, self.watch = store.get, store.pin_reads, store.watch
         store.on_deliver_error(lambda error: log.error("a watcher failed", exc_info=error))
-        self.do, self.confirm, self.caught_up = self._do, replica.read, replica.caught_up
+        self.do, self.confirm, self.caught_up = self._do, replica.read, replica.read_barrier
 
-    def _do(self, command: Command, done: Done, by: str = "") -> None:
-        if self._replica.quota.refuses(added_bytes(command)):
+    def _do(self, command: Command, done: OutcomeCallback, by: str = "") -> None:
+        if self._replica.quota.rejects(added_bytes(command)):
             done(StoreError(errors.RAFT_INTERNAL, _NO_SPACE, 0))
         else:
-            self._replica.propose(Authored(by, command), done)
+            self._replica.propose(AuthoredCommand(by, command), done)
 
-    def position(self) -> tuple[int, int]:
+    def raft_position(self) -> tuple[int, int]:
         state = self._replica.raft.state
         return state.commit_index, state.current_term
 
@@ -130,15 +130,15 @@ class MemberBackend:
         return self._replica.leader
 
     async def add_member(self, peer_urls: tuple[str, ...]) -> Member:
-        return await self._counted(self._replica.reconfiguration.add(peer_urls))
+        return await self._reconfigure(self._replica.reconfiguration.add(peer_urls))
 
     async def update_member(self, member: int, peer_urls: tuple[str, ...]) -> None:
-        await self._counted(self._replica.reconfiguration.update(member, peer_urls))
+        await self._reconfigure(self._replica.reconfiguration.update(member, peer_urls))
 
     async def remove_member(self, member: int) -> None:
-        await self._counted(self._replica.reconfiguration.remove(member))
+        await self._reconfigure(self._replica.reconfiguration.remove(member))
 
-    async def _counted(self, change: Awaitable[T]) -> T:
+    async def _reconfigure(self, change: Awaitable[T]) -> T:
         """Have a change made; one that makes no sense costs the lookups by which etcd sees it."""
         try:
             return await change
@@ -146,15 +146,15 @@ class MemberBackend:
             count_lookups(self.store)
             raise
 
-    async def is_well(self, *, with_room: bool) -> bool:
+    async def is_healthy(self, *, check_space: bool) -> bool:
         """Backend.is_well; if so that counts as a get, as with etcd."""
         replica = self._replica
         alarms = replica.v3.store.alarms
         full = replica.quota.alarm or alarms.has(AlarmType.NOSPACE)
-        if replica.leader == NOBODY or (with_room and full) or alarms.has(AlarmType.CORRUPT):
+        if replica.leader == NOBODY or (check_space and full) or alarms.has(AlarmType.CORRUPT):
             return False
         try:
-            await asyncio.wait_for(replica.caught_up(), HEALTH_SECONDS)
+            await asyncio.wait_for(replica.read_barrier(), HEALTH_TIMEOUT_SECONDS)
         except (ReplicaError, TimeoutError):
             return False
         self.store.get(b"/", now=0)

@@ -11,19 +11,19 @@ import msgspec
 
 from vard_http.config.identity import format_id
 from vard_http.net import BrokenBody
-from vard_http.net.responses import Success, header_block
-from vard_http.replica import REQUEST_SECONDS, Histogram, ReplicaError, outcome_of
+from vard_http.net.responses import SuccessResponse, header_block
+from vard_http.replica import REQUEST_BUCKETS_SECONDS, Histogram, ReplicaError, await_callback
 from vard_http.v2.api import keys as keyspace
-from vard_http.v2.api.authorizer import Credentials, Guard
+from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
 from vard_http.v2.api.backend import Backend, Outcome
-from vard_http.v2.api.keys import Asked, Get, Operation, Watch, Write, parse
-from vard_http.v2.api.request import JSON, Answer, Request
+from vard_http.v2.api.keys import Get, KeysRequest, Operation, Watch, Write, parse_operation
+from vard_http.v2.api.request import JSON, Request, Response
 from vard_http.v2.store import Event, Listing, StoreError, errors
 
-Respond = Callable[[Answer], None]
+Respond = Callable[[Response], None]
 StartWatch = Callable[[Watch], None]
 
-SLICE_SECONDS: Final = 0.01
+RENDER_SLICE_SECONDS: Final = 0.01
 """So long a directory is rendered before others have their turn."""
 
 _TOO_MANY_WATCHERS: Final = b"etcdserver: too many watchers"
@@ -42,21 +42,21 @@ class KeysService:
     def __init__(self, backend: Backend, limits: ClientLimits) -> None:
         self.backend = backend
         self.limits = limits
-        self.guard = Guard(backend.accounts)
+        self.authorizer = KeysAuthorizer(backend.accounts)
         self.received = defaultdict[bytes, int](int)
         """For /metrics, without watches, by etcd's name for the method: QGET is a quorum GET."""
         self.failed = defaultdict[tuple[bytes, int], int](int)
-        self.seconds = defaultdict[bytes, Histogram](partial(Histogram, REQUEST_SECONDS))
+        self.durations = defaultdict[bytes, Histogram](partial(Histogram, REQUEST_BUCKETS_SECONDS))
         self.cluster_id = (b"X-Etcd-Cluster-Id", format_id(backend.cluster_id).encode())
-        self._refusal = header_block(((b"Content-Type", JSON), self.cluster_id))
-        self._success = (
-            self._refusal.replace(b"%", b"%%")
+        self._error_headers = header_block(((b"Content-Type", JSON), self.cluster_id))
+        self._success_headers_template = (
+            self._error_headers.replace(b"%", b"%%")
             + b"X-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n"
         )
 
-    def keys(
+    def handle_keys(
         self,
-        asked: Asked,
+        asked: KeysRequest,
         body: bytes | BrokenBody,
         credentials: Credentials,
         respond: Respond,
@@ -70,17 +70,19 @@ class KeysService:
         try:
             # Rights come after the form, as in etcd: its `recursive` widens what is asked for, and
             # what is wrong with it is told with 400 to whoever may do nothing, too.
-            operation = asked.read or parse(asked, body, time.time_ns(), self.limits.form_bytes)
+            operation = asked.read or parse_operation(
+                asked, body, time.time_ns(), self.limits.form_bytes
+            )
             if self.backend.accounts.enabled:
-                self._ask_guard(asked, operation, credentials, respond, watch)
+                self._authorize_and_execute(asked, operation, credentials, respond, watch)
             else:
                 self._execute(asked.method, operation, credentials.address, respond, watch)
         except StoreError as error:
-            respond(self.refused(error))
+            respond(self.error_response(error))
 
-    def _ask_guard(
+    def _authorize_and_execute(
         self,
-        asked: Asked,
+        asked: KeysRequest,
         operation: Operation,
         credentials: Credentials,
         respond: Respond,
@@ -88,22 +90,24 @@ class KeysService:
     ) -> None:
         def decided(allowed: bool) -> None:
             if allowed:
-                by = self.guard.author(credentials) if type(operation) is Write else ""
+                by = self.authorizer.author(credentials) if type(operation) is Write else ""
                 self._execute(asked.method, operation, by, respond, watch)
             else:
-                respond(self.refused(StoreError(errors.UNAUTHORIZED, _UNAUTHORIZED, 0)))
+                respond(self.error_response(StoreError(errors.UNAUTHORIZED, _UNAUTHORIZED, 0)))
 
         key, recursive = asked.path.removeprefix(keyspace.PREFIX), operation.recursive
-        self.guard.keys(
-            asked.method, key, recursive=recursive, credentials=credentials, verdict=decided
+        self.authorizer.authorize(
+            asked.method, key, recursive=recursive, credentials=credentials, on_decision=decided
         )
 
-    async def ask_keys(self, request: Request) -> Answer | Watch:
+    async def handle_keys_async(self, request: Request) -> Response | Watch:
         """`keys` for who can wait; a watch that would be allowed is given back."""
         content_type = request.headers.get(b"content-type", b"")
-        asked = keyspace.understand(request.method, request.path, request.query, content_type)
-        decided: Answer | Watch = await outcome_of(
-            lambda decide: self.keys(asked, request.body, request.credentials, decide, decide)
+        asked = keyspace.parse_keys_head(request.method, request.path, request.query, content_type)
+        decided: Response | Watch = await await_callback(
+            lambda decide: self.handle_keys(
+                asked, request.body, request.credentials, decide, decide
+            )
         )
         return decided
 
@@ -122,10 +126,12 @@ class KeysService:
                 self._get(operation, method, begun, respond, None)
         elif type(operation) is Write:
             self.received[method] += 1
-            done = partial(self._answer, method, begun, respond, operation.brief)
+            done = partial(self._respond_with_outcome, method, begun, respond, operation.brief)
             backend.do(operation.command, done, by)
         elif 0 < self.limits.watchers <= backend.store.watchers:
-            respond(self.watch_refused(StoreError(errors.RAFT_INTERNAL, _TOO_MANY_WATCHERS, 0)))
+            respond(
+                self.watch_error_response(StoreError(errors.RAFT_INTERNAL, _TOO_MANY_WATCHERS, 0))
+            )
         else:
             watch(operation)
 
@@ -138,18 +144,18 @@ class KeysService:
                 get.path, get.recursive, get.sorted, now=time.time_ns()
             )
         except StoreError as refusal:
-            self._answer(counted, begun, respond, False, refusal)
+            self._respond_with_outcome(counted, begun, respond, False, refusal)
             return
         if type(found) is Listing:
             # If it is long, others have the event loop in between.
             body = bytearray()
-            end = partial(self._answer, counted, begun, respond, False, found, body)
-            if not self._render(found.slices(body), end):
+            end = partial(self._respond_with_outcome, counted, begun, respond, False, found, body)
+            if not self._render(found.render_in_slices(body), end):
                 self.backend.hold()
         else:
-            self._answer(counted, begun, respond, False, found)
+            self._respond_with_outcome(counted, begun, respond, False, found)
 
-    def _answer(
+    def _respond_with_outcome(
         self,
         counted: bytes,
         begun: float,
@@ -161,17 +167,17 @@ class KeysService:
         """Tell what came of a request that is counted as `counted` since `begun`."""
         if isinstance(outcome, Event):
             body = listing or (outcome.to_brief_json() if brief else outcome.to_json())
-            self.seconds[counted].observe(time.perf_counter() - begun)
+            self.durations[counted].observe(time.perf_counter() - begun)
             headers = self.success_headers(outcome.index)
-            respond(Success(201 if outcome.is_new else 200, headers, body))
+            respond(SuccessResponse(201 if outcome.is_new else 200, headers, body))
         else:
-            answer = self.refused(outcome)
+            answer = self.error_response(outcome)
             self.failed[counted, answer.status] += 1
             respond(answer)
 
     def _render(self, slices: Iterator[None], end: Callable[[], None]) -> bool:
         """Go on, and call `end`; False if the event loop has to come back for more."""
-        until = time.monotonic() + SLICE_SECONDS
+        until = time.monotonic() + RENDER_SLICE_SECONDS
         for _ in slices:
             if time.monotonic() > until:
                 asyncio.get_running_loop().call_soon(self._render, slices, end)
@@ -181,17 +187,17 @@ class KeysService:
 
     def success_headers(self, index: int) -> bytes:
         """The headers of every success on /v2/keys (contract 3)."""
-        commit, term = self.backend.position()
-        return self._success % (index, commit, term)
+        commit, term = self.backend.raft_position()
+        return self._success_headers_template % (index, commit, term)
 
-    def watch_refused(self, error: StoreError) -> Answer:
+    def watch_error_response(self, error: StoreError) -> Response:
         """The answer to a watch that cannot be; of watches only failures are counted."""
         self.failed[b"GET", error.status] += 1
-        return self.refused(error)
+        return self.error_response(error)
 
-    def refused(self, error: StoreError | ReplicaError) -> Answer:
+    def error_response(self, error: StoreError | ReplicaError) -> Response:
         """An error of the key space, or no answer of the cluster's, as a response."""
         if isinstance(error, ReplicaError):
             error = StoreError(errors.RAFT_INTERNAL, error.cause, 0)
-        headers = b"%bX-Etcd-Index: %d\r\n" % (self._refusal, error.index)
-        return Answer(error.status, headers, error.to_json())
+        headers = b"%bX-Etcd-Index: %d\r\n" % (self._error_headers, error.index)
+        return Response(error.status, headers, error.to_json())

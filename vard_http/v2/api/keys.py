@@ -6,7 +6,7 @@ from typing import Final, final
 import msgspec
 
 from vard_http.net import BrokenBody
-from vard_http.net.urls import FORM, Form, check_media_type
+from vard_http.net.urls import FORM_MEDIA_TYPE, Form, check_media_type
 from vard_http.v2 import store
 from vard_http.v2.store import Command, StoreError, errors
 
@@ -14,7 +14,7 @@ PREFIX: Final = b"/v2/keys"
 METHODS: Final = (b"HEAD", b"GET", b"PUT", b"POST", b"DELETE")
 MAX_FORM_BYTES: Final = 10 << 20
 
-MAX_NAMES: Final = 1024
+MAX_KEY_SEGMENTS: Final = 1024
 """In the path of a key that is written: each makes a directory, much larger than its name. In etcd
 there may be any number."""
 
@@ -53,17 +53,17 @@ class Write(msgspec.Struct, frozen=True):
 
 Operation = Get | Watch | Write
 
-_READS: Final = (b"GET", b"HEAD")
+_READ_METHODS: Final = (b"GET", b"HEAD")
 _AMPERSAND, _PERCENT, _SEMICOLON = b"&%;"
 _TOO_LARGE: Final = BrokenBody("http: POST too large")
 
 
 def wants_form(method: bytes, content_type: bytes) -> bool:
     """Whether the body counts (contract 4.1); it is not even read otherwise."""
-    return method in (b"PUT", b"POST") and check_media_type(content_type)[0] == FORM
+    return method in (b"PUT", b"POST") and check_media_type(content_type)[0] == FORM_MEDIA_TYPE
 
 
-class Asked(msgspec.Struct, frozen=True):
+class KeysRequest(msgspec.Struct, frozen=True):
     """What the head of a request says: `path` is all of its decoded path, `key` the store's.
 
     `read` is the operation of a sound GET or HEAD, which means the same at any time. `bare` is a
@@ -76,24 +76,29 @@ class Asked(msgspec.Struct, frozen=True):
     query: bytes
     content_type: bytes
     read: Operation | None
-    bare: bool
+    is_plain_put: bool
 
 
-def understand(method: bytes, path: bytes, query: bytes, content_type: bytes) -> Asked:
+def parse_keys_head(method: bytes, path: bytes, query: bytes, content_type: bytes) -> KeysRequest:
     """What can be known without the body; `path` is decoded, cleaned, and below /v2/keys."""
     key = b"/1" + path[len(PREFIX) :].rstrip(b"/")
     read: Operation | None = None
-    if method in _READS and not query:
+    if method in _READ_METHODS and not query:
         read = Get(key, False, False, False)
-    elif method in _READS:
+    elif method in _READ_METHODS:
         with contextlib.suppress(StoreError):  # `parse` will say so
-            read = _operation(method, key, _form(method, query, b"", b""), 0)
-    bare = method == b"PUT" and not query and content_type == FORM and len(key) <= MAX_NAMES
-    return Asked(method, path, key, query, content_type, read, bare)
+            read = _build_operation(method, key, _parse_form(method, query, b"", b""), 0)
+    bare = (
+        method == b"PUT"
+        and not query
+        and content_type == FORM_MEDIA_TYPE
+        and len(key) <= MAX_KEY_SEGMENTS
+    )
+    return KeysRequest(method, path, key, query, content_type, read, bare)
 
 
-def parse(
-    asked: Asked, body: bytes | BrokenBody, now: int, max_form_bytes: int = MAX_FORM_BYTES
+def parse_operation(
+    asked: KeysRequest, body: bytes | BrokenBody, now: int, max_form_bytes: int = MAX_FORM_BYTES
 ) -> Operation:
     """The operation that a request asks for; `now` is nanoseconds since 1970.
 
@@ -102,18 +107,22 @@ def parse(
     if type(body) is bytes:
         if len(body) > max_form_bytes:
             body = _TOO_LARGE
-        elif asked.bare and body[:6] == b"value=":
+        elif asked.is_plain_put and body[:6] == b"value=":
             # The commonest write. Searches for a byte are many times faster than any pattern.
             value = body[6:].replace(b"+", b" ")
             if not (_AMPERSAND in value or _PERCENT in value or _SEMICOLON in value):
                 return Write(store.Set(now, asked.key, value), False)
     method, key = asked.method, asked.key
-    if method not in _READS and key.count(b"/") > MAX_NAMES + 1:
-        raise StoreError(errors.INVALID_FIELD, b"the key has more than %d names" % MAX_NAMES, 0)
-    return _operation(method, key, _form(method, asked.query, asked.content_type, body), now)
+    if method not in _READ_METHODS and key.count(b"/") > MAX_KEY_SEGMENTS + 1:
+        raise StoreError(
+            errors.INVALID_FIELD, b"the key has more than %d names" % MAX_KEY_SEGMENTS, 0
+        )
+    return _build_operation(
+        method, key, _parse_form(method, asked.query, asked.content_type, body), now
+    )
 
 
-def _operation(method: bytes, path: bytes, form: Form, now: int) -> Operation:
+def _build_operation(method: bytes, path: bytes, form: Form, now: int) -> Operation:
     prev_index = form.number(b"prevIndex")
     since = form.number(b"waitIndex")
     recursive = form.flag(b"recursive")
@@ -132,7 +141,7 @@ def _operation(method: bytes, path: bytes, form: Form, now: int) -> Operation:
     prev_exist = form.prev_exist()
     refresh = form.refresh(expires)
 
-    if method in _READS:
+    if method in _READ_METHODS:
         if method == b"GET" and wait and not quorum:
             return Watch(path, recursive, stream, since)
         return Get(path, recursive, in_order, quorum and method == b"GET", wait)
@@ -156,12 +165,12 @@ def _operation(method: bytes, path: bytes, form: Form, now: int) -> Operation:
     return Write(command, brief and method != b"DELETE", recursive)
 
 
-def _form(method: bytes, query: bytes, content_type: bytes, body: bytes | BrokenBody) -> Form:
+def _parse_form(method: bytes, query: bytes, content_type: bytes, body: bytes | BrokenBody) -> Form:
     """The parameters; of the body's only where it is a form that PUT or POST brought."""
     text, error = b"", None
     if method in (b"PUT", b"POST"):
         media_type, error = check_media_type(content_type)
-        if media_type == FORM:
+        if media_type == FORM_MEDIA_TYPE:
             if isinstance(body, BrokenBody):
                 error = body.error
             else:

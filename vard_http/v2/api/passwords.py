@@ -22,29 +22,29 @@ from typing import Final, TypeVar
 import bcrypt
 import structlog
 
-from vard_http.replica import outcome_of
+from vard_http.replica import await_callback
 from vard_http.v2.store import StoreError, errors
 from vard_http.v2.store.auth_store import User
 
-COST: Final = 10
-MAX_LENGTH: Final = 72
+BCRYPT_COST: Final = 10
+MAX_PASSWORD_BYTES: Final = 72
 """Bytes of a password that bcrypt looks at; Go's cut off the rest, Python's refuses it."""
 
-NO_HASH: Final = b"$2a$%d$" % COST + b"." * 53
+NO_HASH: Final = b"$2a$%d$" % BCRYPT_COST + b"." * 53
 """Fits no password, and costs as much to find that out as a user's."""
 
-THREADS: Final = 2
-MAX_WAITING: Final = 512
+BCRYPT_THREADS: Final = 2
+MAX_QUEUED_CHECKS: Final = 512
 """Passwords that wait for a thread; one address has half of that at most, one user a third."""
 
-MAX_NAME: Final = 256
+MAX_USER_NAME_BYTES: Final = 256
 """Bytes of a user's name by which shares and log lines tell users apart."""
 
-MAX_PROVED: Final = 1 << 16
-MAX_REFUSED: Final = 1 << 12
+VERIFIED_CACHE_ENTRIES: Final = 1 << 16
+REJECTED_CACHE_ENTRIES: Final = 1 << 12
 
 T = TypeVar("T")
-Then = Callable[[bool], None]
+CheckCallback = Callable[[bool], None]
 
 log = structlog.get_logger("auth")
 
@@ -59,7 +59,7 @@ class _Check:
     digest: bytes
 
 
-class Shares:
+class FairQueue:
     """Checks that wait, by address and user; both take turns."""
 
     def __init__(self) -> None:
@@ -69,7 +69,7 @@ class Shares:
     def add(self, address: str, check: _Check) -> bool:
         """Have `check` wait; False if its share is full."""
         users = self._addresses.get(address, {})
-        room = MAX_WAITING - self._waiting - sum(map(len, users.values()))
+        room = MAX_QUEUED_CHECKS - self._waiting - sum(map(len, users.values()))
         waiting = users.get(check.user, deque())
         if len(waiting) >= room:
             return False
@@ -96,12 +96,12 @@ class Shares:
         return check
 
 
-def of_v3(name: bytes, stored: bytes) -> User:
+def as_v3_user(name: bytes, stored: bytes) -> User:
     """A user of v3, named so that his cached checks never count for v2's user of that name."""
     return User(b"v3 " + name, stored)
 
 
-class Passwords:
+class PasswordChecker:
     """Checks passwords, and remembers keyed digests of those it has checked.
 
     A right password is told at once from then on, until the user's hash changes. A wrong one that
@@ -111,13 +111,13 @@ class Passwords:
 
     def __init__(self) -> None:
         self._key = secrets.token_bytes(32)
-        self._proved: dict[bytes, bytes] = {}
-        self._refused: dict[bytes, None] = {}
-        self._checking: dict[bytes, list[Then]] = {}
-        self._shares = Shares()
+        self._verified: dict[bytes, bytes] = {}
+        self._rejected: dict[bytes, None] = {}
+        self._checking: dict[bytes, list[CheckCallback]] = {}
+        self._queue = FairQueue()
         self._busy = 0
-        self._seconds = 0.05
-        self._executor = ThreadPoolExecutor(THREADS, "bcrypt")
+        self._last_check_seconds = 0.05
+        self._executor = ThreadPoolExecutor(BCRYPT_THREADS, "bcrypt")
 
     def close(self) -> None:
         """Drop the checks that have not begun."""
@@ -126,41 +126,48 @@ class Passwords:
     async def hash(self, password: bytes) -> bytes:
         """What is stored for a password."""
         loop = asyncio.get_running_loop()
-        work = partial(bcrypt.hashpw, password[:MAX_LENGTH], bcrypt.gensalt(COST, prefix=b"2a"))
+        work = partial(
+            bcrypt.hashpw, password[:MAX_PASSWORD_BYTES], bcrypt.gensalt(BCRYPT_COST, prefix=b"2a")
+        )
         return await loop.run_in_executor(self._executor, work)
 
-    def check(self, user: User, password: bytes, then: Then, address: str = "") -> None:
+    def check(self, user: User, password: bytes, then: CheckCallback, address: str = "") -> None:
         """Call `then` with whether `password` is the user's, at once if that is known.
 
         `address` is where the request comes from. Raises StoreError (300) if too many passwords
         wait that are from there or for this user.
         """
         digest = self._digest(user, password)
-        if hmac.compare_digest(self._proved.get(user.name[:MAX_NAME], b""), digest):
+        if hmac.compare_digest(self._verified.get(user.name[:MAX_USER_NAME_BYTES], b""), digest):
             then(True)
-        elif digest in self._refused:
-            asyncio.get_running_loop().call_later(self._seconds, then, False)
+        elif digest in self._rejected:
+            asyncio.get_running_loop().call_later(self._last_check_seconds, then, False)
         elif digest in self._checking:
             self._checking[digest].append(then)
         else:
-            check = _Check(user.name[:MAX_NAME], user.password, password[:MAX_LENGTH], digest)
-            if not self._shares.add(_network(address), check):
+            check = _Check(
+                user.name[:MAX_USER_NAME_BYTES],
+                user.password,
+                password[:MAX_PASSWORD_BYTES],
+                digest,
+            )
+            if not self._queue.add(_network(address), check):
                 raise StoreError(errors.RAFT_INTERNAL, b"etcdserver: too many requests", 0)
             self._checking[digest] = [then]
-            self._go_on()
+            self._start_next_check()
 
-    async def is_right(self, user: User, password: bytes, address: str = "") -> bool:
+    async def verify(self, user: User, password: bytes, address: str = "") -> bool:
         """As `check`, for who can wait."""
-        right: bool = await outcome_of(lambda told: self.check(user, password, told, address))
+        right: bool = await await_callback(lambda told: self.check(user, password, told, address))
         return right
 
-    def _go_on(self) -> None:
+    def _start_next_check(self) -> None:
         """Give a thread that is free the next check."""
-        if self._busy < THREADS and (check := self._shares.take()) is not None:
+        if self._busy < BCRYPT_THREADS and (check := self._queue.take()) is not None:
             self._busy += 1
             asyncio.get_running_loop().run_in_executor(
-                self._executor, _check, check.stored, check.password
-            ).add_done_callback(partial(self._checked, check))
+                self._executor, _run_bcrypt, check.stored, check.password
+            ).add_done_callback(partial(self._on_checked, check))
 
     def _digest(self, user: User, password: bytes) -> bytes:
         """Of a password together with whose it should be and the hash it is held against."""
@@ -168,18 +175,18 @@ class Passwords:
         digest.update(password)
         return digest.digest()
 
-    def _checked(self, check: _Check, done: asyncio.Future[tuple[bool, float]]) -> None:
+    def _on_checked(self, check: _Check, done: asyncio.Future[tuple[bool, float]]) -> None:
         self._busy -= 1
         waiting = self._checking.pop(check.digest)
         if done.cancelled():
             return
-        right, self._seconds = done.result()
+        right, self._last_check_seconds = done.result()
         if right:
-            remember(self._proved, check.user, check.digest, MAX_PROVED)
+            put_bounded(self._verified, check.user, check.digest, VERIFIED_CACHE_ENTRIES)
         else:
             log.warning("incorrect password", user=check.user.decode("utf-8", "replace"))
-            remember(self._refused, check.digest, None, MAX_REFUSED)
-        self._go_on()
+            put_bounded(self._rejected, check.digest, None, REJECTED_CACHE_ENTRIES)
+        self._start_next_check()
         for then in waiting:
             then(right)
 
@@ -192,7 +199,7 @@ def _network(address: str) -> str:
     return str(ip.ipv4_mapped or ip.packed[:8])
 
 
-def remember(known: dict[bytes, T], key: bytes, value: T, limit: int) -> None:
+def put_bounded(known: dict[bytes, T], key: bytes, value: T, limit: int) -> None:
     """Remember `value`, and forget the oldest rather than hold more than `limit`."""
     known.pop(key, None)
     if len(known) >= limit:
@@ -200,7 +207,7 @@ def remember(known: dict[bytes, T], key: bytes, value: T, limit: int) -> None:
     known[key] = value
 
 
-def _check(stored: bytes, password: bytes) -> tuple[bool, float]:
+def _run_bcrypt(stored: bytes, password: bytes) -> tuple[bool, float]:
     """Whether the password is right, and the seconds that it took to find out."""
     started = time.perf_counter()
     try:

@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from vard_http.net.responses import Answer as Answer
 from vard_http.net.responses import Headers as Headers
+from vard_http.net.responses import Response as Response
 from vard_http.v2.api.authorizer import Credentials
 from vard_http.v2.store import json_string
 
@@ -20,22 +20,22 @@ CONTENT_JSON: Final = (b"Content-Type", JSON)
 TOO_LARGE: Final = "http: request body too large"
 
 
-def plain_error(status: int, text: bytes, *headers: tuple[bytes, bytes]) -> Answer:
+def plain_error(status: int, text: bytes, *headers: tuple[bytes, bytes]) -> Response:
     """What Go's http.Error sends."""
     plain = (b"Content-Type", TEXT), (b"X-Content-Type-Options", b"nosniff")
-    return Answer(status, (*headers, *plain), text + b"\n")
+    return Response(status, (*headers, *plain), text + b"\n")
 
 
-def bare(answer: Answer) -> Answer:
+def without_cors(answer: Response) -> Response:
     """Without CORS headers; the answer may be shared."""
     return msgspec.structs.replace(answer, cors=False)
 
 
-def not_found() -> Answer:
+def not_found() -> Response:
     return plain_error(404, b"404 page not found")
 
 
-def method_not_allowed(allowed: bytes) -> Answer:
+def method_not_allowed(allowed: bytes) -> Response:
     """The path exists, but not for this method; `allowed` as etcd spells it."""
     return plain_error(405, b"Method Not Allowed", (b"Allow", allowed))
 
@@ -68,10 +68,10 @@ class Request(msgspec.Struct, frozen=True):
         return [("method", self.method), ("path", self.path)]
 
 
-Handler = Callable[["Service", Request], Awaitable[Answer]]
+Handler = Callable[["Service", Request], Awaitable[Response]]
 
 
-def message(status: int, text: str | bytes, *headers: tuple[bytes, bytes]) -> Answer:
+def message_response(status: int, text: str | bytes, *headers: tuple[bytes, bytes]) -> Response:
     """The errors of all that is not a key: no newline at the end."""
     raw = text.encode("utf-8", "surrogateescape") if isinstance(text, str) else text
-    return Answer(status, (CONTENT_JSON, *headers), b'{"message":%b}' % json_string(raw))
+    return Response(status, (CONTENT_JSON, *headers), b'{"message":%b}' % json_string(raw))

@@ -14,19 +14,19 @@ Where a file stands in the way, what is below it is not shown.
 import re
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from vard_http.client.v3.messages import KeyValue, text
-from vard_http.v2.api.keys import MAX_NAMES
+from vard_http.client.v3.messages import KeyValue, to_base64
+from vard_http.v2.api.keys import MAX_KEY_SEGMENTS
 from vard_http.v2.store import StoreError, errors, event
 
-LAST: Final = b"//last"
-NAME: Final = b"//name"
-SYNC: Final = b"//sync"
+LAST_ACTION_KEY: Final = b"//last"
+IN_ORDER_NAME_KEY: Final = b"//name"
+SYNC_KEY: Final = b"//sync"
 
-USERS_ROOT: Final = b"/1"
+KEYS_ROOT: Final = b"/1"
 """What clients call the root, in the store's paths."""
 
-REMOVALS: Final = frozenset({event.DELETE, event.COMPARE_AND_DELETE, event.EXPIRE})
-_ACTIONS: Final = REMOVALS | {event.SET, event.CREATE, event.UPDATE, event.COMPARE_AND_SWAP}
+REMOVAL_ACTIONS: Final = frozenset({event.DELETE, event.COMPARE_AND_DELETE, event.EXPIRE})
+_ACTIONS: Final = REMOVAL_ACTIONS | {event.SET, event.CREATE, event.UPDATE, event.COMPARE_AND_SWAP}
 _DIRECTORY: Final = re.compile(rb"(\d{1,19})(?: (\d{1,19}))?")
 _KEY: Final = re.compile(rb"(?:/(?!\.{1,2}(?:/|\Z))[^/]+)+/?")
 
@@ -39,13 +39,13 @@ _MOMENT_BITS: Final = 42
 _NUMBER_BITS: Final = 5
 _MILLISECOND: Final = 1_000_000
 
-MAX_COMPARED: Final = 1 << 20
+MAX_COMPARED_BYTES: Final = 1 << 20
 """Bytes of keys: a new file is compared with each directory above it, so many names add up."""
 
 Message: TypeAlias = dict[str, Any]
 
 
-class Record(NamedTuple):
+class ActionRecord(NamedTuple):
     """What was done to the node at `path`, which is the store's."""
 
     action: str
@@ -53,30 +53,32 @@ class Record(NamedTuple):
     refresh: bool
 
 
-def is_shown(key: bytes) -> bool:
+def is_v2_key(key: bytes) -> bool:
     """Whether v2 has a path for a key, given without the prefix."""
-    return key.count(b"/") <= MAX_NAMES and _KEY.fullmatch(key) is not None
+    return key.count(b"/") <= MAX_KEY_SEGMENTS and _KEY.fullmatch(key) is not None
 
 
-def write_record(record: Record) -> bytes:
+def encode_record(record: ActionRecord) -> bytes:
     """`create /a/b`, or `update refresh /a/b`."""
     how = b" refresh" if record.refresh else b""
-    return b"%b%b %b" % (record.action.encode(), how, record.path.removeprefix(USERS_ROOT))
+    return b"%b%b %b" % (record.action.encode(), how, record.path.removeprefix(KEYS_ROOT))
 
 
-def read_record(value: bytes) -> Record | None:
+def decode_record(value: bytes) -> ActionRecord | None:
     """None for what this program has not written."""
     how, _, path = value.partition(b" /")
     action, _, refresh = how.decode("latin-1").partition(" ")
-    return Record(action, USERS_ROOT + b"/" + path, bool(refresh)) if action in _ACTIONS else None
+    return (
+        ActionRecord(action, KEYS_ROOT + b"/" + path, bool(refresh)) if action in _ACTIONS else None
+    )
 
 
-def write_directory(created: int, expires: int) -> bytes:
+def encode_directory(created: int, expires: int) -> bytes:
     """A directory's createdIndex, if it is older than its key, and when it expires."""
     return b"%d %d" % (created, expires) if expires else b"%d" % created if created else b""
 
 
-def read_directory(kv: KeyValue) -> tuple[int, int]:
+def decode_directory(kv: KeyValue) -> tuple[int, int]:
     """createdIndex and expiry; whatever else is in the value counts as nothing."""
     found = _DIRECTORY.fullmatch(kv.value)
     return (int(found[1]) or kv.created, int(found[2] or 0)) if found else (kv.created, 0)
@@ -92,7 +94,7 @@ def lease_id(expires: int, number: int) -> int:
     return (_OURS << _MOMENT_BITS | abs(moment - beside)) << _NUMBER_BITS | number
 
 
-def lease_end(lease: int) -> int:
+def lease_expiry(lease: int) -> int:
     """When a lease ends, in nanoseconds since 1970; 0 if its id does not tell."""
     if lease >> _MOMENT_BITS + _NUMBER_BITS != _OURS:
         return 0
@@ -117,7 +119,7 @@ class Transaction:
         """For `kv/txn`."""
         return {"compare": self.compare, "success": self.success}
 
-    def if_there(self, key: bytes, revision: int = 0) -> None:
+    def if_exists(self, key: bytes, revision: int = 0) -> None:
         """Only if `key` exists, and if its last change was at `revision`, if that is given."""
         if revision:
             self._compare(key, target="MOD", mod_revision=revision)
@@ -135,13 +137,13 @@ class Transaction:
     def if_name_is_new(self, name: bytes, newest: int) -> None:
         """Only if the newest name that was given in order is older; 0 says that there is none."""
         if newest:
-            self._compare(NAME, target="VALUE", result="LESS", value=text(name))
+            self._compare(IN_ORDER_NAME_KEY, target="VALUE", result="LESS", value=to_base64(name))
         else:
-            self.if_absent(NAME)
+            self.if_absent(IN_ORDER_NAME_KEY)
 
     def put(self, key: bytes, value: bytes) -> Message:
         """The request, which may get more fields."""
-        put = self._range(key) | {"value": text(value)}
+        put = self._range(key) | {"value": to_base64(value)}
         self.success.append({"request_put": put})
         self.written.append((key, key[:-1] + b"0" if key.endswith(b"/") else b""))
         return put
@@ -154,10 +156,10 @@ class Transaction:
 
     def _range(self, key: bytes, end: bytes = b"") -> Message:
         ends = {"key": key, "range_end": end}
-        return {name: text(self._prefix + each) for name, each in ends.items() if each}
+        return {name: to_base64(self._prefix + each) for name, each in ends.items() if each}
 
     def _compare(self, key: bytes, end: bytes = b"", **fields: Any) -> None:
         self._compared += len(key)
-        if self._compared > MAX_COMPARED:
+        if self._compared > MAX_COMPARED_BYTES:
             raise StoreError(errors.INVALID_FIELD, b"the key has too many long names", 0)
         self.compare.append(self._range(key, end) | fields)

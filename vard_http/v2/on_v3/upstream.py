@@ -15,34 +15,34 @@ from vard_http.client import ClientError
 from vard_http.client.requests import Call, Request, json_request
 from vard_http.client.v3 import messages as v3
 from vard_http.client.v3.keys import read_page
-from vard_http.v2.on_v3.layout import LAST, SYNC
-from vard_http.v2.on_v3.mirror import FileInTheWay, KeyChange, TreeMirror, read_content
+from vard_http.v2.on_v3.layout import LAST_ACTION_KEY, SYNC_KEY
+from vard_http.v2.on_v3.mirror import KeyChange, ReloadRequired, TreeMirror, build_content
 from vard_http.v2.store import Event
 
 T = TypeVar("T")
 
 log = structlog.get_logger("gateway")
 
-HISTORY: Final = 1000
+REPLAYED_REVISIONS: Final = 1000
 """Revisions before the present that are read, too: who has seen them elsewhere can go on here."""
 
-PATIENCE: Final = 0.02
+SYNC_PUT_DELAY_SECONDS: Final = 0.02
 """Seconds in which a change that has happened usually comes; after that it is asked for."""
 
-STALLED_SECONDS: Final = 5.0
+CATCH_UP_TIMEOUT_SECONDS: Final = 5.0
 
-SILENT_SECONDS: Final = 1.0
+WATCH_SILENCE_SECONDS: Final = 1.0
 """A member that should tell of changes and says nothing for so long may be cut off."""
 
-PROBE_SECONDS: Final = 2.0
-RETRY_SECONDS: Final = 0.3
+PROBE_INTERVAL_SECONDS: Final = 2.0
+RETRY_INTERVAL_SECONDS: Final = 0.3
 
-_SLICE: Final = 2000
-_LONG_LINE: Final = 1 << 17
+_CHANGES_PER_SLICE: Final = 2000
+_LARGE_RESPONSE_BYTES: Final = 1 << 17
 """Bytes of an answer from which it is read beside the event loop."""
 
 
-class Etcd(Protocol):
+class V3Client(Protocol):
     """An etcd's v3 API, such as v3.AsyncClient, which sees to tokens."""
 
     async def call(self, call: Call[T]) -> T:
@@ -75,16 +75,16 @@ class _Watched(msgspec.Struct):
     compact_revision: int = 0
 
 
-class Following:
+class UpstreamWatcher:
     """Asks and follows an etcd; `prefix` has no final slash."""
 
-    def __init__(self, client: Etcd, prefix: bytes, *, has_others: bool = True) -> None:
-        """Unless the client `has_others` to ask, a silent member is not left."""
-        self._has_others = has_others
+    def __init__(self, client: V3Client, prefix: bytes, *, can_fail_over: bool = True) -> None:
+        """Unless the client `can_fail_over` to ask, a silent member is not left."""
+        self._has_others = can_fail_over
         self.mirror = TreeMirror(prefix)
         self.ready = asyncio.Event()
         self.header: Mapping[str, str] = {}
-        self.is_closed: Callable[[], bool] = lambda: self._has_users
+        self.requires_auth: Callable[[], bool] = lambda: self._has_users
         """Whether the etcd has users, and tells nobody anything."""
         self._has_users = False
         self._client = client
@@ -104,11 +104,11 @@ class Following:
         self._told: dict[int, Event] = {}
         """By revision: the events since the oldest of them."""
 
-    async def ask(
+    async def call(
         self, path: str, token: str | None = None, /, *, repeatable: bool = True, **message: Any
     ) -> Mapping[str, Any]:
         """The answer of a method to who has `token`, None: to the gateway. Raises ClientError."""
-        answer = await self._client.call(v3.ask(path, message, token, repeatable=repeatable))
+        answer = await self._client.call(v3.rpc_call(path, message, token, repeatable=repeatable))
         self.header = answer.get("header", self.header)
         return answer
 
@@ -120,12 +120,12 @@ class Following:
         number = next(self._numbers)
         self._asked[number] = self.mirror.index
         try:
-            answer = await self.ask("kv/txn", repeatable=False, **message)
+            answer = await self.call("kv/txn", repeatable=False, **message)
             revision = int(answer["header"]["revision"])
             if not answer.get("succeeded"):
-                await self.reach(revision)
+                await self.wait_for_revision(revision)
                 return 0, None
-            await self._reached(revision, STALLED_SECONDS)
+            await self._reached(revision, CATCH_UP_TIMEOUT_SECONDS)
             return revision, self._told.get(revision)
         finally:
             del self._asked[number]
@@ -144,21 +144,23 @@ class Following:
     async def _ask_next(self) -> None:
         async with self._asking:
             self._next = None
-            newest = await self.newest()
-        await self.reach(newest)
+            newest = await self.current_revision()
+        await self.wait_for_revision(newest)
 
-    async def newest(self) -> int:
+    async def current_revision(self) -> int:
         """The revision of this moment."""
-        answer = await self.ask("kv/range", key=v3.text(self.prefix + SYNC), count_only=True)
+        answer = await self.call(
+            "kv/range", key=v3.to_base64(self.prefix + SYNC_KEY), count_only=True
+        )
         return int(answer["header"]["revision"])
 
-    async def reach(self, revision: int) -> None:
+    async def wait_for_revision(self, revision: int) -> None:
         """Wait for a revision that may be of keys that are not followed. Raises ClientError."""
         try:
-            await self._reached(revision, PATIENCE)
+            await self._reached(revision, SYNC_PUT_DELAY_SECONDS)
         except Unavailable:
-            answer = await self.ask("kv/put", key=v3.text(self.prefix + SYNC))
-            await self._reached(int(answer["header"]["revision"]), STALLED_SECONDS)
+            answer = await self.call("kv/put", key=v3.to_base64(self.prefix + SYNC_KEY))
+            await self._reached(int(answer["header"]["revision"]), CATCH_UP_TIMEOUT_SECONDS)
 
     async def _reached(self, revision: int, seconds: float) -> None:
         if self.mirror.index >= revision:
@@ -166,7 +168,7 @@ class Following:
         loop = asyncio.get_running_loop()
         reached = loop.create_future()
         heappush(self._waiting, (revision, next(self._numbers), reached))
-        silent = loop.call_later(SILENT_SECONDS, self._watch_another, loop.time())
+        silent = loop.call_later(WATCH_SILENCE_SECONDS, self._watch_another, loop.time())
         try:
             async with asyncio.timeout(seconds):
                 await reached
@@ -178,8 +180,8 @@ class Following:
     def _watch_another(self, since: float) -> None:
         """Go on at another member, unless this one has said something since then."""
         if self._has_others and self._watch and self._heard + self._grace < since:
-            self._heard = since + SILENT_SECONDS
-            self._grace = min(2 * self._grace + SILENT_SECONDS, 60)
+            self._heard = since + WATCH_SILENCE_SECONDS
+            self._grace = min(2 * self._grace + WATCH_SILENCE_SECONDS, 60)
             self._watch.cancel()
 
     async def start(self) -> None:
@@ -188,13 +190,13 @@ class Following:
         while True:
             if await self._look():
                 return
-            await asyncio.sleep(RETRY_SECONDS)
+            await asyncio.sleep(RETRY_INTERVAL_SECONDS)
 
     async def run(self) -> None:
         """Follow until cancelled."""
         while True:
             try:
-                newest = await self.newest()  # without it a token could be old
+                newest = await self.current_revision()  # without it a token could be old
                 # An etcd that was restored from a backup has gone back.
                 if not self.ready.is_set() or self._fresh or newest < self.mirror.index:
                     await self._fill(newest)
@@ -202,7 +204,7 @@ class Following:
                 await asyncio.wait((self._watch,))
                 if not self._watch.cancelled():
                     self._watch.result()
-            except FileInTheWay:
+            except ReloadRequired:
                 self._fresh = True
                 continue
             except (ClientError, KeyError, ValueError, msgspec.DecodeError) as error:
@@ -210,12 +212,12 @@ class Following:
             finally:
                 if self._watch is not None:
                     self._watch.cancel()
-            await asyncio.sleep(RETRY_SECONDS)
+            await asyncio.sleep(RETRY_INTERVAL_SECONDS)
 
     async def probe(self) -> None:
         """Notice, until cancelled, users and, in quiet times, too, a member that is cut off."""
         while True:
-            await asyncio.sleep(PROBE_SECONDS)
+            await asyncio.sleep(PROBE_INTERVAL_SECONDS)
             await self._look()
 
     async def _look(self) -> bool:
@@ -230,7 +232,9 @@ class Following:
 
     async def _refuses_strangers(self) -> bool:
         try:
-            await self.ask("kv/range", "", key=v3.text(self.prefix + SYNC), serializable=True)
+            await self.call(
+                "kv/range", "", key=v3.to_base64(self.prefix + SYNC_KEY), serializable=True
+            )
         except v3.Refused as refusal:
             if "user name is empty" not in str(refusal):
                 raise
@@ -238,14 +242,14 @@ class Following:
         return False
 
     async def _fill(self, now: int) -> None:
-        for revision in (now,) if self._fresh else (max(1, now - HISTORY), now):
+        for revision in (now,) if self._fresh else (max(1, now - REPLAYED_REVISIONS), now):
             try:
                 keys = await self._all_keys(revision)
                 break
             except v3.Refused as refusal:
                 if refusal.code != v3.COMPACTED or revision == now:
                     raise
-        self.mirror.fill(await asyncio.to_thread(read_content, revision, keys))
+        self.mirror.load(await asyncio.to_thread(build_content, revision, keys))
         self._fresh = False
 
     async def _all_keys(self, revision: int) -> Sequence[v3.KeyValue]:
@@ -260,18 +264,18 @@ class Following:
     async def _follow(self) -> None:
         """Take over changes as they come. Raises ClientError, FileInTheWay."""
         wanted = {
-            "key": v3.text(self.prefix + b"/"),
-            "range_end": v3.text(self.prefix + b"0"),
+            "key": v3.to_base64(self.prefix + b"/"),
+            "range_end": v3.to_base64(self.prefix + b"0"),
             "start_revision": self.mirror.index + 1,
         }
         request = json_request("POST", "/v3/watch", {"create_request": wanted})
-        lines = v3.Lines()
+        lines = v3.LineSplitter()
         loop = asyncio.get_running_loop()
         self._heard = min(self._heard, loop.time())
         async for piece in self._client.stream(request):
             self._heard = loop.time()
             for line in lines.feed(piece):
-                if len(line) > _LONG_LINE:
+                if len(line) > _LARGE_RESPONSE_BYTES:
                     await self._take_slowly(await asyncio.to_thread(self._read, line))
                 else:
                     self._take(self._read(line))
@@ -295,9 +299,15 @@ class Following:
         """With turns for others; also within a large change by v3, which is many events to v2."""
         self._heard = math.inf  # to leave the member now would have events told twice
         for revision, group in changes.items():
-            last = 0 if group[-1].kv.key == LAST else (len(group) - 1) // _SLICE * _SLICE
-            for first in range(0, last, _SLICE):
-                self.mirror.follow(revision, group[first : first + _SLICE], time.time_ns())
+            last = (
+                0
+                if group[-1].kv.key == LAST_ACTION_KEY
+                else (len(group) - 1) // _CHANGES_PER_SLICE * _CHANGES_PER_SLICE
+            )
+            for first in range(0, last, _CHANGES_PER_SLICE):
+                self.mirror.apply_revision(
+                    revision, group[first : first + _CHANGES_PER_SLICE], time.time_ns()
+                )
                 self.mirror.index = revision - 1
                 await asyncio.sleep(0)
             self._take({revision: group[last:]})
@@ -308,7 +318,7 @@ class Following:
         now = time.time_ns()
         for revision, group in changes.items():
             self._grace = 0.0
-            told = self.mirror.follow(revision, group, now)
+            told = self.mirror.apply_revision(revision, group, now)
             if self._asked and told is not None:
                 self._told[revision] = told
         oldest = next(iter(self._asked.values()), self.mirror.index)

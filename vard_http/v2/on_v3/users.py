@@ -15,60 +15,66 @@ from secrets import token_bytes
 from typing import Any, Final, NamedTuple
 
 from vard_http.client import ClientError
-from vard_http.client.v3.messages import INVALID, Refused
+from vard_http.client.v3.messages import INVALID_ARGUMENT, Refused
 from vard_http.replica import ServerReplica
 from vard_http.v2.api import auth as endpoints
 from vard_http.v2.api.admin_access import require_v2_root
-from vard_http.v2.api.authorizer import Credentials, Guard
+from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
 from vard_http.v2.api.backend import Backend
 from vard_http.v2.api.execution import Respond, StartWatch
-from vard_http.v2.api.keys import Asked, Operation, Watch
-from vard_http.v2.api.passwords import remember
-from vard_http.v2.api.request import Answer, Request, message, method_not_allowed, not_found
+from vard_http.v2.api.keys import KeysRequest, Operation, Watch
+from vard_http.v2.api.passwords import put_bounded
+from vard_http.v2.api.request import (
+    Request,
+    Response,
+    message_response,
+    method_not_allowed,
+    not_found,
+)
 from vard_http.v2.api.service import Service
-from vard_http.v2.on_v3.backend import GatewayBackend, not_allowed, told
-from vard_http.v2.on_v3.upstream import Following
+from vard_http.v2.on_v3.backend import GatewayBackend, to_v2_error, unauthorized_error
+from vard_http.v2.on_v3.upstream import UpstreamWatcher
 from vard_http.v2.store import Store, StoreError, auth_store, errors
-from vard_http.v3.mvcc.permissions import Rights, Spans
+from vard_http.v3.mvcc.permissions import RangeSet, UserPermissions
 from vard_http.v3.pb import administration as pb
 
-FRESH_SECONDS: Final = 5.0
+IDENTITY_CACHE_SECONDS: Final = 5.0
 """So old may be what is known of a user's rights."""
 
-MAX_KNOWN: Final = 4096
+IDENTITY_CACHE_ENTRIES: Final = 4096
 """Senders who are remembered, wrong passwords too."""
 
 
-class Sender(NamedTuple):
+class UpstreamIdentity(NamedTuple):
     """Who sends a request; `name` is empty for role guest, `rights` are None if all is allowed."""
 
     name: bytes
     roles: Sequence[str]
-    rights: Rights | None
+    rights: UserPermissions | None
     token: str | None = None
     """None: who it is was proved by other means, and the gateway asks in its own name."""
 
 
-class Users(Guard):
+class UpstreamAuthorizer(KeysAuthorizer):
     """Knows senders by the users of the etcd behind."""
 
-    def __init__(self, following: Following, accounts: auth_store.Accounts) -> None:
+    def __init__(self, following: UpstreamWatcher, accounts: auth_store.Accounts) -> None:
         super().__init__(accounts)
         self._following = following
         self._key = token_bytes(32)
-        self._known: dict[bytes, tuple[float, asyncio.Future[Sender | None]]] = {}
+        self._known: dict[bytes, tuple[float, asyncio.Future[UpstreamIdentity | None]]] = {}
         """By a keyed digest of what they show: until when it holds, and who they are."""
 
-    async def sender(self, credentials: Credentials) -> auth_store.User | None:
+    async def authenticate(self, credentials: Credentials) -> auth_store.User | None:
         try:
-            found = await self.find(credentials)
+            found = await self.identify(credentials)
         except ClientError as error:
             raise StoreError(errors.RAFT_INTERNAL, str(error).encode(), 0) from error
         if found is None or not found.name:
             return None
         return auth_store.User(found.name, b"", tuple(role.encode() for role in found.roles))
 
-    async def find(self, credentials: Credentials) -> Sender | None:
+    async def identify(self, credentials: Credentials) -> UpstreamIdentity | None:
         """The sender; None for a wrong password, or if there is no `guest`. Raises ClientError."""
         shown = credentials.authorization or b"\0".join((b"", *credentials.peer_names))
         digest, now = blake2b(shown, key=self._key).digest(), time.monotonic()
@@ -76,14 +82,18 @@ class Users(Guard):
         if told is None or until < now:
             before = told.result() if told and told.done() and not told.exception() else None
             told = asyncio.ensure_future(self._ask(credentials, before))
-            remember(self._known, digest, (now + FRESH_SECONDS, told), MAX_KNOWN)
+            put_bounded(
+                self._known, digest, (now + IDENTITY_CACHE_SECONDS, told), IDENTITY_CACHE_ENTRIES
+            )
         try:
             return await asyncio.shield(told)
         except ClientError:
             self._known.pop(digest, None)
             raise
 
-    async def _ask(self, credentials: Credentials, before: Sender | None) -> Sender | None:
+    async def _ask(
+        self, credentials: Credentials, before: UpstreamIdentity | None
+    ) -> UpstreamIdentity | None:
         if credentials.authorization:
             return await self._proved(credentials, before)
         for name in credentials.peer_names:
@@ -91,38 +101,42 @@ class Users(Guard):
                 return await self._with_rights(name, None)
         with suppress(Refused):
             guest = auth_store.GUEST.decode()
-            return Sender(b"", (guest,), Rights(await self.permissions(guest, None)))
+            return UpstreamIdentity(
+                b"", (guest,), UserPermissions(await self.permissions(guest, None))
+            )
         return None
 
-    async def _proved(self, credentials: Credentials, before: Sender | None) -> Sender | None:
+    async def _proved(
+        self, credentials: Credentials, before: UpstreamIdentity | None
+    ) -> UpstreamIdentity | None:
         if before is not None:
             with suppress(Refused):  # the token has ended, as by another password
                 return await self._with_rights(before.name, before.token)
         try:
-            shown = auth_store.read_basic(credentials.authorization) or ()
+            shown = auth_store.parse_basic_auth(credentials.authorization) or ()
             name, password = (text.decode() for text in shown)
-            ask = self._following.ask
+            ask = self._following.call
             token = (await ask("auth/authenticate", "", name=name, password=password))["token"]
         except ValueError:
             return None
         except Refused as refusal:
-            if refusal.code != INVALID:
+            if refusal.code != INVALID_ARGUMENT:
                 raise
             return None
         return await self._with_rights(name.encode(), token)
 
-    async def _with_rights(self, name: bytes, token: str | None) -> Sender:
+    async def _with_rights(self, name: bytes, token: str | None) -> UpstreamIdentity:
         """Raises Refused if there is no such user."""
-        ask = self._following.ask
+        ask = self._following.call
         roles = (await ask("auth/user/get", token, name=name.decode())).get("roles", ())
         if auth_store.ROOT.decode() in roles:
-            return Sender(name, roles, None, token)
+            return UpstreamIdentity(name, roles, None, token)
         found = [one for role in roles for one in await self.permissions(role, token)]
-        return Sender(name, roles, Rights(found), token)
+        return UpstreamIdentity(name, roles, UserPermissions(found), token)
 
     async def permissions(self, role: str, token: str | None) -> list[pb.Permission]:
         """What a role allows, in the name of who has `token`. Raises ClientError."""
-        answer: Mapping[str, Any] = await self._following.ask("auth/role/get", token, role=role)
+        answer: Mapping[str, Any] = await self._following.call("auth/role/get", token, role=role)
         return [
             pb.Permission(
                 permType=pb.PermissionType[one.get("permType", "READ")],
@@ -134,8 +148,8 @@ class Users(Guard):
 
     async def accounts_for(self, credentials: Credentials) -> auth_store.Accounts:
         """All users and roles as v2 would have them, for root. Raises ClientError."""
-        sender = await self.find(credentials) if self.accounts.enabled else None
-        token, ask, store = sender and sender.token, self._following.ask, Store()
+        sender = await self.identify(credentials) if self.accounts.enabled else None
+        token, ask, store = sender and sender.token, self._following.call, Store()
         roles = set((await ask("auth/role/list", token)).get("roles", ())) - {
             auth_store.ROOT.decode()
         }
@@ -145,23 +159,23 @@ class Users(Guard):
                 tuple(filter(None, (self._pattern(one) for one in found if one.permType != other)))
                 for other in (pb.PermissionType.WRITE, pb.PermissionType.READ)
             )
-            shown = auth_store.write_role(
+            shown = auth_store.encode_role(
                 auth_store.Role(name, auth_store.Permissions(read, write))
             )
-            store.set(b"%b/%b" % (auth_store.ROLES, name), shown, now=0)
+            store.set(b"%b/%b" % (auth_store.ROLES_PATH, name), shown, now=0)
         for user in filter(_has_path, (await ask("auth/user/list", token)).get("users", ())):
             roles = (await ask("auth/user/get", token, name=user)).get("roles", ())
             name = user.encode()
-            shown = auth_store.write_user(
+            shown = auth_store.encode_user(
                 auth_store.User(name, b"", tuple(role.encode() for role in roles))
             )
-            store.set(b"%b/%b" % (auth_store.USERS, name), shown, now=0)
+            store.set(b"%b/%b" % (auth_store.USERS_PATH, name), shown, now=0)
         return auth_store.Accounts(store)
 
     def _pattern(self, permission: pb.Permission) -> bytes | None:
         """Of v2's keys; None where no pattern says the same."""
         prefix, (key, end) = self._following.prefix, (permission.key, permission.range_end)
-        if Spans([(key, end)]).cover(prefix + b"/", prefix + b"0"):
+        if RangeSet([(key, end)]).covers(prefix + b"/", prefix + b"0"):
             return b"/*"
         is_prefix = bool(key and end) and end == key[:-1] + bytes([min(key[-1] + 1, 255)])
         if not key.startswith(prefix + b"/") or (end and not is_prefix):
@@ -179,7 +193,7 @@ PREFIX: Final = b"/v2/auth"
 _ELSEWHERE: Final = "users and roles are those of the v3 API: change them there, as by etcdctl"
 
 
-class UsersService(Service):
+class GatewayService(Service):
     """The v2 API on `keys`; `backend`, which has them too, and the rest are for Service."""
 
     def __init__(
@@ -187,12 +201,12 @@ class UsersService(Service):
     ) -> None:
         super().__init__(backend, replica, **options)
         self._keys = keys
-        self.guard = self.users = Users(keys.following, keys.accounts)
+        self.authorizer = self.users = UpstreamAuthorizer(keys.upstream, keys.accounts)
         self.mount(PREFIX, _answer)
 
-    def _ask_guard(
+    def _authorize_and_execute(
         self,
-        asked: Asked,
+        asked: KeysRequest,
         operation: Operation,
         credentials: Credentials,
         respond: Respond,
@@ -200,29 +214,29 @@ class UsersService(Service):
     ) -> None:
         async def work() -> None:
             try:
-                sender = await self.users.find(credentials)
+                sender = await self.users.identify(credentials)
                 if sender is None:
-                    raise not_allowed()
+                    raise unauthorized_error()
                 allowed = copy(self)
                 if sender.rights is not None:
-                    allowed.backend = limited = self._keys.limited(sender.rights)
+                    allowed.backend = limited = self._keys.restricted_to(sender.rights)
                     if isinstance(operation, Watch):
-                        limited.check(operation.path, recursive=operation.recursive)
-                by = self.guard.author(credentials)
+                        limited.check_access(operation.path, recursive=operation.recursive)
+                by = self.authorizer.author(credentials)
                 allowed._execute(asked.method, operation, by, respond, watch)
             except (ClientError, StoreError) as error:
-                respond(self.refused(told(error)))
+                respond(self.error_response(to_v2_error(error)))
 
-        self._keys.start(work())
+        self._keys.spawn(work())
 
 
-async def _answer(service: Service, request: Request) -> Answer:
+async def _answer(service: Service, request: Request) -> Response:
     """GET /v2/auth/…: users and roles, as far as v2 has words for what they may do."""
-    assert isinstance(service, UsersService)
+    assert isinstance(service, GatewayService)
     if request.method == b"OPTIONS":
-        return Answer(200, ())
+        return Response(200, ())
     if request.method in (b"PUT", b"DELETE"):
-        return message(403, _ELSEWHERE)
+        return message_response(403, _ELSEWHERE)
     if request.path == PREFIX + b"/enable":
         if request.method != b"GET":
             return method_not_allowed(b"GET,PUT,DELETE")
@@ -233,9 +247,9 @@ async def _answer(service: Service, request: Request) -> Answer:
     if refused := await require_v2_root(service, request):
         return refused
     shown = copy(service)
-    shown.guard = copy(service.guard)
+    shown.authorizer = copy(service.authorizer)
     try:
-        shown.guard.accounts = await service.users.accounts_for(request.credentials)
+        shown.authorizer.accounts = await service.users.accounts_for(request.credentials)
     except ClientError as error:
-        return message(500, str(error))
+        return message_response(500, str(error))
     return await (endpoints.users if kind == [b"users"] else endpoints.roles)(shown, request)

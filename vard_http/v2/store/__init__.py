@@ -18,10 +18,10 @@ from vard_http.v2.store.command import encode as encode
 from vard_http.v2.store.errors import StoreError as StoreError
 from vard_http.v2.store.event import Event as Event
 from vard_http.v2.store.listing import Listing as Listing
-from vard_http.v2.store.snapshot import DumpError as DumpError
-from vard_http.v2.store.snapshot import Image as Image
-from vard_http.v2.store.snapshot import read_image as read_image
-from vard_http.v2.store.snapshot import write_image as write_image
+from vard_http.v2.store.snapshot import StoreSnapshot as StoreSnapshot
+from vard_http.v2.store.snapshot import StoreSnapshotError as StoreSnapshotError
+from vard_http.v2.store.snapshot import decode_store_snapshot as decode_store_snapshot
+from vard_http.v2.store.snapshot import encode_store_snapshot as encode_store_snapshot
 from vard_http.v2.store.stats import Stats as Stats
 from vard_http.v2.store.store import Store as Store
 from vard_http.v2.store.store import digest_in_slices as digest_in_slices

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from vard_http.gocompat.gojson import Members, first_value, members, string_or
+from vard_http.gocompat.gojson import JsonObject, decode_first_value, object_fields, string_or
 from vard_http.v2.store import Directory, Node, Store, json_string
 
 Names = tuple[bytes, ...] | None
@@ -21,13 +21,13 @@ Names = tuple[bytes, ...] | None
 ROOT: Final = b"root"
 GUEST: Final = b"guest"
 
-AUTH: Final = b"/2"
-USERS: Final = b"/2/users"
-ROLES: Final = b"/2/roles"
-ENABLED: Final = b"/2/enabled"
+AUTH_PATH: Final = b"/2"
+USERS_PATH: Final = b"/2/users"
+ROLES_PATH: Final = b"/2/roles"
+ENABLED_PATH: Final = b"/2/enabled"
 """Where etcd keeps them in the store."""
 
-_SCHEME: Final = b"basic "
+_BASIC_SCHEME: Final = b"basic "
 
 # Python's strict decoder lets excess padding pass.
 _BASE64: Final = re.compile(
@@ -66,7 +66,7 @@ class Role(msgspec.Struct, frozen=True):
     revoke: Permissions | None = None
 
 
-class _WithSecret(msgspec.Struct, frozen=True):
+class _HidesPassword(msgspec.Struct, frozen=True):
     """Does not show its `password`, whoever prints it."""
 
     def __repr__(self) -> str:
@@ -77,7 +77,7 @@ class _WithSecret(msgspec.Struct, frozen=True):
         return [(f, getattr(self, f)) for f in self.__struct_fields__ if f != "password"]
 
 
-class User(_WithSecret, frozen=True):
+class User(_HidesPassword, frozen=True):
     """A user as stored; `password` is a bcrypt hash."""
 
     name: bytes
@@ -85,7 +85,7 @@ class User(_WithSecret, frozen=True):
     roles: Names = None
 
 
-class UserChange(_WithSecret, frozen=True):
+class UserChange(_HidesPassword, frozen=True):
     """What a request says of a user; `password` is in clear."""
 
     name: bytes = b""
@@ -95,12 +95,12 @@ class UserChange(_WithSecret, frozen=True):
     revoke: Names = None
 
 
-TAKEN_HASH: Final = re.compile(r"\$2[aby]\$(0[4-9]|1[0-4])\$[./0-9A-Za-z]{53}")
+ACCEPTED_BCRYPT_HASH: Final = re.compile(r"\$2[aby]\$(0[4-9]|1[0-4])\$[./0-9A-Za-z]{53}")
 """A bcrypt hash that may come in place of a password; checking one of cost 14 takes a second."""
 
-FULL: Final = Permissions((b"/*",), (b"/*",))
-ROOT_ROLE: Final = Role(ROOT, FULL)
-GUEST_ROLE: Final = Role(GUEST, FULL)
+FULL_PERMISSIONS: Final = Permissions((b"/*",), (b"/*",))
+ROOT_ROLE: Final = Role(ROOT, FULL_PERMISSIONS)
+GUEST_ROLE: Final = Role(GUEST, FULL_PERMISSIONS)
 
 
 def with_root_role(user: User) -> User:
@@ -111,7 +111,7 @@ def with_root_role(user: User) -> User:
     return replace(user, roles=(*roles, ROOT))
 
 
-def changed_user(user: User, change: UserChange, password: bytes | None) -> User:
+def apply_user_change(user: User, change: UserChange, password: bytes | None) -> User:
     """`user` after grants, then revokes; `password` is the hash of a new one.
 
     Raises AuthError for a grant that is held, a revoke that is not, or if nothing changes.
@@ -133,7 +133,7 @@ def changed_user(user: User, change: UserChange, password: bytes | None) -> User
     return changed
 
 
-def changed_role(role: Role, change: Role) -> Role:
+def apply_role_change(role: Role, change: Role) -> Role:
     """`role` after the grants, then the revokes of `change`.
 
     Raises AuthError for a permission that is granted already, or if nothing changes.
@@ -143,8 +143,8 @@ def changed_role(role: Role, change: Role) -> Role:
     if grant is not None or revoke is not None:
         grant, revoke = grant or Permissions(), revoke or Permissions()
         permissions = Permissions(
-            _changed(b"read", old.read, grant.read, revoke.read),
-            _changed(b"write", old.write, grant.write, revoke.write),
+            _apply_pattern_changes(b"read", old.read, grant.read, revoke.read),
+            _apply_pattern_changes(b"write", old.write, grant.write, revoke.write),
         )
     changed = Role(role.name, permissions)
     if changed == role:
@@ -152,7 +152,7 @@ def changed_role(role: Role, change: Role) -> Role:
     return changed
 
 
-def _changed(kind: bytes, old: Names, grant: Names, revoke: Names) -> Names:
+def _apply_pattern_changes(kind: bytes, old: Names, grant: Names, revoke: Names) -> Names:
     patterns = set(old or ())
     for pattern in grant or ():
         if pattern in patterns:
@@ -178,19 +178,19 @@ def allows(role: Role, key: bytes, *, write: bool, recursive: bool) -> bool:
     return False
 
 
-def read_basic(header: bytes) -> tuple[bytes, bytes] | None:
+def parse_basic_auth(header: bytes) -> tuple[bytes, bytes] | None:
     """User name and password in an Authorization header; None if it does not parse, as in Go."""
-    scheme, encoded = header[: len(_SCHEME)], header[len(_SCHEME) :]
-    if scheme.lower() != _SCHEME or not _BASE64.fullmatch(encoded):
+    scheme, encoded = header[: len(_BASIC_SCHEME)], header[len(_BASIC_SCHEME) :]
+    if scheme.lower() != _BASIC_SCHEME or not _BASE64.fullmatch(encoded):
         return None
     name, colon, password = binascii.a2b_base64(encoded).partition(b":")
     return (name, password) if colon else None
 
 
-def read_user_change(text: bytes) -> UserChange:
+def parse_user_change(text: bytes) -> UserChange:
     """The request for a user that `text` begins with. Raises ValueError."""
     change = UserChange()
-    for name, value in members(first_value(text)):
+    for name, value in object_fields(decode_first_value(text)):
         match name:
             case "user":
                 change = replace(change, name=string_or(value, change.name))
@@ -201,16 +201,16 @@ def read_user_change(text: bytes) -> UserChange:
     return change
 
 
-def read_user(text: bytes) -> User:
+def parse_user(text: bytes) -> User:
     """A user as stored, with role root if it is root. Raises ValueError."""
-    stored = read_user_change(text)
+    stored = parse_user_change(text)
     return with_root_role(User(stored.name, stored.password, stored.roles))
 
 
-def read_role(text: bytes) -> Role:
+def parse_role(text: bytes) -> Role:
     """The role that `text` begins with, as stored or in a request. Raises ValueError."""
     role = Role(b"")
-    for name, value in members(first_value(text)):
+    for name, value in object_fields(decode_first_value(text)):
         match name:
             case "role":
                 role = replace(role, name=string_or(value, role.name))
@@ -226,43 +226,43 @@ def read_role(text: bytes) -> Role:
 def _names(value: object) -> Names:
     if value is None:
         return None
-    if not isinstance(value, list) or isinstance(value, Members):
+    if not isinstance(value, list) or isinstance(value, JsonObject):
         raise ValueError("not a list")
     return tuple(string_or(name, b"") for name in value)
 
 
 def _permissions(value: object, permissions: Permissions) -> Permissions:
-    for name, member in members(value):
+    for name, member in object_fields(value):
         if name == "kv":
-            for kind, patterns in members(member):
+            for kind, patterns in object_fields(member):
                 if kind in ("read", "write"):
                     permissions = replace(permissions, **{kind: _names(patterns)})
     return permissions
 
 
-def write_user(user: User) -> bytes:
+def encode_user(user: User) -> bytes:
     password = b'"password":%b,' % json_string(user.password) if user.password else b""
-    name, roles = json_string(user.name), write_names(user.roles)
+    name, roles = json_string(user.name), encode_names(user.roles)
     return b'{"user":%b,%b"roles":%b}' % (name, password, roles)
 
 
-def write_role(role: Role) -> bytes:
+def encode_role(role: Role) -> bytes:
     parts = [b'"role":%b' % json_string(role.name)]
     named = (b"permissions", role.permissions), (b"grant", role.grant), (b"revoke", role.revoke)
     for name, permissions in named:
         if permissions is not None:
-            read, write = write_names(permissions.read), write_names(permissions.write)
+            read, write = encode_names(permissions.read), encode_names(permissions.write)
             parts.append(b'"%b":{"kv":{"read":%b,"write":%b}}' % (name, read, write))
     return b"{%b}" % b",".join(parts)
 
 
-def write_names(names: Names) -> bytes:
+def encode_names(names: Names) -> bytes:
     """A list of strings, or null."""
     return b"null" if names is None else b"[%b]" % b",".join(map(json_string, names))
 
 
 T = TypeVar("T", User, Role)
-_Parsed = dict[bytes, tuple[Node, T | None]]
+_ParseCache = dict[bytes, tuple[Node, T | None]]
 
 
 class Accounts:
@@ -275,40 +275,40 @@ class Accounts:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._users: _Parsed[User] = {}
-        self._roles: _Parsed[Role] = {}
+        self._users: _ParseCache[User] = {}
+        self._roles: _ParseCache[Role] = {}
 
     @property
     def enabled(self) -> bool:
         return self._store.auth_enabled()
 
     @property
-    def seen_enabled(self) -> bool:
+    def enabled_uncounted(self) -> bool:
         """`enabled`, without counting as a get in the statistics."""
-        switch = self._store.peek(ENABLED)
+        switch = self._store.peek(ENABLED_PATH)
         return isinstance(switch, Node) and switch.value == b"true"
 
     @property
-    def exist(self) -> bool:
+    def has_users(self) -> bool:
         """Whether there is any user, hidden ones too."""
-        users = self._store.peek(USERS)
+        users = self._store.peek(USERS_PATH)
         return isinstance(users, Directory) and bool(users.children)
 
     def user(self, name: bytes) -> User | None:
         """The user of that name, who has role root if it is root."""
-        return self._find(USERS, name, self._users, read_user)
+        return self._find(USERS_PATH, name, self._users, parse_user)
 
     def role(self, name: bytes) -> Role | None:
         """The role of that name; root is built in."""
-        return ROOT_ROLE if name == ROOT else self._find(ROLES, name, self._roles, read_role)
+        return ROOT_ROLE if name == ROOT else self._find(ROLES_PATH, name, self._roles, parse_role)
 
-    def known_user(self, name: bytes) -> User:
+    def require_user(self, name: bytes) -> User:
         """As `user`, but raises AuthError if there is none."""
         if (user := self.user(name)) is None:
             raise AuthError(404, b"auth: User %b does not exist." % name)
         return user
 
-    def known_role(self, name: bytes) -> Role:
+    def require_role(self, name: bytes) -> Role:
         """As `role`, but raises AuthError if there is none."""
         if (role := self.role(name)) is None:
             raise AuthError(404, b"auth: Role %b does not exist." % name)
@@ -316,18 +316,18 @@ class Accounts:
 
     def user_names(self) -> list[bytes]:
         """The names of all users that are not hidden, sorted."""
-        return self._names(USERS)
+        return self._names(USERS_PATH)
 
     def role_names(self) -> list[bytes]:
         """The names of all roles that are not hidden, and root, sorted."""
-        return sorted([ROOT, *self._names(ROLES)])
+        return sorted([ROOT, *self._names(ROLES_PATH)])
 
     def _find(
-        self, directory: bytes, name: bytes, known: _Parsed[T], read: Callable[[bytes], T]
+        self, directory: bytes, name: bytes, known: _ParseCache[T], read: Callable[[bytes], T]
     ) -> T | None:
         node = None
         if name and b"/" not in name:
-            node = self._store.look_up(b"%b/%b" % (directory, name))
+            node = self._store.lookup(b"%b/%b" % (directory, name))
         if not isinstance(node, Node) or node.value is None:
             known.pop(name, None)
             return None
@@ -341,7 +341,7 @@ class Accounts:
         return cached[1]
 
     def _names(self, directory: bytes) -> list[bytes]:
-        node = self._store.look_up(directory)
+        node = self._store.lookup(directory)
         if not isinstance(node, Directory):
             return []
         return sorted(name for name in node.children if not name.startswith(b"_"))

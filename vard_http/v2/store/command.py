@@ -17,13 +17,15 @@ class CommandError(ValueError):
     """Bytes that are not an encoded command."""
 
 
-class _Timed(msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True):
+class _Timestamped(
+    msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True
+):
     """Every command carries the proposer's clock, in nanoseconds since 1970."""
 
     now: int
 
 
-class Set(_Timed, frozen=True, tag="set"):
+class Set(_Timestamped, frozen=True, tag="set"):
     """PUT without conditions (contract 5.1)."""
 
     path: Path
@@ -33,7 +35,7 @@ class Set(_Timed, frozen=True, tag="set"):
     refresh: bool = False
 
 
-class Create(_Timed, frozen=True, tag="create"):
+class Create(_Timestamped, frozen=True, tag="create"):
     """PUT with prevExist=false, and POST (`in_order`)."""
 
     path: Path
@@ -43,7 +45,7 @@ class Create(_Timed, frozen=True, tag="create"):
     expires: int | None = None
 
 
-class Update(_Timed, frozen=True, tag="update"):
+class Update(_Timestamped, frozen=True, tag="update"):
     """PUT with prevExist=true and no other condition."""
 
     path: Path
@@ -52,7 +54,7 @@ class Update(_Timed, frozen=True, tag="update"):
     refresh: bool = False
 
 
-class CompareAndSwap(_Timed, frozen=True, tag="cas"):
+class CompareAndSwap(_Timestamped, frozen=True, tag="cas"):
     """PUT with prevValue or prevIndex."""
 
     path: Path
@@ -63,7 +65,7 @@ class CompareAndSwap(_Timed, frozen=True, tag="cas"):
     refresh: bool = False
 
 
-class Delete(_Timed, frozen=True, tag="delete"):
+class Delete(_Timestamped, frozen=True, tag="delete"):
     """DELETE without conditions."""
 
     path: Path
@@ -71,7 +73,7 @@ class Delete(_Timed, frozen=True, tag="delete"):
     recursive: bool = False
 
 
-class CompareAndDelete(_Timed, frozen=True, tag="cad"):
+class CompareAndDelete(_Timestamped, frozen=True, tag="cad"):
     """DELETE with prevValue or prevIndex."""
 
     path: Path
@@ -79,7 +81,7 @@ class CompareAndDelete(_Timed, frozen=True, tag="cad"):
     prev_index: Index = 0
 
 
-class QuorumGet(_Timed, frozen=True, tag="get"):
+class QuorumGet(_Timestamped, frozen=True, tag="get"):
     """GET with quorum=true: read where the log says, and counted on every member."""
 
     path: Path
@@ -88,7 +90,7 @@ class QuorumGet(_Timed, frozen=True, tag="get"):
 
 
 @final
-class Sync(_Timed, frozen=True, tag="sync"):
+class Sync(_Timestamped, frozen=True, tag="sync"):
     """Expire everything that is due at `now`."""
 
 
@@ -107,7 +109,7 @@ _OPERATIONS: Final[Mapping[type[Command], Callable[..., Event]]] = {
 }
 """The methods of Store that carry them out; a command's fields are the arguments in order."""
 
-_ADDING = (Set, Create, Update, CompareAndSwap)
+_COMMANDS_THAT_ADD = (Set, Create, Update, CompareAndSwap)
 
 encode: Final[Callable[[Command], bytes]] = msgspec.msgpack.Encoder().encode
 _decoder: msgspec.msgpack.Decoder[Command] = msgspec.msgpack.Decoder(Command)
@@ -116,12 +118,12 @@ _decoder: msgspec.msgpack.Decoder[Command] = msgspec.msgpack.Decoder(Command)
 def decode(data: bytes) -> Command:
     """The command that was encoded as `data`. Raises CommandError."""
     try:
-        return rooted(_decoder.decode(data))
+        return require_absolute_path(_decoder.decode(data))
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise CommandError(f"not a command: {error}") from error
 
 
-def rooted(command: Command) -> Command:
+def require_absolute_path(command: Command) -> Command:
     """Raises CommandError for one whose path no store could follow."""
     if type(command) is not Sync and command.path[:1] != b"/":
         raise CommandError("not a command: its path does not begin at the root")
@@ -130,7 +132,7 @@ def rooted(command: Command) -> Command:
 
 def added_bytes(command: Command) -> int:
     """What `command` may add to Store.size. Deletes, reads and refreshes add nothing."""
-    if not isinstance(command, _ADDING) or getattr(command, "refresh", False):
+    if not isinstance(command, _COMMANDS_THAT_ADD) or getattr(command, "refresh", False):
         return 0
     return len(command.path) + len(command.value) + NODE_BYTES
 

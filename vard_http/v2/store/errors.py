@@ -22,7 +22,7 @@ REFRESH_TTL_REQUIRED: Final = 212
 RAFT_INTERNAL: Final = 300
 EVENT_INDEX_CLEARED: Final = 401
 
-_TABLE: Final[dict[int, tuple[int, str]]] = {
+_STATUS_AND_MESSAGE: Final[dict[int, tuple[int, str]]] = {
     KEY_NOT_FOUND: (404, "Key not found"),
     COMPARE_FAILED: (412, "Compare failed"),
     NOT_A_FILE: (403, "Not a file"),
@@ -62,11 +62,11 @@ class StoreError(Exception):
 
     @property
     def message(self) -> str:
-        return _TABLE[self.code][1]
+        return _STATUS_AND_MESSAGE[self.code][1]
 
     @property
     def status(self) -> int:
-        return _TABLE[self.code][0]
+        return _STATUS_AND_MESSAGE[self.code][0]
 
     def to_json(self) -> bytes:
         """The exact body, newline included; an empty cause is left out."""

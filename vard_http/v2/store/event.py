@@ -6,7 +6,7 @@ import msgspec
 
 from vard_http.gocompat.encoding import KEYS_PREFIX, escape, rfc3339
 from vard_http.v2.store.tree import Node
-from vard_http.v2.store.ttl import remaining
+from vard_http.v2.store.ttl import remaining_seconds
 
 GET: Final = "get"
 SET: Final = "set"
@@ -17,7 +17,7 @@ COMPARE_AND_SWAP: Final = "compareAndSwap"
 COMPARE_AND_DELETE: Final = "compareAndDelete"
 EXPIRE: Final = "expire"
 
-_BRIEF: Final = frozenset({SET, CREATE, UPDATE, COMPARE_AND_SWAP})
+_BRIEF_ACTIONS: Final = frozenset({SET, CREATE, UPDATE, COMPARE_AND_SWAP})
 
 
 class Event(msgspec.Struct, gc=False):
@@ -57,7 +57,7 @@ class Event(msgspec.Struct, gc=False):
 
     def to_brief_json(self) -> bytes:
         """The body for noValueOnSuccess: actions that store something name just themselves."""
-        if self.action in _BRIEF:
+        if self.action in _BRIEF_ACTIONS:
             return b'{"action":"%b"}\n' % self.action.encode()
         return self.to_json()
 
@@ -79,7 +79,7 @@ class Event(msgspec.Struct, gc=False):
 def render_node(key: bytes, node: Node, now: int) -> bytes:
     """One node without children as a JSON object; `key` is escaped already."""
     if node.value is None:
-        return render_head(key, node, now) + render_tail(node)
+        return render_directory_start(key, node, now) + render_directory_end(node)
     return b'{"key":"%b","value":"%b"%b,"modifiedIndex":%d,"createdIndex":%d}' % (
         key,
         escape(node.value),
@@ -89,13 +89,13 @@ def render_node(key: bytes, node: Node, now: int) -> bytes:
     )
 
 
-def render_head(key: bytes, node: Node, now: int) -> bytes:
+def render_directory_start(key: bytes, node: Node, now: int) -> bytes:
     """A directory's object up to where its `nodes` go; the root has no key."""
     shown = b'"key":"%b",' % key if key else b""
     return b'{%b"dir":true%b' % (shown, render_expiry(node.expires, now) if node.expires else b"")
 
 
-def render_tail(node: Node) -> bytes:
+def render_directory_end(node: Node) -> bytes:
     """A directory's object after its `nodes`; indexes of 0 are left out."""
     modified = b',"modifiedIndex":%d' % node.modified if node.modified else b""
     created = b',"createdIndex":%d' % node.created if node.created else b""
@@ -104,6 +104,6 @@ def render_tail(node: Node) -> bytes:
 
 def render_expiry(expires: int, now: int) -> bytes:
     """The members `expiration` and, unless it is 0, `ttl`."""
-    left = remaining(expires, now)
+    left = remaining_seconds(expires, now)
     ttl = b',"ttl":%d' % left if left else b""
     return b',"expiration":"%b"%b' % (rfc3339(expires), ttl)

@@ -10,15 +10,15 @@ from typing import Final
 from vard_http.v2.store.errors import EVENT_INDEX_CLEARED, StoreError
 from vard_http.v2.store.event import Event
 
-CAPACITY: Final = 1000
+MAX_HISTORY_EVENTS: Final = 1000
 
-HISTORY_BYTES: Final = 32 << 20
+MAX_HISTORY_BYTES: Final = 32 << 20
 """Bytes of paths and values in the events kept: etcd's 1000 if a value has 16 KB, before and after.
 
 Which events stay follows from the events alone, so replicas agree, restored ones too.
 """
 
-_INDEX: Final = attrgetter("index")
+_EVENT_INDEX: Final = attrgetter("index")
 
 
 class EventHistory:
@@ -51,7 +51,9 @@ class EventHistory:
             size += len(prev.value)
         self._sizes.append(size)
         size += self.size
-        while len(events) > CAPACITY or (size > HISTORY_BYTES and events[0] is not event):
+        while len(events) > MAX_HISTORY_EVENTS or (
+            size > MAX_HISTORY_BYTES and events[0] is not event
+        ):
             self.start_index = events.popleft().index + 1
             size -= self._sizes.popleft()
         self.size = size
@@ -61,7 +63,7 @@ class EventHistory:
         events = self._events
         if not events or events[-1].index < index:
             return iter(())
-        return islice(events, bisect_left(events, index, key=_INDEX), None)
+        return islice(events, bisect_left(events, index, key=_EVENT_INDEX), None)
 
     def scan(self, path: bytes, recursive: bool, since: int, index: int) -> Event | None:
         """The first event from `since` on that a watch of `path` wants, if it has happened.

@@ -10,7 +10,7 @@ from vard_http.v2.store import errors, event
 from vard_http.v2.store.errors import StoreError
 from vard_http.v2.store.event import GET, SET, Event
 from vard_http.v2.store.listing import Listing
-from vard_http.v2.store.removed import Removed
+from vard_http.v2.store.removed import DirectorySweeper
 from vard_http.v2.store.stats import Stats
 from vard_http.v2.store.tree import (
     Directory,
@@ -21,12 +21,12 @@ from vard_http.v2.store.tree import (
     join,
     locate,
     new_root,
+    node_size,
     split,
-    weight,
 )
-from vard_http.v2.store.ttl import TTLIndex, or_permanent
+from vard_http.v2.store.ttl import TTLIndex, normalize_expiry
 
-_READ_ONLY: Final = frozenset({b"/", b"/0", b"/1"})
+_READ_ONLY_PATHS: Final = frozenset({b"/", b"/0", b"/1"})
 
 
 class Keyspace:
@@ -49,8 +49,8 @@ class Keyspace:
         """What is being done, for the counters of what is refused."""
         self._tree = Tree(new_root())
         self._ttl = TTLIndex()
-        self._removed = Removed(self._tree, self._ttl)
-        self.by = ""
+        self._sweeper = DirectorySweeper(self._tree, self._ttl)
+        self.author = ""
         """Who asked for what is done now."""
         self.recorder: Callable[[Event, Directory | None, str], None] | None = None
         """Is told of each write, with the directory that it removed, and who asked for it."""
@@ -92,17 +92,17 @@ class Keyspace:
         found, depth = locate(self._tree.root, names)
         missing = depth < len(names)
         if missing and (refresh or not isinstance(found, Directory)):
-            self._refuse_walk(names, found, depth)
-        self._refuse_root(path)
+            self._reject_unreachable(names, found, depth)
+        self._reject_if_read_only(path)
         prev = None
         if not missing:
             if isinstance(found, Directory):
-                self._refuse(errors.NOT_A_FILE, path)
+                self._reject(errors.NOT_A_FILE, path)
             if refresh and found.value is not None:
                 value = found.value
             prev = found
         self.stats.sets_success += 1
-        return self._place(SET, path, names, value, directory, expires, prev, now, refresh)
+        return self._put_node(SET, path, names, value, directory, expires, prev, now, refresh)
 
     def overwrite(self, path: bytes, value: bytes, now: int) -> Event:
         """`set` of a value and no more, in few steps where a file without a TTL is there."""
@@ -134,18 +134,18 @@ class Keyspace:
         """
         self._action = event.CREATE
         if in_order:
-            path = b"%b/%020d" % (path, self.next_name())
-        self._refuse_root(path)
+            path = b"%b/%020d" % (path, self.next_in_order_name())
+        self._reject_if_read_only(path)
         names = split(path)
         found, depth = locate(self._tree.root, names)
         if depth == len(names):
-            self._refuse(errors.KEY_EXISTS, path)
+            self._reject(errors.KEY_EXISTS, path)
         if not isinstance(found, Directory):
-            self._refuse_walk(names, found, depth)
+            self._reject_unreachable(names, found, depth)
         self.stats.create_success += 1
-        return self._place(event.CREATE, path, names, value, directory, expires, None, now)
+        return self._put_node(event.CREATE, path, names, value, directory, expires, None, now)
 
-    def next_name(self) -> int:
+    def next_in_order_name(self) -> int:
         """The number by which a node that is created in order is called."""
         return self.index + 1
 
@@ -164,14 +164,14 @@ class Keyspace:
         Raises 107, 100, 104, 102.
         """
         self._action = event.UPDATE
-        self._refuse_root(path)
+        self._reject_if_read_only(path)
         found = self._find(path)
         if value and isinstance(found, Directory):
-            self._refuse(errors.NOT_A_FILE, path)
+            self._reject(errors.NOT_A_FILE, path)
         self.stats.update_success += 1
         if not isinstance(found, Directory):
-            return self._rewrite(event.UPDATE, path, found, value, expires, refresh, now)
-        return self._renew(path, found.node, expires or 0, now, refresh)
+            return self._update_file(event.UPDATE, path, found, value, expires, refresh, now)
+        return self._update_directory_ttl(path, found.node, expires or 0, now, refresh)
 
     def compare_and_swap(
         self,
@@ -189,23 +189,23 @@ class Keyspace:
         Raises 107, 100, 104, 102, 101.
         """
         self._action = event.COMPARE_AND_SWAP
-        self._refuse_root(path)
-        found = self._expected_file(path, prev_value, prev_index)
+        self._reject_if_read_only(path)
+        found = self._compare_file(path, prev_value, prev_index)
         self.stats.compare_and_swap_success += 1
-        return self._rewrite(event.COMPARE_AND_SWAP, path, found, value, expires, refresh, now)
+        return self._update_file(event.COMPARE_AND_SWAP, path, found, value, expires, refresh, now)
 
     def delete(
         self, path: bytes, directory: bool = False, recursive: bool = False, *, now: int
     ) -> Event:
         """Remove a node; `recursive` implies `directory`. Raises 107, 100, 104, 102, 108."""
         self._action = event.DELETE
-        self._refuse_root(path)
+        self._reject_if_read_only(path)
         found = self._find(path)
         if isinstance(found, Directory):
             if not (directory or recursive):
-                self._refuse(errors.NOT_A_FILE, path)
+                self._reject(errors.NOT_A_FILE, path)
             if found.children and not recursive:
-                self._refuse(errors.DIRECTORY_NOT_EMPTY, path)
+                self._reject(errors.DIRECTORY_NOT_EMPTY, path)
         self.stats.delete_success += 1
         return self._remove(event.DELETE, path, now)
 
@@ -214,7 +214,7 @@ class Keyspace:
     ) -> Event:
         """Remove a file that has this value and modifiedIndex. Raises 100, 104, 102, 101."""
         self._action = event.COMPARE_AND_DELETE
-        self._expected_file(path, prev_value, prev_index)
+        self._compare_file(path, prev_value, prev_index)
         self.stats.compare_and_delete_success += 1
         return self._remove(event.COMPARE_AND_DELETE, path, now)
 
@@ -232,24 +232,24 @@ class Keyspace:
         found = find(self._tree.root, path)
         if found is None:
             names = split(path)
-            self._refuse_walk(names, *locate(self._tree.root, names))
+            self._reject_unreachable(names, *locate(self._tree.root, names))
         return found
 
     def _remove(self, action: str, path: bytes, now: int) -> Event:
         """Remove a node with all below it."""
         names = split(path)
         index = self.index = self.index + 1
-        found = self._tree.own(names[:-1], index).children.pop(names[-1])
+        found = self._tree.writable_directory(names[:-1], index).children.pop(names[-1])
         directory = found if isinstance(found, Directory) else None
         node = found.node if isinstance(found, Directory) else found
-        self._tree.size -= weight(names[-1], node)
+        self._tree.size -= node_size(names[-1], node)
         if node.expires:
             self._ttl.discard(path)
         if directory is not None:
-            self._removed.add(path, directory, stays=self.recorder is not None)
+            self._sweeper.add(path, directory, shared=self.recorder is not None)
         return self._publish(Event(action, path, index, None, node, now), directory)
 
-    def _place(
+    def _put_node(
         self,
         action: str,
         path: bytes,
@@ -263,20 +263,20 @@ class Keyspace:
     ) -> Event:
         """Put a new node at `path`, in place of the file `prev` if there is one."""
         index = self.index = self.index + 1
-        expires = or_permanent(expires or 0)
+        expires = normalize_expiry(expires or 0)
         tree = self._tree
         node = Node(None if directory else value, index, index, expires)
-        parent = tree.own(names[:-1], index)
+        parent = tree.writable_directory(names[:-1], index)
         parent.children[names[-1]] = Directory(node, {}, tree.epoch) if directory else node
         if prev is None:
-            tree.size += weight(names[-1], node)
-            self._expire_at(path, expires, 0)
+            tree.size += node_size(names[-1], node)
+            self._reschedule_expiry(path, expires, 0)
         else:
             tree.size += len(node.value or b"") - len(prev.value or b"")
-            self._expire_at(path, expires, prev.expires)
+            self._reschedule_expiry(path, expires, prev.expires)
         return self._publish(Event(action, path, index, node, prev, now, refresh))
 
-    def _rewrite(
+    def _update_file(
         self,
         action: str,
         path: bytes,
@@ -290,49 +290,53 @@ class Keyspace:
         index = self.index = self.index + 1
         names, before = split(path), prev.value or b""
         node = Node(before if refresh else value, index, prev.created, expires or 0)
-        self._tree.own(names[:-1], index).children[names[-1]] = node
+        self._tree.writable_directory(names[:-1], index).children[names[-1]] = node
         self._tree.size += len(node.value or b"") - len(before)
-        self._expire_at(path, node.expires, prev.expires)
+        self._reschedule_expiry(path, node.expires, prev.expires)
         return self._publish(Event(action, path, index, node, prev, now, refresh))
 
-    def _renew(self, path: bytes, prev: Node, expires: int, now: int, refresh: bool) -> Event:
+    def _update_directory_ttl(
+        self, path: bytes, prev: Node, expires: int, now: int, refresh: bool
+    ) -> Event:
         """Have the directory at `path` expire at another time."""
         index = self.index = self.index + 1
-        owned = self._tree.own(split(path), index)
+        owned = self._tree.writable_directory(split(path), index)
         owned.node = Node(None, prev.modified, prev.created, expires)
-        self._expire_at(path, expires, prev.expires)
+        self._reschedule_expiry(path, expires, prev.expires)
         shown = Node(None, index, prev.created, expires)
         return self._publish(Event(event.UPDATE, path, index, shown, prev, now, refresh))
 
-    def _expire_at(self, path: bytes, expires: int, before: int) -> None:
+    def _reschedule_expiry(self, path: bytes, expires: int, before: int) -> None:
         if expires != before:
             self._ttl.set(path, expires)
 
-    def _expected_file(self, path: bytes, prev_value: bytes | None, prev_index: int) -> Node:
+    def _compare_file(self, path: bytes, prev_value: bytes | None, prev_index: int) -> Node:
         """The file at `path` if value and modifiedIndex match; empty and 0 are not compared."""
         found = self._find(path)
         if isinstance(found, Directory):
-            self._refuse(errors.NOT_A_FILE, path)
+            self._reject(errors.NOT_A_FILE, path)
         causes = []
         if prev_value and prev_value != found.value:
             causes.append(b"[%b != %b]" % (prev_value, found.value or b""))
         if prev_index and prev_index != found.modified:
             causes.append(b"[%d != %d]" % (prev_index, found.modified))
         if causes:
-            self._refuse(errors.COMPARE_FAILED, b" ".join(causes))
+            self._reject(errors.COMPARE_FAILED, b" ".join(causes))
         return found
 
-    def _refuse_root(self, path: bytes) -> None:
-        if path in _READ_ONLY:
-            self._refuse(errors.ROOT_READ_ONLY, b"/")
+    def _reject_if_read_only(self, path: bytes) -> None:
+        if path in _READ_ONLY_PATHS:
+            self._reject(errors.ROOT_READ_ONLY, b"/")
 
-    def _refuse_walk(self, names: Sequence[bytes], stop: Node | Directory, depth: int) -> NoReturn:
+    def _reject_unreachable(
+        self, names: Sequence[bytes], stop: Node | Directory, depth: int
+    ) -> NoReturn:
         """Refuse a path that `locate` could follow no further than `depth`."""
         if isinstance(stop, Directory):
-            self._refuse(errors.KEY_NOT_FOUND, join(names[: depth + 1]))
-        self._refuse(errors.NOT_A_DIRECTORY, join(names[:depth]))
+            self._reject(errors.KEY_NOT_FOUND, join(names[: depth + 1]))
+        self._reject(errors.NOT_A_DIRECTORY, join(names[:depth]))
 
-    def _refuse(self, code: int, cause: bytes) -> NoReturn:
-        self.stats.refused(self._action, code)
+    def _reject(self, code: int, cause: bytes) -> NoReturn:
+        self.stats.count_rejected(self._action, code)
         self.blocked_creates += self._action == event.CREATE and code == errors.NOT_A_DIRECTORY
         raise StoreError(code, cause, self.index)

@@ -5,7 +5,12 @@ from heapq import merge
 from typing import Final, cast
 
 from vard_http.gocompat.encoding import escape, is_plain, public_path
-from vard_http.v2.store.event import Event, render_head, render_node, render_tail
+from vard_http.v2.store.event import (
+    Event,
+    render_directory_end,
+    render_directory_start,
+    render_node,
+)
 from vard_http.v2.store.tree import Directory
 
 _HIDDEN: Final = ord("_")
@@ -33,11 +38,11 @@ class Listing(Event, kw_only=True, gc=False):
 
     def _render(self) -> bytes:
         body = bytearray()
-        for _ in self.slices(body):
+        for _ in self.render_in_slices(body):
             pass
         return bytes(body)
 
-    def slices(self, body: bytearray) -> Iterator[None]:
+    def render_in_slices(self, body: bytearray) -> Iterator[None]:
         """Append to `body` what `to_json` gives, some milliseconds' work at a time."""
         parts = [b'{"action":"get","node":']
         for _ in self._render_directory(escape(public_path(self.path)), parts):
@@ -53,7 +58,7 @@ class Listing(Event, kw_only=True, gc=False):
         now = self.now
         waiting: list[tuple[bytes, Directory, Iterator[bytes]]] = []
         here, prefix, names = self.directory, key, (yield from self._names_in(self.directory))
-        parts.append(render_head(key, here.node, now))
+        parts.append(render_directory_start(key, here.node, now))
         files: list[bytes | int | None] = []
         separator = _FIRST
         while True:
@@ -86,7 +91,7 @@ class Listing(Event, kw_only=True, gc=False):
                 else:
                     waiting.append((prefix, here, names))
                     here, prefix, names = child, key, (yield from self._names_in(child))
-                    parts.append(render_head(key, here.node, now))
+                    parts.append(render_directory_start(key, here.node, now))
                     separator = _FIRST
                     break
             else:
@@ -96,7 +101,7 @@ class Listing(Event, kw_only=True, gc=False):
                     files, separator = [], _NEXT
                 if separator is _NEXT:
                     parts.append(b"]")
-                parts.append(render_tail(here.node))
+                parts.append(render_directory_end(here.node))
                 if not waiting:
                     return
                 prefix, here, names = waiting.pop()

@@ -6,11 +6,11 @@ memory is taken, and its expiry time stands in the index. So the index may have 
 are gone, or others by now: what is in the tree decides.
 """
 
-from vard_http.v2.store.tree import Directory, Node, Tree, expiry, weight
+from vard_http.v2.store.tree import Directory, Node, Tree, expiry, node_size
 from vard_http.v2.store.ttl import TTLIndex
 
 
-class Removed:
+class DirectorySweeper:
     """The directories that `wait`, each with its path and the tree's epoch when it was removed.
 
     The last one taken from them is open as far as `levels` say: names, and children still there.
@@ -23,10 +23,10 @@ class Removed:
         self._levels: list[tuple[bytes, dict[bytes, Node | Directory]]] = []
         self._epoch = 0
 
-    def add(self, path: bytes, directory: Directory, *, stays: bool = False) -> None:
-        """Have `directory`, which was at `path` until now, taken apart; it `stays` for others."""
+    def add(self, path: bytes, directory: Directory, *, shared: bool = False) -> None:
+        """Have `directory`, which was at `path` until now, taken apart; it `shared` for others."""
         if directory.children:
-            self._waiting.append((path, directory, -1 if stays else self._tree.epoch))
+            self._waiting.append((path, directory, -1 if shared else self._tree.epoch))
 
     def sweep(self, count: int) -> bool:
         """Take the next `count` nodes apart; whether there are more."""
@@ -44,7 +44,7 @@ class Removed:
             count -= 1
             name, child = children.popitem()
             node = child.node if isinstance(child, Directory) else child
-            self._tree.size -= weight(name, node)
+            self._tree.size -= node_size(name, node)
             if node.expires:
                 path = b"/".join([*(above for above, _ in levels), name])
                 if not expiry(self._tree.root, path):

@@ -14,22 +14,22 @@ from zlib import crc32
 import msgspec
 
 from vard_http.v2.store.event import Event
-from vard_http.v2.store.event_history import CAPACITY
+from vard_http.v2.store.event_history import MAX_HISTORY_EVENTS
 from vard_http.v2.store.stats import Stats
 from vard_http.v2.store.tree import Directory, Node
 from vard_http.v2.store.ttl import TTLIndex
 
-_VERSION: Final = 1
-_CHUNK_SIZE: Final = 64 * 1024
-_OVERHEAD: Final = 32
+_FORMAT_VERSION: Final = 1
+_CHUNK_BYTES: Final = 64 * 1024
+_ENTRY_OVERHEAD_BYTES: Final = 32
 """About what an entry takes besides its name and value, in bytes."""
 
 
-class DumpError(Exception):
+class StoreSnapshotError(Exception):
     """A dump is damaged or cut short, or not a dump."""
 
 
-class Image(msgspec.Struct):
+class StoreSnapshot(msgspec.Struct):
     """All that is dumped of a store.
 
     `history` is in order of index. `clients` are those of vard (statemachine/vard_sessions.py),
@@ -45,7 +45,7 @@ class Image(msgspec.Struct):
     clients: Sequence[Any] = ()
 
 
-class StoreContent(Image, kw_only=True):
+class DecodedStoreSnapshot(StoreSnapshot, kw_only=True):
     """An image that was read back, with the expiry times found in its tree."""
 
     ttl: TTLIndex
@@ -95,7 +95,7 @@ _Chunk: TypeAlias = _Head | _Events | _Clients | _Nodes | _End
 _decoder: msgspec.msgpack.Decoder[_Chunk] = msgspec.msgpack.Decoder(_Chunk)
 
 
-def write_image(image: Image) -> Iterator[bytes]:
+def encode_store_snapshot(image: StoreSnapshot) -> Iterator[bytes]:
     """The chunks of `image`, each of about 64 KiB (more only for a single larger value)."""
     numbers = count()
 
@@ -103,7 +103,7 @@ def write_image(image: Image) -> Iterator[bytes]:
         encoded = _encoder.encode(body)
         return crc32(encoded).to_bytes(4, "big") + encoded
 
-    yield seal(_Head(next(numbers), _VERSION, image.index, image.stats))
+    yield seal(_Head(next(numbers), _FORMAT_VERSION, image.index, image.stats))
     for events in _batches(_event_entries(image.history)):
         yield seal(_Events(next(numbers), events))
     for clients in _batches((entry.size, entry) for entry in image.clients):
@@ -113,12 +113,12 @@ def write_image(image: Image) -> Iterator[bytes]:
     yield seal(_End(next(numbers)))
 
 
-def read_image(chunks: Iterable[bytes]) -> StoreContent:
+def decode_store_snapshot(chunks: Iterable[bytes]) -> DecodedStoreSnapshot:
     """The content that was written as `chunks`. Raises DumpError."""
     bodies = _bodies(chunks)
     head = next(bodies, None)
-    if not isinstance(head, _Head) or head.version != _VERSION:
-        raise DumpError("the first chunk is not a head of this version")
+    if not isinstance(head, _Head) or head.version != _FORMAT_VERSION:
+        raise StoreSnapshotError("the first chunk is not a head of this version")
     history: list[Event] = []
     clients: list[Any] = []
     rest: list[_Body] = []
@@ -138,28 +138,30 @@ def read_image(chunks: Iterable[bytes]) -> StoreContent:
 
     root, ttl = _read_tree(chain.from_iterable(nodes()))
     if root is None or [type(body) for body in rest] != [_End]:
-        raise DumpError("the dump is not complete, or something comes after its end")
+        raise StoreSnapshotError("the dump is not complete, or something comes after its end")
     indexes = [event.index for event in history]
     first = head.index - len(indexes) + 1
-    if len(indexes) > CAPACITY or indexes != list(range(first, head.index + 1)):
-        raise DumpError(f"the history does not lead up to index {head.index}")
-    return StoreContent(head.index, head.stats, history, root, clients, ttl=ttl)
+    if len(indexes) > MAX_HISTORY_EVENTS or indexes != list(range(first, head.index + 1)):
+        raise StoreSnapshotError(f"the history does not lead up to index {head.index}")
+    return DecodedStoreSnapshot(head.index, head.stats, history, root, clients, ttl=ttl)
 
 
 def _bodies(chunks: Iterable[bytes]) -> Iterator[_Chunk]:
     for number, chunk in enumerate(chunks):
         encoded = memoryview(chunk)[4:]
         if int.from_bytes(chunk[:4], "big") != crc32(encoded):
-            raise DumpError(f"chunk {number} is damaged: its checksum does not match")
+            raise StoreSnapshotError(f"chunk {number} is damaged: its checksum does not match")
         try:
             body = _decoder.decode(encoded)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise DumpError(f"chunk {number} is not part of a dump: {error}") from error
+            raise StoreSnapshotError(f"chunk {number} is not part of a dump: {error}") from error
         except RecursionError:
             # Counters that this version does not know are skipped, however deep they are.
-            raise DumpError(f"chunk {number} is not part of a dump: nested too deeply") from None
+            raise StoreSnapshotError(
+                f"chunk {number} is not part of a dump: nested too deeply"
+            ) from None
         if body.number != number:
-            raise DumpError(f"chunk {body.number} where chunk {number} was due")
+            raise StoreSnapshotError(f"chunk {body.number} where chunk {number} was due")
         yield body
 
 
@@ -177,12 +179,12 @@ def _read_tree(entries: Iterable[_TreeEntry]) -> tuple[Directory | None, TTLInde
             names.append(name)
             continue
         if not 0 < depth <= len(above):
-            raise DumpError(f"node {name!r} is at depth {depth}, without a parent")
+            raise StoreSnapshotError(f"node {name!r} is at depth {depth}, without a parent")
         if depth < len(above):
             del above[depth:], names[depth:]
         siblings = above[-1].children
         if name in siblings:
-            raise DumpError(f"node {name!r} is there twice")
+            raise StoreSnapshotError(f"node {name!r} is there twice")
         siblings[name] = entry
         if isinstance(entry, Directory):
             above.append(entry)
@@ -195,13 +197,13 @@ def _read_tree(entries: Iterable[_TreeEntry]) -> tuple[Directory | None, TTLInde
 def _batches(entries: Iterable[tuple[int, _Entry]]) -> Iterator[list[_Entry]]:
     """Cut entries, given with their sizes in bytes, into lists of about a chunk each."""
     batch: list[_Entry] = []
-    room = _CHUNK_SIZE
+    room = _CHUNK_BYTES
     for size, entry in entries:
         batch.append(entry)
-        room -= size + _OVERHEAD
+        room -= size + _ENTRY_OVERHEAD_BYTES
         if room <= 0:
             yield batch
-            batch, room = [], _CHUNK_SIZE
+            batch, room = [], _CHUNK_BYTES
     if batch:
         yield batch
 

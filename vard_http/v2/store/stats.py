@@ -46,7 +46,7 @@ class Stats(msgspec.Struct, rename="camel"):
     expire_count: int = 0
     watchers: int = 0
 
-    def refused(self, action: str, code: int) -> None:
+    def count_rejected(self, action: str, code: int) -> None:
         """Count an operation that was refused with the error `code`."""
         begin, failures = _COUNTERS[action]
         name = f"{begin}_{'fail' if failures is None or code in failures else 'success'}"

@@ -9,15 +9,15 @@ import msgspec
 from vard_http.v2.store.event import Event
 from vard_http.v2.store.event_history import EventHistory
 from vard_http.v2.store.keyspace import Keyspace
-from vard_http.v2.store.removed import Removed
-from vard_http.v2.store.snapshot import Image, StoreContent, read_image
+from vard_http.v2.store.removed import DirectorySweeper
+from vard_http.v2.store.snapshot import DecodedStoreSnapshot, StoreSnapshot, decode_store_snapshot
 from vard_http.v2.store.tree import Directory, Node, Tree, find
-from vard_http.v2.store.watch import Deliver, Ended, Watcher, WatcherHub
+from vard_http.v2.store.watch import Deliver, GapCallback, Watcher, WatcherHub
 
 _AUTH: Final = b"2"
 _AUTH_SWITCH: Final = b"/2/enabled"
 
-SWEPT_AT_ONCE: Final = 4000
+NODES_PER_SWEEP: Final = 4000
 """Nodes; some milliseconds' work."""
 
 
@@ -45,7 +45,7 @@ class Store(Keyspace):
         return self._tree.size
 
     @property
-    def dump_size(self) -> int:
+    def snapshot_size(self) -> int:
         """About how many bytes a dump takes."""
         return self.size + self.history.size
 
@@ -58,7 +58,7 @@ class Store(Keyspace):
         self.stats.watchers = self._hub.count
         return self.stats.to_json()
 
-    def hold(self) -> None:
+    def pin_reads(self) -> None:
         """Have later writes leave what was read until now as it is."""
         self._tree.freeze()
 
@@ -66,7 +66,7 @@ class Store(Keyspace):
         """The node at `path`, or None; counts as nothing. For reading within this turn only."""
         return find(self._tree.root, path)
 
-    def look_up(self, path: bytes) -> Node | Directory | None:
+    def lookup(self, path: bytes) -> Node | Directory | None:
         """What `peek` does, counted as a get."""
         node = self.peek(path)
         self.stats.gets_fail += node is None
@@ -78,7 +78,7 @@ class Store(Keyspace):
         if _AUTH not in self._tree.root.children:
             self.stats.gets_fail += 1
             return False
-        switch = self.look_up(_AUTH_SWITCH)
+        switch = self.lookup(_AUTH_SWITCH)
         return isinstance(switch, Node) and switch.value == b"true"
 
     def cutoff(self, now: int, limit: int) -> int:
@@ -87,7 +87,7 @@ class Store(Keyspace):
 
     def sweep(self) -> bool:
         """Do a little of what removed directories have left to do; whether there is more."""
-        return self._removed.sweep(SWEPT_AT_ONCE)
+        return self._sweeper.sweep(NODES_PER_SWEEP)
 
     def watch(
         self,
@@ -97,33 +97,33 @@ class Store(Keyspace):
         stream: bool = False,
         since: int = 0,
         deliver: Deliver,
-        ended: Ended = lambda: None,
+        on_gap: GapCallback = lambda: None,
     ) -> Watcher:
         """Tell `deliver` of the first event from index `since` on, with `stream` of all of them.
 
         0 means from now on. An event found in the history is delivered before this returns and
         is the only one, even with `stream`. Later ones are delivered from within the write that
-        causes them. `ended` is called if a dump takes the place of all content and does not say
+        causes them. `on_gap` is called if a dump takes the place of all content and does not say
         what happened until then. Raises 401 if `since` is older than the history.
         """
         self.watch_requests += 1
         index = self.index
         since = since or index + 1
         found = self.history.scan(path, recursive, since, index)
-        watcher = Watcher(path, recursive, stream, since, deliver, ended)
+        watcher = Watcher(path, recursive, stream, since, deliver, on_gap)
         if found is None:
             self._hub.add(watcher)
         else:
-            self._hub.answer(watcher, found)
+            self._hub.deliver_from_history(watcher, found)
         return watcher
 
     def on_deliver_error(self, failed: Callable[[Exception], None]) -> None:
         """Hand what a watcher's `deliver` raises to `failed`; the watcher is dropped anyway."""
-        self._hub.failed = failed
+        self._hub.on_error = failed
 
-    def freeze(self) -> Image:
+    def freeze(self) -> StoreSnapshot:
         """The whole content at this moment, which later writes leave as it is."""
-        return Image(
+        return StoreSnapshot(
             index=self.index,
             stats=msgspec.structs.replace(self.stats),
             history=list(self.history.since(0)),
@@ -132,9 +132,9 @@ class Store(Keyspace):
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace all content by that of a dump. Raises DumpError, and then nothing has changed."""
-        self.adopt(read_image(chunks))
+        self.adopt(decode_store_snapshot(chunks))
 
-    def adopt(self, content: StoreContent) -> None:
+    def adopt(self, content: DecodedStoreSnapshot) -> None:
         """Replace all content by `content`, which from now on is the store's own.
 
         Watchers stay registered, and are told what happened since this store's index if the new
@@ -143,14 +143,14 @@ class Store(Keyspace):
         """
         seen, self.index = self.index, content.index
         self._tree, self._ttl = Tree(content.root), content.ttl
-        self._removed = Removed(self._tree, self._ttl)
+        self._sweeper = DirectorySweeper(self._tree, self._ttl)
         self.stats = content.stats
         self.recursive_gets = 0
         self.blocked_creates = 0
         self.history = EventHistory(content.history)
         if self._hub.count:
             if self.history.start_index > seen + 1:
-                self._hub.end(before=self.history.start_index)
+                self._hub.drop_watchers_with_gap(before=self.history.start_index)
             for event in self.history.since(seen + 1):
                 if not event.refresh:
                     self._hub.notify_missed(event)
@@ -158,7 +158,7 @@ class Store(Keyspace):
     def _publish(self, event: Event, removed: Directory | None = None) -> Event:
         self.history.add(event)
         if self.recorder is not None:
-            self.recorder(event, removed, self.by)
+            self.recorder(event, removed, self.author)
         if self._hub.count and not event.refresh:
             if event.node is None:
                 self._hub.notify_removed(event, removed)
@@ -166,11 +166,11 @@ class Store(Keyspace):
         return event
 
 
-SLICE: Final = 500
+NODES_PER_DIGEST_SLICE: Final = 500
 """Nodes; about a millisecond of work."""
 
 
-def digest_in_slices(image: Image) -> Iterator[str]:
+def digest_in_slices(image: StoreSnapshot) -> Iterator[str]:
     """SHA-256 in hex of an image, last of all; empty texts where others may have their turn.
 
     Equal on members with equal content, whether they applied every command or were restored: it is
@@ -182,7 +182,7 @@ def digest_in_slices(image: Image) -> Iterator[str]:
     for number, (depth, name, node) in enumerate(_sorted_walk(image.root), 1):
         fields = (depth, name, node.value, node.modified, node.created, node.expires)
         fingerprint.update(encode(fields))
-        if number % SLICE == 0:
+        if number % NODES_PER_DIGEST_SLICE == 0:
             yield ""
     for entry in image.clients:
         fingerprint.update(encode(entry))

@@ -80,7 +80,7 @@ def expiry(root: Directory, path: bytes) -> int:
     return node.expires if node else 0
 
 
-def weight(name: bytes, node: Node) -> int:
+def node_size(name: bytes, node: Node) -> int:
     """Bytes that the node called `name` stands for by itself."""
     return len(name) + NODE_BYTES + len(node.value or b"")
 
@@ -113,7 +113,8 @@ class Tree:
 
     `freeze` hands out the present content, which stays as it is while writes go on: a directory
     older than the current epoch is copied when a write first walks through it. Reads never copy.
-    `size` is the `size_of` the root, and of what `Removed` has yet to take apart; whoever changes a
+    `size` is the `size_of` the root, and of what `DirectorySweeper` has yet to take apart;
+    whoever changes a
     directory got from `own` keeps it right.
     """
 
@@ -127,7 +128,7 @@ class Tree:
         self.epoch += 1
         return self.root
 
-    def own(self, names: Sequence[bytes], index: int) -> Directory:
+    def writable_directory(self, names: Sequence[bytes], index: int) -> Directory:
         """The directory at `names`, made safe to change; missing ones are created at `index`.
 
         No file may stand in the way.

@@ -17,14 +17,14 @@ which are replicated, and never that of the heap's places, which depend on a rep
 from heapq import heapify, heappop, heappush
 from typing import Final
 
-_NANOSECONDS: Final = 1_000_000_000
+_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 _INT64_MIN: Final = -(2**63)
 _INT64_MAX: Final = 2**63 - 1
-_YEAR_2000: Final = 946_684_800 * _NANOSECONDS
-_SLACK: Final = 64
+_YEAR_2000: Final = 946_684_800 * _NANOSECONDS_PER_SECOND
+_STALE_ENTRY_ALLOWANCE: Final = 64
 
 
-def _wrap(number: int) -> int:
+def _wrap_int64(number: int) -> int:
     return (number + 2**63) % 2**64 - 2**63
 
 
@@ -33,20 +33,20 @@ def expiration(now: int, ttl: int) -> int:
 
     Sums and products wrap like Go's int64. A result of 0 means "no TTL" to the store.
     """
-    return _wrap(now + _wrap(_wrap(ttl) * _NANOSECONDS))
+    return _wrap_int64(now + _wrap_int64(_wrap_int64(ttl) * _NANOSECONDS_PER_SECOND))
 
 
-def or_permanent(expires: int) -> int:
+def normalize_expiry(expires: int) -> int:
     """The expiry that set and create store: anything before the year 2000 is none at all."""
     return expires if expires >= _YEAR_2000 else 0
 
 
-def remaining(expires: int, now: int) -> int:
+def remaining_seconds(expires: int, now: int) -> int:
     """The seconds left, rounded up; the distance saturates at the int64 range as Go's does."""
     distance = expires - now
     if not _INT64_MIN <= distance <= _INT64_MAX:
         distance = _INT64_MIN if distance < 0 else _INT64_MAX
-    return -(-distance // _NANOSECONDS)
+    return -(-distance // _NANOSECONDS_PER_SECOND)
 
 
 class TTLIndex:
@@ -104,6 +104,6 @@ class TTLIndex:
         return now
 
     def _compact(self) -> None:
-        if len(self._heap) > 2 * len(self._expires) + _SLACK:
+        if len(self._heap) > 2 * len(self._expires) + _STALE_ENTRY_ALLOWANCE:
             self._heap = [(expires, path) for path, expires in self._expires.items()]
             heapify(self._heap)

@@ -11,7 +11,7 @@ from vard_http.v2.store.tree import Directory, locate, split
 Deliver = Callable[[Event], bool]
 """Takes an event; False says that the watcher can take no more and is to be dropped."""
 
-Ended = Callable[[], None]
+GapCallback = Callable[[], None]
 
 
 class Watcher(msgspec.Struct, eq=False):
@@ -26,7 +26,7 @@ class Watcher(msgspec.Struct, eq=False):
     stream: bool
     since: int
     deliver: Deliver | None
-    ended: Ended | None
+    on_gap: GapCallback | None
     hub: "WatcherHub | None" = None
 
     def cancel(self) -> None:
@@ -44,15 +44,15 @@ class WatcherHub:
 
     def __init__(self) -> None:
         self._watchers: dict[bytes, dict[Watcher, None]] = {}
-        self._lengths: Counter[int] = Counter()
+        self._path_lengths: Counter[int] = Counter()
         self.count = 0
-        self.failed: Callable[[Exception], None] = lambda _: None
+        self.on_error: Callable[[Exception], None] = lambda _: None
 
     def add(self, watcher: Watcher) -> None:
         watcher.hub = self
         if watcher.path not in self._watchers:
             self._watchers[watcher.path] = {}
-            self._lengths[len(watcher.path)] += 1
+            self._path_lengths[len(watcher.path)] += 1
         self._watchers[watcher.path][watcher] = None
         self.count += 1
 
@@ -65,14 +65,14 @@ class WatcherHub:
         del at_path[watcher]
         if not at_path:
             del self._watchers[watcher.path]
-            self._lengths[len(watcher.path)] -= 1
-            if not self._lengths[len(watcher.path)]:
-                del self._lengths[len(watcher.path)]
+            self._path_lengths[len(watcher.path)] -= 1
+            if not self._path_lengths[len(watcher.path)]:
+                del self._path_lengths[len(watcher.path)]
         watcher.hub = None
-        watcher.deliver = watcher.ended = None
+        watcher.deliver = watcher.on_gap = None
         self.count -= 1
 
-    def answer(self, watcher: Watcher, event: Event) -> None:
+    def deliver_from_history(self, watcher: Watcher, event: Event) -> None:
         """Give an event of the past to a watcher that is not registered, as its only one."""
         deliver, watcher.deliver = watcher.deliver, None
         if deliver is not None:
@@ -85,7 +85,7 @@ class WatcherHub:
         somebody watches are made: all those of a path with thousands of names would be millions of
         bytes.
         """
-        path, lengths = event.path, self._lengths
+        path, lengths = event.path, self._path_lengths
         hidden = path.rfind(b"/_")
         if hidden < 0:
             self._notify_at(b"/", event, deleted=False)
@@ -121,17 +121,17 @@ class WatcherHub:
                 self._notify_at(path, event, deleted=True)
         self.notify(event)
 
-    def end(self, before: int) -> None:
+    def drop_watchers_with_gap(self, before: int) -> None:
         """Drop those for whom there may have been an event before index `before`, and say so."""
         everyone = [watcher for at_path in self._watchers.values() for watcher in at_path]
         for watcher in everyone:
-            ended = watcher.ended
+            ended = watcher.on_gap
             if watcher.since < before and ended is not None:
                 self.remove(watcher)
                 try:
                     ended()
                 except Exception as error:
-                    self.failed(error)
+                    self.on_error(error)
 
     def _notify_at(self, path: bytes, event: Event, *, deleted: bool) -> None:
         at_path = self._watchers.get(path)
@@ -153,5 +153,5 @@ class WatcherHub:
         try:
             return deliver(event)
         except Exception as error:
-            self.failed(error)
+            self.on_error(error)
             return False

@@ -17,26 +17,26 @@ from vard_http.v3.pb.messages import AlarmAction, AlarmMember, AlarmResponse
 
 MAX_ALARMS: Final = 1000
 
-_ALARM: Final = "alarm/"
+_ALARM_PREFIX: Final = "alarm/"
 
 
-class Alarms:
+class AlarmStore:
     """Those that are raised, as pairs of type and member."""
 
-    def __init__(self, keep: Callable[[str, bytes | None], None]) -> None:
-        """`keep` keeps a fact."""
-        self._keep = keep
+    def __init__(self, set_metadata: Callable[[str, bytes | None], None]) -> None:
+        """`set_metadata` keeps a fact."""
+        self._set_metadata = set_metadata
         self.raised: set[tuple[int, int]] = set()
 
-    def load(self, facts: Iterable[str]) -> None:
-        for name in facts:
-            if name.startswith(_ALARM):
-                kind, member = map(int, name.removeprefix(_ALARM).split("/"))
+    def load(self, metadata: Iterable[str]) -> None:
+        for name in metadata:
+            if name.startswith(_ALARM_PREFIX):
+                kind, member = map(int, name.removeprefix(_ALARM_PREFIX).split("/"))
                 self.raised.add((kind, member))
 
-    def facts(self) -> dict[str, bytes]:
+    def metadata(self) -> dict[str, bytes]:
         """All that is kept."""
-        return {f"{_ALARM}{kind}/{member}": b"" for kind, member in self.raised}
+        return {f"{_ALARM_PREFIX}{kind}/{member}": b"" for kind, member in self.raised}
 
     def has(self, kind: messages.AlarmType) -> bool:
         return any(kind == raised for raised, _ in self.raised)
@@ -45,7 +45,7 @@ class Alarms:
         """Return the members for which `kind` is raised."""
         return {member for raised, member in self.raised if raised == kind}
 
-    def carry_out(self, request: messages.AlarmRequest) -> AlarmResponse:
+    def execute(self, request: messages.AlarmRequest) -> AlarmResponse:
         """The alarms that are asked for, or the one that is raised or taken back.
 
         Raises StatusError if there are too many: nobody checks whose they are.
@@ -56,11 +56,11 @@ class Alarms:
             if len(self.raised) >= MAX_ALARMS:
                 raise TOO_MANY_REQUESTS.error()
             self.raised.add(one)
-            self._keep(f"{_ALARM}{one[0]}/{one[1]}", b"")
+            self._set_metadata(f"{_ALARM_PREFIX}{one[0]}/{one[1]}", b"")
         elif request.action == AlarmAction.DEACTIVATE:
             found = [one] if one in self.raised else []
             self.raised.discard(one)
-            self._keep(f"{_ALARM}{one[0]}/{one[1]}", None)
+            self._set_metadata(f"{_ALARM_PREFIX}{one[0]}/{one[1]}", None)
         else:
             found = sorted(each for each in self.raised if request.alarm in (0, each[0]))
         return AlarmResponse(

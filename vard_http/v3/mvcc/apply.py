@@ -13,11 +13,11 @@ from typing import Final
 import msgspec
 
 from vard_http.v3.mvcc.commands import (
-    ACCESS,
-    BOUNDED,
-    KIND,
-    PUTS,
-    SWAPS,
+    KIND_ACCESS,
+    KIND_BOUNDED,
+    KIND_PUTS,
+    KIND_SWAPS,
+    KIND_V3,
     Outcome,
     apply_command,
     check_command,
@@ -25,43 +25,43 @@ from vard_http.v3.mvcc.commands import (
 from vard_http.v3.mvcc.errors import TIMED_OUT
 from vard_http.v3.mvcc.rows import Busy, Row, Rows
 from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.mvcc.watches import Hub
+from vard_http.v3.mvcc.watches import WatchHub
 from vard_http.v3.pb.messages import CompactionResponse
 
-CHUNK_BYTES: Final = 256 << 10
-SWEPT_ROWS: Final = 500
+SNAPSHOT_CHUNK_BYTES: Final = 256 << 10
+SWEEP_SLICE_ROWS: Final = 500
 """How many rows are looked at in one slice of a compaction."""
 
 
-class _Facts(msgspec.Struct, array_like=True):
+class _SnapshotHeader(msgspec.Struct, array_like=True):
     """The first chunk: what is kept beside rows."""
 
     applied: int
-    facts: dict[str, bytes]
+    metadata: dict[str, bytes]
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode_facts: Final = msgspec.msgpack.Decoder(_Facts).decode
+_decode_header: Final = msgspec.msgpack.Decoder(_SnapshotHeader).decode
 _decode_rows: Final = msgspec.msgpack.Decoder(list[Row]).decode
 
 
-def applied_in(first_chunk: bytes) -> int:
+def snapshot_applied_index(first_chunk: bytes) -> int:
     """Return the last log entry that a share of a snapshot covers."""
-    return _decode_facts(first_chunk).applied
+    return _decode_header(first_chunk).applied
 
 
-class V3:
+class V3Applier:
     """See machine.parts.Part. Nothing in it ends by itself: the leader has leases revoked."""
 
-    is_kept = True
-    kinds = (KIND, ACCESS, PUTS, SWAPS, BOUNDED)
+    is_persistent = True
+    kinds = (KIND_V3, KIND_ACCESS, KIND_PUTS, KIND_SWAPS, KIND_BOUNDED)
 
     def __init__(self, rows: Rows) -> None:
         self.store = MvccStore(rows)
-        self.hub = Hub(self.store.revisions)
+        self.hub = WatchHub(self.store.revisions)
         self.on_work: Callable[[], None] = lambda: None
         """Called when there is something for `sweep` or `catch_up` to do."""
-        self._frozen = 0
+        self._sweep_holds = 0
         """How many snapshots are being made, for which no row may be dropped."""
 
     @property
@@ -82,7 +82,7 @@ class V3:
         if outcome is None:
             return None
         store.applied = index
-        store.keep()
+        store.persist_state()
         if store.changes:
             if self.hub.is_watched:
                 several = type(outcome) is list
@@ -97,7 +97,7 @@ class V3:
     def sweep(self) -> bool:
         """Drop a slice of what compactions freed; whether more can be dropped now. Raises Busy."""
         revisions = self.store.revisions
-        return not (self._frozen or revisions.is_writing) and revisions.sweep(SWEPT_ROWS)
+        return not (self._sweep_holds or revisions.is_writing) and revisions.sweep(SWEEP_SLICE_ROWS)
 
     def catch_up(self) -> bool:
         """Send a slice of events to watchers that are behind; whether there is more.
@@ -111,30 +111,30 @@ class V3:
     def freeze(self) -> Iterator[bytes]:
         if not self.store.applied:
             return iter(())
-        facts = _Facts(self.store.applied, self.store.facts())
+        facts = _SnapshotHeader(self.store.applied, self.store.metadata())
         chunks = self._chunks(self.store.revisions.state()[2])
         next(chunks)
         return chain((_encode(facts),), chunks)
 
     @contextlib.contextmanager
-    def held(self) -> Iterator[MvccStore]:
+    def pause_sweeping(self) -> Iterator[MvccStore]:
         """The store, of which no row is dropped meanwhile."""
-        self._frozen += 1
+        self._sweep_holds += 1
         try:
             yield self.store
         finally:
-            self._frozen -= 1
+            self._sweep_holds -= 1
 
     def _chunks(self, end: int) -> Iterator[bytes]:
         """Rows before number `end`; the first, empty chunk holds compaction back until the last."""
-        with self.held() as store:
+        with self.pause_sweeping() as store:
             yield b""
             chunk: list[Row] = []
             size = 0
             for row in takewhile(lambda row: row.number < end, store.revisions.rows.read(0)):
                 chunk.append(row)
                 size += len(row.kv)
-                if size >= CHUNK_BYTES:
+                if size >= SNAPSHOT_CHUNK_BYTES:
                     yield _encode(chunk)
                     chunk, size = [], 0
             yield _encode(chunk)
@@ -145,7 +145,7 @@ class V3:
         first = next(chunks, None)
         if first is None:
             return
-        facts = _decode_facts(first)
+        facts = _decode_header(first)
         if facts.applied <= self.store.applied:
             return
         rows = self.store.revisions.rows
@@ -153,14 +153,14 @@ class V3:
         rows.clear()
         for chunk in chunks:
             rows.add(_decode_rows(chunk))
-            rows.settle()
-        for name, value in facts.facts.items():
-            rows.set(name, value)
-        on_session, self.store = self.store.access.on_session, MvccStore(rows, self.store.done)
-        self.store.access.on_session = on_session
-        self.hub.move(self.store.revisions)
+            rows.flush_excess()
+        for name, value in facts.metadata.items():
+            rows.set_metadata(name, value)
+        on_session, self.store = self.store.auth.on_session, MvccStore(rows, self.store.counters)
+        self.store.auth.on_session = on_session
+        self.hub.switch_store(self.store.revisions)
         self.on_work()  # watchers are behind now
 
     def digest(self) -> Iterator[str]:
-        with self.held() as store:
+        with self.pause_sweeping() as store:
             yield from store.digest()

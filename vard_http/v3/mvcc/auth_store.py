@@ -17,8 +17,8 @@ from typing import Any, Final
 
 from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.leases import Leases
-from vard_http.v3.mvcc.permissions import Rights, needs
-from vard_http.v3.mvcc.rows import Fact
+from vard_http.v3.mvcc.permissions import UserPermissions, required_access
+from vard_http.v3.mvcc.rows import MetadataValue
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb.messages import LeaseTimeToLiveRequest
 from vard_http.v3.pb.protobuf import Message, decode, encode
@@ -26,54 +26,60 @@ from vard_http.v3.pb.protobuf import Message, decode, encode
 ROOT: Final = "root"
 """The user who must exist, and the role that may do everything."""
 
-_key: Final = attrgetter("key")
+_permission_key: Final = attrgetter("key")
 
-_State: Final = struct.Struct(">?QQ")
-_STATE: Final = "access"
-_USER: Final = "user/"
-_ROLE: Final = "role/"
+_STATE_FORMAT: Final = struct.Struct(">?QQ")
+_STATE_NAME: Final = "access"
+_USER_PREFIX: Final = "user/"
+_ROLE_PREFIX: Final = "role/"
 
 
-class Access:
+class AuthStore:
     """What the log says of users and roles; requests are its own messages.
 
     `on_session` gets the user and the token of everybody who logs in.
     """
 
-    def __init__(self, keep: Callable[[str, Fact], None]) -> None:
-        """`keep` keeps a fact."""
+    def __init__(self, set_metadata: Callable[[str, MetadataValue], None]) -> None:
+        """`set_metadata` keeps a fact."""
         self.enabled = False
         self.revision = 1
-        self.since = 0
+        self.enabled_revision = 0
         """The revision at which it was enabled."""
         self.users: dict[str, pb.User] = {}
         self.roles: dict[str, pb.Role] = {}
         self.on_session: Callable[[str, str], None] = lambda _user, _token: None
-        self._keep = keep
-        self._rights: dict[str, Rights] = {}
+        self._set_metadata = set_metadata
+        self._permission_cache: dict[str, UserPermissions] = {}
         """A cache by user; each change updates or drops the entries that it affects."""
 
-    def load(self, facts: Mapping[str, bytes]) -> None:
-        if _STATE in facts:
-            self.enabled, self.revision, self.since = _State.unpack(facts[_STATE])
-        for name, value in facts.items():
-            if name.startswith(_USER):
+    def load(self, metadata: Mapping[str, bytes]) -> None:
+        if _STATE_NAME in metadata:
+            self.enabled, self.revision, self.enabled_revision = _STATE_FORMAT.unpack(
+                metadata[_STATE_NAME]
+            )
+        for name, value in metadata.items():
+            if name.startswith(_USER_PREFIX):
                 user = decode(pb.User, value)
                 self.users[user.name] = user
-            elif name.startswith(_ROLE):
+            elif name.startswith(_ROLE_PREFIX):
                 role = decode(pb.Role, value)
                 self.roles[role.name] = role
 
-    def facts(self) -> dict[str, bytes]:
+    def metadata(self) -> dict[str, bytes]:
         """All that is kept; nothing if there never was a change."""
         if self.revision == 1 and not self.enabled:
             return {}
-        users = {_fact(_USER, name): encode(user) for name, user in self.users.items()}
-        roles = {_fact(_ROLE, name): encode(role) for name, role in self.roles.items()}
-        return {_STATE: self._state(), **users, **roles}
+        users = {
+            _metadata_name(_USER_PREFIX, name): encode(user) for name, user in self.users.items()
+        }
+        roles = {
+            _metadata_name(_ROLE_PREFIX, name): encode(role) for name, role in self.roles.items()
+        }
+        return {_STATE_NAME: self._encode_state(), **users, **roles}
 
-    def _state(self) -> bytes:
-        return _State.pack(self.enabled, self.revision, self.since)
+    def _encode_state(self) -> bytes:
+        return _STATE_FORMAT.pack(self.enabled, self.revision, self.enabled_revision)
 
     # Who may do what.
 
@@ -90,7 +96,7 @@ class Access:
             if isinstance(request, LeaseTimeToLiveRequest) and leases.get(request.ID) is None:
                 return  # that there is no such lease may be told to anybody
             raise errors.USER_EMPTY.error()
-        wanted = needs(request, leases)
+        wanted = required_access(request, leases)
         if revision not in (None, self.revision) and any(wanted or ()):
             raise errors.OLD_REVISION.error()
         known = self.users.get(user)
@@ -105,54 +111,54 @@ class Access:
             if isinstance(request, pb.AuthUserGetRequest) and request.name == user:
                 return
             raise errors.DENIED.error()
-        rights = self._rights.get(user)
+        rights = self._permission_cache.get(user)
         if rights is None:
             roles = (self.roles[name] for name in known.roles if name in self.roles)
-            rights = Rights(one for role in roles for one in role.keyPermission)
-            self._rights[user] = rights
-        if not all(map(rights.allow, wanted)):
+            rights = UserPermissions(one for role in roles for one in role.keyPermission)
+            self._permission_cache[user] = rights
+        if not all(map(rights.allows, wanted)):
             raise errors.DENIED.error()
 
-    def carry_out(self, request: Message) -> pb.Headed:
+    def execute(self, request: Message) -> pb.Headed:
         """The answer, without a header. Raises StatusError if nothing was done."""
         answer: pb.Headed | None = _BY_REQUEST[type(request)](self, request)
         return pb.Headed() if answer is None else answer
 
     # Changes.
 
-    def _changed(self) -> None:
+    def _bump_revision(self) -> None:
         self.revision += 1
-        self._keep(_STATE, self._state())
+        self._set_metadata(_STATE_NAME, self._encode_state())
 
     def _set_user(self, user: pb.User) -> None:
         self.users[user.name] = user
-        self._keep_user(user)
-        self._changed()
+        self._persist_user(user)
+        self._bump_revision()
 
-    def _keep_user(self, user: pb.User) -> None:
-        self._rights.pop(user.name, None)
-        self._keep(_fact(_USER, user.name), partial(encode, user))
+    def _persist_user(self, user: pb.User) -> None:
+        self._permission_cache.pop(user.name, None)
+        self._set_metadata(_metadata_name(_USER_PREFIX, user.name), partial(encode, user))
 
     def _set_role(self, role: pb.Role) -> None:
         self.roles[role.name] = role
         # It is encoded when facts are written; doing so for each grant would be quadratic.
-        self._keep(_fact(_ROLE, role.name), partial(encode, role))
-        self._changed()
+        self._set_metadata(_metadata_name(_ROLE_PREFIX, role.name), partial(encode, role))
+        self._bump_revision()
 
-    def _cached_holders(self, role: pb.Role) -> list[str]:
+    def _cached_users_with(self, role: pb.Role) -> list[str]:
         """The users who have `role` and whose rights are cached."""
-        return [name for name in self._rights if role.name in self.users[name].roles]
+        return [name for name in self._permission_cache if role.name in self.users[name].roles]
 
-    def _drop_cached_rights(self, role: pb.Role) -> None:
-        for name in self._cached_holders(role):
-            del self._rights[name]
+    def _invalidate_cache(self, role: pb.Role) -> None:
+        for name in self._cached_users_with(role):
+            del self._permission_cache[name]
 
-    def _user(self, name: str) -> pb.User:
+    def _require_user(self, name: str) -> pb.User:
         if name not in self.users:
             raise errors.USER_NOT_FOUND.error()
         return self.users[name]
 
-    def _role(self, name: str) -> pb.Role:
+    def _require_role(self, name: str) -> pb.Role:
         if name not in self.roles:
             raise errors.ROLE_NOT_FOUND.error()
         return self.roles[name]
@@ -168,13 +174,13 @@ class Access:
         if ROOT not in self.users[ROOT].roles:
             raise errors.ROOT_WITHOUT_ROLE.error()
         if not self.enabled:
-            self.enabled, self.since = True, self.revision  # which etcd leaves as it is
-            self._keep(_STATE, self._state())
+            self.enabled, self.enabled_revision = True, self.revision  # which etcd leaves as it is
+            self._set_metadata(_STATE_NAME, self._encode_state())
 
     def disable(self, _: pb.AuthDisableRequest) -> None:
         if self.enabled:
             self.enabled = False
-            self._changed()
+            self._bump_revision()
 
     def log_in(self, request: pb.Session) -> pb.AuthenticateResponse:
         """Tell all members of a token, unless the password has changed since it was checked."""
@@ -196,13 +202,13 @@ class Access:
 
     def delete_user(self, request: pb.AuthUserDeleteRequest) -> None:
         self._guard_root(request.name)
-        del self.users[self._user(request.name).name]
-        self._rights.pop(request.name, None)
-        self._keep(_fact(_USER, request.name), None)
-        self._changed()
+        del self.users[self._require_user(request.name).name]
+        self._permission_cache.pop(request.name, None)
+        self._set_metadata(_metadata_name(_USER_PREFIX, request.name), None)
+        self._bump_revision()
 
     def change_password(self, request: pb.AuthUserChangePasswordRequest) -> None:
-        user = self._user(request.name)
+        user = self._require_user(request.name)
         user.password = request.hashedPassword.encode()
         self._set_user(user)
 
@@ -212,16 +218,16 @@ class Access:
             self._set_user(pb.User(name=ROOT, password=password, roles=[ROOT]))
 
     def grant_role(self, request: pb.AuthUserGrantRoleRequest) -> None:
-        user = self._user(request.user)
+        user = self._require_user(request.user)
         if request.role != ROOT:
-            self._role(request.role)
+            self._require_role(request.role)
         if request.role not in user.roles:
             user.roles = sorted((*user.roles, request.role))
             self._set_user(user)
 
     def revoke_role(self, request: pb.AuthUserRevokeRoleRequest) -> None:
         self._guard_root(request.name, request.role)
-        user = self._user(request.name)
+        user = self._require_user(request.name)
         if request.role not in user.roles:
             raise errors.ROLE_NOT_GRANTED.error()
         user.roles = [role for role in user.roles if role != request.role]
@@ -236,51 +242,51 @@ class Access:
 
     def delete_role(self, request: pb.AuthRoleDeleteRequest) -> None:
         self._guard_root(request.role)
-        del self.roles[self._role(request.role).name]
-        self._keep(_fact(_ROLE, request.role), None)
+        del self.roles[self._require_role(request.role).name]
+        self._set_metadata(_metadata_name(_ROLE_PREFIX, request.role), None)
         for user in self.users.values():
             if request.role in user.roles:
                 user.roles = [role for role in user.roles if role != request.role]
-                self._keep_user(user)
-        self._changed()
+                self._persist_user(user)
+        self._bump_revision()
 
     def grant_permission(self, request: pb.AuthRoleGrantPermissionRequest) -> None:
-        role = self._role(request.name)
+        role = self._require_role(request.name)
         if (new := request.perm) is None:
             raise errors.NO_PERMISSION_GIVEN.error()
         # As etcd: a range that has a permission gets another one beside it, unless that is the
         # first of its key. Only revoking it takes both.
         held = _permissions_of(role)
-        at = bisect_left(held, new.key, key=_key)
+        at = bisect_left(held, new.key, key=_permission_key)
         if at < len(held) and (held[at].key, held[at].range_end) == (new.key, new.range_end):
             if held[at].permType != new.permType:
-                self._drop_cached_rights(role)
+                self._invalidate_cache(role)
             held[at] = new
         else:
-            insort(held, new, key=_key)
-            for name in self._cached_holders(role):
-                self._rights[name].add(new)
+            insort(held, new, key=_permission_key)
+            for name in self._cached_users_with(role):
+                self._permission_cache[name].add(new)
         self._set_role(role)
 
     def revoke_permission(self, request: pb.AuthRoleRevokePermissionRequest) -> None:
-        role = self._role(request.role)
+        role = self._require_role(request.role)
         held = _permissions_of(role)
-        first = bisect_left(held, request.key, key=_key)
-        stop = bisect_right(held, request.key, key=_key)
+        first = bisect_left(held, request.key, key=_permission_key)
+        stop = bisect_right(held, request.key, key=_permission_key)
         others = [one for one in held[first:stop] if one.range_end != request.range_end]
         if len(others) == stop - first:
             raise errors.PERMISSION_NOT_GRANTED.error()
         held[first:stop] = others
-        self._drop_cached_rights(role)
+        self._invalidate_cache(role)
         self._set_role(role)
 
     # Questions.
 
-    def show_user(self, request: pb.AuthUserGetRequest) -> pb.AuthUserGetResponse:
-        return pb.AuthUserGetResponse(roles=self._user(request.name).roles)
+    def get_user(self, request: pb.AuthUserGetRequest) -> pb.AuthUserGetResponse:
+        return pb.AuthUserGetResponse(roles=self._require_user(request.name).roles)
 
-    def show_role(self, request: pb.AuthRoleGetRequest) -> pb.AuthRoleGetResponse:
-        return pb.AuthRoleGetResponse(perm=list(self._role(request.role).keyPermission))
+    def get_role(self, request: pb.AuthRoleGetRequest) -> pb.AuthRoleGetResponse:
+        return pb.AuthRoleGetResponse(perm=list(self._require_role(request.role).keyPermission))
 
     def list_users(self, _: pb.AuthUserListRequest) -> pb.AuthUserListResponse:
         return pb.AuthUserListResponse(users=sorted(self.users))
@@ -296,32 +302,32 @@ def _permissions_of(role: pb.Role) -> list[pb.Permission]:
     return role.keyPermission
 
 
-def _fact(kind: str, name: str) -> str:
+def _metadata_name(kind: str, name: str) -> str:
     return kind + name.encode("utf-8", "surrogateescape").hex()
 
 
 # By their number in the log: the changes. 0: a question, which is not in it.
 _METHODS: Final[Sequence[tuple[int, type[Message], Any]]] = (
-    (16, pb.AuthEnableRequest, Access.enable),
-    (17, pb.AuthDisableRequest, Access.disable),
-    (18, pb.Session, Access.log_in),
-    (19, pb.AuthUserAddRequest, Access.add_user),
-    (20, pb.AuthUserDeleteRequest, Access.delete_user),
-    (21, pb.AuthUserChangePasswordRequest, Access.change_password),
-    (22, pb.AuthUserGrantRoleRequest, Access.grant_role),
-    (23, pb.AuthUserRevokeRoleRequest, Access.revoke_role),
-    (24, pb.AuthRoleAddRequest, Access.add_role),
-    (25, pb.AuthRoleDeleteRequest, Access.delete_role),
-    (26, pb.AuthRoleGrantPermissionRequest, Access.grant_permission),
-    (27, pb.AuthRoleRevokePermissionRequest, Access.revoke_permission),
-    (0, pb.AuthUserGetRequest, Access.show_user),
-    (0, pb.AuthUserListRequest, Access.list_users),
-    (0, pb.AuthRoleGetRequest, Access.show_role),
-    (0, pb.AuthRoleListRequest, Access.list_roles),
+    (16, pb.AuthEnableRequest, AuthStore.enable),
+    (17, pb.AuthDisableRequest, AuthStore.disable),
+    (18, pb.Session, AuthStore.log_in),
+    (19, pb.AuthUserAddRequest, AuthStore.add_user),
+    (20, pb.AuthUserDeleteRequest, AuthStore.delete_user),
+    (21, pb.AuthUserChangePasswordRequest, AuthStore.change_password),
+    (22, pb.AuthUserGrantRoleRequest, AuthStore.grant_role),
+    (23, pb.AuthUserRevokeRoleRequest, AuthStore.revoke_role),
+    (24, pb.AuthRoleAddRequest, AuthStore.add_role),
+    (25, pb.AuthRoleDeleteRequest, AuthStore.delete_role),
+    (26, pb.AuthRoleGrantPermissionRequest, AuthStore.grant_permission),
+    (27, pb.AuthRoleRevokePermissionRequest, AuthStore.revoke_permission),
+    (0, pb.AuthUserGetRequest, AuthStore.get_user),
+    (0, pb.AuthUserListRequest, AuthStore.list_users),
+    (0, pb.AuthRoleGetRequest, AuthStore.get_role),
+    (0, pb.AuthRoleListRequest, AuthStore.list_roles),
 )
 _BY_REQUEST: Final = {request: method for _, request, method in _METHODS}
 
-CHANGES: Final = {number: request for number, request, _ in _METHODS if number}
+AUTH_WRITE_REQUESTS: Final = {number: request for number, request, _ in _METHODS if number}
 """The requests that are in the log, by their number there."""
 
-QUESTIONS: Final = [request for number, request, _ in _METHODS if not number]
+AUTH_READ_REQUESTS: Final = [request for number, request, _ in _METHODS if not number]

@@ -6,7 +6,7 @@ from typing import Final
 
 from vard_http.v3.mvcc.readers import Pause, Reader
 from vard_http.v3.mvcc.revisions import Revisions
-from vard_http.v3.mvcc.stamps import fitting, size_of
+from vard_http.v3.mvcc.stamps import count_fitting, size_of
 from vard_http.v3.pb.protobuf import varint
 
 BATCH_ROWS: Final = 128
@@ -61,7 +61,7 @@ def read_batches(
         if start:
             yield Pause.SLICE
         batch = selected[start : start + BATCH_ROWS]
-        batch = batch[: fitting([*map(_size, batch)], BATCH_BYTES)]
+        batch = batch[: count_fitting([*map(_size, batch)], BATCH_BYTES)]
         stamps = [one for one in batch if isinstance(one, int)]
         reader.check()
         while (stored := revisions.kvs(stamps)) is None:

@@ -47,58 +47,66 @@ class StatusError(Exception):
         return Status(self.code, self.text)
 
 
-def _etcd(code: int, text: str) -> Status:
+def _etcd_status(code: int, text: str) -> Status:
     return Status(code, f"etcdserver: {text}")
 
 
-EMPTY_KEY: Final = _etcd(INVALID_ARGUMENT, "key is not provided")
-KEY_NOT_FOUND: Final = _etcd(INVALID_ARGUMENT, "key not found")
-VALUE_PROVIDED: Final = _etcd(INVALID_ARGUMENT, "value is provided")
-LEASE_PROVIDED: Final = _etcd(INVALID_ARGUMENT, "lease is provided")
-TOO_MANY_OPERATIONS: Final = _etcd(INVALID_ARGUMENT, "too many operations in txn request")
-TOO_MANY_KEYS: Final = _etcd(INVALID_ARGUMENT, "too many keys in the ranges of a txn request")
-TOO_MANY_VALUES: Final = _etcd(
+EMPTY_KEY: Final = _etcd_status(INVALID_ARGUMENT, "key is not provided")
+KEY_NOT_FOUND: Final = _etcd_status(INVALID_ARGUMENT, "key not found")
+VALUE_PROVIDED: Final = _etcd_status(INVALID_ARGUMENT, "value is provided")
+LEASE_PROVIDED: Final = _etcd_status(INVALID_ARGUMENT, "lease is provided")
+TOO_MANY_OPERATIONS: Final = _etcd_status(INVALID_ARGUMENT, "too many operations in txn request")
+TOO_MANY_KEYS: Final = _etcd_status(
+    INVALID_ARGUMENT, "too many keys in the ranges of a txn request"
+)
+TOO_MANY_VALUES: Final = _etcd_status(
     INVALID_ARGUMENT, "too many bytes of values are compared or copied in a txn request"
 )
-DUPLICATE_KEY: Final = _etcd(INVALID_ARGUMENT, "duplicate key given in txn request")
-INVALID_SORT: Final = _etcd(INVALID_ARGUMENT, "invalid sort option")
-TOO_LARGE: Final = _etcd(INVALID_ARGUMENT, "request is too large")
-COMPACTED: Final = _etcd(OUT_OF_RANGE, "mvcc: required revision has been compacted")
-FUTURE_REVISION: Final = _etcd(OUT_OF_RANGE, "mvcc: required revision is a future revision")
-CORRUPT: Final = _etcd(DATA_LOSS, "corrupt cluster")
-NO_SPACE: Final = _etcd(RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
-LEASE_NOT_FOUND: Final = _etcd(NOT_FOUND, "requested lease not found")
-LEASE_EXISTS: Final = _etcd(FAILED_PRECONDITION, "lease already exists")
-LEASE_TTL_TOO_LARGE: Final = _etcd(OUT_OF_RANGE, "too large lease TTL")
-TOO_MANY_REQUESTS: Final = _etcd(RESOURCE_EXHAUSTED, "too many requests")
-NO_LEADER: Final = _etcd(UNAVAILABLE, "no leader")
-NOT_LEADER: Final = _etcd(FAILED_PRECONDITION, "not leader")
-LEADER_CHANGED: Final = _etcd(UNAVAILABLE, "leader changed")
-TIMED_OUT: Final = _etcd(UNAVAILABLE, "request timed out")
-NOT_CAPABLE: Final = _etcd(UNAVAILABLE, "not capable")
+DUPLICATE_KEY: Final = _etcd_status(INVALID_ARGUMENT, "duplicate key given in txn request")
+INVALID_SORT: Final = _etcd_status(INVALID_ARGUMENT, "invalid sort option")
+TOO_LARGE: Final = _etcd_status(INVALID_ARGUMENT, "request is too large")
+COMPACTED: Final = _etcd_status(OUT_OF_RANGE, "mvcc: required revision has been compacted")
+FUTURE_REVISION: Final = _etcd_status(OUT_OF_RANGE, "mvcc: required revision is a future revision")
+CORRUPT: Final = _etcd_status(DATA_LOSS, "corrupt cluster")
+NO_SPACE: Final = _etcd_status(RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
+LEASE_NOT_FOUND: Final = _etcd_status(NOT_FOUND, "requested lease not found")
+LEASE_EXISTS: Final = _etcd_status(FAILED_PRECONDITION, "lease already exists")
+LEASE_TTL_TOO_LARGE: Final = _etcd_status(OUT_OF_RANGE, "too large lease TTL")
+TOO_MANY_REQUESTS: Final = _etcd_status(RESOURCE_EXHAUSTED, "too many requests")
+NO_LEADER: Final = _etcd_status(UNAVAILABLE, "no leader")
+NOT_LEADER: Final = _etcd_status(FAILED_PRECONDITION, "not leader")
+LEADER_CHANGED: Final = _etcd_status(UNAVAILABLE, "leader changed")
+TIMED_OUT: Final = _etcd_status(UNAVAILABLE, "request timed out")
+NOT_CAPABLE: Final = _etcd_status(UNAVAILABLE, "not capable")
 DEADLINE: Final = Status(UNKNOWN, "context deadline exceeded")
 """What is told of a proposal that nobody led."""
-REVISION_GONE: Final = _etcd(UNAVAILABLE, "the revision of this response is no longer stored")
-NOT_FOR_LEARNERS: Final = _etcd(UNAVAILABLE, "rpc not supported for learner")
+REVISION_GONE: Final = _etcd_status(
+    UNAVAILABLE, "the revision of this response is no longer stored"
+)
+NOT_FOR_LEARNERS: Final = _etcd_status(UNAVAILABLE, "rpc not supported for learner")
 
-USER_EMPTY: Final = _etcd(INVALID_ARGUMENT, "user name is empty")
+USER_EMPTY: Final = _etcd_status(INVALID_ARGUMENT, "user name is empty")
 """Also what is told to nobody, who would need to be somebody."""
-USER_EXISTS: Final = _etcd(FAILED_PRECONDITION, "user name already exists")
-USER_NOT_FOUND: Final = _etcd(FAILED_PRECONDITION, "user name not found")
-ROLE_EMPTY: Final = _etcd(INVALID_ARGUMENT, "role name is empty")
-ROLE_EXISTS: Final = _etcd(FAILED_PRECONDITION, "role name already exists")
-ROLE_NOT_FOUND: Final = _etcd(FAILED_PRECONDITION, "role name not found")
-ROLE_NOT_GRANTED: Final = _etcd(FAILED_PRECONDITION, "role is not granted to the user")
-NO_PERMISSION_GIVEN: Final = _etcd(INVALID_ARGUMENT, "permission not given")
-PERMISSION_NOT_GRANTED: Final = _etcd(FAILED_PRECONDITION, "permission is not granted to the role")
-ROOT_NOT_FOUND: Final = _etcd(FAILED_PRECONDITION, "root user does not exist")
-ROOT_WITHOUT_ROLE: Final = _etcd(FAILED_PRECONDITION, "root user does not have root role")
-INVALID_MANAGEMENT: Final = _etcd(INVALID_ARGUMENT, "invalid auth management")
-AUTH_DISABLED: Final = _etcd(FAILED_PRECONDITION, "authentication is not enabled")
-AUTH_FAILED: Final = _etcd(INVALID_ARGUMENT, "authentication failed, invalid user ID or password")
+USER_EXISTS: Final = _etcd_status(FAILED_PRECONDITION, "user name already exists")
+USER_NOT_FOUND: Final = _etcd_status(FAILED_PRECONDITION, "user name not found")
+ROLE_EMPTY: Final = _etcd_status(INVALID_ARGUMENT, "role name is empty")
+ROLE_EXISTS: Final = _etcd_status(FAILED_PRECONDITION, "role name already exists")
+ROLE_NOT_FOUND: Final = _etcd_status(FAILED_PRECONDITION, "role name not found")
+ROLE_NOT_GRANTED: Final = _etcd_status(FAILED_PRECONDITION, "role is not granted to the user")
+NO_PERMISSION_GIVEN: Final = _etcd_status(INVALID_ARGUMENT, "permission not given")
+PERMISSION_NOT_GRANTED: Final = _etcd_status(
+    FAILED_PRECONDITION, "permission is not granted to the role"
+)
+ROOT_NOT_FOUND: Final = _etcd_status(FAILED_PRECONDITION, "root user does not exist")
+ROOT_WITHOUT_ROLE: Final = _etcd_status(FAILED_PRECONDITION, "root user does not have root role")
+INVALID_MANAGEMENT: Final = _etcd_status(INVALID_ARGUMENT, "invalid auth management")
+AUTH_DISABLED: Final = _etcd_status(FAILED_PRECONDITION, "authentication is not enabled")
+AUTH_FAILED: Final = _etcd_status(
+    INVALID_ARGUMENT, "authentication failed, invalid user ID or password"
+)
 NO_PASSWORD: Final = Status(
     UNKNOWN, "auth: authentication failed, password was given for no password user"
 )
-OLD_REVISION: Final = _etcd(INVALID_ARGUMENT, "revision of auth store is old")
-INVALID_TOKEN: Final = _etcd(UNAUTHENTICATED, "invalid auth token")
-DENIED: Final = _etcd(PERMISSION_DENIED, "permission denied")
+OLD_REVISION: Final = _etcd_status(INVALID_ARGUMENT, "revision of auth store is old")
+INVALID_TOKEN: Final = _etcd_status(UNAUTHENTICATED, "invalid auth token")
+DENIED: Final = _etcd_status(PERMISSION_DENIED, "permission denied")

@@ -14,31 +14,33 @@ SLICE_BYTES: Final = 1 << 20
 _ROW_COST_BYTES: Final = 2048
 """What a row counts for beside its own bytes: handling one takes as long as copying so many."""
 
-_SLICE_KEYS: Final = 500
+_KEYS_PER_SLICE: Final = 500
 """Keys of the index that one slice looks at, without reading their values."""
 
 _TOMBSTONE: Final = b"t"
 """What etcd appends to the storage key of a deletion."""
 
-_revision: Final = struct.Struct(">QcQ")
+_REVISION_FORMAT: Final = struct.Struct(">QcQ")
 
 Pair = tuple[bytes, bytes]
 
 
 def revision_key(revision: int, position: int = 0) -> bytes:
     """A revision as etcd writes it."""
-    return _revision.pack(revision, b"_", position)  # etcd separates the two by an underscore
+    return _REVISION_FORMAT.pack(
+        revision, b"_", position
+    )  # etcd separates the two by an underscore
 
 
 def read_revision_key(key: bytes) -> tuple[int, int, bool]:
     """Revision, position, and whether it is a deletion. Raises ValueError."""
-    if len(key) - _revision.size not in (0, 1):
+    if len(key) - _REVISION_FORMAT.size not in (0, 1):
         raise ValueError(f"{key!r} is no revision")
-    revision, _, position = _revision.unpack_from(key)
-    return revision, position, len(key) > _revision.size
+    revision, _, position = _REVISION_FORMAT.unpack_from(key)
+    return revision, position, len(key) > _REVISION_FORMAT.size
 
 
-def stored(
+def stored_pairs(
     revisions: Revisions, revision: int, compacted: int, *, surviving: bool = False
 ) -> Iterator[list[Pair]]:
     """Yield, in slices, the changes up to `revision` that a compaction at `compacted` leaves.
@@ -84,14 +86,14 @@ def hash_kv(revisions: Revisions, revision: int, compacted: int) -> Iterator[int
     exists then.
     """
     surviving = compacted > 0 and (yield from _any_exists(revisions, revision))
-    yield from checksums(stored(revisions, revision, compacted, surviving=surviving))
+    yield from checksums(stored_pairs(revisions, revision, compacted, surviving=surviving))
 
 
 def _any_exists(revisions: Revisions, revision: int) -> Generator[int, None, bool]:
     """Return whether there was any key at `revision`; yield 0 between slices."""
     first: bytes | None = b""
     while first is not None:
-        stamps, first = revisions.some(first, None, revision, _SLICE_KEYS)
+        stamps, first = revisions.stamps_at(first, None, revision, _KEYS_PER_SLICE)
         if stamps:
             return True
         yield 0

@@ -13,10 +13,10 @@ from vard_http.v3.mvcc.readers import Pause, Reader
 from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.rows import Busy, Row
 from vard_http.v3.mvcc.stamps import ABSENT, is_deletion, size_of
-from vard_http.v3.mvcc.watcher_index import Interests
+from vard_http.v3.mvcc.watcher_index import WatcherIndex
 from vard_http.v3.pb.protobuf import varint
 
-_EVENTS_AT_ONCE: Final = 1000
+_EVENTS_PER_SLICE: Final = 1000
 """One slice measures about so many events, of all watchers together."""
 
 _DELETE_TYPE: Final = b"\x08\x01"
@@ -66,7 +66,7 @@ def read_slice(revisions: Revisions, number: int, revision: int) -> list[Row]:
     return rows
 
 
-class Interest(Protocol):
+class EventFilter(Protocol):
     """What a watcher wants."""
 
     prev_kv: bool
@@ -80,14 +80,14 @@ class Interest(Protocol):
         """Tell whether the watcher's range and filters let this change through."""
 
 
-W = TypeVar("W", bound=Interest)
+W = TypeVar("W", bound=EventFilter)
 
 
 class DeferredEvents(Deferred):
     """The events for one watcher among consecutive rows of one revision."""
 
-    def __init__(self, interest: Interest, first: Row, *, with_previous: bool) -> None:
-        self._interest = interest
+    def __init__(self, interest: EventFilter, first: Row, *, with_previous: bool) -> None:
+        self._filter = interest
         self._number = first.number
         self._revision = first.revision
         self._with_previous = with_previous
@@ -103,7 +103,7 @@ class DeferredEvents(Deferred):
             reader.check()
             try:
                 rows = read_slice(revisions, number, self._revision)
-                wanted = [row for row in rows if self._interest.matches(row)][:left]
+                wanted = [row for row in rows if self._filter.matches(row)][:left]
                 events = [self._encode(revisions, row) for row in wanted]
             except Busy:
                 yield Pause.BUSY
@@ -122,7 +122,7 @@ class DeferredEvents(Deferred):
 class LargeRevision(Generic[W]):
     """Measures, a slice at a time, what some watchers get of one large revision."""
 
-    def __init__(self, revisions: Revisions, watchers: Interests[W], first: Row) -> None:
+    def __init__(self, revisions: Revisions, watchers: WatcherIndex[W], first: Row) -> None:
         self.watchers = watchers
         self.revision = first.revision
         self.reader = revisions.readers.open(first.revision - 1)
@@ -137,12 +137,12 @@ class LargeRevision(Generic[W]):
         rows = read_slice(self._revisions, self._number, self.revision)
         events = 0
         for row in rows:
-            for watcher in self.watchers.of(row.key):
+            for watcher in self.watchers.watchers_of(row.key):
                 if watcher.wants(row):
                     self._add(watcher, row)
                     events += 1
             self._number = row.number + 1
-            if events >= _EVENTS_AT_ONCE:
+            if events >= _EVENTS_PER_SLICE:
                 break
         return bool(rows)
 

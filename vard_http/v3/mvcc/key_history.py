@@ -15,7 +15,7 @@ from vard_http.v3.mvcc.rows import Row
 V2: Final = 2
 V3: Final = 3
 
-EXCLUDED: Final = (b"/registry/secrets/",)
+DEFAULT_EXCLUDED_PREFIXES: Final = (b"/registry/secrets/",)
 """The default of --history-exclude: where Kubernetes stores its Secrets."""
 
 
@@ -66,14 +66,14 @@ Span = tuple[int, int]
 """Numbers of the first and the last of some hundred changes that are read at once."""
 
 
-class Changes(Protocol):
+class KeyHistory(Protocol):
     """Where changes are kept, the latest ones as far as there is room."""
 
     purges: Sequence[Purge]
     """The changes that these cover are neither kept nor returned."""
 
     @property
-    def wanted(self) -> bool:
+    def is_enabled(self) -> bool:
         """Whether any are kept."""
 
     @property
@@ -106,7 +106,7 @@ class Changes(Protocol):
         """Keep these in place of all."""
 
 
-def undone(row: Row, old: Row) -> Iterator[Change]:
+def changes_for_dropped_row(row: Row, old: Row) -> Iterator[Change]:
     """What is to be kept of v3's row `old`, which is dropped as `row` has followed on it."""
     fields, key = fields_of(old.kv), old.key
     if fields.created == old.revision:

@@ -13,7 +13,7 @@ import msgspec
 
 from vard_http.v3.mvcc.stamps import ABSENT
 
-CHUNK: Final = 1024
+MAX_CHUNK_KEYS: Final = 1024
 """A chunk that grows past this is cut in two."""
 
 
@@ -34,7 +34,7 @@ class Item(msgspec.Struct, gc=False):
     version: int = 0
     lease: int = 0
 
-    def change(self, stamp: int) -> None:
+    def add_stamp(self, stamp: int) -> None:
         """Note the stamp of a change."""
         if self.older:
             self.older.append(self.last)
@@ -79,7 +79,7 @@ class _Chunk(msgspec.Struct, gc=False):
 
     keys: list[bytes]
     items: list[Item]
-    alive: int
+    live_count: int
 
 
 def bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes | None]:
@@ -93,8 +93,8 @@ class KeyIndex:
     def __init__(self, items: Sequence[Item] = ()) -> None:
         """Begin with `items`, which are in order."""
         self._chunks: list[_Chunk] = []
-        for start in range(0, len(items), CHUNK // 2):
-            part = [*items[start : start + CHUNK // 2]]
+        for start in range(0, len(items), MAX_CHUNK_KEYS // 2):
+            part = [*items[start : start + MAX_CHUNK_KEYS // 2]]
             alive = len(part) - [*map(attrgetter("created"), part)].count(0)
             self._chunks.append(_Chunk([*map(attrgetter("key"), part)], part, alive))
         self._firsts = [chunk.keys[0] for chunk in self._chunks]
@@ -125,7 +125,7 @@ class KeyIndex:
         chunk.keys.insert(at, item.key)
         chunk.items.insert(at, item)
         self._firsts[number] = chunk.keys[0]
-        if len(chunk.keys) > CHUNK:
+        if len(chunk.keys) > MAX_CHUNK_KEYS:
             self._split(number)
 
     def remove(self, key: bytes) -> None:
@@ -139,11 +139,11 @@ class KeyIndex:
         else:
             del self._chunks[number], self._firsts[number]
 
-    def count_alive(self, key: bytes, by: int) -> None:
+    def adjust_live_count(self, key: bytes, by: int) -> None:
         """Note that `key` was deleted (-1), or lives again (1)."""
-        self._chunks[bisect_right(self._firsts, key) - 1].alive += by
+        self._chunks[bisect_right(self._firsts, key) - 1].live_count += by
 
-    def count_dead(self, items: Sequence[Item]) -> None:
+    def mark_deleted(self, items: Sequence[Item]) -> None:
         """Note that `items`, which are in order, were deleted."""
         number = 0
         while number < len(items):
@@ -151,30 +151,30 @@ class KeyIndex:
             end = len(items)
             if at < len(self._firsts):
                 end = bisect_left(items, self._firsts[at], number, key=lambda item: item.key)
-            self._chunks[at - 1].alive -= end - number
+            self._chunks[at - 1].live_count -= end - number
             number = end
 
     def between(self, first: bytes, end: bytes | None) -> Iterator[Item]:
         """The items with first <= key < end. Not to be used across changes of the index."""
-        for chunk, begin, stop in self._parts(first, end):
+        for chunk, begin, stop in self._chunk_slices(first, end):
             yield from chunk.items[begin:stop]
 
-    def living(self, first: bytes, end: bytes | None) -> Iterator[Item]:
+    def live_between(self, first: bytes, end: bytes | None) -> Iterator[Item]:
         """Those of `between` that are not deleted."""
-        for chunk, begin, stop in self._parts(first, end):
-            if chunk.alive:
+        for chunk, begin, stop in self._chunk_slices(first, end):
+            if chunk.live_count:
                 yield from (item for item in chunk.items[begin:stop] if item.created)
 
-    def alive(self, first: bytes, end: bytes | None) -> int:
+    def count_live(self, first: bytes, end: bytes | None) -> int:
         """How many items `living` would give."""
         return sum(
-            chunk.alive
+            chunk.live_count
             if stop - begin == len(chunk.keys)
             else sum(1 for item in chunk.items[begin:stop] if item.created)
-            for chunk, begin, stop in self._parts(first, end)
+            for chunk, begin, stop in self._chunk_slices(first, end)
         )
 
-    def _parts(self, first: bytes, end: bytes | None) -> Iterator[tuple[_Chunk, int, int]]:
+    def _chunk_slices(self, first: bytes, end: bytes | None) -> Iterator[tuple[_Chunk, int, int]]:
         """The chunks that have a part of a range, and where in them that begins and stops."""
         number = max(0, bisect_right(self._firsts, first) - 1)
         behind = len(self._chunks) if end is None else bisect_left(self._firsts, end)
@@ -190,6 +190,6 @@ class KeyIndex:
         alive = sum(1 for item in items if item.created)
         upper = _Chunk(chunk.keys[half:], items, alive)
         del chunk.keys[half:], chunk.items[half:]
-        chunk.alive -= alive
+        chunk.live_count -= alive
         self._chunks.insert(number + 1, upper)
         self._firsts.insert(number + 1, upper.keys[0])

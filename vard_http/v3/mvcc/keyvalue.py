@@ -12,14 +12,14 @@ _VALUE = ord("*")
 """The tag of the value's field."""
 
 
-def encode_end(value: bytes, lease: int) -> bytes:
+def encode_kv_suffix(value: bytes, lease: int) -> bytes:
     """What the KeyValue of a key that exists ends with."""
     end = b"*%b%b" % (varint(len(value)), value) if value else b""
     return b"%b0%b" % (end, varint(lease & _MASK64)) if lease else end
 
 
 def encode_kv(key: bytes, created: int, modified: int, version: int, end: bytes) -> bytes:
-    """The KeyValue of a key that exists; `end` is from `encode_end`."""
+    """The KeyValue of a key that exists; `end` is from `encode_kv_suffix`."""
     return b"".join((
         b"\n", varint(len(key)), key,
         b"\x10", varint(created), b"\x18", varint(modified), b" ", varint(version), end,
@@ -66,7 +66,7 @@ def fields_of(kv: bytes) -> Fields:
     return Fields(created, modified, version, value, lease, before, at)
 
 
-def life_of(kv: bytes, modified: int) -> tuple[bytes, int, int, int]:
+def parse_index_fields(kv: bytes, modified: int) -> tuple[bytes, int, int, int]:
     """The key, and of its fields `created`, `version` and `lease`; a deletion has zeros.
 
     A start reads millions, so numbers of one byte are read here, and all else is passed over

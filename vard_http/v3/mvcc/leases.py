@@ -12,13 +12,13 @@ import msgspec
 
 from vard_http.v3.mvcc.errors import LEASE_EXISTS, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE
 
-MAX_TTL: Final = 9_000_000_000
-MAX_REVOKED: Final = 500
+MAX_TTL_SECONDS: Final = 9_000_000_000
+MAX_REVOKED_PER_CHECK: Final = 500
 """Leases that the leader revokes at one check."""
-MAX_EXAMINED: Final = 10_000
+MAX_EXAMINED_PER_CHECK: Final = 10_000
 """Deadlines that it examines at one check; most belong to leases that were renewed since."""
 
-_NANOSECONDS: Final = 1_000_000_000
+_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 
 
 class Lease(msgspec.Struct, gc=False):
@@ -59,7 +59,7 @@ class Leases:
 
     def grant(self, number: int, ttl: int) -> Lease:
         """Raises StatusError."""
-        if ttl > MAX_TTL:
+        if ttl > MAX_TTL_SECONDS:
             raise LEASE_TTL_TOO_LARGE.error()
         if number in self._leases:
             raise LEASE_EXISTS.error()
@@ -116,50 +116,52 @@ class Deadlines:
 
     def __init__(self, leases: Leases, now: int, extra: int) -> None:
         """Every lease gets its full time, and `extra` more."""
-        self._ends = {lease.id: now + lease.ttl * _NANOSECONDS + extra for lease in leases}
+        self._deadlines = {
+            lease.id: now + lease.ttl * _NANOSECONDS_PER_SECOND + extra for lease in leases
+        }
         self._rebuild_heap()
 
     def _rebuild_heap(self) -> None:
-        self._heap = [(end, number) for number, end in self._ends.items()]
+        self._heap = [(end, number) for number, end in self._deadlines.items()]
         heapify(self._heap)
 
     def renew(self, lease: Lease, now: int) -> None:
         """Give a lease, which may be new, its full time from `now` on."""
-        previous = self._ends.get(lease.id)
-        self._ends[lease.id] = end = now + lease.ttl * _NANOSECONDS
+        previous = self._deadlines.get(lease.id)
+        self._deadlines[lease.id] = end = now + lease.ttl * _NANOSECONDS_PER_SECOND
         if previous is None or end < previous:
             heappush(self._heap, (end, lease.id))
 
     def in_order(self, leases: Iterable[Lease]) -> list[Lease]:
         """Sort `leases` by their deadlines."""
-        return sorted(leases, key=lambda lease: self._ends[lease.id])
+        return sorted(leases, key=lambda lease: self._deadlines[lease.id])
 
     def remaining(self, lease: Lease, now: int) -> int:
         """Return the whole seconds that are left, rounded down."""
-        return max(0, (self._ends[lease.id] - now) // _NANOSECONDS)
+        return max(0, (self._deadlines[lease.id] - now) // _NANOSECONDS_PER_SECOND)
 
     def is_expired(self, lease: Lease, now: int) -> bool:
-        return self._ends[lease.id] <= now
+        return self._deadlines[lease.id] <= now
 
     def forget(self, lease: Lease) -> None:
         """Drop a revoked lease. Its heap entry stays until such entries are the majority."""
-        self._ends.pop(lease.id, None)
-        if len(self._heap) > 2 * len(self._ends) + MAX_REVOKED:
+        self._deadlines.pop(lease.id, None)
+        if len(self._heap) > 2 * len(self._deadlines) + MAX_REVOKED_PER_CHECK:
             self._rebuild_heap()
 
     def requeue(self, lease: Lease) -> None:
         """Watch a lease again that was due but has not been revoked."""
-        if (end := self._ends.get(lease.id)) is not None:
+        if (end := self._deadlines.get(lease.id)) is not None:
             heappush(self._heap, (end, lease.id))
 
     def due(self, now: int) -> list[int]:
         """Take the ids of expired leases, earliest first; see `requeue`."""
         heap, expired = self._heap, dict[int, None]()
-        for _ in range(MAX_EXAMINED):
-            if not heap or heap[0][0] > now or len(expired) == MAX_REVOKED:
+        for _ in range(MAX_EXAMINED_PER_CHECK):
+            if not heap or heap[0][0] > now or len(expired) == MAX_REVOKED_PER_CHECK:
                 break
             number = heappop(heap)[1]
-            end = self._ends.get(number)
+            end = self._deadlines.get(number)
             if end is None:
                 continue
             if end <= now:

@@ -13,14 +13,14 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple, TypeVar
 
 from vard_http.v3.mvcc.deferred import Deferred, DeferredValues
-from vard_http.v3.mvcc.ranges import Selection, is_plain
+from vard_http.v3.mvcc.ranges import Selection, is_single_key_read
 from vard_http.v3.mvcc.readers import Pause, Reader
 from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.stamps import start_of
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message
 
-_RANGES_AT_ONCE: Final = 2
+_RANGES_PER_SLICE: Final = 2
 """Ranges of a transaction that are begun in one slice; those of a lock are two."""
 
 M = TypeVar("M", bound=Message)
@@ -64,9 +64,9 @@ class PendingResponse:
             self._revision = min(self._revision, request.revision)
             bound = start_of(request.revision + 1)
         response = pb.RangeResponse(header=pb.ResponseHeader(revision=revision))
-        if not is_plain(request) or bound < self._revisions.end:
+        if not is_single_key_read(request) or bound < self._revisions.end:
             self._ranges.append(_Range(request, bound, response))
-        elif (item := self._revisions.living(request.key)) is not None:
+        elif (item := self._revisions.get_live(request.key)) is not None:
             # The fast path for one key as it is now: the index has its row at once.
             response.count = 1
             self.defer(response, "kvs", DeferredValues((item.last,)))
@@ -78,7 +78,7 @@ class PendingResponse:
             setattr(message, name, deferred)
             self._fields.append(_Field(message, name, deferred))
 
-    def around(self, message: M) -> "M | PendingResponse":
+    def wrap(self, message: M) -> "M | PendingResponse":
         """Return the outcome for the whole response: itself, if there is nothing to be read."""
         self.message = message
         return self if self._ranges or self._fields else message
@@ -90,7 +90,7 @@ class PendingResponse:
 
     def select(self) -> Iterator[Pause]:
         for number, (request, bound, response) in enumerate(self._ranges):
-            if number and not number % _RANGES_AT_ONCE:
+            if number and not number % _RANGES_PER_SLICE:
                 yield Pause.SLICE
             selection = Selection(self._revisions, self._reader, request, bound)
             yield from selection.run()

@@ -13,7 +13,7 @@ from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb import messages
 from vard_http.v3.pb.protobuf import Message
 
-ANYBODY: Final = (
+UNRESTRICTED_REQUESTS: Final = (
     messages.LeaseGrantRequest,
     messages.LeaseLeasesRequest,
     messages.MemberListRequest,
@@ -21,14 +21,19 @@ ANYBODY: Final = (
 )
 """Requests of any user that there is."""
 
-_KV = (messages.RangeRequest, messages.PutRequest, messages.DeleteRangeRequest, messages.TxnRequest)
-_END: Final = (1, b"")
+_KV_REQUESTS = (
+    messages.RangeRequest,
+    messages.PutRequest,
+    messages.DeleteRangeRequest,
+    messages.TxnRequest,
+)
+_END_OF_KEYSPACE: Final = (1, b"")
 """Behind all keys; a key is (0, key) beside it."""
 
 Bound = tuple[int, bytes]
 
 
-class Need(NamedTuple):
+class RangeAccess(NamedTuple):
     """A range that must be allowed to be written, or read."""
 
     write: bool
@@ -36,65 +41,65 @@ class Need(NamedTuple):
     range_end: bytes = b""
 
 
-class LeaseNeed(NamedTuple):
+class LeaseAccess(NamedTuple):
     """The keys of a lease, at least one, which must all be allowed to be written, or read."""
 
     write: bool
     keys: Collection[bytes]
 
 
-def needs(request: Message, leases: Leases) -> Iterator[Need | LeaseNeed] | None:
+def required_access(request: Message, leases: Leases) -> Iterator[RangeAccess | LeaseAccess] | None:
     """What a request takes; None for what is for role root only.
 
     In a transaction that of every comparison and operation, whichever are carried out.
     """
-    if isinstance(request, _KV):
-        return _of_keys(request, leases, set())
+    if isinstance(request, _KV_REQUESTS):
+        return _key_access(request, leases, set())
     match request:
         case messages.WatchCreateRequest():
-            return iter((Need(False, request.key or b"\0", request.range_end),))
+            return iter((RangeAccess(False, request.key or b"\0", request.range_end),))
         case messages.LeaseRevokeRequest() | messages.LeaseKeepAliveRequest():
-            return _of_lease(request.ID, leases, write=True)
+            return _lease_access(request.ID, leases, write=True)
         case messages.LeaseTimeToLiveRequest():
-            return _of_lease(request.ID if request.keys else 0, leases, write=False)
+            return _lease_access(request.ID if request.keys else 0, leases, write=False)
         case messages.AlarmRequest(action=messages.AlarmAction.GET):
             return iter(())
-    return iter(()) if isinstance(request, ANYBODY) else None
+    return iter(()) if isinstance(request, UNRESTRICTED_REQUESTS) else None
 
 
-def _of_lease(lease: int, leases: Leases, *, write: bool) -> Iterator[LeaseNeed]:
+def _lease_access(lease: int, leases: Leases, *, write: bool) -> Iterator[LeaseAccess]:
     found = leases.get(lease)
     if found is not None and found.keys:
-        yield LeaseNeed(write, found.keys)
+        yield LeaseAccess(write, found.keys)
 
 
-def _of_keys(
+def _key_access(
     request: Message | None, leases: Leases, seen_leases: set[int]
-) -> Iterator[Need | LeaseNeed]:
+) -> Iterator[RangeAccess | LeaseAccess]:
     """Of an operation of a transaction, too; a lease counts once, however many Puts name it."""
     match request:
         case messages.RangeRequest():
-            yield Need(False, request.key, request.range_end)
+            yield RangeAccess(False, request.key, request.range_end)
         case messages.PutRequest():
-            yield Need(True, request.key)
+            yield RangeAccess(True, request.key)
             if request.prev_kv:
-                yield Need(False, request.key)
+                yield RangeAccess(False, request.key)
             if request.lease and request.lease not in seen_leases:
                 seen_leases.add(request.lease)
-                yield from _of_lease(request.lease, leases, write=True)
+                yield from _lease_access(request.lease, leases, write=True)
         case messages.DeleteRangeRequest():
-            yield Need(True, request.key, request.range_end)
+            yield RangeAccess(True, request.key, request.range_end)
             if request.prev_kv:
-                yield Need(False, request.key, request.range_end)
+                yield RangeAccess(False, request.key, request.range_end)
         case messages.TxnRequest():
             for compare in request.compare:
-                yield Need(False, compare.key, compare.range_end)
+                yield RangeAccess(False, compare.key, compare.range_end)
             for one in (*request.success, *request.failure):
                 for name in one.ONEOF:
-                    yield from _of_keys(getattr(one, name), leases, seen_leases)
+                    yield from _key_access(getattr(one, name), leases, seen_leases)
 
 
-class Spans:
+class RangeSet:
     """Ranges that may overlap, and what they cover together."""
 
     def __init__(self, ranges: Iterable[tuple[bytes, bytes]]) -> None:
@@ -118,7 +123,7 @@ class Spans:
         self._begins[first:stop] = [begin]
         self._ends[first:stop] = [end]
 
-    def cover(self, key: bytes, range_end: bytes) -> bool:
+    def covers(self, key: bytes, range_end: bytes) -> bool:
         """Whether all of a range is covered; of one that is empty, both its ends."""
         begin, end = sorted(_bounds(key, range_end))
         at = bisect_right(self._begins, begin) - 1
@@ -127,17 +132,17 @@ class Spans:
 
 def _bounds(key: bytes, range_end: bytes) -> tuple[Bound, Bound]:
     if range_end == b"\0":
-        return (0, key), _END
+        return (0, key), _END_OF_KEYSPACE
     return (0, key), (0, range_end or key + b"\0")
 
 
-class Rights:
+class UserPermissions:
     """Those of one user, of all roles together."""
 
     def __init__(self, permissions: Iterable[pb.Permission]) -> None:
         permissions = list(permissions)
         self._read, self._write = (
-            Spans((p.key, p.range_end) for p in permissions if p.permType != other)
+            RangeSet((p.key, p.range_end) for p in permissions if p.permType != other)
             for other in (pb.PermissionType.WRITE, pb.PermissionType.READ)
         )
 
@@ -148,12 +153,12 @@ class Rights:
         if permission.permType != pb.PermissionType.READ:
             self._write.add(permission.key, permission.range_end)
 
-    def allow(self, need: Need | LeaseNeed) -> bool:
+    def allows(self, need: RangeAccess | LeaseAccess) -> bool:
         """Whether a range, or all keys of a lease, may be read or written."""
         spans = self._write if need.write else self._read
-        if isinstance(need, Need):
-            return spans.cover(need.key, need.range_end)
+        if isinstance(need, RangeAccess):
+            return spans.covers(need.key, need.range_end)
         # Usually one permission covers all keys of a lease, and one lookup shows that.
-        if spans.cover(min(need.keys), max(need.keys) + b"\0"):
+        if spans.covers(min(need.keys), max(need.keys) + b"\0"):
             return True
-        return all(spans.cover(key, b"") for key in need.keys)
+        return all(spans.covers(key, b"") for key in need.keys)

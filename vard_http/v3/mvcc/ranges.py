@@ -17,7 +17,7 @@ from vard_http.v3.mvcc.readers import Pause, Reader
 from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.pb import messages as pb
 
-SLICE: Final = 512
+KEYS_PER_SLICE: Final = 512
 """Keys that are selected before other work may run."""
 
 _STAMP_BYTES: Final = 16
@@ -37,7 +37,7 @@ _Run = list[Any]
 """What one slice has selected, in order: each a Selected, or a pair of its rank and that."""
 
 
-def is_plain(request: pb.RangeRequest) -> bool:
+def is_single_key_read(request: pb.RangeRequest) -> bool:
     """Tell whether a request asks for one key as it is now, and nothing else."""
     special = request.range_end or request.revision > 0 or request.count_only or request.keys_only
     return not (special or _is_filtered(request))
@@ -70,9 +70,9 @@ class Selection:
         runs = yield from self._scan()
         self.more = 0 < self._limit < sum(map(len, runs))
         ordered = islice(self._merged(runs), self._limit or None)
-        while part := list(islice(ordered, SLICE)):
+        while part := list(islice(ordered, KEYS_PER_SLICE)):
             self.values.extend(part)
-            if len(part) == SLICE:
+            if len(part) == KEYS_PER_SLICE:
                 yield Pause.SLICE
 
     def _scan(self) -> Generator[Pause, None, list[_Run]]:
@@ -82,13 +82,13 @@ class Selection:
         counted = self._bound >= revisions.end
         if counted:
             self.count = revisions.count(request.key, request.range_end)
-        wanted = self._enough()
+        wanted = self._keys_needed()
         runs: list[_Run] = []
         next_key: bytes | None
         next_key, end = bounds(request.key, request.range_end)
         while not (counted and wanted == 0):
-            most = min(SLICE, wanted) if counted and wanted else SLICE
-            stamps, next_key = revisions.visible(next_key, end, self._bound, most)
+            most = min(KEYS_PER_SLICE, wanted) if counted and wanted else KEYS_PER_SLICE
+            stamps, next_key = revisions.stamps_below(next_key, end, self._bound, most)
             if not counted:
                 self.count += len(stamps)
             if wanted is not None:
@@ -97,12 +97,12 @@ class Selection:
             runs.append((yield from self._run_of(stamps)))
             if next_key is None:
                 break
-            if most == SLICE or wanted:
+            if most == KEYS_PER_SLICE or wanted:
                 yield Pause.SLICE
                 self._reader.check()
         return runs
 
-    def _enough(self) -> int | None:
+    def _keys_needed(self) -> int | None:
         """Return how many keys settle the response; None if all have to be seen."""
         if self._request.count_only:
             return 0

@@ -9,7 +9,7 @@ from vard_http.v3.mvcc.errors import REVISION_GONE, TOO_MANY_REQUESTS
 MAX_MEMORY_BYTES: Final = 256 << 20
 """While the other readers hold more than this, a reader that needs much memory is refused."""
 
-SMALL_BYTES: Final = 1 << 20
+GUARANTEED_MEMORY_BYTES: Final = 1 << 20
 """A reader may hold so much in any case."""
 
 
@@ -43,7 +43,7 @@ class Reader:
         A reader that is alone may hold all that is stored, as a sort by value does.
         """
         self.memory_bytes += size
-        if self.memory_bytes <= SMALL_BYTES:
+        if self.memory_bytes <= GUARANTEED_MEMORY_BYTES:
             return
         others = sum(reader.memory_bytes for reader in self._open_readers) - self.memory_bytes
         if others > MAX_MEMORY_BYTES or self.memory_bytes > MAX_MEMORY_BYTES + stored_bytes:

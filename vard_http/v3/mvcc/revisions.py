@@ -25,7 +25,12 @@ from typing import Final
 
 from vard_http.v3.mvcc.errors import COMPACTED, FUTURE_REVISION
 from vard_http.v3.mvcc.keys import Item, KeyIndex, bounds
-from vard_http.v3.mvcc.keyvalue import encode_deletion, encode_end, encode_kv, life_of
+from vard_http.v3.mvcc.keyvalue import (
+    encode_deletion,
+    encode_kv,
+    encode_kv_suffix,
+    parse_index_fields,
+)
 from vard_http.v3.mvcc.readers import Readers
 from vard_http.v3.mvcc.rows import Busy, Row, Rows
 from vard_http.v3.mvcc.stamps import (
@@ -41,14 +46,14 @@ from vard_http.v3.mvcc.stamps import (
 FIRST_REVISION: Final = 1
 """The revision of an empty store."""
 
-NEVER: Final = -1
+NEVER_COMPACTED: Final = -1
 """`compacted` of a store that never was."""
 
-SWEPT_BYTES: Final = 1 << 20
+SWEEP_SLICE_BYTES: Final = 1 << 20
 """One call of `sweep` reads rows of about so many bytes at most."""
 
-_HASHED_KEYS: Final = 500
-_HASHED_BYTES: Final = 1 << 20
+_HASH_SLICE_KEYS: Final = 500
+_HASH_SLICE_BYTES: Final = 1 << 20
 """One slice of a fingerprint takes so many keys, or bytes."""
 
 _ROW_COST_BYTES: Final = 2 << 10
@@ -59,12 +64,12 @@ Put = tuple[str, bytes, bytes]
 """Who asked, a key, and what its KeyValue ends with: see keyvalue.encode_end."""
 
 
-def modified(item: Item) -> int:
+def mod_revision_of(item: Item) -> int:
     """The revision of a key's last change."""
     return revision_of(item.last)
 
 
-def _readable(item: Item, compacted: int, end: int) -> list[int]:
+def _readable_stamps(item: Item, compacted: int, end: int) -> list[int]:
     """Return the stamps below `end`; of those below `compacted` only the last, if it is a put."""
     stamps = [*item.older, item.last]
     later = stamps[bisect_left(stamps, compacted) : bisect_left(stamps, end)]
@@ -78,33 +83,33 @@ class Revisions:
     def __init__(self, rows: Rows) -> None:
         self.rows = rows
         self.revision = FIRST_REVISION
-        self.compacted = NEVER
+        self.compacted = NEVER_COMPACTED
         """Revisions before this one cannot be read any more."""
         self.readers = Readers()
         self._index = KeyIndex()
         self.next_number = 1
         """What the next row gets."""
-        self._open: list[Row] = []
+        self._uncommitted: list[Row] = []
         """The changes of the write that is being made."""
         self.at = 0
         self.by = ""
         """When, and by whom, what is written now was asked for."""
-        self._swept = 1
+        self._sweep_cursor = 1
         """`sweep` goes on at this row."""
         self._revisit: Row | None = None
         """The first row that `sweep` has kept for watchers: the next compaction begins there."""
-        self.swept_to = NEVER
+        self.swept_to = NEVER_COMPACTED
         """All is dropped that a compaction at this revision frees."""
 
     @property
     def is_writing(self) -> bool:
         """Whether a write is being made: between its slices nobody may read but by revision."""
-        return bool(self._open)
+        return bool(self._uncommitted)
 
     @property
     def current(self) -> int:
         """The revision that reads show: within a write, its own once it has changed something."""
-        return self.revision + bool(self._open)
+        return self.revision + bool(self._uncommitted)
 
     @property
     def end(self) -> int:
@@ -113,27 +118,27 @@ class Revisions:
 
     def state(self) -> tuple[int, int, int]:
         """What `load` needs beside the rows."""
-        return self.revision, self.compacted, self.next_number - len(self._open)
+        return self.revision, self.compacted, self.next_number - len(self._uncommitted)
 
     def load(self, revision: int, compacted: int, next_number: int) -> list[Item]:
         """Take over the rows that are kept; the keys that have a lease."""
         self.revision, self.compacted, self.next_number = revision, compacted, next_number
-        self._swept, self.swept_to = next_number, NEVER
-        self.rows.cut(next_number)
+        self._sweep_cursor, self.swept_to = next_number, NEVER_COMPACTED
+        self.rows.truncate(next_number)
         items: dict[bytes, Item] = {}
         leased: dict[bytes, Item] = {}
         made = 0
         for row in self.rows.read(0):
-            key, created, version, lease = life_of(row.kv, row.revision)
+            key, created, version, lease = parse_index_fields(row.kv, row.revision)
             if created != made:
                 made = created  # else one object serves the keys of a transaction
             new = Item(key, row.stamp, (), made, version, lease)
             if (item := items.setdefault(key, new)) is not new:
-                item.change(new.last)
+                item.add_stamp(new.last)
                 item.created, item.version, item.lease = made, version, lease
-            if (item is not new or row.deleted) and row.number < self._swept:
+            if (item is not new or row.deleted) and row.number < self._sweep_cursor:
                 # Earlier rows free nothing, so they need not be read again after every start.
-                self._swept = row.number
+                self._sweep_cursor = row.number
             if lease:
                 leased[key] = item
         self._index = KeyIndex(sorted(items.values(), key=attrgetter("key")))
@@ -146,20 +151,20 @@ class Revisions:
 
     # Reading.
 
-    def living(self, key: bytes) -> Item | None:
+    def get_live(self, key: bytes) -> Item | None:
         """A key that exists now."""
         item = self._index.get(key)
         return item if item is not None and item.created else None
 
-    def some_living(self, key: bytes, range_end: bytes, most: int) -> list[Item]:
-        """The first of `living_between`."""
-        return list(islice(self._index.living(*bounds(key, range_end)), most))
+    def first_live(self, key: bytes, range_end: bytes, limit: int) -> list[Item]:
+        """The first of `live_in_range`."""
+        return list(islice(self._index.live_between(*bounds(key, range_end)), limit))
 
-    def living_between(self, key: bytes, range_end: bytes) -> list[Item]:
+    def live_in_range(self, key: bytes, range_end: bytes) -> list[Item]:
         """The keys of a range that exist now, in their order."""
         if not range_end:
-            return [] if (item := self.living(key)) is None else [item]
-        return list(self._index.living(*bounds(key, range_end)))
+            return [] if (item := self.get_live(key)) is None else [item]
+        return list(self._index.live_between(*bounds(key, range_end)))
 
     def kv(self, stamp: int) -> bytes:
         """The encoded KeyValue of a change."""
@@ -183,22 +188,22 @@ class Revisions:
         if 0 < revision < self.compacted:
             raise COMPACTED.error()
 
-    def some(
-        self, first: bytes, end: bytes | None, revision: int, most: int
+    def stamps_at(
+        self, first: bytes, end: bytes | None, revision: int, limit: int
     ) -> tuple[list[int], bytes | None]:
-        """The stamps of those of the next `most` keys that existed at `revision`.
+        """The stamps of those of the next `limit` keys that existed at `revision`.
 
         And where to go on from; None if that was all.
         """
-        return self.visible(first, end, start_of(revision + 1), most)
+        return self.stamps_below(first, end, start_of(revision + 1), limit)
 
-    def visible(
-        self, first: bytes, end: bytes | None, bound: int, most: int
+    def stamps_below(
+        self, first: bytes, end: bytes | None, bound: int, limit: int
     ) -> tuple[list[int], bytes | None]:
         """Do as `some`, but with only the rows whose stamps are below `bound`."""
         index = self._index
-        between = index.living if bound >= self.end else index.between
-        items = list(islice(between(first, end), most))
+        between = index.live_between if bound >= self.end else index.between
+        items = list(islice(between(first, end), limit))
         stamps = []
         for item in items:
             stamp = item.last
@@ -206,11 +211,11 @@ class Revisions:
                 stamp = item.before(bound)
             if not stamp & DELETION:
                 stamps.append(stamp)
-        return stamps, items[-1].key + b"\0" if len(items) == most else None
+        return stamps, items[-1].key + b"\0" if len(items) == limit else None
 
     def count(self, key: bytes, range_end: bytes) -> int:
         """How many keys of a range exist now."""
-        return self._index.alive(*bounds(key, range_end))
+        return self._index.count_live(*bounds(key, range_end))
 
     def exists(self, row: Row, revision: int) -> bool:
         """Whether a change is what its key has at `revision`, which is not before it."""
@@ -226,14 +231,14 @@ class Revisions:
         into.update(b"%d %d " % (self.revision, self.compacted))
         compacted, end = start_of(max(0, self.compacted + 1)), start_of(self.revision + 1)
         key, cost = b"", 0
-        while items := list(islice(self._index.between(key, None), _HASHED_KEYS)):
+        while items := list(islice(self._index.between(key, None), _HASH_SLICE_KEYS)):
             for item in items:
-                for stamp in _readable(item, compacted, end):
+                for stamp in _readable_stamps(item, compacted, end):
                     while (kvs := self.kvs((stamp,))) is None:
                         yield
                     into.update(b"%d " % revision_of(stamp) + kvs[0])
                     cost += len(kvs[0]) + _ROW_COST_BYTES
-                    if cost >= _HASHED_BYTES:
+                    if cost >= _HASH_SLICE_BYTES:
                         cost = 0
                         yield
             key = items[-1].key + b"\0"
@@ -243,20 +248,22 @@ class Revisions:
 
     def put(self, key: bytes, value: bytes, lease: int, item: Item | None = None) -> None:
         """Set a key; `lease` of 0 is none. `item` is what `living` found, if it was asked."""
-        item = item or self._item(key)
+        item = item or self._get_or_add_item(key)
         item.lease = lease
-        end, position = encode_end(value, lease), len(self._open)
-        revision = self._open[0].revision if position else self.revision + 1  # one object for all
+        end, position = encode_kv_suffix(value, lease), len(self._uncommitted)
+        revision = (
+            self._uncommitted[0].revision if position else self.revision + 1
+        )  # one object for all
         self._record((self._put(item, revision, self.next_number, position, end),))
 
     def _put(self, item: Item, revision: int, number: int, position: int, end: bytes) -> Row:
         """Change a key, whose KeyValue will end with `end`; the row of that."""
         if not item.created:
             item.created = revision
-            self._index.count_alive(item.key, 1)
+            self._index.adjust_live_count(item.key, 1)
         item.version = version = item.version + 1
         kv = encode_kv(item.key, item.created, revision, version, end)
-        item.change(stamp_of(revision, number, len(kv)))
+        item.add_stamp(stamp_of(revision, number, len(kv)))
         return Row(number, revision, position, False, kv, self.at, self.by)
 
     def put_each(self, puts: Sequence[Put], move: Callable[[bytes, int, int], None]) -> list[Row]:
@@ -264,7 +271,7 @@ class Revisions:
         revision, number, index, rows = self.revision, self.next_number, self._index, []
         for self.by, key, end in puts:
             revision += 1
-            item = index.get(key) or self._item(key)
+            item = index.get(key) or self._get_or_add_item(key)
             if item.lease:
                 move(key, item.lease, 0)
                 item.lease = 0
@@ -276,18 +283,18 @@ class Revisions:
 
     def delete(self, items: Sequence[Item]) -> None:
         """Delete living keys, which are in order."""
-        self._index.count_dead(items)
+        self._index.mark_deleted(items)
         revision, at, by = self.revision + 1, self.at, self.by
-        before = self.next_number - len(self._open)
+        before = self.next_number - len(self._uncommitted)
         rows = []
         for number, item in enumerate(items, self.next_number):
             item.created = item.version = item.lease = 0
             kv = encode_deletion(item.key)
-            item.change(stamp_of(revision, number, len(kv), deleted=True))
+            item.add_stamp(stamp_of(revision, number, len(kv), deleted=True))
             rows.append(Row(number, revision, number - before, True, kv, at, by))
         self._record(rows)
 
-    def _item(self, key: bytes) -> Item:
+    def _get_or_add_item(self, key: bytes) -> Item:
         item = self._index.get(key)
         if item is None:
             item = Item(key)
@@ -296,20 +303,20 @@ class Revisions:
 
     def _record(self, rows: Sequence[Row]) -> None:
         self.next_number += len(rows)
-        self._open += rows
+        self._uncommitted += rows
         self.rows.add(rows)
 
     @property
     def changed(self) -> int:
         """How many changes the write has so far."""
-        return len(self._open)
+        return len(self._uncommitted)
 
     def commit(self) -> list[Row]:
         """End a write; its changes, whose revision is the store's from now on."""
-        changes = self._open
+        changes = self._uncommitted
         if changes:
             self.revision += 1
-            self._open = []
+            self._uncommitted = []
         return changes
 
     # Compaction.
@@ -331,7 +338,7 @@ class Revisions:
         if boundary <= self.swept_to:
             return False
         if self._revisit is not None and boundary > self._revisit.revision:
-            self._swept, self._revisit = self._revisit.number, None
+            self._sweep_cursor, self._revisit = self._revisit.number, None
         rows, more = self._next_to_sweep(boundary, limit)
         freed: dict[int, Row] = {}
         for row in rows:
@@ -343,7 +350,7 @@ class Revisions:
                 needless = start_of(boundary)
                 self._revisit = self._revisit or row
             freed.update(dict.fromkeys(self._forget(row.key, needless), row))
-            self._swept = row.number + 1
+            self._sweep_cursor = row.number + 1
         self.rows.drop(freed)
         if not more:
             self.swept_to = boundary
@@ -353,12 +360,12 @@ class Revisions:
         """Read a slice of the rows up to revision `boundary`; tell whether more may follow."""
         rows: list[Row] = []
         size = 0
-        for row in self.rows.read(self._swept):
+        for row in self.rows.read(self._sweep_cursor):
             if row.revision > boundary:
                 break
             rows.append(row)
             size += len(row.kv)
-            if len(rows) >= limit or size >= SWEPT_BYTES:
+            if len(rows) >= limit or size >= SWEEP_SLICE_BYTES:
                 return rows, True
         return rows, False
 
@@ -379,7 +386,7 @@ class Revisions:
         It is that of a deletion if the key did not exist, or if the change is a put that made the
         key, be it after a deletion of the same write. If that row was swept, it is ABSENT.
         """
-        if not row.deleted and life_of(row.kv, row.revision)[1] == row.revision:
+        if not row.deleted and parse_index_fields(row.kv, row.revision)[1] == row.revision:
             return ABSENT
         item = self._index.get(row.key)
         assert item is not None

@@ -39,7 +39,7 @@ class Busy(Exception):
     """A row cannot be read while the disk is being written: ask again after the turn."""
 
 
-Fact = bytes | Callable[[], bytes] | None
+MetadataValue = bytes | Callable[[], bytes] | None
 """A value, or what tells it when it is written."""
 
 
@@ -80,17 +80,17 @@ class Rows(Protocol):
         key would be back after a restart.
         """
 
-    def set(self, name: str, value: Fact) -> None:
+    def set_metadata(self, name: str, value: MetadataValue) -> None:
         """Keep a fact; None: forget it."""
 
-    def facts(self) -> Mapping[str, bytes]:
+    def metadata(self) -> Mapping[str, bytes]:
         """All of them, as they were at the start."""
 
-    def cut(self, number: int) -> None:
+    def truncate(self, number: int) -> None:
         """Forget the rows from `number` on, which were kept of a write that did not end."""
 
     def clear(self) -> None:
         """Forget all rows and facts at once."""
 
-    def settle(self) -> None:
+    def flush_excess(self) -> None:
         """Have less wait in memory, where much was added at once."""

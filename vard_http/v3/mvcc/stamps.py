@@ -53,6 +53,6 @@ def is_deletion(stamp: int) -> int:
     return stamp & DELETION
 
 
-def fitting(sizes: Sequence[int], max_bytes: int) -> int:
+def count_fitting(sizes: Sequence[int], max_bytes: int) -> int:
     """Count the first of `sizes` that fit into `max_bytes`; one does in any case."""
     return max(1, bisect_right(list(accumulate(sizes)), max_bytes))

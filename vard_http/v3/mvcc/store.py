@@ -13,44 +13,44 @@ from typing import Final
 
 import msgspec
 
-from vard_http.v3.mvcc.alarms import Alarms
-from vard_http.v3.mvcc.auth_store import Access
+from vard_http.v3.mvcc.alarms import AlarmStore
+from vard_http.v3.mvcc.auth_store import AuthStore
 from vard_http.v3.mvcc.deferred import DeferredValues
 from vard_http.v3.mvcc.errors import KEY_NOT_FOUND
 from vard_http.v3.mvcc.keys import Item
 from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.leases import Leases
 from vard_http.v3.mvcc.pending import PendingResponse
-from vard_http.v3.mvcc.ranges import is_plain
+from vard_http.v3.mvcc.ranges import is_single_key_read
 from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.rows import Busy, Row, Rows
-from vard_http.v3.mvcc.stamps import fitting, size_of, start_of
+from vard_http.v3.mvcc.stamps import count_fitting, size_of, start_of
 from vard_http.v3.mvcc.transactions import (
     MAX_KEYS,
-    Chosen,
-    check_chosen,
+    ChosenBranch,
+    check_branch,
     check_ranges,
     check_values,
-    choose,
+    choose_branch,
     value_ranges,
 )
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.administration import Headed
 from vard_http.v3.pb.protobuf import Message
 
-_State: Final = struct.Struct(">QqqQ")
+_STATE_FORMAT: Final = struct.Struct(">QqqQ")
 """The last entry applied, and `Revisions.state`."""
 
-DELETED_AT_ONCE: Final = 5000
-DELETED_BYTES: Final = 4 << 20
+DELETE_SLICE_KEYS: Final = 5000
+DELETE_SLICE_BYTES: Final = 4 << 20
 """Keys that a write deletes before other work may run, and bytes of those keys: some 20 ms."""
 
 # Names of facts.
-_STATE: Final = "state"
-_LEASE: Final = "lease/"
+_STATE_NAME: Final = "state"
+_LEASE_PREFIX: Final = "lease/"
 
 
-class Done(msgspec.Struct):
+class StoreCounters(msgspec.Struct):
     """How often what was done since the process started."""
 
     puts: int = 0
@@ -66,13 +66,13 @@ class Done(msgspec.Struct):
 class MvccStore:
     """One member's copy. `changes` are the rows of the last write; none if it changed nothing."""
 
-    def __init__(self, rows: Rows, done: Done | None = None) -> None:
+    def __init__(self, rows: Rows, counters: StoreCounters | None = None) -> None:
         """The state that `rows` keeps."""
-        self.done = done or Done()
+        self.counters = counters or StoreCounters()
         self.revisions = Revisions(rows)
         self.leases = Leases()
-        self.access = Access(rows.set)
-        self.alarms = Alarms(rows.set)
+        self.auth = AuthStore(rows.set_metadata)
+        self.alarms = AlarmStore(rows.set_metadata)
         self.changes: Sequence[Row] = ()
         self._deleted = DeferredValues()
         """What a deletion under way has to tell of the keys that it has deleted already."""
@@ -80,27 +80,34 @@ class MvccStore:
         """A heap of the keys that a revocation under way has still to delete."""
         self.applied = 0
         """The index of the last entry of the log that was applied."""
-        self._load(rows.facts())
+        self._load(rows.metadata())
 
-    def _load(self, facts: Mapping[str, bytes]) -> None:
-        if _STATE not in facts:
-            self.revisions.rows.cut(0)
+    def _load(self, metadata: Mapping[str, bytes]) -> None:
+        if _STATE_NAME not in metadata:
+            self.revisions.rows.truncate(0)
             return
-        self.applied, *state = _State.unpack(facts[_STATE])
-        self.access.load(facts)
-        self.alarms.load(facts)
-        for name, value in facts.items():
-            if name.startswith(_LEASE):
-                self.leases.grant(int(name[len(_LEASE) :]), int.from_bytes(value, "big"))
+        self.applied, *state = _STATE_FORMAT.unpack(metadata[_STATE_NAME])
+        self.auth.load(metadata)
+        self.alarms.load(metadata)
+        for name, value in metadata.items():
+            if name.startswith(_LEASE_PREFIX):
+                self.leases.grant(int(name[len(_LEASE_PREFIX) :]), int.from_bytes(value, "big"))
         for item in self.revisions.load(*state):
             # Versions 0.4 and 0.5 could bring back a key whose lease was revoked.
             if self.leases.get(item.lease) is not None:
                 self.leases.move(item.key, 0, item.lease)
 
-    def facts(self) -> dict[str, bytes]:
+    def metadata(self) -> dict[str, bytes]:
         """What is kept beside rows."""
-        leases = {f"{_LEASE}{lease.id}": lease.ttl.to_bytes(8, "big") for lease in self.leases}
-        return {_STATE: self._state()} | leases | self.access.facts() | self.alarms.facts()
+        leases = {
+            f"{_LEASE_PREFIX}{lease.id}": lease.ttl.to_bytes(8, "big") for lease in self.leases
+        }
+        return (
+            {_STATE_NAME: self._encode_state()}
+            | leases
+            | self.auth.metadata()
+            | self.alarms.metadata()
+        )
 
     def digest(self) -> Iterator[str]:
         """A fingerprint of keys, their history and leases, last of all; empty texts between slices.
@@ -111,18 +118,18 @@ class MvccStore:
             yield ""
             return
         leases = sorted((lease.id, lease.ttl) for lease in self.leases)
-        more = sorted((self.access.facts() | self.alarms.facts()).items())
+        more = sorted((self.auth.metadata() | self.alarms.metadata()).items())
         fingerprint = hashlib.sha256(repr([leases, *more] if more else leases).encode())
         for _ in self.revisions.fingerprint(fingerprint):
             yield ""
         yield fingerprint.hexdigest()
 
-    def keep(self) -> None:
+    def persist_state(self) -> None:
         """Have the rows kept together with how far they go."""
-        self.revisions.rows.set(_STATE, self._state)
+        self.revisions.rows.set_metadata(_STATE_NAME, self._encode_state)
 
-    def _state(self) -> bytes:
-        return _State.pack(self.applied, *self.revisions.state())
+    def _encode_state(self) -> bytes:
+        return _STATE_FORMAT.pack(self.applied, *self.revisions.state())
 
     @property
     def size(self) -> int:
@@ -136,21 +143,21 @@ class MvccStore:
         """
         revisions = self.revisions
         revisions.check(request.revision)
-        self.done.ranges += 1
+        self.counters.ranges += 1
         pending = self._pending()
         bound = start_of(revisions.revision + 1) if revisions.is_writing else revisions.end
-        return pending.around(pending.add_range(request, bound, revisions.revision))
+        return pending.wrap(pending.add_range(request, bound, revisions.revision))
 
-    def range_at_once(self, request: pb.RangeRequest, max_bytes: int) -> pb.RangeResponse | None:
+    def try_fast_range(self, request: pb.RangeRequest, max_bytes: int) -> pb.RangeResponse | None:
         """Answer a plain request for one key; None if it has to take the way of `range`."""
-        kv = self.newest_at_once(request.key, max_bytes) if is_plain(request) else None
+        kv = self.try_get_newest(request.key, max_bytes) if is_single_key_read(request) else None
         if kv is None:
             return None
-        self.done.ranges += 1
+        self.counters.ranges += 1
         kvs = (kv,) if kv else ()
         return pb.RangeResponse(header=self._header(), kvs=kvs, count=len(kvs))
 
-    def newest_at_once(self, key: bytes, max_bytes: int) -> bytes | None:
+    def try_get_newest(self, key: bytes, max_bytes: int) -> bytes | None:
         """Return the KeyValue of a key, empty if there is none.
 
         None if it is larger than `max_bytes`, or cannot be read right now.
@@ -158,7 +165,7 @@ class MvccStore:
         revisions = self.revisions
         if revisions.is_writing:
             return None
-        if (item := revisions.living(key)) is None:
+        if (item := revisions.get_live(key)) is None:
             return b""
         try:
             return revisions.newest(item) if size_of(item.last) <= max_bytes else None
@@ -170,43 +177,43 @@ class MvccStore:
         if request.lease:
             self.leases.find(request.lease)
         keeps = request.ignore_value or request.ignore_lease
-        if keeps and self.revisions.living(request.key) is None:
+        if keeps and self.revisions.get_live(request.key) is None:
             raise KEY_NOT_FOUND.error()
         pending = self._pending()
         response = self._put(request, pending)
         self.changes = self.revisions.commit()
-        return pending.around(response)
+        return pending.wrap(response)
 
     def delete_range(
         self, request: pb.DeleteRangeRequest
     ) -> pb.DeleteRangeResponse | PendingResponse | None:
         """None: a slice is done, and the same has to be called again before anything else."""
         revisions = self.revisions
-        found = revisions.some_living(request.key, request.range_end, DELETED_AT_ONCE)
-        items = found[: fitting([len(item.key) for item in found], DELETED_BYTES)]
+        found = revisions.first_live(request.key, request.range_end, DELETE_SLICE_KEYS)
+        items = found[: count_fitting([len(item.key) for item in found], DELETE_SLICE_BYTES)]
         if request.prev_kv:
             self._deleted.extend([item.last for item in items])
         self._delete(items)
-        if len(items) < len(found) or len(found) == DELETED_AT_ONCE:
+        if len(items) < len(found) or len(found) == DELETE_SLICE_KEYS:
             return None
         before, self._deleted = self._deleted, DeferredValues()
         response = pb.DeleteRangeResponse(header=self._header(), deleted=revisions.changed)
         pending = self._pending()
         pending.defer(response, "prev_kvs", before)
         self.changes = revisions.commit()
-        return pending.around(response)
+        return pending.wrap(response)
 
     def txn(self, request: pb.TxnRequest) -> pb.TxnResponse | PendingResponse:
         """Raises StatusError if an operation of the chosen branches cannot be."""
         check_ranges(self.revisions, request, MAX_KEYS)
-        chosen = choose(self.revisions, request)
-        check_chosen(self.revisions, self.leases, chosen)
+        chosen = choose_branch(self.revisions, request)
+        check_branch(self.revisions, self.leases, chosen)
         pending = self._pending()
-        response = self._run(chosen, pending)
-        self.done.txns += len(response.responses) > 1  # as etcd counts them
+        response = self._execute_branch(chosen, pending)
+        self.counters.txns += len(response.responses) > 1  # as etcd counts them
         response.header = self._header()
         self.changes = self.revisions.commit()
-        return pending.around(response)
+        return pending.wrap(response)
 
     def check_txn(self, request: pb.TxnRequest) -> None:
         """Raises StatusError if applying the transaction would read too many bytes of values."""
@@ -229,17 +236,17 @@ class MvccStore:
     def grant(self, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse:
         """Raises StatusError if the id is taken, or the TTL too large."""
         lease = self.leases.grant(request.ID, request.TTL)
-        self.revisions.rows.set(f"{_LEASE}{lease.id}", lease.ttl.to_bytes(8, "big"))
-        self.done.granted += 1
+        self.revisions.rows.set_metadata(f"{_LEASE_PREFIX}{lease.id}", lease.ttl.to_bytes(8, "big"))
+        self.counters.granted += 1
         return pb.LeaseGrantResponse(header=self._header(), ID=lease.id, TTL=lease.ttl)
 
     def alarm(self, request: pb.AlarmRequest) -> pb.AlarmResponse:
         """Its answer has no header."""
-        return self.alarms.carry_out(request)
+        return self.alarms.execute(request)
 
-    def administer(self, request: Message) -> Headed:
+    def execute_auth(self, request: Message) -> Headed:
         """Change users and roles, or ask about them. Raises StatusError."""
-        answer = self.access.carry_out(request)
+        answer = self.auth.execute(request)
         answer.header = self._header()
         return answer
 
@@ -254,16 +261,16 @@ class MvccStore:
             heapify(self._revoking)
         keys: list[bytes] = []
         size = 0
-        while self._revoking and len(keys) < DELETED_AT_ONCE and size < DELETED_BYTES:
+        while self._revoking and len(keys) < DELETE_SLICE_KEYS and size < DELETE_SLICE_BYTES:
             keys.append(heappop(self._revoking))
             size += len(keys[-1])
-        self.done.deletes += len(keys)
-        self._delete([item for key in keys if (item := self.revisions.living(key))])
+        self.counters.deletes += len(keys)
+        self._delete([item for key in keys if (item := self.revisions.get_live(key))])
         if lease.keys:
             return None
-        self.done.revoked += 1
+        self.counters.revoked += 1
         self.leases.end(lease)
-        self.revisions.rows.set(f"{_LEASE}{lease.id}", None)
+        self.revisions.rows.set_metadata(f"{_LEASE_PREFIX}{lease.id}", None)
         response = pb.LeaseRevokeResponse(header=self._header())
         self.changes = self.revisions.commit()
         return response
@@ -277,9 +284,9 @@ class MvccStore:
         return PendingResponse(self.revisions, self.revisions.revision)
 
     def _put(self, request: pb.PutRequest, pending: PendingResponse) -> pb.PutResponse:
-        self.done.puts += 1
+        self.counters.puts += 1
         revisions = self.revisions
-        item = revisions.living(request.key)
+        item = revisions.get_live(request.key)
         value, lease = request.value, request.lease
         response = pb.PutResponse()
         if item is not None and request.prev_kv:
@@ -299,8 +306,8 @@ class MvccStore:
     def _delete_range(
         self, request: pb.DeleteRangeRequest, pending: PendingResponse
     ) -> pb.DeleteRangeResponse:
-        self.done.deletes += 1
-        items = self.revisions.living_between(request.key, request.range_end)
+        self.counters.deletes += 1
+        items = self.revisions.live_in_range(request.key, request.range_end)
         response = pb.DeleteRangeResponse(deleted=len(items))
         if request.prev_kv:
             pending.defer(response, "prev_kvs", DeferredValues([item.last for item in items]))
@@ -314,14 +321,14 @@ class MvccStore:
                 self.leases.move(item.key, item.lease, 0)
         self.revisions.delete(items)
 
-    def _run(self, chosen: Chosen, pending: PendingResponse) -> pb.TxnResponse:
+    def _execute_branch(self, chosen: ChosenBranch, pending: PendingResponse) -> pb.TxnResponse:
         """Carry out what was chosen; each operation sees those before it."""
         responses = []
         for number, operation in enumerate(chosen.operations):
             if operation.request_put is not None:
                 response = pb.ResponseOp(response_put=self._put(operation.request_put, pending))
             elif operation.request_range is not None:
-                self.done.ranges += 1
+                self.counters.ranges += 1
                 revisions = self.revisions
                 answer = pending.add_range(
                     operation.request_range, revisions.end, revisions.current
@@ -331,7 +338,7 @@ class MvccStore:
                 deleted = self._delete_range(operation.request_delete_range, pending)
                 response = pb.ResponseOp(response_delete_range=deleted)
             else:
-                inner = self._run(chosen.within[number], pending)
+                inner = self._execute_branch(chosen.nested[number], pending)
                 inner.header = pb.ResponseHeader()
                 response = pb.ResponseOp(response_txn=inner)
             responses.append(response)

@@ -24,7 +24,7 @@ from vard_http.v3.mvcc.errors import (
 from vard_http.v3.mvcc.keys import Item
 from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.leases import Leases
-from vard_http.v3.mvcc.revisions import Revisions, modified
+from vard_http.v3.mvcc.revisions import Revisions, mod_revision_of
 from vard_http.v3.mvcc.stamps import size_of
 from vard_http.v3.pb import messages as pb
 
@@ -33,15 +33,15 @@ MAX_VALUE_BYTES: Final = 64 << 20
 
 _MISSING: Final = Item(b"")
 
-_NUMBERS: Final[dict[int, tuple[Callable[[Item], int], str]]] = {
+_NUMERIC_TARGETS: Final[dict[int, tuple[Callable[[Item], int], str]]] = {
     pb.CompareTarget.VERSION: (attrgetter("version"), "version"),
     pb.CompareTarget.CREATE: (attrgetter("created"), "create_revision"),
-    pb.CompareTarget.MOD: (modified, "mod_revision"),
+    pb.CompareTarget.MOD: (mod_revision_of, "mod_revision"),
     pb.CompareTarget.LEASE: (attrgetter("lease"), "lease"),
 }
 """By target: what is compared of a key, and with which field of the Compare."""
 
-_RESULTS: Final[dict[int, Callable[[Any, Any], bool]]] = {
+_OPERATORS: Final[dict[int, Callable[[Any, Any], bool]]] = {
     pb.CompareResult.EQUAL: eq,
     pb.CompareResult.NOT_EQUAL: ne,
     pb.CompareResult.GREATER: gt,
@@ -49,12 +49,12 @@ _RESULTS: Final[dict[int, Callable[[Any, Any], bool]]] = {
 }
 
 
-class Chosen(msgspec.Struct, gc=False):
+class ChosenBranch(msgspec.Struct, gc=False):
     """The branch that is to run; `within` has what is chosen of each operation that is a txn."""
 
     succeeded: bool
     operations: Sequence[pb.RequestOp]
-    within: "dict[int, Chosen]"
+    nested: "dict[int, ChosenBranch]"
 
 
 def check_ranges(revisions: Revisions, request: pb.TxnRequest, left: int) -> int:
@@ -95,29 +95,29 @@ def check_values(revisions: Revisions, request: pb.TxnRequest) -> None:
     """Raises StatusError if those values are too many bytes; the index tells, alike everywhere."""
     left = MAX_VALUE_BYTES
     for key, range_end in value_ranges(request):
-        left -= sum(size_of(item.last) for item in revisions.living_between(key, range_end))
+        left -= sum(size_of(item.last) for item in revisions.live_in_range(key, range_end))
         if left < 0:
             raise TOO_MANY_VALUES.error()
 
 
-def choose(revisions: Revisions, request: pb.TxnRequest) -> Chosen:
+def choose_branch(revisions: Revisions, request: pb.TxnRequest) -> ChosenBranch:
     """Evaluate the comparisons."""
-    succeeded = all(holds(revisions, compare) for compare in request.compare)
+    succeeded = all(compare_holds(revisions, compare) for compare in request.compare)
     operations = request.success if succeeded else request.failure
     within = {
-        number: choose(revisions, operation.request_txn)
+        number: choose_branch(revisions, operation.request_txn)
         for number, operation in enumerate(operations)
         if operation.request_txn is not None
     }
-    return Chosen(succeeded, operations, within)
+    return ChosenBranch(succeeded, operations, within)
 
 
-def check_chosen(revisions: Revisions, leases: Leases, chosen: Chosen) -> None:
+def check_branch(revisions: Revisions, leases: Leases, chosen: ChosenBranch) -> None:
     """Raises StatusError if an operation cannot be: then none is carried out."""
-    operations = list(_flat(chosen)) if chosen.within else chosen.operations
+    operations = list(_flatten(chosen)) if chosen.nested else chosen.operations
     for operation in operations:
         if (put := operation.request_put) is not None:
-            if (put.ignore_value or put.ignore_lease) and revisions.living(put.key) is None:
+            if (put.ignore_value or put.ignore_lease) and revisions.get_live(put.key) is None:
                 raise KEY_NOT_FOUND.error()
             if put.lease:
                 leases.find(put.lease)
@@ -129,31 +129,31 @@ def check_chosen(revisions: Revisions, leases: Leases, chosen: Chosen) -> None:
                 raise COMPACTED.error()
 
 
-def _flat(chosen: Chosen) -> Iterator[pb.RequestOp]:
+def _flatten(chosen: ChosenBranch) -> Iterator[pb.RequestOp]:
     for number, operation in enumerate(chosen.operations):
-        if number in chosen.within:
-            yield from _flat(chosen.within[number])
+        if number in chosen.nested:
+            yield from _flatten(chosen.nested[number])
         else:
             yield operation
 
 
-def holds(revisions: Revisions, compare: pb.Compare) -> bool:
+def compare_holds(revisions: Revisions, compare: pb.Compare) -> bool:
     """Whether every key in the range compares so; a range without keys counts as one of zeros."""
-    items = revisions.living_between(compare.key, compare.range_end)
+    items = revisions.live_in_range(compare.key, compare.range_end)
     if len(items) == 1:
-        return _compares(revisions, items[0], compare)
+        return _compare_item(revisions, items[0], compare)
     if items:
-        return all(_compares(revisions, item, compare) for item in items)
-    return compare.target != pb.CompareTarget.VALUE and _compares(revisions, _MISSING, compare)
+        return all(_compare_item(revisions, item, compare) for item in items)
+    return compare.target != pb.CompareTarget.VALUE and _compare_item(revisions, _MISSING, compare)
 
 
-def _compares(revisions: Revisions, item: Item, compare: pb.Compare) -> bool:
+def _compare_item(revisions: Revisions, item: Item, compare: pb.Compare) -> bool:
     """An operand that is not given is zero; unknown targets are equal, unknown results hold."""
     ours: Any = 0
     theirs: Any = 0
-    if compare.target in _NUMBERS:
-        of_key, operand = _NUMBERS[compare.target]
+    if compare.target in _NUMERIC_TARGETS:
+        of_key, operand = _NUMERIC_TARGETS[compare.target]
         ours, theirs = of_key(item), getattr(compare, operand) or 0
     elif compare.target == pb.CompareTarget.VALUE:
         ours, theirs = fields_of(revisions.newest(item)).value, compare.value or b""
-    return compare.result not in _RESULTS or _RESULTS[compare.result](ours, theirs)
+    return compare.result not in _OPERATORS or _OPERATORS[compare.result](ours, theirs)

@@ -46,11 +46,14 @@ def added_bytes(request: object) -> int:
     if type(request) is pb.PutRequest:
         return 256 + len(request.key) + len(request.value)
     if type(request) is pb.TxnRequest:
-        return max(sum(map(_added, request.success)), sum(map(_added, request.failure)))
+        return max(
+            sum(map(_operation_added_bytes, request.success)),
+            sum(map(_operation_added_bytes, request.failure)),
+        )
     return 64 if type(request) is pb.LeaseGrantRequest else 0
 
 
-def _added(operation: pb.RequestOp) -> int:
+def _operation_added_bytes(operation: pb.RequestOp) -> int:
     return added_bytes(operation.request_put or operation.request_txn)
 
 
@@ -60,7 +63,7 @@ def check_txn(request: pb.TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> None:
         raise errors.TOO_MANY_OPERATIONS.error()
     for branch in (request.success, request.failure):
         if len(branch) > 1 or (branch and branch[0].request_txn is not None):
-            _written(branch)
+            _collect_writes(branch)
 
 
 def _check_fields(request: pb.TxnRequest, limit: int) -> int:
@@ -120,7 +123,7 @@ class _Deletions:
         return at > 0 and key < self._ends[at - 1]
 
 
-def _written(branch: Sequence[pb.RequestOp]) -> tuple[set[bytes], _Deletions]:
+def _collect_writes(branch: Sequence[pb.RequestOp]) -> tuple[set[bytes], _Deletions]:
     """The keys that a branch puts, and the ranges that it deletes.
 
     Raises DUPLICATE_KEY where they meet. As in etcd, a range_end of one zero byte is a key like any
@@ -135,24 +138,24 @@ def _written(branch: Sequence[pb.RequestOp]) -> tuple[set[bytes], _Deletions]:
     for operation in branch:
         if operation.request_txn is None:
             continue
-        then, then_deletions = _written(operation.request_txn.success)
-        otherwise, other_deletions = _written(operation.request_txn.failure)
-        puts = _joined(puts, _united(then, otherwise), deletions)
+        then, then_deletions = _collect_writes(operation.request_txn.success)
+        otherwise, other_deletions = _collect_writes(operation.request_txn.failure)
+        puts = _add_puts(puts, _union(then, otherwise), deletions)
         deletions.add_all(then_deletions)
         deletions.add_all(other_deletions)
     for operation in branch:
         if operation.request_put is not None:
-            puts = _joined(puts, {operation.request_put.key}, deletions)
+            puts = _add_puts(puts, {operation.request_put.key}, deletions)
     return puts, deletions
 
 
-def _joined(puts: set[bytes], more: set[bytes], deletions: _Deletions) -> set[bytes]:
+def _add_puts(puts: set[bytes], more: set[bytes], deletions: _Deletions) -> set[bytes]:
     if not puts.isdisjoint(more) or (deletions and any(key in deletions for key in more)):
         raise errors.DUPLICATE_KEY.error()
-    return _united(puts, more)
+    return _union(puts, more)
 
 
-def _united(one: set[bytes], other: set[bytes]) -> set[bytes]:
+def _union(one: set[bytes], other: set[bytes]) -> set[bytes]:
     """The larger set with what is in the other one, too."""
     if len(one) < len(other):
         one, other = other, one

@@ -25,53 +25,53 @@ from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.rows import Row
 from vard_http.v3.mvcc.stamps import size_of
-from vard_http.v3.mvcc.watcher_index import Interests, has_place
+from vard_http.v3.mvcc.watcher_index import WatcherIndex, is_key_or_prefix
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.messages import ResponseHeader, WatchResponse
 from vard_http.v3.pb.protobuf import encode
 
-MAX_ROWS: Final = 1000
-MAX_BYTES: Final = 4 << 20
+MAX_BUFFERED_ROWS: Final = 1000
+MAX_BUFFERED_BYTES: Final = 4 << 20
 """Events of so many rows, or bytes, are held in memory at once."""
 
-_EVENT_BYTES: Final = 128
+_EVENT_COST_BYTES: Final = 128
 """Passing an event to one more watcher costs about as much time as so many bytes of it."""
 
 
-COMPACTED: Final = -(1 << 64)
+COMPACTED_REVISION: Final = -(1 << 64)
 """The next revision of a watcher whose events are gone; less than any that a client can name."""
 
-AT_ONCE: Final = 1000
+WATCHERS_PER_SLICE: Final = 1000
 """Watchers that are told before other things have their turn."""
 
-ALIKE: Final = 16
+GROUPED_WATCHERS_PER_SEND: Final = 16
 """So many more of one stream, who get the same, take no longer than one."""
 
-ALIKE_BYTES: Final = 64 << 10
+MAX_GROUP_BYTES: Final = 64 << 10
 """What is sent at once to watchers of one stream that get the same, or one response."""
 
-MAX_HELD: Final = 256 << 20
+MAX_WATCHER_MEMORY_BYTES: Final = 256 << 20
 
 _WATCHER_BYTES: Final = 1 << 10
-_RANGE_BYTES: Final = 24 << 10
+_RANGE_WATCHER_BYTES: Final = 24 << 10
 """So much counts for a range that is no prefix: each change is compared with it."""
 
 
-class Client(Protocol):
+class WatchClient(Protocol):
     """Who holds a stream of watches."""
 
     @property
     def busy(self) -> bool:
         """Whether it should be sent no more events for now."""
 
-    def takes(self, size: int) -> bool:
+    def accepts(self, size: int) -> bool:
         """Tell whether it may be sent `size` bytes of events now. If not, it is `busy`."""
 
     def send_pending(self, response: PendingResponse) -> None:
         """Send a WatchResponse whose events are read as they leave."""
 
     def send(self, response: WatchResponse, numbers: Sequence[bytes] = (b"",)) -> None:
-        """Send a response, once for each of `numbers`: watches, as `RangeWatcher.encoded_number`.
+        """Send a response, once for each of `numbers`: watches, as `RangeWatcher.encoded_id`.
 
         A number behind the encoded response is a field of it, as protobuf merges messages.
         """
@@ -88,7 +88,7 @@ class RangeWatcher:
         start_revision: int,
     ) -> None:
         self.number = number
-        self.encoded_number = encode(WatchResponse(watch_id=number))
+        self.encoded_id = encode(WatchResponse(watch_id=number))
         self.stream = stream
         self.key = request.key
         self.range_end = request.range_end
@@ -104,9 +104,11 @@ class RangeWatcher:
         self._no_delete = pb.FilterType.NODELETE in request.filters
 
     @property
-    def held(self) -> int:
+    def memory_bytes(self) -> int:
         """What it counts among the bytes of all watches."""
-        kind = _WATCHER_BYTES if has_place(self.key, self.range_end) else _RANGE_BYTES
+        kind = (
+            _WATCHER_BYTES if is_key_or_prefix(self.key, self.range_end) else _RANGE_WATCHER_BYTES
+        )
         return kind + len(self.key) + len(self.range_end)
 
     def wants(self, row: Row) -> bool:
@@ -122,55 +124,55 @@ class RangeWatcher:
         return not filtered and first <= key and (end is None or key < end)
 
 
-class Hub:
+class WatchHub:
     """All watchers of one member."""
 
     def __init__(self, revisions: Revisions) -> None:
         self.revisions = revisions
-        self._in_step: Interests[RangeWatcher] = Interests()
-        self._behind: dict[RangeWatcher, None] = {}
+        self._synced: WatcherIndex[RangeWatcher] = WatcherIndex()
+        self._unsynced: dict[RangeWatcher, None] = {}
         self._large: LargeRevision[RangeWatcher] | None = None
-        self.held = 0
+        self.memory_bytes = 0
         """Bytes of all watches that are not cancelled."""
         self.events = 0
         """How many were sent."""
 
     def __len__(self) -> int:
-        return len(self._in_step) + len(self._behind)
+        return len(self._synced) + len(self._unsynced)
 
     def add(self, watcher: RangeWatcher) -> None:
         """Let a watcher have all events from its next revision on."""
         if watcher.next_revision > self.revisions.revision:
-            self._in_step.add(watcher, watcher.key, watcher.range_end)
+            self._synced.add(watcher, watcher.key, watcher.range_end)
         else:
-            self._fall_behind(watcher)
+            self._add_unsynced(watcher)
 
-    def _fall_behind(self, watcher: RangeWatcher) -> None:
-        self._behind[watcher] = None
-        watcher.stream.behind += 1
+    def _add_unsynced(self, watcher: RangeWatcher) -> None:
+        self._unsynced[watcher] = None
+        watcher.stream.unsynced_count += 1
 
-    def _leave_behind(self, watcher: RangeWatcher) -> None:
-        del self._behind[watcher]
-        watcher.stream.behind -= 1
+    def _remove_unsynced(self, watcher: RangeWatcher) -> None:
+        del self._unsynced[watcher]
+        watcher.stream.unsynced_count -= 1
 
     def remove(self, watcher: RangeWatcher) -> None:
-        if self.is_behind(watcher):
-            self._leave_behind(watcher)
+        if self.is_unsynced(watcher):
+            self._remove_unsynced(watcher)
         else:
-            self._in_step.remove(watcher, watcher.key, watcher.range_end)
+            self._synced.remove(watcher, watcher.key, watcher.range_end)
 
     @property
-    def behind(self) -> int:
+    def unsynced_count(self) -> int:
         """How many watchers are behind."""
-        return len(self._behind)
+        return len(self._unsynced)
 
-    def is_behind(self, watcher: RangeWatcher) -> bool:
-        return watcher in self._behind
+    def is_unsynced(self, watcher: RangeWatcher) -> bool:
+        return watcher in self._unsynced
 
     @property
     def is_watched(self) -> bool:
         """Whether anybody has to be told of the next write."""
-        return bool(self._in_step)
+        return bool(self._synced)
 
     def publish(self, changes: Sequence[Row]) -> bool:
         """Tell of a write that was just applied; `changes` are of one revision.
@@ -179,32 +181,32 @@ class Hub:
         """
         revision, count = changes[0].revision, 0
         if len(changes) > 1 and len(self._within_limits(changes)) < len(changes):
-            for watcher in list(self._in_step):
+            for watcher in list(self._synced):
                 self._postpone(watcher, revision)
             return True
-        told, _ = self._events(self._in_step, changes)
-        for watchers, events in _alike(told):
-            count += 1 + len(watchers) // ALIKE
+        told, _ = self._collect_events(self._synced, changes)
+        for watchers, events in _group_watchers(told):
+            count += 1 + len(watchers) // GROUPED_WATCHERS_PER_SEND
             stream = watchers[0].stream
-            if count <= AT_ONCE and stream.client.takes(sum(map(len, events))):
+            if count <= WATCHERS_PER_SLICE and stream.client.accepts(sum(map(len, events))):
                 stream.deliver(watchers, revision, events)
                 continue
             for watcher in watchers:
                 self._postpone(watcher, revision)
-        return count > AT_ONCE
+        return count > WATCHERS_PER_SLICE
 
     def _postpone(self, watcher: RangeWatcher, revision: int) -> None:
         """Leave `revision` and all that follows to `catch_up`, for a watcher that is in step."""
         if watcher.next_revision <= revision:
             self.remove(watcher)
             watcher.next_revision = revision
-            self._fall_behind(watcher)
+            self._add_unsynced(watcher)
 
-    def move(self, revisions: Revisions) -> None:
+    def switch_store(self, revisions: Revisions) -> None:
         """Go on with another store, which is further than this one."""
         next_revision = self.revisions.revision + 1
         self.revisions, self._large = revisions, None
-        for watcher in list(self._in_step):
+        for watcher in list(self._synced):
             self.remove(watcher)
             watcher.next_revision = max(watcher.next_revision, next_revision)
             self.add(watcher)
@@ -212,18 +214,18 @@ class Hub:
     def catch_up(self) -> bool:
         """Read on for those who are behind and take more; whether there is more to read."""
         if self._large is not None:
-            self._go_on_with(self._large)
+            self._continue_large_revision(self._large)
             return True
-        ready: Interests[RangeWatcher] = Interests()
+        ready: WatcherIndex[RangeWatcher] = WatcherIndex()
         start = self.revisions.revision + 1
-        for watcher in list(self._behind):
+        for watcher in list(self._unsynced):
             if watcher.next_revision < self.revisions.compacted:
-                self._leave_behind(watcher)
+                self._remove_unsynced(watcher)
                 watcher.stream.compacted(watcher, self.revisions.compacted)
             elif not watcher.stream.client.busy:
                 ready.add(watcher, watcher.key, watcher.range_end)
                 start = min(start, watcher.next_revision)
-                if len(ready) >= AT_ONCE:
+                if len(ready) >= WATCHERS_PER_SLICE:
                     break
         if not ready:
             return False
@@ -231,19 +233,19 @@ class Hub:
         if not rows and (first := next(self.revisions.since(start), None)) is not None:
             self._large = LargeRevision(self.revisions, ready, first)
             return True
-        told, end = self._events(ready, rows)
+        told, end = self._collect_events(ready, rows)
         refused = self._deliver(told)
         self._advance((watcher for watcher in ready if watcher not in refused), end)
-        return any(not watcher.stream.client.busy for watcher in self._behind)
+        return any(not watcher.stream.client.busy for watcher in self._unsynced)
 
     def _deliver(self, told: dict[RangeWatcher, list[bytes]]) -> set[RangeWatcher]:
         """Send events to watchers that are behind; return those whose clients take none now."""
         refused: set[RangeWatcher] = set()
         sent: dict[WatchStream, int] = {}
-        for watchers, events in _alike(told):
+        for watchers, events in _group_watchers(told):
             stream, size = watchers[0].stream, sum(map(len, events))
             # A stream is asked once, or most events would be prepared again and again in vain.
-            if sent[stream] < MAX_BYTES if stream in sent else stream.client.takes(size):
+            if sent[stream] < MAX_BUFFERED_BYTES if stream in sent else stream.client.accepts(size):
                 sent[stream] = sent.get(stream, 0) + size * len(watchers)
                 stream.deliver(watchers, self.revisions.revision, events)
             else:
@@ -253,19 +255,19 @@ class Hub:
     def _advance(self, watchers: Iterable[RangeWatcher], end: int) -> None:
         """Note that watchers that are behind have had all up to revision `end`."""
         for watcher in watchers:
-            if watcher.next_revision <= end and self.is_behind(watcher):
-                self._leave_behind(watcher)
+            if watcher.next_revision <= end and self.is_unsynced(watcher):
+                self._remove_unsynced(watcher)
                 watcher.next_revision = end + 1
                 self.add(watcher)
-                watcher.stream.tell_progress()
+                watcher.stream.send_progress_if_synced()
 
-    def _go_on_with(self, large: LargeRevision[RangeWatcher]) -> None:
+    def _continue_large_revision(self, large: LargeRevision[RangeWatcher]) -> None:
         """Measure a slice of a large revision; after the last, have its events sent."""
         if large.reader.is_open:
             if large.measure():
                 return
             for watcher, responses in large.responses.items():
-                if self.is_behind(watcher):  # else it was cancelled meanwhile
+                if self.is_unsynced(watcher):  # else it was cancelled meanwhile
                     watcher.stream.deliver_large(watcher, large.revision, responses)
             self._advance(large.watchers, large.revision)
         large.reader.close()
@@ -277,13 +279,13 @@ class Hub:
         size = 0
         for row in rows:
             size += len(row.kv) + size_of(self.revisions.previous(row))
-            if len(taken) >= MAX_ROWS or size > MAX_BYTES:
+            if len(taken) >= MAX_BUFFERED_ROWS or size > MAX_BUFFERED_BYTES:
                 return [one for one in taken if one.revision < row.revision]
             taken.append(row)
         return taken
 
-    def _events(
-        self, watchers: Interests[RangeWatcher], rows: Sequence[Row]
+    def _collect_events(
+        self, watchers: WatcherIndex[RangeWatcher], rows: Sequence[Row]
     ) -> tuple[dict[RangeWatcher, list[bytes]], int]:
         """Return what each watcher gets of `rows`, and up to which revision.
 
@@ -293,11 +295,11 @@ class Hub:
         found: dict[RangeWatcher, list[bytes]] = {}
         size, revision = 0, rows[0].revision if rows else self.revisions.revision
         for row in rows:
-            if size >= MAX_BYTES and row.revision > revision:
+            if size >= MAX_BUFFERED_BYTES and row.revision > revision:
                 break
             revision = row.revision
             plain = with_before = b""
-            for watcher in watchers.of(row.key):
+            for watcher in watchers.watchers_of(row.key):
                 if not watcher.wants(row):
                     continue
                 if watcher.prev_kv:
@@ -307,11 +309,11 @@ class Hub:
                 else:
                     event = plain = plain or encode_event(row, None)
                 found.setdefault(watcher, []).append(event)
-                size += len(event) + _EVENT_BYTES
+                size += len(event) + _EVENT_COST_BYTES
         return found, revision
 
 
-def _alike(
+def _group_watchers(
     told: dict[RangeWatcher, list[bytes]],
 ) -> Iterator[tuple[list[RangeWatcher], list[bytes]]]:
     """Watchers of one stream that get the same events, as many as may be told at once."""
@@ -322,7 +324,7 @@ def _alike(
         groups.setdefault((watcher.stream, alone, *events), []).append(watcher)
     for watchers in groups.values():
         events = told[watchers[0]]
-        most = max(1, ALIKE_BYTES // sum(map(len, events)))
+        most = max(1, MAX_GROUP_BYTES // sum(map(len, events)))
         for first in range(0, len(watchers), most):
             yield watchers[first : first + most], events
 
@@ -330,15 +332,15 @@ def _alike(
 class WatchStream:
     """The watches of one client's stream: answers its requests, and numbers its watchers."""
 
-    def __init__(self, hub: Hub, client: Client, max_response: int) -> None:
+    def __init__(self, hub: WatchHub, client: WatchClient, max_response: int) -> None:
         """A response of more than `max_response` bytes is divided, if the watch allows it."""
         self.client = client
         self._hub = hub
         self.max_response = max_response
         self._watchers: dict[int, RangeWatcher] = {}
-        self._next_number = 0
+        self._next_watch_id = 0
         self._progress_wanted = False
-        self.behind = 0
+        self.unsynced_count = 0
         """How many of the watchers are behind."""
 
     def close(self) -> None:
@@ -355,12 +357,12 @@ class WatchStream:
             if (watcher := self._watchers.pop(number, None)) is not None:
                 self._forget(watcher)
                 self._send(WatchResponse(watch_id=number, canceled=True))
-                self.tell_progress()
+                self.send_progress_if_synced()
         elif request.progress_request is not None:
             self._progress_wanted = True
-            self.tell_progress()
+            self.send_progress_if_synced()
 
-    def refuse(self, reason: str) -> None:
+    def reject(self, reason: str) -> None:
         """Answer a request for a watch that cannot be."""
         self._send(WatchResponse(watch_id=-1, created=True, canceled=True, cancel_reason=reason))
 
@@ -369,33 +371,33 @@ class WatchStream:
         request.key = request.key or b"\0"
         first, end = bounds(request.key, request.range_end)
         if end is not None and end <= first:
-            self.refuse("mvcc: watcher range is empty")
+            self.reject("mvcc: watcher range is empty")
             return
         number = request.watch_id
         if not number:
-            while self._next_number in self._watchers:
-                self._next_number += 1
-            number = self._next_number
-            self._next_number += 1
+            while self._next_watch_id in self._watchers:
+                self._next_watch_id += 1
+            number = self._next_watch_id
+            self._next_watch_id += 1
         elif number in self._watchers:
-            self.refuse("mvcc: duplicate watch ID provided on the WatchStream")
+            self.reject("mvcc: duplicate watch ID provided on the WatchStream")
             return
         # As in etcd, negative ones are of the past that is gone; but -1 is so from a compaction on.
         start, revisions = request.start_revision, self._hub.revisions
         if not start or revisions.compacted <= start < 0:
             request.start_revision = revisions.revision + 1
         watcher = RangeWatcher(number, request, self, start)
-        if self._hub.held + watcher.held > MAX_HELD:
-            self.refuse("etcdserver: too many watches")
+        if self._hub.memory_bytes + watcher.memory_bytes > MAX_WATCHER_MEMORY_BYTES:
+            self.reject("etcdserver: too many watches")
             return
-        self._hub.held += watcher.held
+        self._hub.memory_bytes += watcher.memory_bytes
         self._watchers[number] = watcher
         self._send(WatchResponse(watch_id=number, created=True))
         self._hub.add(watcher)
 
     def _forget(self, watcher: RangeWatcher) -> None:
-        self._hub.held -= watcher.held
-        if watcher.next_revision != COMPACTED:
+        self._hub.memory_bytes -= watcher.memory_bytes
+        if watcher.next_revision != COMPACTED_REVISION:
             self._hub.remove(watcher)
 
     def _send(self, response: WatchResponse) -> None:
@@ -410,9 +412,9 @@ class WatchStream:
             watcher.quiet = False
         self._hub.events += len(events) * len(watchers)
         header = ResponseHeader(revision=revision)
-        numbers = [watcher.encoded_number for watcher in watchers]
+        numbers = [watcher.encoded_id for watcher in watchers]
         if (limit := watchers[0].fragment_bytes) is not None:
-            *parts, events = _parts(events, limit)
+            *parts, events = _split_into_fragments(events, limit)
             for part in parts:
                 self.client.send(WatchResponse(header=header, fragment=True, events=part), numbers)
         self.client.send(WatchResponse(header=header, events=events), numbers)
@@ -431,27 +433,27 @@ class WatchStream:
                 fragment=events is not responses[-1],
             )
             pending.defer(response, "events", events)
-            pending.around(response)
+            pending.wrap(response)
             self.client.send_pending(pending)
 
     def compacted(self, watcher: RangeWatcher, revision: int) -> None:
         """End a watch whose events are gone; its number stays taken until it is cancelled."""
-        watcher.next_revision = COMPACTED
+        watcher.next_revision = COMPACTED_REVISION
         header = ResponseHeader()
         self.client.send(
             WatchResponse(
                 header=header, watch_id=watcher.number, canceled=True, compact_revision=revision
             )
         )
-        self.tell_progress()
+        self.send_progress_if_synced()
 
-    def tell_progress(self) -> None:
+    def send_progress_if_synced(self) -> None:
         """Answer a request for progress once all watchers are in step.
 
         A client resumes its watches at the revision after the one it is told. So there is no
         response while that would be before the start of one of them.
         """
-        if self._progress_wanted and not self.behind:
+        if self._progress_wanted and not self.unsynced_count:
             self._progress_wanted = False
             resumed_at = self._hub.revisions.revision + 1
             if all(watcher.start_revision <= resumed_at for watcher in self._watchers.values()):
@@ -460,14 +462,16 @@ class WatchStream:
     def notify(self) -> None:
         """Once an interval: tell watchers without events how far they are, if they want it."""
         for watcher in self._watchers.values():
-            in_step = watcher.next_revision != COMPACTED and not self._hub.is_behind(watcher)
+            in_step = watcher.next_revision != COMPACTED_REVISION and not self._hub.is_unsynced(
+                watcher
+            )
             started = watcher.start_revision <= self._hub.revisions.revision
             if watcher.progress_notify and watcher.quiet and in_step and started:
                 self._send(WatchResponse(watch_id=watcher.number))
             watcher.quiet = True
 
 
-def _parts(events: list[bytes], limit: int) -> Iterator[list[bytes]]:
+def _split_into_fragments(events: list[bytes], limit: int) -> Iterator[list[bytes]]:
     """`events` in lists of at most `limit` bytes, or of one."""
     part: list[bytes] = []
     size = 0

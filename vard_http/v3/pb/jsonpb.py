@@ -14,7 +14,7 @@ from binascii import a2b_base64
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NoReturn, TypeVar
 
-from vard_http.gocompat.gojson import GoJsonError, in_gos_words, mismatch, whole_value
+from vard_http.gocompat.gojson import GoJsonError, decode_value, to_go_error, type_mismatch
 from vard_http.gocompat.govalues import quote
 from vard_http.v2.store import json_string
 from vard_http.v3.pb.protobuf import (
@@ -28,7 +28,7 @@ from vard_http.v3.pb.protobuf import (
     is_message,
 )
 
-_SPACE: Final = re.compile(r"[ \t\r\n]*")
+_WHITESPACE: Final = re.compile(r"[ \t\r\n]*")
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _INTEGER: Final = re.compile(r"-?(0|[1-9][0-9]*)")
 _LIMITS: Final = {
@@ -44,18 +44,18 @@ class _Number(str):
     """A JSON number as it was written."""
 
 
-def _no_constant(name: str) -> NoReturn:
+def _reject_constant(name: str) -> NoReturn:
     raise ValueError(name)
 
 
 _decoder: Final = json.JSONDecoder(
-    parse_int=_Number, parse_float=_Number, parse_constant=_no_constant, strict=True
+    parse_int=_Number, parse_float=_Number, parse_constant=_reject_constant, strict=True
 )
 
 
-def behind_space(text: str, start: int) -> int:
+def skip_whitespace(text: str, start: int) -> int:
     """Where the next value begins, or the text ends."""
-    match = _SPACE.match(text, start)
+    match = _WHITESPACE.match(text, start)
     assert match is not None
     return match.end()
 
@@ -65,13 +65,13 @@ def read_value(text: str, start: int = 0) -> tuple[object, int]:
 
     At the end of the text it is None. Raises GoJsonError.
     """
-    start = behind_space(text, start)
+    start = skip_whitespace(text, start)
     if start == len(text):
         return None, start
     try:
         value, end = _decoder.raw_decode(text, start)
     except (RecursionError, ValueError) as error:
-        raise in_gos_words(error, "unexpected EOF") from None
+        raise to_go_error(error, "unexpected EOF") from None
     return value, end
 
 
@@ -90,7 +90,7 @@ def from_json(message: type[M], value: object, depth: int = MAX_DEPTH) -> M:
         return message()
     if not isinstance(value, dict):
         raise _mismatch(value, "map[string]json.RawMessage")
-    known, places = _places(message)
+    known, places = _field_ranks(message)
     # As in Go, the fields are read in their order, and the first name of each counts.
     given = {places[name]: one for name, one in value.items() if name in places and one is not None}
     values: dict[str, Any] = {}
@@ -110,7 +110,7 @@ def from_json(message: type[M], value: object, depth: int = MAX_DEPTH) -> M:
 
 
 @functools.cache
-def _places(message: type[Message]) -> tuple[Sequence[Field], dict[str, int]]:
+def _field_ranks(message: type[Message]) -> tuple[Sequence[Field], dict[str, int]]:
     """The fields; and by their names twice their place, and one more for a second name."""
     known, places = fields(message), {}
     for place, field in enumerate(known):
@@ -145,7 +145,7 @@ def _read_integer(value: object, kind: str, name: str = "") -> int:
         if _INTEGER.fullmatch(value):
             value = _Number(value)
         else:
-            value = whole_value(value, _decoder)
+            value = decode_value(value, _decoder)
             if value is None:
                 return 0
     if not isinstance(value, _Number):
@@ -187,7 +187,7 @@ def _read_bytes(value: object) -> bytes:
 
 def _mismatch(value: object, kind: str) -> GoJsonError:
     """For a value of a type that does not go into a Go variable of type `kind`."""
-    return mismatch(value, f"value of type {kind}")
+    return type_mismatch(value, f"value of type {kind}")
 
 
 def to_json(message: Message) -> bytes:
@@ -212,13 +212,13 @@ def _writers(message: type[Message]) -> Sequence[tuple[str, bytes, bool, _Write]
 
 
 def _writer(field: Field) -> _Write:
-    write = _writer_of_one(field.kind)
+    write = _value_writer(field.kind)
     if field.repeated:
         return lambda values: b"[%b]" % b",".join(map(write, values))
     return write
 
 
-def _writer_of_one(kind: Any) -> _Write:
+def _value_writer(kind: Any) -> _Write:
     if isinstance(kind, Encoded):
         inner = kind.kind
         return lambda data: to_json(decode(inner, data))

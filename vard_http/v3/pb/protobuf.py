@@ -36,10 +36,10 @@ MAX_FIELDS: Final = 200_000
 """Of a message and all within it, which take a byte or two each, but a microsecond to read."""
 
 _VARINT: Final = 0
-_LENGTH: Final = 2
+_LENGTH_DELIMITED: Final = 2
 _START_GROUP: Final = 3
 _END_GROUP: Final = 4
-_FIXED: Final = {1: 8, 5: 4}
+_FIXED_SIZES: Final = {1: 8, 5: 4}
 
 _INT64_MAX: Final = (1 << 63) - 1
 _MASK64: Final = (1 << 64) - 1
@@ -81,7 +81,7 @@ class Field(NamedTuple):
     @property
     def wire_type(self) -> int:
         """How it travels; repeated numbers do so together, behind their length."""
-        return _VARINT if self.is_number and not self.repeated else _LENGTH
+        return _VARINT if self.is_number and not self.repeated else _LENGTH_DELIMITED
 
 
 def is_message(kind: object) -> bool:
@@ -157,14 +157,14 @@ M = TypeVar("M", bound=Message)
 
 def decode(message: type[M], data: bytes) -> M:
     """The message in `data`; fields it does not know are passed over. Raises DecodeError."""
-    room = None if len(data) <= 2 * MAX_FIELDS else _Room()
+    room = None if len(data) <= 2 * MAX_FIELDS else _FieldBudget()
     try:
         return _decode(message, data, 0, len(data), MAX_DEPTH, room)
     except IndexError:
         raise DecodeError("unexpected EOF") from None
 
 
-class _Room:
+class _FieldBudget:
     """How many fields may still follow, in data that could hold too many."""
 
     def __init__(self) -> None:
@@ -183,7 +183,7 @@ def _decode(
     position: int,
     end: int,
     depth: int,
-    room: _Room | None,
+    room: _FieldBudget | None,
     earlier: M | None = None,
 ) -> M:
     """The message in data[position:end], with at most `depth` of them within each other.
@@ -205,7 +205,7 @@ def _decode(
             tag, position = read_varint(data, position - 1)
         reader = readers.get(tag)
         if reader is None:
-            position = _other_field(message, tag, data, position, values)
+            position = _read_irregular_field(message, tag, data, position, values)
             continue
         name, read, repeated, others, merges = reader
         if others and values:
@@ -284,13 +284,13 @@ def _reader(field: Field) -> Any:
     if kind is bytes or isinstance(kind, Encoded):
         return bytes
     if kind is str:
-        return _read_text
+        return _read_string
     if is_message(kind):
         return functools.partial(_decode, kind)
     return functools.partial(_read_packed, kind)
 
 
-def _read_text(data: bytes, position: int, stop: int, *_: object) -> str:
+def _read_string(data: bytes, position: int, stop: int, *_: object) -> str:
     return data[position:stop].decode("utf-8", "surrogateescape")
 
 
@@ -330,7 +330,7 @@ def _as_number(kind: Any, number: int) -> int:
     return number if kind == UINT32 or number < 1 << 31 else number - (1 << 32)
 
 
-def _other_field(
+def _read_irregular_field(
     message: type[Message], tag: int, data: bytes, position: int, values: dict[str, Any]
 ) -> int:
     """Take in one of a repeated number, or pass over an unknown field; the position behind it."""
@@ -357,9 +357,9 @@ def _skip(wire_type: int, data: bytes, position: int) -> int:
     while True:
         if wire_type == _VARINT:
             _, position = read_varint(data, position)
-        elif wire_type in _FIXED:
-            position += _FIXED[wire_type]
-        elif wire_type == _LENGTH:
+        elif wire_type in _FIXED_SIZES:
+            position += _FIXED_SIZES[wire_type]
+        elif wire_type == _LENGTH_DELIMITED:
             size, position = read_varint(data, position)
             position += size
         elif wire_type == _START_GROUP:

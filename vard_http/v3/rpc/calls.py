@@ -17,7 +17,7 @@ from vard_http.v3.rpc.streaming import LargeResponse
 log = structlog.get_logger("v3")
 
 
-ALONE: Final = (b"",)
+NO_SUFFIXES: Final = (b"",)
 """The ending of a response that is sent once, as it is."""
 
 
@@ -32,7 +32,7 @@ def status_of(error: Exception) -> StatusError:
 class Call(Protocol):
     """Answers are sent at once or later; what is sent after the end is lost."""
 
-    when_over: Callable[[], object] | None
+    on_close: Callable[[], object] | None
     """Called when nobody waits for an answer any more."""
 
     @property
@@ -43,27 +43,27 @@ class Call(Protocol):
         """The client's address."""
 
     @property
-    def names(self) -> tuple[bytes, ...]:
+    def certificate_names(self) -> tuple[bytes, ...]:
         """Whose certificate was shown, if that proves who it is."""
 
     @property
-    def over(self) -> bool:
+    def closed(self) -> bool:
         """Whether nobody waits for an answer any more."""
 
     @property
     def busy(self) -> bool:
-        """Whether the client takes no more for now; `Receiver.resume` follows."""
+        """Whether the client takes no more for now; `StreamHandler.resume` follows."""
 
     def pause_requests(self, paused: bool) -> None:
         """Ask the transport to hold back the further requests of a stream, or to go on."""
 
-    def send(self, response: Message, endings: Sequence[bytes] = ALONE) -> None:
-        """Send a response of a stream, once for each of `endings`: more of its fields, encoded."""
+    def send(self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES) -> None:
+        """Send a response of a stream, once for each of `suffixes`: more of its fields, encoded."""
 
-    def answer(self, response: Message) -> None:
+    def respond(self, response: Message) -> None:
         """Send the only response."""
 
-    def takes(self, size: int) -> bool:
+    def can_send(self, size: int) -> bool:
         """Tell whether `size` bytes may be sent now. If not, the call is `busy`."""
 
     def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
@@ -73,11 +73,11 @@ class Call(Protocol):
         """End the call, with an error or well."""
 
 
-class Receiver(Protocol):
+class StreamHandler(Protocol):
     """A service's end of a stream of requests; what it raises ends the call."""
 
     @property
-    def request(self) -> type[Message]:
+    def request_type(self) -> type[Message]:
         """What it receives."""
 
     def receive(self, request: Any) -> None:
@@ -96,14 +96,14 @@ class Receiver(Protocol):
 class Unary(NamedTuple):
     """A method with one request and one response; `handle` may raise StatusError."""
 
-    request: type[Message]
+    request_type: type[Message]
     handle: Callable[[Call, Any], None]
 
 
 class Streaming(NamedTuple):
     """A method with any number of requests and responses."""
 
-    open: Callable[[Call], Receiver]
+    open: Callable[[Call], StreamHandler]
 
 
 Method = Unary | Streaming
@@ -111,7 +111,7 @@ Methods = Mapping[bytes, Method]
 """By their path, such as b"/etcdserverpb.KV/Range"."""
 
 
-class Single:
+class LocalCall:
     """A Call whose answer somebody here waits for."""
 
     def __init__(
@@ -119,81 +119,81 @@ class Single:
     ) -> None:
         self.metadata = metadata
         self.peer = peer
-        self.names = names
-        self.when_over: Callable[[], object] | None = None
-        self.answered: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        self.certificate_names = names
+        self.on_close: Callable[[], object] | None = None
+        self.response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
 
     @property
     def busy(self) -> bool:
         return False
 
     @property
-    def over(self) -> bool:
-        return self.answered.done()
+    def closed(self) -> bool:
+        return self.response.done()
 
     def pause_requests(self, paused: bool) -> None:
         """There is no stream of requests."""
 
-    def send(self, response: Message, _: Sequence[bytes] = ALONE) -> None:
-        if not self.answered.done():
-            self.answered.set_result(response)
+    def send(self, response: Message, _: Sequence[bytes] = NO_SUFFIXES) -> None:
+        if not self.response.done():
+            self.response.set_result(response)
 
-    answer = send
+    respond = send
 
-    def takes(self, size: int) -> bool:
+    def can_send(self, size: int) -> bool:
         return not self.busy
 
     def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
-        if self.answered.done():
+        if self.response.done():
             response.close()
         else:
-            self.answered.set_result(response)
+            self.response.set_result(response)
 
     def end(self, error: StatusError | None = None) -> None:
-        if error is not None and not self.answered.done():
-            self.answered.set_exception(error)
+        if error is not None and not self.response.done():
+            self.response.set_exception(error)
 
 
-async def ask(call: Call, handle: Callable[[Call, Any], None], request: Message) -> Any:
+async def call_locally(call: Call, handle: Callable[[Call, Any], None], request: Message) -> Any:
     """What a Unary's `handle` answers to who makes `call`. Raises StatusError."""
-    inner = Single(call.metadata, call.peer, call.names)
+    inner = LocalCall(call.metadata, call.peer, call.certificate_names)
     handle(inner, request)
-    response = await inner.answered
-    return await response.whole() if isinstance(response, LargeResponse) else response
+    response = await inner.response
+    return await response.read_all() if isinstance(response, LargeResponse) else response
 
 
-def in_task(
+def task_handler(
     work: Callable[[Call, Any], Coroutine[Any, Any, Message]],
 ) -> Callable[[Call, Any], None]:
     """A `handle` for what takes a while; it is cancelled when nobody waits for it any more."""
 
     async def answer(call: Call, request: Any) -> None:
         try:
-            call.answer(await work(call, request))
+            call.respond(await work(call, request))
         except Exception as error:
             call.end(status_of(error))
 
     def handle(call: Call, request: Any) -> None:
-        call.when_over = asyncio.get_running_loop().create_task(answer(call, request)).cancel
+        call.on_close = asyncio.get_running_loop().create_task(answer(call, request)).cancel
 
     return handle
 
 
 @dataclass(eq=False)
-class OneAsked:
+class ServerStream:
     """A Receiver for a stream of responses to one request, which a task makes."""
 
     call: Call
-    request: type[Message]
-    work: Callable[[OneAsked, Any], Coroutine[Any, Any, None]]
+    request_type: type[Message]
+    work: Callable[[ServerStream, Any], Coroutine[Any, Any, None]]
     _task: asyncio.Task[None] | None = None
     _readable: asyncio.Event = field(default_factory=asyncio.Event)
 
     def receive(self, request: Any) -> None:
         if self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._answer(request))
+            self._task = asyncio.get_running_loop().create_task(self._run(request))
 
-    async def _answer(self, request: Any) -> None:
+    async def _run(self, request: Any) -> None:
         try:
             await self.work(self, request)
         except Exception as error:
@@ -201,12 +201,12 @@ class OneAsked:
         else:
             self.call.end()
 
-    async def send(self, response: Message, patience: float | None = None) -> None:
+    async def send(self, response: Message, timeout: float | None = None) -> None:
         """Send a response, and wait until the client takes more. Raises TimeoutError."""
         self._readable.clear()
         self.call.send(response)
         if self.call.busy:
-            await asyncio.wait_for(self._readable.wait(), patience)
+            await asyncio.wait_for(self._readable.wait(), timeout)
 
     def half_close(self) -> None:
         """It goes on."""
@@ -219,13 +219,20 @@ class OneAsked:
             self._task.cancel()
 
 
-_UNITS: Final = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
+_TIMEOUT_UNIT_SECONDS: Final = {
+    b"H": 3600.0,
+    b"M": 60.0,
+    b"S": 1.0,
+    b"m": 1e-3,
+    b"u": 1e-6,
+    b"n": 1e-9,
+}
 
 
 @functools.lru_cache(maxsize=1024)
-def read_timeout(text: bytes) -> float:
+def parse_grpc_timeout(text: bytes) -> float:
     """The seconds of a grpc-timeout, up to eight digits and a unit. Raises ValueError."""
-    digits, unit = text[:-1], _UNITS.get(text[-1:])
+    digits, unit = text[:-1], _TIMEOUT_UNIT_SECONDS.get(text[-1:])
     if unit is None or len(digits) > 8 or not digits.isdigit():
         raise ValueError(f"invalid grpc-timeout: {text.decode('utf-8', 'surrogateescape')}")
     return int(digits) * unit

@@ -14,32 +14,32 @@ from vard_http.net.http2 import Connection
 from vard_http.net.http2_frames import Http2Head, read_head
 from vard_http.v3.mvcc.errors import DEADLINE, RESOURCE_EXHAUSTED, UNIMPLEMENTED, StatusError
 from vard_http.v3.rpc.calls import Methods
-from vard_http.v3.rpc.grpc_call import HEADERS, Meaning, Quick
-from vard_http.v3.rpc.metrics import Calls
+from vard_http.v3.rpc.grpc_call import RESPONSE_HEADERS, CallRoute, FastHandler
+from vard_http.v3.rpc.metrics import CallCounters
 
 if TYPE_CHECKING:
-    from vard_http.v3.rpc.grpc_connection import Grpc
+    from vard_http.v3.rpc.grpc_connection import GrpcConnection
 
-SWEEP_SECONDS: Final = 0.1
+SWEEP_INTERVAL_SECONDS: Final = 0.1
 """How often deadlines are looked at: a call may last that much longer.
 
 So long may the answer to a PING take, too. Go's client sends one with every request unless one is
 under way, and each costs both sides a write.
 """
 
-LOOK_SECONDS: Final = 5.0
+KEEPALIVE_CHECK_INTERVAL_SECONDS: Final = 5.0
 """How often silent clients are looked for."""
 
-_RANGE: Final = b"/etcdserverpb.KV/Range"
-_WISHES: Final = frozenset((b"token", b"authorization", b"hasleader"))
+_RANGE_PATH: Final = b"/etcdserverpb.KV/Range"
+SLOW_PATH_METADATA: Final = frozenset((b"token", b"authorization", b"hasleader"))
 
-_HEADS: Final = 1000
+_HEAD_CACHE_ENTRIES: Final = 1000
 """So many heads of requests are remembered for all clients together."""
 
-IDLE_PING_SECONDS: Final = 7200.0
+MIN_IDLE_PING_INTERVAL_SECONDS: Final = 7200.0
 """Between pings that a client without open calls may send."""
 
-_MAX_STRIKES: Final = 2
+_MAX_PING_STRIKES: Final = 2
 
 
 class GrpcLimits(NamedTuple):
@@ -48,79 +48,81 @@ class GrpcLimits(NamedTuple):
     `by_certificate`: whether certificates prove who clients are.
     """
 
-    message: int = 2 << 20
+    max_message_bytes: int = 2 << 20
     min_ping_time: float = 5.0
     ping_after: float = 7200.0
     ping_timeout: float = 20.0
     by_certificate: bool = False
 
 
-class Pings:
+class PingPolicy:
     """Judges how often a client pings: too often three times in a row is too much."""
 
     def __init__(self, min_time: float) -> None:
         self.seen = 0
         self._min_time = min_time
-        self._last = -IDLE_PING_SECONDS
+        self._last = -MIN_IDLE_PING_INTERVAL_SECONDS
         self._answers = -1
         self._strikes = 0
 
-    def are_too_many(self, http2: Connection, now: float, *, idle: bool) -> bool:
+    def is_violated(self, http2: Connection, now: float, *, idle: bool) -> bool:
         """To be asked when some have come. Those that follow on something sent are excused."""
-        for _ in range(min(http2.pings - self.seen, _MAX_STRIKES + 2)):
-            if http2.output.sent != self._answers:
-                self._answers = http2.output.sent
+        for _ in range(min(http2.pings - self.seen, _MAX_PING_STRIKES + 2)):
+            if http2.output.sent_parts != self._answers:
+                self._answers = http2.output.sent_parts
                 self._strikes = 0
-            elif now < self._last + (IDLE_PING_SECONDS if idle else self._min_time):
+            elif now < self._last + (MIN_IDLE_PING_INTERVAL_SECONDS if idle else self._min_time):
                 self._strikes += 1
             self._last = now
         self.seen = http2.pings
-        return self._strikes > _MAX_STRIKES
+        return self._strikes > _MAX_PING_STRIKES
 
 
-class Ranges(Protocol):
+class RangeFastPath(Protocol):
     """The short way of Ranges of one key (usual.py)."""
 
-    def answer(self, body: bytes) -> bytes | None:
+    def range_response(self, body: bytes) -> bytes | None:
         """The body of the answer to a call's, by what the store has now; None if it cannot say."""
 
     def confirm(self, done: Callable[[StatusError | None], None]) -> None:
         """Call `done` when the store may be read linearizably, or with the reason why not."""
 
 
-class _Ends(Protocol):
+class _HasDeadline(Protocol):
     def end(self, error: StatusError) -> None: ...
 
 
-class Server:
+class GrpcServer:
     """The gRPC connections of a member."""
 
-    def __init__(self, methods: Methods, limits: GrpcLimits, ranges: Ranges) -> None:
+    def __init__(self, methods: Methods, limits: GrpcLimits, ranges: RangeFastPath) -> None:
         self.methods, self.ranges = methods, ranges
-        self.quick: Mapping[bytes, Quick] = {}
+        self.quick: Mapping[bytes, FastHandler] = {}
         self.limits = limits
-        self.read_head = functools.lru_cache(_HEADS)(read_head)
-        self.connections: set[Grpc] = set()
+        self.read_head = functools.lru_cache(_HEAD_CACHE_ENTRIES)(read_head)
+        self.connections: set[GrpcConnection] = set()
         self._services = {path.rpartition(b"/")[0] for path in methods}
-        self.calls = {path: Calls() for path in methods}
-        self._strange = Calls()
+        self.counters = {path: CallCounters() for path in methods}
+        self._unknown_method_counters = CallCounters()
         """Of unknown methods, which nobody is told of."""
-        self.deadlines: dict[_Ends, float] = {}
+        self.deadlines: dict[_HasDeadline, float] = {}
         """By which time of the event loop's clock calls have to be answered."""
-        self._pinged: set[Grpc] = set()
+        self._pinged: set[GrpcConnection] = set()
         self._sweeping = False
         self._loop = asyncio.get_running_loop()
-        self._look()
+        self._check_keepalives()
 
-    def _look(self) -> None:
+    def _check_keepalives(self) -> None:
         """Ping clients that have been silent for long, and leave those that do not answer."""
-        self._timer = self._loop.call_later(LOOK_SECONDS, self._look)
+        self._timer = self._loop.call_later(
+            KEEPALIVE_CHECK_INTERVAL_SECONDS, self._check_keepalives
+        )
         now, limits = self._loop.time(), self.limits
         for connection in list(self.connections) if limits.ping_after else ():
-            if connection.pinged > connection.heard:
-                if now - connection.pinged >= limits.ping_timeout:
+            if connection.last_pinged_at > connection.last_received_at:
+                if now - connection.last_pinged_at >= limits.ping_timeout:
                     connection.abort()
-            elif now - connection.heard >= limits.ping_after:
+            elif now - connection.last_received_at >= limits.ping_after:
                 connection.ping()
 
     def close(self) -> None:
@@ -129,12 +131,12 @@ class Server:
         for connection in list(self.connections):
             connection.abort()
 
-    def pong_soon(self, connection: "Grpc") -> None:
+    def pong_soon(self, connection: "GrpcConnection") -> None:
         """Have a client's PINGs answered."""
         self._pinged.add(connection)
         self._sweep_soon()
 
-    def limit(self, call: _Ends, deadline: float) -> None:
+    def set_deadline(self, call: _HasDeadline, deadline: float) -> None:
         """Have a call ended at its deadline, unless it has left `deadlines` by then."""
         self.deadlines[call] = deadline
         self._sweep_soon()
@@ -142,7 +144,7 @@ class Server:
     def _sweep_soon(self) -> None:
         if not self._sweeping:
             self._sweeping = True
-            self._loop.call_later(SWEEP_SECONDS, self._sweep)
+            self._loop.call_later(SWEEP_INTERVAL_SECONDS, self._sweep)
 
     def _sweep(self) -> None:
         self._sweeping = False
@@ -155,27 +157,34 @@ class Server:
         if self.deadlines:
             self._sweep_soon()
 
-    def understand(self, head: Http2Head) -> Meaning:
+    def resolve(self, head: Http2Head) -> CallRoute:
         """What a head says, which is kept with it. Raises ValueError if this is no gRPC."""
         metadata = dict(head.fields)
         content_type = metadata.get(b"content-type", b"")
         if not content_type.startswith(b"application/grpc"):
             raise ValueError(content_type)
         method = self.methods.get(head.path)
-        refusal = None if method is not None else self._unknown(head.path)
+        refusal = None if method is not None else self._unknown_method_error(head.path)
         encoding = metadata.get(b"grpc-encoding", b"identity")
         if refusal is None and encoding != b"identity":
             shown = encoding.decode("utf-8", "replace")
             reason = f'grpc: Decompressor is not installed for grpc-encoding "{shown}"'
             refusal = StatusError(UNIMPLEMENTED, reason)
-        counted = self.calls.get(head.path, self._strange)
-        headers = HEADERS[0], (b"content-type", content_type)
-        head.meaning = meaning = Meaning(method, metadata, headers, refusal, counted)
-        if refusal is None and headers == HEADERS and not _WISHES & metadata.keys():
-            meaning.quick, meaning.reads = self.quick.get(head.path), head.path == _RANGE
+        counted = self.counters.get(head.path, self._unknown_method_counters)
+        headers = RESPONSE_HEADERS[0], (b"content-type", content_type)
+        head.route = meaning = CallRoute(method, metadata, headers, refusal, counted)
+        if (
+            refusal is None
+            and headers == RESPONSE_HEADERS
+            and not SLOW_PATH_METADATA & metadata.keys()
+        ):
+            meaning.fast_handler, meaning.is_fast_range = (
+                self.quick.get(head.path),
+                head.path == _RANGE_PATH,
+            )
         return meaning
 
-    def _unknown(self, path: bytes) -> StatusError:
+    def _unknown_method_error(self, path: bytes) -> StatusError:
         shown = path.decode("utf-8", "replace")
         service, slash, method = shown.removeprefix("/").rpartition("/")
         if not slash:

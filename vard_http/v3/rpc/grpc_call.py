@@ -17,30 +17,30 @@ from vard_http.v3.mvcc.errors import (
     StatusError,
 )
 from vard_http.v3.pb.protobuf import DecodeError, Message, decode, encode
-from vard_http.v3.rpc.calls import ALONE, Method, Receiver, Streaming, Unary, status_of
-from vard_http.v3.rpc.grpc_queue import PREFIX, ResponseQueue
-from vard_http.v3.rpc.metrics import Calls
+from vard_http.v3.rpc.calls import NO_SUFFIXES, Method, StreamHandler, Streaming, Unary, status_of
+from vard_http.v3.rpc.grpc_queue import MESSAGE_PREFIX_BYTES, ResponseQueue
+from vard_http.v3.rpc.metrics import CallCounters
 from vard_http.v3.rpc.streaming import LargeResponse
 
 if TYPE_CHECKING:
-    from vard_http.v3.rpc.grpc_connection import Grpc
+    from vard_http.v3.rpc.grpc_connection import GrpcConnection
 
-BURST: Final = 32
+MAX_MESSAGES_PER_BURST: Final = 32
 """Messages of one stream that are seen to before the time is looked at."""
 
-LARGE: Final = 64 << 10
+LARGE_MESSAGE_BYTES: Final = 64 << 10
 """Bytes of a message for which there has to be room among what waits for all clients."""
 
 _PRINTABLE: Final = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 
-HEADERS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
-OK: Final = ((b"grpc-status", b"0"), (b"grpc-message", b""))
+RESPONSE_HEADERS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
+OK_TRAILERS: Final = ((b"grpc-status", b"0"), (b"grpc-message", b""))
 
-Quick = Callable[["GrpcCall", bytes], bool]
+FastHandler = Callable[["GrpcCall", bytes], bool]
 """Gets an encoded request before its method does, and returns whether it has seen to it."""
 
 
-class Meaning(msgspec.Struct):
+class CallRoute(msgspec.Struct):
     """What a request's head says to gRPC; `headers` are those of the answer.
 
     There is no short way, `quick` or that of `reads`, for who shows a token or asks for a leader.
@@ -49,46 +49,46 @@ class Meaning(msgspec.Struct):
     method: Method | None
     metadata: Mapping[bytes, bytes]
     headers: tuple[Field, Field]
-    refusal: StatusError | None
-    counted: Calls
-    quick: Quick | None = None
-    reads: bool = False
+    error: StatusError | None
+    counters: CallCounters
+    fast_handler: FastHandler | None = None
+    is_fast_range: bool = False
 
 
 class GrpcCall(msgspec.Struct, eq=False):
     """A call over gRPC; see calls.Call."""
 
-    _connection: "Grpc"
+    _connection: "GrpcConnection"
     _stream: Stream
-    _meaning: Meaning
-    over: bool = False
-    when_over: Callable[[], object] | None = None
+    _route: CallRoute
+    closed: bool = False
+    on_close: Callable[[], object] | None = None
     _message: bytes | None = None
     """The request of a method that takes one, until all of it is here."""
-    _receiver: Receiver | None = None
+    _handler: StreamHandler | None = None
     _buffer: bytearray | None = None
     """A part of a message."""
-    _kept: int = 0
+    _held_bytes: int = 0
     _paused: bool = False
     """Whether the receiver takes no requests for now; they stay in `_buffer`."""
     _end_pending: bool = False
     """Whether the client has half-closed behind the requests in `_buffer`."""
-    _unfinished: int = 0
+    _incomplete_bytes: int = 0
     """Of the bytes that are kept, those of a request whose end the client has still to send."""
     _queue: ResponseQueue | None = None
     _waits_for_memory: bool = False
 
     @property
     def metadata(self) -> Mapping[bytes, bytes]:
-        return self._meaning.metadata
+        return self._route.metadata
 
     @property
     def peer(self) -> str:
         return self._connection.peer
 
     @property
-    def names(self) -> tuple[bytes, ...]:
-        return self._connection.names
+    def certificate_names(self) -> tuple[bytes, ...]:
+        return self._connection.certificate_names
 
     @property
     def busy(self) -> bool:
@@ -97,20 +97,20 @@ class GrpcCall(msgspec.Struct, eq=False):
     def _is_blocked(self) -> bool:
         """Tell whether nothing more may be written; `resume` is called when that ends."""
         return (
-            self._stream.unsent > 0
+            self._stream.unsent_bytes > 0
             or self._waits_for_memory
             or self._connection.blocks(self._stream)
         )
 
-    def takes(self, size: int) -> bool:
-        return not self._queue and self.has_room(size)
+    def can_send(self, size: int) -> bool:
+        return not self._queue and self.can_write(size)
 
-    def has_room(self, size: int) -> bool:
+    def can_write(self, size: int) -> bool:
         """See grpc_queue.Sink."""
         if self._is_blocked():
             return False
         memory = self._connection.memory
-        if size > LARGE and memory.congested:
+        if size > LARGE_MESSAGE_BYTES and memory.congested:
             self._waits_for_memory = True
             memory.when_uncongested(self._memory_freed)
             return False
@@ -118,30 +118,30 @@ class GrpcCall(msgspec.Struct, eq=False):
 
     def _memory_freed(self) -> None:
         self._waits_for_memory = False
-        if not self.over:
+        if not self.closed:
             self.resume()
 
     # What the service sends.
 
-    def send(self, response: Message, endings: Sequence[bytes] = ALONE) -> None:
-        if self.over:
+    def send(self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES) -> None:
+        if self.closed:
             return
         message = encode(response)
-        wholes = [message + ending for ending in endings]
-        data = b"".join([len(whole).to_bytes(PREFIX) + whole for whole in wholes])
-        self._meaning.counted.sent_bytes += len(data) - PREFIX * len(wholes)
-        self._meaning.counted.sent += len(wholes)
+        wholes = [message + ending for ending in suffixes]
+        data = b"".join([len(whole).to_bytes(MESSAGE_PREFIX_BYTES) + whole for whole in wholes])
+        self._route.counters.sent_bytes += len(data) - MESSAGE_PREFIX_BYTES * len(wholes)
+        self._route.counters.sent += len(wholes)
         if self._queue:
             self._queue.add(data)
         else:
             self.write(data)
 
     def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
-        if self.over:
+        if self.closed:
             response.close()
             return
-        self._meaning.counted.sent_bytes += response.size
-        self._meaning.counted.sent += not last
+        self._route.counters.sent_bytes += response.size
+        self._route.counters.sent += not last
         if self._queue is None:
             self._queue = ResponseQueue(self, response.slices)
         self._queue.add(response, last=last)
@@ -149,42 +149,42 @@ class GrpcCall(msgspec.Struct, eq=False):
     def write(self, data: bytes) -> None:
         """See grpc_queue.Sink."""
         output = self._connection.http2.output
-        if not self._stream.answered:
-            output.send_headers(self._stream, *self._meaning.headers)
+        if not self._stream.response_started:
+            output.send_headers(self._stream, *self._route.headers)
         output.send_data(self._stream, data)
         self._connection.flush_soon(len(data))
 
     def hold(self, size: int) -> None:
         """See grpc_queue.Sink."""
-        self._connection.kept += size
+        self._connection.held_bytes += size
 
-    def answer(self, response: Message) -> None:
-        self.answer_encoded(encode(response))
+    def respond(self, response: Message) -> None:
+        self.respond_encoded(encode(response))
 
-    def answer_encoded(self, message: bytes) -> None:
+    def respond_encoded(self, message: bytes) -> None:
         """As `answer`."""
-        if self.over:
+        if self.closed:
             return
         size = len(message)
-        connection, meaning, stream = self._connection, self._meaning, self._stream
-        if size > LARGE and not connection.memory.has_room(size):
+        connection, meaning, stream = self._connection, self._route, self._stream
+        if size > LARGE_MESSAGE_BYTES and not connection.memory.can_reserve(size):
             self.end(TOO_MANY_REQUESTS.error())
             return
-        meaning.counted.sent_bytes += size
-        message, output = size.to_bytes(PREFIX) + message, connection.http2.output
-        if meaning.headers != HEADERS or not output.send_usual(stream, message):
+        meaning.counters.sent_bytes += size
+        message, output = size.to_bytes(MESSAGE_PREFIX_BYTES) + message, connection.http2.output
+        if meaning.headers != RESPONSE_HEADERS or not output.send_unary_response(stream, message):
             output.send_headers(stream, *meaning.headers)
             output.send_data(stream, message)
-            output.send_headers(stream, *OK, last=True)
+            output.send_headers(stream, *OK_TRAILERS, last=True)
         self.close(0)
         connection.flush_soon(size)
 
     def end(self, error: StatusError | None = None) -> None:
-        if self.over:
+        if self.closed:
             return
-        status: tuple[Field, ...] = OK if error is None else _status(error)
-        if not self._stream.answered:
-            status = (*self._meaning.headers, *status)
+        status: tuple[Field, ...] = OK_TRAILERS if error is None else _error_trailers(error)
+        if not self._stream.response_started:
+            status = (*self._route.headers, *status)
         self._connection.http2.output.send_headers(self._stream, *status, last=True)
         self._connection.flush_soon()
         self.close(0 if error is None else error.code)
@@ -196,27 +196,30 @@ class GrpcCall(msgspec.Struct, eq=False):
 
         False if that has to be read as a stream.
         """
-        meaning, connection = self._meaning, self._connection
+        meaning, connection = self._route, self._connection
         if type(meaning.method) is Streaming:
             try:
-                self._receiver = meaning.method.open(self)
+                self._handler = meaning.method.open(self)
             except Exception as error:
                 self._fail(error)
             return body is None
         if body is None:
             return True
-        message = body[PREFIX:]
+        message = body[MESSAGE_PREFIX_BYTES:]
         size = len(message)
-        if body[:PREFIX] != size.to_bytes(PREFIX) or size > connection.max_message:
+        if (
+            body[:MESSAGE_PREFIX_BYTES] != size.to_bytes(MESSAGE_PREFIX_BYTES)
+            or size > connection.max_message_bytes
+        ):
             return False
-        self._message, self._kept = message, size
-        meaning.counted.received_bytes += size
-        connection.kept += size
+        self._message, self._held_bytes = message, size
+        meaning.counters.received_bytes += size
+        connection.held_bytes += size
         self.half_close()
         return True
 
     def pause_requests(self, paused: bool) -> None:
-        if paused == self._paused or self.over:
+        if paused == self._paused or self.closed:
             return
         self._paused = paused
         if paused:
@@ -234,79 +237,79 @@ class GrpcCall(msgspec.Struct, eq=False):
             self._connection.http2.unthrottle(self._stream)
             if self._end_pending:
                 self.half_close()
-        if not self.over:
+        if not self.closed:
             size = len(self._buffer) + len(self._message or b"")
-            self._connection.kept += size - self._kept
-            self._kept = size
-            self._note_unfinished(size)
+            self._connection.held_bytes += size - self._held_bytes
+            self._held_bytes = size
+            self._set_incomplete_bytes(size)
             if size and self._connection.is_overloaded:
                 self.end(TOO_MANY_REQUESTS.error())
 
-    def _note_unfinished(self, size: int) -> None:
-        self._connection.unfinished += size - self._unfinished
-        self._unfinished = size
+    def _set_incomplete_bytes(self, size: int) -> None:
+        self._connection.incomplete_bytes += size - self._incomplete_bytes
+        self._incomplete_bytes = size
 
     def _read_messages(self, buffer: bytearray) -> bool:
         """Pass on whole messages; return whether the call waits for more from the client."""
-        most = self._connection.max_message
+        most = self._connection.max_message_bytes
         for number in itertools.count():
-            if self._paused or self.over:
+            if self._paused or self.closed:
                 break
-            if len(buffer) < PREFIX:
+            if len(buffer) < MESSAGE_PREFIX_BYTES:
                 return True
-            if number == BURST:
-                self._connection.come_back(self._stream)
+            if number == MAX_MESSAGES_PER_BURST:
+                self._connection.requeue_stream(self._stream)
                 break
-            size = int.from_bytes(buffer[1:PREFIX], "big")
+            size = int.from_bytes(buffer[1:MESSAGE_PREFIX_BYTES], "big")
             if size > most:
                 text = f"grpc: received message larger than max ({size} vs. {most})"
                 self.end(StatusError(RESOURCE_EXHAUSTED, text))
                 break
-            if len(buffer) < PREFIX + size:
+            if len(buffer) < MESSAGE_PREFIX_BYTES + size:
                 return True
             if buffer[0]:
                 text = "grpc: compressed flag set with identity or empty encoding"
                 self.end(StatusError(INTERNAL, text))
                 break
-            message = bytes(buffer[PREFIX : PREFIX + size])
-            del buffer[: PREFIX + size]
-            self._meaning.counted.received += 1
-            self._meaning.counted.received_bytes += size
-            if self._receiver is None:
+            message = bytes(buffer[MESSAGE_PREFIX_BYTES : MESSAGE_PREFIX_BYTES + size])
+            del buffer[: MESSAGE_PREFIX_BYTES + size]
+            self._route.counters.received += 1
+            self._route.counters.received_bytes += size
+            if self._handler is None:
                 self._message = message
             else:
                 try:
-                    self._receiver.receive(decode(self._receiver.request, message))
+                    self._handler.receive(decode(self._handler.request_type, message))
                 except Exception as error:
                     self._fail(error)
         return False
 
     def half_close(self) -> None:
         """The client has sent all: now a single request is carried out, or as soon as it can be."""
-        if self.over:
+        if self.closed:
             return
         if self._stream.throttled:
             self._end_pending = True
             return
-        if self._unfinished:
-            self._note_unfinished(0)
-        if self._receiver is None and self._connection.is_full:
+        if self._incomplete_bytes:
+            self._set_incomplete_bytes(0)
+        if self._handler is None and self._connection.is_full:
             if self._connection.is_overloaded:
                 self.end(TOO_MANY_REQUESTS.error())
             else:
                 self._connection.postpone(self)
             return
-        quick = self._meaning.quick
+        quick = self._route.fast_handler
         if quick is not None and self._message is not None and quick(self, self._message):
             return
         try:
-            if self._receiver is not None:
-                self._receiver.half_close()
+            if self._handler is not None:
+                self._handler.half_close()
             elif self._message is None:
                 raise StatusError(INTERNAL, "unexpected EOF")
             else:
-                method = cast(Unary, self._meaning.method)
-                method.handle(self, decode(method.request, self._message))
+                method = cast(Unary, self._route.method)
+                method.handle(self, decode(method.request_type, self._message))
         except Exception as error:
             self._fail(error)
 
@@ -314,26 +317,26 @@ class GrpcCall(msgspec.Struct, eq=False):
         """The client may take responses again."""
         if self._queue:
             self._queue.resume()
-        elif self._receiver is not None and not self.busy:
-            self._receiver.resume()
+        elif self._handler is not None and not self.busy:
+            self._handler.resume()
 
     def close(self, code: int = CANCELED) -> None:
         """The call is over, however that came; `code` is what the client was told, if it was."""
-        if self.over:
+        if self.closed:
             return
-        self.over = True
+        self.closed = True
         connection = self._connection
         del connection.calls[self._stream.id]
-        connection.kept -= self._kept
-        connection.unfinished -= self._unfinished
+        connection.held_bytes -= self._held_bytes
+        connection.incomplete_bytes -= self._incomplete_bytes
         if self._queue is not None:
             self._queue.close()
         connection.server.deadlines.pop(self, None)
-        self._meaning.counted.handled[code] += 1
-        if self._receiver is not None:
-            self._receiver.close()
-        if self.when_over is not None:
-            self.when_over()
+        self._route.counters.handled[code] += 1
+        if self._handler is not None:
+            self._handler.close()
+        if self.on_close is not None:
+            self.on_close()
 
     def _fail(self, error: Exception) -> None:
         """End with what went wrong while a request was seen to."""
@@ -342,7 +345,7 @@ class GrpcCall(msgspec.Struct, eq=False):
         self.end(status_of(error))
 
 
-def _status(error: StatusError) -> tuple[Field, Field]:
+def _error_trailers(error: StatusError) -> tuple[Field, Field]:
     """The trailers for an error; its text is percent-encoded but for printable ASCII."""
     text = quote(error.text, safe=_PRINTABLE).encode()
     return (b"grpc-status", b"%d" % error.code), (b"grpc-message", text)

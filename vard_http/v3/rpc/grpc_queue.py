@@ -10,14 +10,14 @@ from vard_http.v3.rpc.calls import status_of
 from vard_http.v3.rpc.slices import SliceScheduler
 from vard_http.v3.rpc.streaming import LargeResponse
 
-PREFIX: Final = 5
+MESSAGE_PREFIX_BYTES: Final = 5
 """Bytes before each message: one that says whether it is compressed, and four of its length."""
 
 
 class Sink(Protocol):
     """The call whose responses these are."""
 
-    def has_room(self, size: int) -> bool:
+    def can_write(self, size: int) -> bool:
         """Tell whether a part of a message of `size` bytes may be written now.
 
         If not, `ResponseQueue.resume` follows.
@@ -77,7 +77,7 @@ class ResponseQueue:
         if isinstance(first, bytes):
             self._sink.write(first)
             self._finish_first()
-        elif self._sink.has_room(first.size):
+        elif self._sink.can_write(first.size):
             try:
                 self._send_part(first)
             except Exception as error:
@@ -85,7 +85,7 @@ class ResponseQueue:
 
     def _send_part(self, response: LargeResponse) -> None:
         if self._parts is None:
-            self._parts = response.protobuf(response.size.to_bytes(PREFIX))
+            self._parts = response.protobuf(response.size.to_bytes(MESSAGE_PREFIX_BYTES))
         part = next(self._parts, None)
         if part is None:
             self._finish_first()

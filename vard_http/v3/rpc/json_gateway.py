@@ -10,16 +10,16 @@ from pathlib import Path
 from typing import Final
 
 from vard_http.gocompat.gojson import GoJsonError
-from vard_http.net.connection import MAX_SMALL
-from vard_http.net.memory import Memory
-from vard_http.net.responses import Answer, header_block
+from vard_http.net.connection import MAX_UNCHECKED_CHUNK_BYTES
+from vard_http.net.memory import MemoryBudget
+from vard_http.net.responses import Response, header_block
 from vard_http.v2.store import json_string
 from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.readers import Pause
-from vard_http.v3.pb.jsonpb import behind_space, from_json, read_value, to_json
+from vard_http.v3.pb.jsonpb import from_json, read_value, skip_whitespace, to_json
 from vard_http.v3.pb.protobuf import Message, decode, encode
-from vard_http.v3.rpc.calls import ALONE, Method, Single, Streaming, read_timeout
+from vard_http.v3.rpc.calls import NO_SUFFIXES, LocalCall, Method, Streaming, parse_grpc_timeout
 from vard_http.v3.rpc.streaming import LargeResponse
 
 PATHS: Final[Mapping[str, str]] = dict(
@@ -33,88 +33,98 @@ _HTTP_STATUS: Final = {
 }  # fmt: skip
 """By the code of a gRPC status."""
 
-MAX_PARTS: Final = 50_000
+MAX_COMMAS_PER_REQUEST: Final = 50_000
 """Commas of a request: what is behind each costs more than its bytes."""
 
-_UNREAD: Final = 256 << 10
+_MAX_UNREAD_BYTES: Final = 256 << 10
 """So many bytes of a stream's answers may wait before it is told to wait."""
 
-_BURST: Final = 64
+_MAX_REQUESTS_PER_BURST: Final = 64
 """Requests of a stream that are carried out before others get their turn."""
 
-_LARGE: Final = 64 << 10
+_LARGE_RESPONSE_BYTES: Final = 64 << 10
 """Bytes of a response for which there has to be room among what waits for all clients."""
 
 _JSON: Final = (b"Content-Type", b"application/json")
-ANSWERED: Final = header_block((_JSON, (b"Grpc-Metadata-Content-Type", b"application/grpc")))
-FROM_SERVER: Final = (b"Trailer", b"Grpc-Trailer-Content-Type")
+SUCCESS_HEADERS: Final = header_block((_JSON, (b"Grpc-Metadata-Content-Type", b"application/grpc")))
+SERVER_ERROR_HEADER: Final = (b"Trailer", b"Grpc-Trailer-Content-Type")
 
-_PREFIX: Final = b"grpc-metadata-"
+_METADATA_PREFIX: Final = b"grpc-metadata-"
 
 
-async def carry_out(
+async def handle_request(
     method: Method,
     headers: Mapping[bytes, bytes],
     body: bytes,
     peer: str,
     names: tuple[bytes, ...] = (),
     *,
-    memory: Memory | None = None,
-) -> Answer:
+    memory: MemoryBudget | None = None,
+) -> Response:
     """The answer to a request that names `method`; the names of `headers` are in lower case.
 
     `names` prove who asks, as those of a certificate would. `memory` is that of all clients. A
     caller without it is in this process, and gets a large response in one piece.
     """
-    if body.count(b",") > MAX_PARTS:
-        return refused(StatusError(errors.RESOURCE_EXHAUSTED, "too many values in a request"))
+    if body.count(b",") > MAX_COMMAS_PER_REQUEST:
+        return error_response(
+            StatusError(errors.RESOURCE_EXHAUSTED, "too many values in a request")
+        )
     text = body.decode("utf-8", "surrogateescape")
     try:
         seconds = _timeout(headers)
         if isinstance(method, Streaming):
-            stream = _JsonCall(method, metadata_of(headers), peer, names, memory or Memory())
+            stream = _JsonStream(
+                method, metadata_of(headers), peer, names, memory or MemoryBudget()
+            )
             return await stream.begin(text)
-        call = Single(metadata_of(headers), peer, names)
-        request = from_json(method.request, read_value(text)[0])
+        call = LocalCall(metadata_of(headers), peer, names)
+        request = from_json(method.request_type, read_value(text)[0])
     except GoJsonError as error:
         code = errors.UNKNOWN if isinstance(method, Streaming) else errors.INVALID_ARGUMENT
-        return refused(StatusError(code, str(error)))
+        return error_response(StatusError(code, str(error)))
     try:
         method.handle(call, request)
         if seconds is None:
-            message = await call.answered
+            message = await call.response
         else:
             async with asyncio.timeout(seconds):
-                message = await call.answered
+                message = await call.response
         if isinstance(message, LargeResponse):
             if memory is not None:
-                return Answer(200, ANSWERED, lines=_stream_json(message, memory), finite=True)
-            return Answer(200, ANSWERED, await asyncio.to_thread(to_json, await message.whole()))
+                return Response(
+                    200, SUCCESS_HEADERS, lines=_stream_json(message, memory), finite=True
+                )
+            return Response(
+                200, SUCCESS_HEADERS, await asyncio.to_thread(to_json, await message.read_all())
+            )
     except TimeoutError:
-        return refused(StatusError(errors.DEADLINE_EXCEEDED, "context deadline exceeded"))
+        return error_response(StatusError(errors.DEADLINE_EXCEEDED, "context deadline exceeded"))
     except StatusError as error:
-        return refused(error, FROM_SERVER)
+        return error_response(error, SERVER_ERROR_HEADER)
     finally:
-        if call.when_over is not None:
-            call.when_over()
-    return Answer(200, ANSWERED, to_json(message))
+        if call.on_close is not None:
+            call.on_close()
+    return Response(200, SUCCESS_HEADERS, to_json(message))
 
 
 async def _stream_json(
-    response: LargeResponse, memory: Memory, prefix: bytes = b"", suffix: bytes = b""
+    response: LargeResponse, memory: MemoryBudget, prefix: bytes = b"", suffix: bytes = b""
 ) -> AsyncIterator[bytes]:
     """Yield a large response in parts, each read once there is room for it. Raises StatusError."""
     try:
-        parts = _while_there_is_room(response.json(prefix, suffix), memory)
+        parts = _unless_congested(response.json(prefix, suffix), memory)
         while (part := await response.slices.next_part(parts)) is not None:
-            for start in range(0, len(part), MAX_SMALL):
-                yield part[start : start + MAX_SMALL]
+            for start in range(0, len(part), MAX_UNCHECKED_CHUNK_BYTES):
+                yield part[start : start + MAX_UNCHECKED_CHUNK_BYTES]
             await memory.uncongested()
     finally:
         response.close()
 
 
-def _while_there_is_room(parts: Iterator[bytes | Pause], memory: Memory) -> Iterator[bytes | Pause]:
+def _unless_congested(
+    parts: Iterator[bytes | Pause], memory: MemoryBudget
+) -> Iterator[bytes | Pause]:
     """Yield an empty part instead of reading the next one whenever memory is congested."""
     while (part := b"" if memory.congested else next(parts, None)) is not None:
         yield part
@@ -123,9 +133,9 @@ def _while_there_is_room(parts: Iterator[bytes | Pause], memory: Memory) -> Iter
 def metadata_of(headers: Mapping[bytes, bytes]) -> Mapping[bytes, bytes]:
     """What gRPC would have as metadata."""
     metadata = {
-        name.removeprefix(_PREFIX): value
+        name.removeprefix(_METADATA_PREFIX): value
         for name, value in headers.items()
-        if name.startswith(_PREFIX)
+        if name.startswith(_METADATA_PREFIX)
     }
     if b"authorization" in headers:
         metadata[b"authorization"] = headers[b"authorization"]
@@ -135,32 +145,32 @@ def metadata_of(headers: Mapping[bytes, bytes]) -> Mapping[bytes, bytes]:
 def _timeout(headers: Mapping[bytes, bytes]) -> float | None:
     text = headers.get(b"grpc-timeout")
     try:
-        return None if text is None else read_timeout(text)
+        return None if text is None else parse_grpc_timeout(text)
     except ValueError as error:
         raise GoJsonError(str(error)) from None
 
 
-def refused(error: StatusError, *more: tuple[bytes, bytes]) -> Answer:
+def error_response(error: StatusError, *more: tuple[bytes, bytes]) -> Response:
     text = json_string(error.text.encode("utf-8", "surrogateescape"))
     body = b'{"error":%b,"message":%b,"code":%d}' % (text, text, error.code)
-    return Answer(_HTTP_STATUS.get(error.code, 500), (_JSON, *more), body)
+    return Response(_HTTP_STATUS.get(error.code, 500), (_JSON, *more), body)
 
 
 @dataclass(eq=False, repr=False)
-class _JsonCall:
+class _JsonStream:
     """A call whose answers are lines of JSON; see calls.Call."""
 
     method: Streaming
     metadata: Mapping[bytes, bytes]
     peer: str
-    names: tuple[bytes, ...]
-    memory: Memory
+    certificate_names: tuple[bytes, ...]
+    memory: MemoryBudget
 
     def __post_init__(self) -> None:
-        self.when_over: Callable[[], object] | None = None
+        self.on_close: Callable[[], object] | None = None
         self._lines: deque[bytes | LargeResponse] = deque()
         self._unread = 0
-        self.over = False
+        self.closed = False
         self._error: StatusError | None = None
         self._changed = asyncio.Event()
         self._requests: Iterator[Message] | None = None
@@ -171,10 +181,10 @@ class _JsonCall:
 
     @property
     def busy(self) -> bool:
-        return self._unread >= _UNREAD or self._waits_for_memory
+        return self._unread >= _MAX_UNREAD_BYTES or self._waits_for_memory
 
-    def takes(self, size: int) -> bool:
-        if not self.busy and size > _LARGE and self.memory.congested:
+    def can_send(self, size: int) -> bool:
+        if not self.busy and size > _LARGE_RESPONSE_BYTES and self.memory.congested:
             self._waits_for_memory = True
             self.memory.when_uncongested(self._memory_freed)
         return not self.busy
@@ -188,42 +198,42 @@ class _JsonCall:
             self._changed.set()
         self._paused = paused
 
-    def send(self, response: Message, endings: Sequence[bytes] = ALONE) -> None:
-        for ending in endings:
-            self._lines.append(line := _line(response, ending))
+    def send(self, response: Message, suffixes: Sequence[bytes] = NO_SUFFIXES) -> None:
+        for ending in suffixes:
+            self._lines.append(line := _result_line(response, ending))
             self._unread += len(line)
         self._changed.set()
 
     def send_large(self, response: LargeResponse, *, last: bool = False) -> None:
         self._lines.append(response)
-        self._unread += _UNREAD
-        self.over = self.over or last
+        self._unread += _MAX_UNREAD_BYTES
+        self.closed = self.closed or last
         self._changed.set()
 
-    def answer(self, response: Message) -> None:
+    def respond(self, response: Message) -> None:
         self.send(response)
         self.end()
 
     def end(self, error: StatusError | None = None) -> None:
-        self.over = True
+        self.closed = True
         self._error = error
         self._changed.set()
 
-    async def begin(self, text: str) -> Answer:
+    async def begin(self, text: str) -> Response:
         """Pass on requests until there is a first response. Raises GoJsonError."""
-        self._requests = _requests(self._receiver.request, text)
+        self._requests = _parse_requests(self._receiver.request_type, text)
         try:
-            while not (self._lines or self.over):
+            while not (self._lines or self.closed):
                 await self._advance()
         except BaseException:
             self._close()
             raise
         if self._lines:
-            return Answer(200, ANSWERED, lines=self._read())
+            return Response(200, SUCCESS_HEADERS, lines=self._read())
         self._close()
         if self._error is None:
-            return Answer(200, (_JSON,))
-        return Answer(_HTTP_STATUS[self._error.code], (_JSON,), _last_line(self._error))
+            return Response(200, (_JSON,))
+        return Response(_HTTP_STATUS[self._error.code], (_JSON,), _error_line(self._error))
 
     async def _advance(self) -> None:
         """Pass on some more requests, or wait for the receiver.
@@ -236,10 +246,10 @@ class _JsonCall:
             self._receiver.resume()
             await self._changed.wait()
             return
-        requests = list(islice(self._requests, _BURST))
+        requests = list(islice(self._requests, _MAX_REQUESTS_PER_BURST))
         for request in requests:
             self._receiver.receive(request)
-        if len(requests) == _BURST:
+        if len(requests) == _MAX_REQUESTS_PER_BURST:
             await asyncio.sleep(0)
         else:
             self._requests = None
@@ -247,7 +257,7 @@ class _JsonCall:
 
     async def _read(self) -> AsyncIterator[bytes]:
         try:
-            while self._lines or not self.over:
+            while self._lines or not self.closed:
                 if not self._lines:
                     await self._advance()
                 elif isinstance(line := self._lines.popleft(), bytes):
@@ -256,9 +266,9 @@ class _JsonCall:
                 else:
                     async for part in _stream_json(line, self.memory, b'{"result":', b"}\n"):
                         yield part
-                    self._unread -= _UNREAD
+                    self._unread -= _MAX_UNREAD_BYTES
             if self._error is not None:
-                yield _last_line(self._error)
+                yield _error_line(self._error)
         finally:
             self._close()
 
@@ -269,15 +279,15 @@ class _JsonCall:
                 line.close()
 
 
-def _line(response: Message, ending: bytes) -> bytes:
+def _result_line(response: Message, ending: bytes) -> bytes:
     whole = decode(type(response), encode(response) + ending) if ending else response
     return b'{"result":%b}\n' % to_json(whole)
 
 
-def _requests(kind: type[Message], text: str) -> Iterator[Message]:
+def _parse_requests(kind: type[Message], text: str) -> Iterator[Message]:
     """Those of a stream. Raises GoJsonError if the first is none; a later one ends them."""
     position = count = 0
-    while (position := behind_space(text, position)) < len(text):
+    while (position := skip_whitespace(text, position)) < len(text):
         try:
             value, position = read_value(text, position)
             request = from_json(kind, value)
@@ -289,7 +299,7 @@ def _requests(kind: type[Message], text: str) -> Iterator[Message]:
         count += 1
 
 
-def _last_line(error: StatusError) -> bytes:
+def _error_line(error: StatusError) -> bytes:
     """What ends a stream that fails."""
     status = _HTTP_STATUS.get(error.code, 500)
     text = json_string(error.text.encode("utf-8", "surrogateescape"))

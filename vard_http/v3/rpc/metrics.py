@@ -7,7 +7,7 @@ from typing import Final
 from prometheus_client.core import Metric
 
 from vard_http.httpapi.metrics import family
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.rpc.calls import Method, Methods, Unary
 
 CODE_NAMES: Final = (
@@ -35,7 +35,7 @@ _SERVER_STREAMS: Final = frozenset({b"Snapshot", b"Observe"})
 
 
 @dataclass(slots=True)
-class Calls:
+class CallCounters:
     """Those of one method that came over gRPC; `received` and `sent` are messages of streams."""
 
     started: int = 0
@@ -47,7 +47,7 @@ class Calls:
     sent_bytes: int = 0
 
 
-def of_calls(methods: Methods, calls: Mapping[bytes, Calls]) -> Iterator[Metric]:
+def call_metrics(methods: Methods, calls: Mapping[bytes, CallCounters]) -> Iterator[Metric]:
     """What gRPC's middleware tells in etcd; calls of the JSON gateway are not among them."""
     started, handled, received, sent = {}, {}, {}, {}
     for path, counted in calls.items():
@@ -75,14 +75,14 @@ def _labels(path: bytes, method: Method) -> tuple[str, str, str]:
     return name.decode(), service.decode(), "unary" if isinstance(method, Unary) else kind
 
 
-def of_store(part: V3) -> Iterator[Metric]:
+def store_metrics(part: V3Applier) -> Iterator[Metric]:
     """Of keys, leases and watches."""
-    revisions, hub, done = part.store.revisions, part.hub, part.store.done
+    revisions, hub, done = part.store.revisions, part.hub, part.store.counters
     for name, value in (
         ("mvcc_compact_revision", revisions.compacted),
         ("mvcc_current_revision", revisions.revision),
         ("mvcc_keys_total", revisions.count(b"\0", b"\0")),
-        ("mvcc_slow_watcher_total", hub.behind),
+        ("mvcc_slow_watcher_total", hub.unsynced_count),
         ("mvcc_watcher_total", len(hub)),
         ("lease_granted_total", done.granted),
         ("lease_renewed_total", done.renewed),

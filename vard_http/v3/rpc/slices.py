@@ -12,7 +12,7 @@ from vard_http.v3.mvcc.readers import Pause
 
 log = structlog.get_logger("v3")
 
-RUN_SECONDS: Final = 0.005
+MAX_RUN_SECONDS: Final = 0.005
 """After so long no further slice begins before the event loop has done its other work."""
 
 Step = Callable[[], object]
@@ -82,7 +82,7 @@ class SliceScheduler:
         self._run()
 
     def _run(self) -> None:
-        deadline = self._clock() + RUN_SECONDS
+        deadline = self._clock() + MAX_RUN_SECONDS
         while self._ready:
             try:
                 self._ready.popleft()()

@@ -62,7 +62,7 @@ class LargeResponse:
         _lay_out_json(self._pending.message, layout)
         return self._parts([*layout, suffix])
 
-    async def whole(self) -> Any:
+    async def read_all(self) -> Any:
         """Read all into memory, for a caller in this process, and close. Raises StatusError."""
         try:
             await self.slices.next_part(self._pending.read())
@@ -103,7 +103,7 @@ class LargeResponse:
             yield Pause.SLICE
 
 
-def _given_fields(message: Message) -> Iterator[tuple[Field, Any]]:
+def _present_fields(message: Message) -> Iterator[tuple[Field, Any]]:
     """Yield the fields that do not have their default, with their values."""
     for field in fields(type(message)):
         value = getattr(message, field.name)
@@ -111,7 +111,7 @@ def _given_fields(message: Message) -> Iterator[tuple[Field, Any]]:
             yield field, value
 
 
-def _only(message: Message, field: Field, value: object) -> Message:
+def _with_single_field(message: Message, field: Field, value: object) -> Message:
     """Make a message of the same type with one field."""
     return type(message)(**{field.name: value})
 
@@ -119,7 +119,7 @@ def _only(message: Message, field: Field, value: object) -> Message:
 def _lay_out_protobuf(message: Message, layout: _Layout) -> int:
     """Append `message` to `layout`; return its size."""
     size = 0
-    for field, value in _given_fields(message):
+    for field, value in _present_fields(message):
         tag = varint(field.number << 3 | field.wire_type)
         if isinstance(value, Deferred):
             layout.append(_Gap(value, partial(_render_protobuf, tag)))
@@ -133,7 +133,7 @@ def _lay_out_protobuf(message: Message, layout: _Layout) -> int:
                 layout[place] = head = tag + varint(inner_size)
                 size += len(head) + inner_size
         else:
-            layout.append(encoded := encode(_only(message, field, value)))
+            layout.append(encoded := encode(_with_single_field(message, field, value)))
             size += len(encoded)
     return size
 
@@ -145,11 +145,13 @@ def _render_protobuf(tag: bytes, values: list[bytes]) -> bytes:
 def _lay_out_json(message: Message, layout: _Layout) -> None:
     """Append `message` to `layout`, as jsonpb.to_json would write it."""
     layout.append(b"{")
-    for number, (field, value) in enumerate(_given_fields(message)):
+    for number, (field, value) in enumerate(_present_fields(message)):
         if number:
             layout.append(b",")
         if not (isinstance(value, Deferred) or is_message(field.kind)):
-            layout.append(to_json(_only(message, field, value))[1:-1])  # without its braces
+            layout.append(
+                to_json(_with_single_field(message, field, value))[1:-1]
+            )  # without its braces
             continue
         opening, closing = (b"[", b"]") if field.repeated else (b"", b"")
         layout.append(b'"%b":%b' % (field.name.encode(), opening))

@@ -12,45 +12,50 @@ from vard_http.config import Config
 from vard_http.config.setting import Nanoseconds
 from vard_http.httpapi.metrics import family
 from vard_http.httpapi.routes import redirect
-from vard_http.net.limits import Crowd, Successor
-from vard_http.net.memory import Memory
+from vard_http.net.limits import ConnectionLimiter, UpgradedProtocol
+from vard_http.net.memory import MemoryBudget
 from vard_http.replica import ServerReplica
-from vard_http.v2.api.passwords import Passwords
-from vard_http.v2.api.request import JSON, Answer, Request, not_found, plain_error
+from vard_http.v2.api.passwords import PasswordChecker
+from vard_http.v2.api.request import JSON, Request, Response, not_found, plain_error
 from vard_http.v2.api.service import Service
 from vard_http.v3.mvcc.auth_store import ROOT
-from vard_http.v3.mvcc.retention import HOUR, KeepRevisions, KeepTime, Retention
+from vard_http.v3.mvcc.retention import (
+    HOUR_SECONDS,
+    PeriodicRetention,
+    Retention,
+    RevisionRetention,
+)
 from vard_http.v3.rpc import json_gateway
-from vard_http.v3.rpc.grpc import GrpcLimits, Server
-from vard_http.v3.rpc.grpc_connection import Grpc
-from vard_http.v3.rpc.metrics import of_calls, of_store
-from vard_http.v3.services.auth import Auth
-from vard_http.v3.services.authorizer import Door
+from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
+from vard_http.v3.rpc.grpc_connection import GrpcConnection
+from vard_http.v3.rpc.metrics import call_metrics, store_metrics
+from vard_http.v3.services.auth import AuthService
+from vard_http.v3.services.authorizer import Authorizer
 from vard_http.v3.services.cluster import ClusterService
-from vard_http.v3.services.interceptors import guarded
-from vard_http.v3.services.kv import MORE_THAN_REQUEST, ServiceLimits, Services
+from vard_http.v3.services.interceptors import intercept
+from vard_http.v3.services.kv import GRPC_OVERHEAD_BYTES, ServiceLimits, Services
 from vard_http.v3.services.lease import LeaseService
 from vard_http.v3.services.lease_forwarding import (
+    LeaseForwarder,
     PeerClient,
-    Relay,
-    decode_questions,
-    encode_answers,
+    decode_queries,
+    encode_results,
 )
 from vard_http.v3.services.lessor import Lessor
-from vard_http.v3.services.locks import Locks
-from vard_http.v3.services.maintenance import Maintenance
+from vard_http.v3.services.locks import LockService
+from vard_http.v3.services.maintenance import MaintenanceService
 from vard_http.v3.services.member import MemberHost
-from vard_http.v3.services.tokens import Signed, Tokens
+from vard_http.v3.services.tokens import JwtTokens, SimpleTokens
 
-SECOND: Final = 1e9
+NANOSECONDS_PER_SECOND: Final = 1e9
 """Nanoseconds, in which settings have durations."""
 
 PREFIXES: Final = (b"/v3", b"/v3beta")
 
-QUOTA_BYTES: Final = 2 << 30
+DEFAULT_QUOTA_BYTES: Final = 2 << 30
 """etcd's default."""
 
-_NO_NAMES: Final = (
+_COMMON_NAME_ERROR: Final = (
     b"CommonName of client sending a request against gateway will be ignored"
     b" and not used as expected"
 )
@@ -64,10 +69,10 @@ class V3Api:
         node: ServerReplica,
         config: Config,
         make_context: Callable[[], SSLContext],
-        passwords: Passwords,
+        passwords: PasswordChecker,
         by_certificate: bool,
-        memory: Memory,
-        tokens: Tokens | Signed,
+        memory: MemoryBudget,
+        tokens: SimpleTokens | JwtTokens,
     ) -> None:
         """`make_context` gives the TLS context for calls to other members.
 
@@ -77,9 +82,10 @@ class V3Api:
         limits = ServiceLimits(
             txn_ops=config.max_txn_ops,
             request_bytes=size,
-            progress_seconds=config.experimental_watch_progress_notify_interval / SECOND,
+            progress_seconds=config.experimental_watch_progress_notify_interval
+            / NANOSECONDS_PER_SECOND,
         )
-        self._quota = config.quota_backend_bytes or QUOTA_BYTES
+        self._quota = config.quota_backend_bytes or DEFAULT_QUOTA_BYTES
         """As etcd means it: less than 0 is no limit."""
         self._member = member = MemberHost(
             node,
@@ -87,24 +93,24 @@ class V3Api:
             self._quota if self._quota > 0 else sys.maxsize,
             memory,
         )
-        door = Door(member, tokens)
+        door = Authorizer(member, tokens)
         member.hear_of_sessions(tokens)
         services = Services(member, limits, door)
         self._lessor = Lessor(node, _retention(config))
         self._peer_client = PeerClient(node, make_context)
-        self._relay = Relay(node, self._lessor, self._peer_client.ask)
+        self._relay = LeaseForwarder(node, self._lessor, self._peer_client.send_queries)
         shortest_ttl = -(-3 * config.election_timeout // 2000)  # 1.5 election timeouts, as in etcd
         leases = LeaseService(
             member, self._lessor, self._relay, door, services.propose, shortest_ttl
         )
-        self._methods = guarded(
+        self._methods = intercept(
             {
                 **services.methods(),
                 **leases.methods(),
-                **Locks(services, leases.grant).methods(),
-                **Auth(services, door, passwords).methods(),
+                **LockService(services, leases.grant).methods(),
+                **AuthService(services, door, passwords).methods(),
                 **ClusterService(node, door, member.members, member.header).methods(),
-                **Maintenance(
+                **MaintenanceService(
                     node, door, member.part, member.header, member.when_compacted
                 ).methods(),
             },
@@ -112,13 +118,13 @@ class V3Api:
             config.election_timeout / 1000,
             member.is_learner,
         )
-        self._server = Server(
+        self._server = GrpcServer(
             self._methods,
             GrpcLimits(
-                message=size + MORE_THAN_REQUEST,
-                min_ping_time=config.grpc_keepalive_min_time / SECOND,
-                ping_after=config.grpc_keepalive_interval / SECOND,
-                ping_timeout=config.grpc_keepalive_timeout / SECOND,
+                max_message_bytes=size + GRPC_OVERHEAD_BYTES,
+                min_ping_time=config.grpc_keepalive_min_time / NANOSECONDS_PER_SECOND,
+                ping_after=config.grpc_keepalive_interval / NANOSECONDS_PER_SECOND,
+                ping_timeout=config.grpc_keepalive_timeout / NANOSECONDS_PER_SECOND,
                 by_certificate=by_certificate,
             ),
             member.usual,
@@ -127,33 +133,33 @@ class V3Api:
         self._memory = memory
         self._gateway = config.enable_grpc_gateway
         targets = [prefix + path for prefix in PREFIXES for path in (b"/kv/put", b"/kv/range")]
-        self.quick = dict.fromkeys(targets if self._gateway else (), member.usual.json)
+        self.fast_handlers = dict.fromkeys(targets if self._gateway else (), member.usual.json)
         self._by_path = {
             b"%b/%b" % (prefix, path.encode()): self._methods[f"/{name}".encode()]
             for prefix in PREFIXES
             for path, name in json_gateway.PATHS.items()
         }
-        self.max_body = 2 * size + MORE_THAN_REQUEST
+        self.max_body = 2 * size + GRPC_OVERHEAD_BYTES
         """Bytes of JSON; its base64 is a third longer than a request."""
 
     def metrics(self) -> Iterable[Metric]:
         yield family("etcd_server_quota_backend_bytes", self._quota)
-        yield from of_store(self._member.part)
-        yield from of_calls(self._methods, self._server.calls)
+        yield from store_metrics(self._member.part)
+        yield from call_metrics(self._methods, self._server.counters)
 
-    def make_connection(self, crowd: Crowd) -> Successor:
+    def make_connection(self, crowd: ConnectionLimiter) -> UpgradedProtocol:
         """For a client that speaks HTTP/2, one of the `crowd`."""
-        return Grpc(self._server, crowd)
+        return GrpcConnection(self._server, crowd)
 
-    async def answer_member(self, body: bytes) -> Answer:
+    async def handle_lease_queries(self, body: bytes) -> Response:
         """Answer another member that asks about leases."""
         try:
-            answers = await self._relay.answer_member(decode_questions(body))
+            answers = await self._relay.serve_peer(decode_queries(body))
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
             return plain_error(400, b"Bad Request")
         if answers is None:
             return plain_error(409, b"not the leader")
-        return Answer(200, ((b"Content-Type", JSON),), encode_answers(answers))
+        return Response(200, ((b"Content-Type", JSON),), encode_results(answers))
 
     async def close(self) -> None:
         self._server.close()
@@ -162,19 +168,19 @@ class V3Api:
         self._relay.close()
         await self._peer_client.close()
 
-    async def ask(self, path: str, body: bytes, token: str) -> Answer:
+    async def call_in_process(self, path: str, body: bytes, token: str) -> Response:
         """What a method such as `kv/range` answers to a part of this process.
 
         Without a token that is root, who may do all.
         """
         headers = {b"authorization": token.encode()} if token else {}
         method = self._methods[f"/{json_gateway.PATHS[path]}".encode()]
-        return await json_gateway.carry_out(method, headers, body, "", (ROOT.encode(),))
+        return await json_gateway.handle_request(method, headers, body, "", (ROOT.encode(),))
 
-    async def answer(self, _: Service, request: Request) -> Answer:
+    async def handle(self, _: Service, request: Request) -> Response:
         """Answer a request below one of PREFIXES."""
         if request.method == b"OPTIONS":
-            return Answer(200, ())
+            return Response(200, ())
         if not self._gateway:
             return not_found()
         if request.path == b"/v3":
@@ -185,10 +191,10 @@ class V3Api:
             return plain_error(404, b"Not Found") if known else not_found()
         if request.method != b"POST":
             return plain_error(405, b"Method Not Allowed")
-        if request.peer_names and self._member.store.access.enabled:
-            return plain_error(400, _NO_NAMES)
+        if request.peer_names and self._member.store.auth.enabled:
+            return plain_error(400, _COMMON_NAME_ERROR)
         peer = request.address or "unix"
-        return await json_gateway.carry_out(
+        return await json_gateway.handle_request(
             method, request.headers, request.body, peer, memory=self._memory
         )
 
@@ -199,5 +205,7 @@ def _retention(config: Config) -> Retention | None:
     if not kept:
         return None
     if config.auto_compaction_mode == "revision":
-        return KeepRevisions(kept)
-    return KeepTime(kept / SECOND if isinstance(kept, Nanoseconds) else kept * HOUR)
+        return RevisionRetention(kept)
+    return PeriodicRetention(
+        kept / NANOSECONDS_PER_SECOND if isinstance(kept, Nanoseconds) else kept * HOUR_SECONDS
+    )

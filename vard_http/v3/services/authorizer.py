@@ -6,22 +6,22 @@ once it has all that was acknowledged anywhere, and only then refuses.
 
 from collections.abc import Callable
 
-from vard_http.replica import outcome_of
+from vard_http.replica import await_callback
 from vard_http.v3.mvcc.errors import UNKNOWN, StatusError
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.rpc.calls import Call
 from vard_http.v3.services.member import MemberHost
-from vard_http.v3.services.tokens import Caller, Signed, Tokens
+from vard_http.v3.services.tokens import Caller, JwtTokens, SimpleTokens
 
-Told = Callable[[StatusError | None], None]
+RejectionCallback = Callable[[StatusError | None], None]
 
 
-class Door:
+class Authorizer:
     """Decides about calls by the users and roles in the store."""
 
-    def __init__(self, member: MemberHost, tokens: Tokens | Signed | None = None) -> None:
+    def __init__(self, member: MemberHost, tokens: SimpleTokens | JwtTokens | None = None) -> None:
         self._member = member
-        self.tokens = tokens or Tokens()
+        self.tokens = tokens or SimpleTokens()
 
     def caller(self, call: Call) -> Caller:
         """Known by his token or else his certificate; his name is empty if he shows neither.
@@ -29,33 +29,35 @@ class Door:
         Raises StatusError for a token that is not valid, also while nobody needs one.
         """
         shown = call.metadata.get(b"token") or call.metadata.get(b"authorization")
-        access = self._member.store.access
+        access = self._member.store.auth
         if shown:
             return self.tokens.caller(access, shown.decode("utf-8", "replace"))
-        name = call.names[0].decode() if access.enabled and call.names else ""
+        name = (
+            call.certificate_names[0].decode() if access.enabled and call.certificate_names else ""
+        )
         return name, access.revision
 
-    def refusal(self, call: Call, request: Message) -> StatusError | None:
+    def rejection(self, call: Call, request: Message) -> StatusError | None:
         """Why a call may not have `request` carried out, by what is known here; None if it may."""
         metadata, store = call.metadata, self._member.store
-        if not (store.access.enabled or b"token" in metadata or b"authorization" in metadata):
+        if not (store.auth.enabled or b"token" in metadata or b"authorization" in metadata):
             return None
         try:
             user, revision = self.caller(call)
-            store.access.check(user, request, store.leases, revision)
+            store.auth.check(user, request, store.leases, revision)
         except StatusError as refusal:
             # Its traceback would form a cycle with the frames that hold the request, which can be
             # megabytes, and keep that until the next full garbage collection.
             return refusal.with_traceback(None)
         return None
 
-    def judge(self, call: Call, request: Message, told: Told) -> None:
+    def check(self, call: Call, request: Message, told: RejectionCallback) -> None:
         """Tell, at once or later, why a call may not have `request` carried out; None if it may."""
 
         def caught_up(behind: StatusError | None) -> None:
-            told(refusal if behind is not None else self.refusal(call, request))
+            told(refusal if behind is not None else self.rejection(call, request))
 
-        if (refusal := self.refusal(call, request)) is None:
+        if (refusal := self.rejection(call, request)) is None:
             told(None)
         else:
             self._member.read(caught_up)
@@ -71,13 +73,13 @@ class Door:
             except StatusError as error:
                 call.end(error)
 
-        self.judge(call, request, told)
+        self.check(call, request, told)
 
-    async def allow(self, call: Call, request: Message) -> None:
+    async def authorize(self, call: Call, request: Message) -> None:
         """Raises StatusError unless the call may have `request` carried out."""
-        await outcome_of(lambda told: self.judge(call, request, told))
+        await await_callback(lambda told: self.check(call, request, told))
 
-    def allow_here(self, call: Call, request: Message) -> None:
+    def authorize_locally(self, call: Call, request: Message) -> None:
         """As etcd's maintenance refuses, which asks no other member. Raises StatusError."""
-        if (refusal := self.refusal(call, request)) is not None:
+        if (refusal := self.rejection(call, request)) is not None:
             raise StatusError(UNKNOWN, refusal.text.replace("etcdserver", "auth", 1))

@@ -6,15 +6,15 @@ from typing import Final, TypeVar
 
 from vard_http.config.urls import parse_urls
 from vard_http.replica import MembershipError, ServerReplica
-from vard_http.statemachine import NotYetKnown
+from vard_http.statemachine import UnsupportedByCluster
 from vard_http.v3.mvcc import errors
-from vard_http.v3.mvcc.commands import ACCESS
+from vard_http.v3.mvcc.commands import KIND_ACCESS
 from vard_http.v3.mvcc.errors import FAILED_PRECONDITION, INVALID_ARGUMENT, UNAVAILABLE, StatusError
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb import messages
 from vard_http.v3.pb.messages import ResponseHeader
-from vard_http.v3.rpc.calls import Call, Methods, Unary, in_task
-from vard_http.v3.services.authorizer import Door
+from vard_http.v3.rpc.calls import Call, Methods, Unary, task_handler
+from vard_http.v3.services.authorizer import Authorizer
 
 _REFUSALS: Final = {
     "membership: ID exists": (FAILED_PRECONDITION, "member ID already exist"),
@@ -40,46 +40,46 @@ class ClusterService:
     """Each method answers with all members once the change is applied here."""
 
     node: ServerReplica
-    door: Door
+    door: Authorizer
     members: Callable[[], Sequence[messages.Member]]
     header: Callable[[], ResponseHeader]
 
     def methods(self) -> Methods:
         named = {
-            "MemberAdd": Unary(pb.MemberAddRequest, in_task(self.add)),
-            "MemberRemove": Unary(pb.MemberRemoveRequest, in_task(self.remove)),
-            "MemberUpdate": Unary(pb.MemberUpdateRequest, in_task(self.update)),
-            "MemberPromote": Unary(pb.MemberPromoteRequest, in_task(self.promote)),
+            "MemberAdd": Unary(pb.MemberAddRequest, task_handler(self.add)),
+            "MemberRemove": Unary(pb.MemberRemoveRequest, task_handler(self.remove)),
+            "MemberUpdate": Unary(pb.MemberUpdateRequest, task_handler(self.update)),
+            "MemberPromote": Unary(pb.MemberPromoteRequest, task_handler(self.promote)),
         }
         return {f"/etcdserverpb.Cluster/{name}".encode(): one for name, one in named.items()}
 
     async def add(self, call: Call, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
         urls = _parsed(request.peerURLs)
-        await self.door.allow(call, request)
+        await self.door.authorize(call, request)
         if request.isLearner:
             try:
-                self.node.machine.require_everywhere(ACCESS)
-            except NotYetKnown:
+                self.node.machine.require_supported(KIND_ACCESS)
+            except UnsupportedByCluster:
                 raise errors.NOT_CAPABLE.error() from None
         added = await _made(self.node.reconfiguration.add(urls, learner=request.isLearner))
         member = messages.Member(ID=added.id, peerURLs=urls, isLearner=added.learner)
         return pb.MemberAddResponse(header=self._short(), member=member, members=self.members())
 
     async def remove(self, call: Call, request: pb.MemberRemoveRequest) -> pb.MembersResponse:
-        await self.door.allow(call, request)
+        await self.door.authorize(call, request)
         answer = await self._listed(self.node.reconfiguration.remove(request.ID))
         # This member still has itself on its list if others told it that it was removed.
         answer.members = [member for member in answer.members if member.ID != request.ID]
         return answer
 
     async def update(self, call: Call, request: pb.MemberUpdateRequest) -> pb.MembersResponse:
-        await self.door.allow(call, request)
+        await self.door.authorize(call, request)
         _parsed(request.peerURLs)  # etcd keeps their order, and dies of what is no URL
         change = self.node.reconfiguration.update(request.ID, tuple(request.peerURLs))
         return await self._listed(change)
 
     async def promote(self, call: Call, request: pb.MemberPromoteRequest) -> pb.MembersResponse:
-        await self.door.allow(call, request)
+        await self.door.authorize(call, request)
         return await self._listed(self.node.reconfiguration.promote(request.ID))
 
     async def _listed(self, change: Awaitable[None]) -> pb.MembersResponse:

@@ -9,13 +9,13 @@ from collections.abc import Callable
 from typing import Final
 
 from vard_http.replica import ServerReplica
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.rows import Busy
 
 MAX_PENDING_DROPS: Final = 4096
 """Sweeping waits while the storage has so many rows still to delete."""
 
-POLL_SECONDS: Final = 0.01
+POLL_INTERVAL_SECONDS: Final = 0.01
 """How often the compactor checks whether the storage has caught up."""
 
 MAX_HELD_BACK_SECONDS: Final = 120.0
@@ -25,7 +25,7 @@ MAX_HELD_BACK_SECONDS: Final = 120.0
 class Compactor:
     """Sweeps in slices, with other work between them."""
 
-    def __init__(self, node: ServerReplica, part: V3) -> None:
+    def __init__(self, node: ServerReplica, part: V3Applier) -> None:
         self._node = node
         self._part = part
         self._loop = asyncio.get_running_loop()
@@ -65,7 +65,7 @@ class Compactor:
         if more:
             self._loop.call_soon(self._work)
         elif revisions.rows.pending_drops:
-            self._loop.call_later(POLL_SECONDS, self._work)
+            self._loop.call_later(POLL_INTERVAL_SECONDS, self._work)
         else:
             self._scheduled = False
             self._notify(revisions.swept_to)

@@ -10,12 +10,12 @@ from vard_http.v3.rpc.calls import Call, status_of
 from vard_http.v3.rpc.slices import SliceScheduler
 from vard_http.v3.rpc.streaming import LargeResponse
 
-SMALL_BYTES: Final = 64 << 10
-SMALL_COUNT: Final = 128
+SMALL_RESPONSE_BYTES: Final = 64 << 10
+SMALL_RESPONSE_VALUES: Final = 128
 """A response with no more bytes of values, and no more values, is sent in one piece."""
 
 
-def respond(call: Call, pending: PendingResponse, slices: SliceScheduler) -> None:
+def send_deferred(call: Call, pending: PendingResponse, slices: SliceScheduler) -> None:
     """Answer `call`. The first slice runs at once, and is all that most responses need."""
     pending.open()
     _step(call, pending, slices, _steps(call, pending, slices))
@@ -24,7 +24,7 @@ def respond(call: Call, pending: PendingResponse, slices: SliceScheduler) -> Non
 def _step(
     call: Call, pending: PendingResponse, slices: SliceScheduler, steps: Iterator[Pause]
 ) -> None:
-    if call.over:
+    if call.closed:
         pending.close()
         return
     try:
@@ -39,13 +39,13 @@ def _step(
 
 def _steps(call: Call, pending: PendingResponse, slices: SliceScheduler) -> Iterator[Pause]:
     yield from pending.select()
-    if pending.size <= SMALL_BYTES and pending.count <= SMALL_COUNT:
+    if pending.size <= SMALL_RESPONSE_BYTES and pending.count <= SMALL_RESPONSE_VALUES:
         # Small responses add up, too: none is read for a client that is behind with reading.
         reading = pending.read()
         while not call.busy:
             if (pause := next(reading, None)) is None:
                 pending.close()
-                call.answer(pending.message)
+                call.respond(pending.message)
                 return
             yield pause
     call.send_large(LargeResponse(pending, slices), last=True)

@@ -8,13 +8,13 @@ import orjson
 from vard_http.backup.etcd.bbolt import DatabaseWriter
 from vard_http.config.identity import format_id
 from vard_http.statemachine import Cluster, Member
-from vard_http.v3.mvcc.etcd_rows import Pair, checksums, revision_key, stored
+from vard_http.v3.mvcc.etcd_rows import Pair, checksums, revision_key, stored_pairs
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb.messages import AlarmMember
 from vard_http.v3.pb.protobuf import Message, encode
 
-_SLICE_LEASES: Final = 1000
+_LEASES_PER_SLICE: Final = 1000
 
 
 class EtcdDatabase:
@@ -36,7 +36,7 @@ class EtcdDatabase:
         if self._compacted >= 0:
             done = revision_key(self._compacted)
             meta |= {b"finishedCompactRev": done, b"scheduledCompactRev": done}
-        access = store.access
+        access = store.auth
         auth = {b"authRevision": access.revision.to_bytes(8, "big")}
         if access.enabled:
             auth[b"authEnabled"] = bytes([True])
@@ -90,17 +90,17 @@ class EtcdDatabase:
     def _buckets(self) -> list[tuple[bytes, Iterator[list[Pair]]]]:
         """Return all buckets in byte order, each with at least one slice of its sorted pairs."""
         buckets = {name: iter([sorted(pairs.items())]) for name, pairs in self._small.items()}
-        buckets[b"key"] = stored(self._revisions, self._revision, self._compacted)
+        buckets[b"key"] = stored_pairs(self._revisions, self._revision, self._compacted)
         buckets[b"lease"] = self._lease_slices()
         return sorted(buckets.items())
 
     def _lease_slices(self) -> Iterator[list[Pair]]:
         # etcd's key is the id as an unsigned number.
         self._leases.sort(key=lambda lease: lease[0] % 2**64)
-        for start in range(0, len(self._leases) + 1, _SLICE_LEASES):
+        for start in range(0, len(self._leases) + 1, _LEASES_PER_SLICE):
             yield [
                 (id.to_bytes(8, "big", signed=True), encode(pb.StoredLease(ID=id, TTL=ttl)))
-                for id, ttl in self._leases[start : start + _SLICE_LEASES]
+                for id, ttl in self._leases[start : start + _LEASES_PER_SLICE]
             ]
 
 

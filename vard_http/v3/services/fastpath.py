@@ -12,12 +12,12 @@ from typing import Any, Final
 
 import msgspec
 
-from vard_http.net import Head, Reply
-from vard_http.net.responses import Success
+from vard_http.net import Head, ResponseWriter
+from vard_http.net.responses import SuccessResponse
 from vard_http.raft import NOBODY
 from vard_http.replica import DiskFull, ReplicaError, ServerReplica
-from vard_http.replica.proposals import Done, answer
-from vard_http.statemachine import PartCommand
+from vard_http.replica.proposals import Callback, run_callback
+from vard_http.statemachine import ApplierCommand
 from vard_http.v3.mvcc import commands, errors
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.keyvalue import fields_of
@@ -25,16 +25,18 @@ from vard_http.v3.mvcc.revisions import Put
 from vard_http.v3.pb.messages import PutRequest, ResponseHeader
 from vard_http.v3.pb.protobuf import encode, varint
 from vard_http.v3.rpc.calls import Call
-from vard_http.v3.rpc.grpc_call import GrpcCall, Quick
-from vard_http.v3.rpc.grpc_queue import PREFIX
-from vard_http.v3.rpc.json_gateway import ANSWERED, FROM_SERVER, refused
-from vard_http.v3.services.deferred_responses import SMALL_BYTES
+from vard_http.v3.rpc.grpc_call import FastHandler, GrpcCall
+from vard_http.v3.rpc.grpc_queue import MESSAGE_PREFIX_BYTES
+from vard_http.v3.rpc.json_gateway import SERVER_ERROR_HEADER, SUCCESS_HEADERS, error_response
+from vard_http.v3.services.deferred_responses import SMALL_RESPONSE_BYTES
 
 _OVERHEAD: Final = 256
 """Bytes that a key counts for in the store beside its own."""
 
-KEY_AT: Final = PREFIX + 2
-LINEARIZABLE: Final = {(2 + n).to_bytes(PREFIX) + b"\n%c" % n: KEY_AT + n for n in range(1, 0x80)}
+KEY_AT: Final = MESSAGE_PREFIX_BYTES + 2
+LINEARIZABLE: Final = {
+    (2 + n).to_bytes(MESSAGE_PREFIX_BYTES) + b"\n%c" % n: KEY_AT + n for n in range(1, 0x80)
+}
 """By how the body of a Range begins that has a short key and nothing else: where the key ends."""
 
 _SERIALIZABLE: Final = b"8\x01"
@@ -62,11 +64,11 @@ _read_json: Final = msgspec.json.Decoder(_Asked).decode
 class _JsonCall(msgspec.Struct):
     """`carry_out` has the request carried out by services.py instead."""
 
-    reply: Reply
+    reply: ResponseWriter
     carry_out: Callable[[], None]
 
     def end(self, error: StatusError) -> None:
-        self.reply.respond(refused(error, FROM_SERVER))
+        self.reply.respond(error_response(error, SERVER_ERROR_HEADER))
 
 
 _Call = GrpcCall | _JsonCall
@@ -79,7 +81,7 @@ def write_failure(node: ServerReplica, error: ReplicaError) -> StatusError:
     return StatusError(errors.UNAVAILABLE, error.cause.decode())
 
 
-class Usual:
+class FastPath:
     """Those of one member's clients."""
 
     def __init__(
@@ -97,7 +99,7 @@ class Usual:
         self._respond = respond
         self._me = encode(ResponseHeader(cluster_id=node.cluster_id, member_id=node.me))
         self._json_me = b'"cluster_id":"%d","member_id":"%d"' % (node.cluster_id, node.me)
-        self._entries: list[tuple[list[Put], dict[int, commands.Condition], list[Done]]] = []
+        self._entries: list[tuple[list[Put], dict[int, commands.Condition], list[Callback]]] = []
         """What is to be proposed: Puts, the conditions of some, and who gets their outcomes."""
         self._cluster: object = None
         self._fits = False
@@ -107,7 +109,7 @@ class Usual:
         """Answers to Ranges by their calls' bodies, in that term and with that entry applied."""
         node.proposals.more = self._take
 
-    def methods(self) -> dict[bytes, Quick]:
+    def methods(self) -> dict[bytes, FastHandler]:
         """By their path."""
         named = {b"Put": self.put, b"Txn": self.txn}
         return {b"/etcdserverpb.KV/" + name: method for name, method in named.items()}
@@ -116,9 +118,11 @@ class Usual:
         """Whether anybody may ask anything of this member."""
         if (cluster := self._node.machine.cluster) is not self._cluster:
             self._cluster, me = cluster, cluster.members.get(self._node.me)
-            known = all(commands.SWAPS in m.commands for m in cluster.members.values() if m.name)
+            known = all(
+                commands.KIND_SWAPS in m.commands for m in cluster.members.values() if m.name
+            )
             self._fits = known and me is not None and not me.learner
-        return self._fits and not self._part.store.access.enabled
+        return self._fits and not self._part.store.auth.enabled
 
     def _header(self, revision: int) -> bytes:
         """The first field of every response."""
@@ -128,9 +132,11 @@ class Usual:
     def _answer_json(self, call: _JsonCall, revision: int, more: bytes = b"") -> None:
         fields = self._json_me, revision, self._state.current_term, more
         body = b'{"header":{%b,"revision":"%d","raft_term":"%d"}%b}' % fields
-        call.reply.respond(Success(200, ANSWERED, body))
+        call.reply.respond(SuccessResponse(200, SUCCESS_HEADERS, body))
 
-    def json(self, head: Head, body: bytes, reply: Reply, otherwise: Callable[[], None]) -> bool:
+    def json(
+        self, head: Head, body: bytes, reply: ResponseWriter, otherwise: Callable[[], None]
+    ) -> bool:
         """See api.service.Quick; for kv/put and kv/range."""
         wishes = head.fields.authorization or b"grpc-" in head.fields.block.lower()
         if wishes or head.method != b"POST" or len(body) > self._most or not self._is_open():
@@ -166,7 +172,7 @@ class Usual:
         elif not self._read_json(call, key):
             call.carry_out()
 
-    def answer(self, body: bytes) -> bytes | None:
+    def range_response(self, body: bytes) -> bytes | None:
         """See grpc.Ranges."""
         store, known = self._part.store, self._known
         if store.applied != self._applied or self._state.current_term != self._term:
@@ -177,22 +183,22 @@ class Usual:
                 return None
             kvs = kv and b"\x12%b%b \x01" % (varint(len(kv)), kv)
             response = self._header(store.revisions.revision) + kvs
-            answer = len(response).to_bytes(PREFIX) + response
+            answer = len(response).to_bytes(MESSAGE_PREFIX_BYTES) + response
             if len(known) < KNOWN and len(answer) <= KNOWN_BYTES:
                 known[body] = answer
-        store.done.ranges += 1
+        store.counters.ranges += 1
         return answer
 
     def _newest(self, key: bytes) -> bytes | None:
         """The KeyValue of a key, empty if there is none; None if that needs a closer look."""
         if not key or not self._is_open():
             return None
-        return self._part.store.newest_at_once(key, SMALL_BYTES)
+        return self._part.store.try_get_newest(key, SMALL_RESPONSE_BYTES)
 
     def _read_json(self, call: _JsonCall, key: bytes) -> bool:
         if (kv := self._newest(key)) is not None:
             store = self._part.store
-            store.done.ranges += 1
+            store.counters.ranges += 1
             self._answer_json(call, store.revisions.revision, kv and _kvs_as_json(key, kv))
         return kv is not None
 
@@ -203,7 +209,7 @@ class Usual:
         if not isinstance(outcome, int):
             call.end(outcome)
         elif isinstance(call, GrpcCall):
-            call.answer_encoded(self._header(outcome))
+            call.respond_encoded(self._header(outcome))
         else:
             self._answer_json(call, outcome)
 
@@ -215,13 +221,13 @@ class Usual:
             # succeeded, responses { response_put { header { revision } } }
             size = len(revision := varint(outcome))
             rest = b"\x10\x01\x1a%c\x12%c\n%c\x18%b" % (size + 5, size + 3, size + 1, revision)
-            call.answer_encoded(self._header(outcome) + rest)
+            call.respond_encoded(self._header(outcome) + rest)
         elif isinstance(outcome, StatusError):
             call.end(outcome)
         else:
             self._respond(call, outcome)
 
-    def gather(self, request: bytes, by: str, done: Done, *, swap: bool = False) -> bool:
+    def gather(self, request: bytes, by: str, done: Callback, *, swap: bool = False) -> bool:
         """Have an encoded Put, or Txn, carried out with others; False if it is no usual one.
 
         `done` gets its revision, the response to a swap that failed, or a StatusError.
@@ -230,10 +236,10 @@ class Usual:
         if size > self._most or not self._is_open() or self._part.store.size + size > self._quota:
             return False
         if swap:
-            request, condition = commands.read_swap(request) or (b"", None)
-        if (found := commands.read_put(request)) is None or self._node.quota.refuses(size):
+            request, condition = commands.parse_swap(request) or (b"", None)
+        if (found := commands.parse_simple_put(request)) is None or self._node.quota.rejects(size):
             return False
-        if not entries or len(entries[-1][0]) == commands.MOST:
+        if not entries or len(entries[-1][0]) == commands.MAX_PUTS_PER_ENTRY:
             entries.append(([], {}, []))
             self._node.schedule()
         puts, conditions, waiting = entries[-1]
@@ -243,31 +249,35 @@ class Usual:
         waiting.append(done)
         return True
 
-    def _take(self) -> Iterator[tuple[PartCommand, Done]]:
+    def _take(self) -> Iterator[tuple[ApplierCommand, Callback]]:
         """What is to be proposed now, and who is told of it."""
         while self._entries:
             puts, conditions, waiting = self._entries.pop(0)
             if not (self._is_open() or self._fits):  # an older member has come meanwhile
                 self._tell(waiting, errors.NOT_CAPABLE.error())
                 continue
-            kind = commands.SWAPS if conditions else commands.PUTS
+            kind = commands.KIND_SWAPS if conditions else commands.KIND_PUTS
             body = commands.encode_puts(puts, self._node.clock.time_ns(), conditions)
-            yield PartCommand(kind, body), partial(self._tell, waiting)
+            yield ApplierCommand(kind, body), partial(self._tell, waiting)
 
-    def _tell(self, waiting: list[Done], outcome: Any) -> None:
+    def _tell(self, waiting: list[Callback], outcome: Any) -> None:
         """`outcome` has that of each, or says why there is none for any."""
         if isinstance(outcome, ReplicaError):
             outcome = write_failure(self._node, outcome)
         outcomes = outcome if type(outcome) is list else [outcome] * len(waiting)
         for done, one in zip(waiting, outcomes, strict=True):
-            answer(done, one)
+            run_callback(done, one)
 
 
 def _key_of(body: bytes) -> bytes:
     """That of a Range which has a short key and at most `serializable`; empty for any other."""
     key = body[KEY_AT : KEY_AT + int.from_bytes(body[KEY_AT - 1 : KEY_AT])]
     request = b"\n%c%b%b" % (len(key), key, _SERIALIZABLE * (len(body) > KEY_AT + len(key)))
-    return key if len(key) < 0x80 and body == len(request).to_bytes(PREFIX) + request else b""
+    return (
+        key
+        if len(key) < 0x80 and body == len(request).to_bytes(MESSAGE_PREFIX_BYTES) + request
+        else b""
+    )
 
 
 def _kvs_as_json(key: bytes, kv: bytes) -> bytes:

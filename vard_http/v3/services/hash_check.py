@@ -25,16 +25,16 @@ from prometheus_client.core import Metric
 
 from vard_http.config.identity import format_id
 from vard_http.httpapi.metrics import family
-from vard_http.replica import ReplicaError, ServerReplica, outcome_of
-from vard_http.statemachine import NotYetKnown, PartCommand
+from vard_http.replica import ReplicaError, ServerReplica, await_callback
+from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
 from vard_http.v3.mvcc import commands
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb.messages import AlarmAction, AlarmRequest, AlarmType
 from vard_http.v3.services.peer_hashes import (
-    CATCH_UP_SECONDS,
+    CATCH_UP_TIMEOUT_SECONDS,
+    HashQuery,
+    HashReply,
     NoReply,
-    Question,
-    Reply,
     Unsupported,
 )
 
@@ -43,7 +43,7 @@ log = structlog.get_logger("hashcheck")
 UNKNOWN_MEMBER: Final = 0
 """The member of an alarm when there is no majority to tell which one is wrong."""
 
-POLL_SECONDS: Final = 1.0
+POLL_INTERVAL_SECONDS: Final = 1.0
 
 COMPACTION_REST_SECONDS: Final = 10.0
 COMPACTION_REST_FACTOR: Final = 9
@@ -59,7 +59,7 @@ SLOWER_FACTOR: Final = 10
 SLOWEST_BYTES_PER_SECOND: Final = 4 << 20
 """Others may take so many times as long as the leader for an answer, and this on top for a hash."""
 
-Ask = Callable[[Question], Awaitable[Reply]]
+QueryMember = Callable[[HashQuery], Awaitable[HashReply]]
 
 
 @dataclass(frozen=True)
@@ -81,7 +81,7 @@ class _State(NamedTuple):
 
 
 @dataclass
-class Check:
+class CheckResult:
     """One comparison. `fingerprints` are by member, and equal where the data are."""
 
     revision: int = 0
@@ -92,7 +92,9 @@ class Check:
     """Whether it has to be repeated."""
 
 
-def blame(fingerprints: Mapping[int, Hashable], voters: Collection[int]) -> list[int] | None:
+def find_corrupt_members(
+    fingerprints: Mapping[int, Hashable], voters: Collection[int]
+) -> list[int] | None:
     """Return the members to raise an alarm for; None if they differ but it is too early to tell."""
     if len(set(fingerprints.values())) <= 1:
         return []
@@ -108,23 +110,23 @@ def blame(fingerprints: Mapping[int, Hashable], voters: Collection[int]) -> list
 class HashCheck:
     """Runs checks while its member leads. What is due is derived from the state at the last one."""
 
-    def __init__(self, node: ServerReplica, ask: Ask, triggers: Triggers) -> None:
+    def __init__(self, node: ServerReplica, ask: QueryMember, triggers: Triggers) -> None:
         self._node = node
-        self._ask = ask
+        self._query = ask
         self._triggers = triggers
-        self._last = Check()
+        self._last = CheckResult()
         self._seen = _State(0, {}, 0, set())
         """The state when the last check began."""
-        self._ended = -math.inf
-        self._took = 0.0
+        self._last_ended_at = -math.inf
+        self._last_duration = 0.0
         self._retry_seconds = 0.0
 
     async def run(self) -> None:
         """Check whenever that is due, until cancelled."""
         while True:
-            await asyncio.sleep(POLL_SECONDS)
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
             if not self._node.is_leader:
-                self._last = Check()
+                self._last = CheckResult()
             elif self.is_due():
                 try:
                     await self.check()
@@ -152,15 +154,15 @@ class HashCheck:
 
     def is_due(self) -> bool:
         """Tell whether to check now. An alarm that was disarmed counts like a start."""
-        if not self._node.has_settled or not self._node.v3.store.applied:
+        if not self._node.is_ready_leader or not self._node.v3.store.applied:
             return False
-        triggers, rested = self._triggers, self._node.clock.monotonic() - self._ended
-        if rested < self._took:
+        triggers, rested = self._triggers, self._node.clock.monotonic() - self._last_ended_at
+        if rested < self._last_duration:
             return False
         now, seen = self._state(), self._seen
         started = now.term != seen.term or now.connected_since != seen.connected_since
         disarmed = bool(seen.alarmed - now.alarmed)
-        compaction_rest = max(COMPACTION_REST_SECONDS, COMPACTION_REST_FACTOR * self._took)
+        compaction_rest = max(COMPACTION_REST_SECONDS, COMPACTION_REST_FACTOR * self._last_duration)
         compaction = now.compacted > max(0, seen.compacted) and rested >= compaction_rest
         return (
             (triggers.after_start and (started or disarmed))
@@ -169,54 +171,56 @@ class HashCheck:
             or 0 < self._retry_seconds <= rested
         )
 
-    async def check(self) -> Check:
+    async def check(self) -> CheckResult:
         """Compare the members that are connected, and raise the alarms that follow."""
-        node, check = self._node, Check()
+        node, check = self._node, CheckResult()
         began, term = node.clock.monotonic(), node.term
         self._seen = self._state()
         try:
             await self._compare(check)
             if node.term == term:
-                await self._judge(check)
+                await self._evaluate(check)
                 self._last = check
         finally:
-            self._ended = node.clock.monotonic()
-            self._took = self._ended - began
+            self._last_ended_at = node.clock.monotonic()
+            self._last_duration = self._last_ended_at - began
         first, longest = RETRY_SECONDS
         longer = min(max(first, 2 * self._retry_seconds), longest)
         self._retry_seconds = longer if check.incomplete else 0.0
         return check
 
-    async def _compare(self, check: Check) -> None:
+    async def _compare(self, check: CheckResult) -> None:
         node = self._node
-        positions = await self._ask_all(check, [node.me, *self._connected()], node.v3.store.applied)
+        positions = await self._query_all(
+            check, [node.me, *self._connected()], node.v3.store.applied
+        )
         if len(positions) <= 1:
             return
         applied = max(one.applied for one in positions.values())
         compacted = max(one.compacted for one in positions.values())
         check.revision = max(compacted, min(one.revision for one in positions.values()))
-        replies = await self._ask_all(check, positions, applied, check.revision, compacted)
+        replies = await self._query_all(check, positions, applied, check.revision, compacted)
         # Stores that have applied the same entries must be at the same revisions, too.
         in_step = len({one.applied for one in replies.values()}) == 1
         for member, one in replies.items():
             position = (one.revision, one.compacted) if in_step else None
             check.fingerprints[member] = one.hash, position
 
-    async def _ask_all(
+    async def _query_all(
         self,
-        check: Check,
+        check: CheckResult,
         members: Collection[int],
         applied: int,
         revision: int = 0,
         compacted: int = -1,
-    ) -> dict[int, Reply]:
+    ) -> dict[int, HashReply]:
         """Ask `members` at once; return the replies of those that give one."""
         node, replies = self._node, {}
 
         async def ask(member: int) -> None:
-            question = Question(node.cluster_id, member, applied, revision, compacted)
+            question = HashQuery(node.cluster_id, member, applied, revision, compacted)
             try:
-                replies[member] = await self._ask(question)
+                replies[member] = await self._query(question)
             except NoReply as reason:
                 check.incomplete |= not isinstance(reason, Unsupported)
                 log.info("not compared", member=format_id(member), reason=str(reason))
@@ -226,7 +230,7 @@ class HashCheck:
         try:
             await tasks[node.me]
             own_seconds = node.clock.monotonic() - began
-            timeout = 2 * CATCH_UP_SECONDS + SLOWER_FACTOR * own_seconds
+            timeout = 2 * CATCH_UP_TIMEOUT_SECONDS + SLOWER_FACTOR * own_seconds
             if revision:
                 timeout += node.v3.store.size / SLOWEST_BYTES_PER_SECOND
             async with asyncio.timeout(timeout):
@@ -240,11 +244,11 @@ class HashCheck:
                 task.cancel()
         return replies
 
-    async def _judge(self, check: Check) -> None:
+    async def _evaluate(self, check: CheckResult) -> None:
         members = self._node.cluster.members
         found = {member: one for member, one in check.fingerprints.items() if member in members}
         check.fingerprints = found
-        blamed = blame(found, self._node.raft.configuration.voters)
+        blamed = find_corrupt_members(found, self._node.raft.configuration.voters)
         if blamed is not None and UNKNOWN_MEMBER not in blamed:
             check.equal = len(found) - len(blamed)
         if blamed == []:
@@ -264,10 +268,12 @@ class HashCheck:
         request = AlarmRequest(
             action=AlarmAction.ACTIVATE, memberID=member, alarm=AlarmType.CORRUPT
         )
-        body = commands.encode_for("", commands.encode_command(request, node.clock.time_ns(), ""))
-        command = PartCommand(commands.ACCESS, body)
-        with contextlib.suppress(ReplicaError, StatusError, NotYetKnown):
-            await outcome_of(lambda done: node.propose_as_leader(command, done))
+        body = commands.encode_user_command(
+            "", commands.encode_command(request, node.clock.time_ns(), "")
+        )
+        command = ApplierCommand(commands.KIND_ACCESS, body)
+        with contextlib.suppress(ReplicaError, StatusError, UnsupportedByCluster):
+            await await_callback(lambda done: node.propose_as_leader(command, done))
             log.error("CORRUPT alarm raised: see `vardctl check`", member=format_id(member))
             self._seen.alarmed.add(member)
             return True

@@ -10,17 +10,17 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from vard_http.v3.mvcc.errors import NO_LEADER, NOT_FOR_LEARNERS
-from vard_http.v3.rpc.calls import Call, Method, Methods, Receiver, Streaming, Unary
+from vard_http.v3.rpc.calls import Call, Method, Methods, StreamHandler, Streaming, Unary
 
-PATIENCE: Final = 3
+MAX_NO_LEADER_CHECKS: Final = 3
 """Looks without a leader that a stream outlasts."""
 
 
-OF_LEARNERS: Final = (b"/etcdserverpb.Maintenance/Status", b"/grpc.health.v1.Health/Check")
+LEARNER_METHODS: Final = (b"/etcdserverpb.Maintenance/Status", b"/grpc.health.v1.Health/Check")
 """What learners answer besides serializable reads."""
 
 
-def guarded(
+def intercept(
     methods: Methods,
     has_leader: Callable[[], bool],
     election_timeout: float,
@@ -38,7 +38,7 @@ def guarded(
         return wanted
 
     def guard(path: bytes, method: Method) -> Method:
-        for_all = path in OF_LEARNERS
+        for_all = path in LEARNER_METHODS
         if isinstance(method, Unary):
             work = method.handle
 
@@ -49,23 +49,27 @@ def guarded(
 
             return method._replace(handle=handle)
 
-        def open_stream(call: Call) -> Receiver:
+        def open_stream(call: Call) -> StreamHandler:
             wanted = check(call, for_all)
             receiver = method.open(call)
-            return _Led(call, receiver, has_leader, election_timeout) if wanted else receiver
+            return (
+                _LeaderRequiredStream(call, receiver, has_leader, election_timeout)
+                if wanted
+                else receiver
+            )
 
         return Streaming(open_stream)
 
     return {path: guard(path, method) for path, method in methods.items()}
 
 
-class _Led:
+class _LeaderRequiredStream:
     """A stream that ends when nobody leads; see calls.Receiver."""
 
     def __init__(
-        self, call: Call, receiver: Receiver, has_leader: Callable[[], bool], every: float
+        self, call: Call, receiver: StreamHandler, has_leader: Callable[[], bool], every: float
     ) -> None:
-        self.request = receiver.request
+        self.request_type = receiver.request_type
         self.receive = receiver.receive
         self.half_close = receiver.half_close
         self.resume = receiver.resume
@@ -75,14 +79,14 @@ class _Led:
         self._every = every
         self._missed = 0
         self._loop = asyncio.get_running_loop()
-        self._timer = self._loop.call_later(every, self._look)
+        self._timer = self._loop.call_later(every, self._check_leader)
 
-    def _look(self) -> None:
+    def _check_leader(self) -> None:
         self._missed = 0 if self._has_leader() else self._missed + 1
-        if self._missed == PATIENCE:
+        if self._missed == MAX_NO_LEADER_CHECKS:
             self._call.end(NO_LEADER.error())
         else:
-            self._timer = self._loop.call_later(self._every, self._look)
+            self._timer = self._loop.call_later(self._every, self._check_leader)
 
     def close(self) -> None:
         self._timer.cancel()

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 import structlog
 
-from vard_http.replica import outcome_of
+from vard_http.replica import await_callback
 from vard_http.v3.mvcc import validation
 from vard_http.v3.mvcc.commands import Response
 from vard_http.v3.mvcc.errors import INTERNAL, NOT_FOUND, StatusError
@@ -20,18 +20,18 @@ from vard_http.v3.mvcc.watches import WatchStream
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.messages import WatchRequest, WatchResponse
 from vard_http.v3.pb.protobuf import Message
-from vard_http.v3.rpc.calls import ALONE, Call, Method, Methods, Streaming, Unary
+from vard_http.v3.rpc.calls import NO_SUFFIXES, Call, Method, Methods, Streaming, Unary
 from vard_http.v3.rpc.metrics import CODE_NAMES
 from vard_http.v3.rpc.streaming import LargeResponse
-from vard_http.v3.services.authorizer import Door
-from vard_http.v3.services.deferred_responses import SMALL_BYTES
+from vard_http.v3.services.authorizer import Authorizer
+from vard_http.v3.services.deferred_responses import SMALL_RESPONSE_BYTES
 from vard_http.v3.services.member import MemberHost
 
 _Read = Callable[[MvccStore], Response]
 
 log = structlog.get_logger("v3")
 
-MORE_THAN_REQUEST: Final = 512 << 10
+GRPC_OVERHEAD_BYTES: Final = 512 << 10
 """By so many bytes a message may be larger than the request in it, both ways."""
 
 
@@ -44,14 +44,16 @@ class ServiceLimits(NamedTuple):
 
 
 class WatchCall:
-    request = WatchRequest
+    request_type = WatchRequest
 
-    def __init__(self, member: MemberHost, limits: ServiceLimits, door: Door, call: Call) -> None:
+    def __init__(
+        self, member: MemberHost, limits: ServiceLimits, door: Authorizer, call: Call
+    ) -> None:
         self._member = member
         self._door = door
         self._call = call
         self._closed = False
-        self._stream = WatchStream(member.hub, self, limits.request_bytes + MORE_THAN_REQUEST)
+        self._stream = WatchStream(member.hub, self, limits.request_bytes + GRPC_OVERHEAD_BYTES)
         # As in etcd, not all streams are told at the same time.
         self._interval = max(0.1, limits.progress_seconds * random.uniform(1, 1.1))
         self._loop = asyncio.get_running_loop()
@@ -65,8 +67,8 @@ class WatchCall:
     def busy(self) -> bool:
         return self._call.busy
 
-    def takes(self, size: int) -> bool:
-        return self._call.takes(size)
+    def accepts(self, size: int) -> bool:
+        return self._call.can_send(size)
 
     def send_pending(self, response: PendingResponse) -> None:
         response.open()
@@ -76,7 +78,7 @@ class WatchCall:
         except StatusError as error:
             self._call.end(error)
 
-    def send(self, response: WatchResponse, numbers: Sequence[bytes] = ALONE) -> None:
+    def send(self, response: WatchResponse, numbers: Sequence[bytes] = NO_SUFFIXES) -> None:
         """Events come while the log is applied: no connection's failure may end that."""
         try:
             self._member.fill_header(response)
@@ -90,7 +92,7 @@ class WatchCall:
         if create is None:
             self._receive(request)
         else:
-            self._door.judge(self._call, create, lambda refusal: self._receive(request, refusal))
+            self._door.check(self._call, create, lambda refusal: self._receive(request, refusal))
 
     def _receive(self, request: WatchRequest, refusal: StatusError | None = None) -> None:
         if self._closed:
@@ -100,7 +102,7 @@ class WatchCall:
             self._member.catch_up()
         else:
             reason = f"rpc error: code = {CODE_NAMES[refusal.code]} desc = {refusal.text}"
-            self._stream.refuse(reason)
+            self._stream.reject(reason)
 
     def half_close(self) -> None:
         """Watches go on."""
@@ -117,10 +119,12 @@ class WatchCall:
 class Services:
     """Requests from their arrival to their answer."""
 
-    def __init__(self, member: MemberHost, limits: ServiceLimits, door: Door | None = None) -> None:
+    def __init__(
+        self, member: MemberHost, limits: ServiceLimits, door: Authorizer | None = None
+    ) -> None:
         self._member = member
         self._limits = limits
-        self._door = door or Door(member)
+        self._door = door or Authorizer(member)
 
     def methods(self) -> Methods:
         kv = "etcdserverpb.KV"
@@ -150,8 +154,8 @@ class Services:
     def _range(self, call: Call, request: pb.RangeRequest, error: StatusError | None) -> None:
         """Most are answered at once."""
         answer = None
-        if error is None and self._door.refusal(call, request) is None and not call.busy:
-            answer = self._member.store.range_at_once(request, SMALL_BYTES)
+        if error is None and self._door.rejection(call, request) is None and not call.busy:
+            answer = self._member.store.try_fast_range(request, SMALL_RESPONSE_BYTES)
         if answer is not None:
             self._member.respond(call, answer)
         else:
@@ -201,7 +205,7 @@ class Services:
                 return
             header = self._member.header()
             header.revision = 0
-            call.answer(pb.MemberListResponse(header=header, members=self._member.members()))
+            call.respond(pb.MemberListResponse(header=header, members=self._member.members()))
 
         def begin() -> None:
             if request.linearizable:
@@ -215,12 +219,12 @@ class Services:
         def answer() -> None:
             response = self._member.status()
             response.header = self._member.header()
-            call.answer(response)
+            call.respond(response)
 
         self._door.admit(call, request, answer)
 
     def alarm(self, call: Call, request: pb.AlarmRequest) -> None:
-        self._door.allow_here(call, request)
+        self._door.authorize_locally(call, request)
         if request.action == pb.AlarmAction.GET:
             self._read(call, request, lambda store: store.alarm(request), local=False)
         else:
@@ -229,16 +233,16 @@ class Services:
     def check_health(self, call: Call, request: pb.HealthCheckRequest) -> None:
         if request.service:
             raise StatusError(NOT_FOUND, "unknown service")
-        call.answer(pb.HealthCheckResponse(status=pb.ServingStatus.SERVING))
+        call.respond(pb.HealthCheckResponse(status=pb.ServingStatus.SERVING))
 
     # Users and roles.
 
     def ask_users(self, call: Call, request: Message) -> None:
-        self._read(call, request, lambda store: store.administer(request), local=False)
+        self._read(call, request, lambda store: store.execute_auth(request), local=False)
 
     async def current(self) -> MvccStore:
         """The store with all that was acknowledged anywhere. Raises StatusError."""
-        await outcome_of(self._member.read)
+        await await_callback(self._member.read)
         return self._member.store
 
     # What they share.
@@ -257,7 +261,7 @@ class Services:
             call.end(error)
 
     def _start(self, call: Call, request: Message, read: _Read) -> None:
-        if call.over:
+        if call.closed:
             return
         try:
             response = read(self._member.store)
@@ -271,13 +275,13 @@ class Services:
     def propose(self, call: Call, request: Message) -> None:
         """Answer with what comes of a request in the log."""
         applied = partial(self._tell, call)
-        if self._door.refusal(call, request) is None:
+        if self._door.rejection(call, request) is None:
             self._propose(call, request, applied)
         else:
             self._door.admit(call, request, partial(self._propose, call, request, applied))
 
     def _propose(self, call: Call, request: Message, applied: Callable[[Any], None]) -> None:
-        user = self._door.caller(call)[0] if self._member.store.access.enabled else ""
+        user = self._door.caller(call)[0] if self._member.store.auth.enabled else ""
         self._member.propose(request, call.peer, applied, user)
 
     def _tell(self, call: Call, outcome: Response | StatusError) -> None:

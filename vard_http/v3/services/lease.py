@@ -11,12 +11,12 @@ from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.rpc.calls import Call, Method, Methods, Streaming, Unary
-from vard_http.v3.services.authorizer import Door
-from vard_http.v3.services.lease_forwarding import Relay
-from vard_http.v3.services.lessor import Lessor, Question
+from vard_http.v3.services.authorizer import Authorizer
+from vard_http.v3.services.lease_forwarding import LeaseForwarder
+from vard_http.v3.services.lessor import LeaseQuery, Lessor
 from vard_http.v3.services.member import MemberHost
 
-MAX_RENEWALS: Final = 4096
+MAX_RENEWALS_PER_STREAM: Final = 4096
 """Renewals of one stream that are in progress at a time.
 
 A client renews all its leases on one stream, so this is also how many it gets per quorum round.
@@ -31,7 +31,7 @@ class _Renewal:
     outcome: int | StatusError | None = None
 
 
-class KeepAlive:
+class KeepAliveStream:
     """A stream of keepalives; see calls.Receiver.
 
     Responses leave in the order of the requests. The stream stops taking requests while
@@ -39,9 +39,11 @@ class KeepAlive:
     a request that has failed or whose permission is in doubt, so refused clients cost little.
     """
 
-    request = pb.LeaseKeepAliveRequest
+    request_type = pb.LeaseKeepAliveRequest
 
-    def __init__(self, member: MemberHost, relay: Relay, door: Door, call: Call) -> None:
+    def __init__(
+        self, member: MemberHost, relay: LeaseForwarder, door: Authorizer, call: Call
+    ) -> None:
         self._member = member
         self._relay = relay
         self._door = door
@@ -76,7 +78,7 @@ class KeepAlive:
         self._advancing = True
         call, in_progress = self._call, self._in_progress
         try:
-            while not call.over:
+            while not call.closed:
                 outcome = in_progress[0].outcome if in_progress else None
                 if outcome is not None and not call.busy:
                     self._respond(in_progress.popleft().lease, outcome)
@@ -92,13 +94,13 @@ class KeepAlive:
 
     def _may_start(self) -> bool:
         blocked = self._authorizing or self._failed or self._call.busy
-        return not blocked and len(self._in_progress) < MAX_RENEWALS
+        return not blocked and len(self._in_progress) < MAX_RENEWALS_PER_STREAM
 
     def _start(self, lease: int) -> None:
         self._authorizing = True
         self._in_progress.append(renewal := _Renewal(lease))
         request = pb.LeaseKeepAliveRequest(ID=lease)
-        self._door.judge(self._call, request, partial(self._authorized, renewal))
+        self._door.check(self._call, request, partial(self._authorized, renewal))
 
     def _authorized(self, renewal: _Renewal, refusal: StatusError | None) -> None:
         self._authorizing = False
@@ -110,7 +112,9 @@ class KeepAlive:
         except StatusError as error:
             self._finished(renewal, error)
         else:
-            self._relay.ask(Question(renewal.lease, True, user), partial(self._finished, renewal))
+            self._relay.submit(
+                LeaseQuery(renewal.lease, True, user), partial(self._finished, renewal)
+            )
             self._advance()
 
     def _finished(self, renewal: _Renewal, outcome: int | StatusError) -> None:
@@ -133,8 +137,8 @@ class LeaseService:
         self,
         member: MemberHost,
         lessor: Lessor,
-        relay: Relay,
-        door: Door,
+        relay: LeaseForwarder,
+        door: Authorizer,
         propose: Callable[[Call, Message], None],
         shortest_ttl: int,
     ) -> None:
@@ -152,7 +156,9 @@ class LeaseService:
             "LeaseRevoke": Unary(pb.LeaseRevokeRequest, self._propose),
             "LeaseTimeToLive": Unary(pb.LeaseTimeToLiveRequest, self.time_to_live),
             "LeaseLeases": Unary(pb.LeaseLeasesRequest, self.leases),
-            "LeaseKeepAlive": Streaming(partial(KeepAlive, self._member, self._relay, self._door)),
+            "LeaseKeepAlive": Streaming(
+                partial(KeepAliveStream, self._member, self._relay, self._door)
+            ),
         }
         return {f"/etcdserverpb.Lease/{name}".encode(): method for name, method in named.items()}
 
@@ -177,8 +183,8 @@ class LeaseService:
             else:
                 self._member.read(partial(self._answer_time_to_live, call, request, seconds))
 
-        question = Question(request.ID, renew=False, user=b"")
-        self._door.admit(call, request, partial(self._relay.ask, question, got_time))
+        question = LeaseQuery(request.ID, renew=False, user=b"")
+        self._door.admit(call, request, partial(self._relay.submit, question, got_time))
 
     def _answer_time_to_live(
         self,
@@ -188,12 +194,12 @@ class LeaseService:
         error: StatusError | None,
     ) -> None:
         store = self._member.store
-        if error is None and store.revisions.is_writing and not call.over:
+        if error is None and store.revisions.is_writing and not call.closed:
             # A deletion is half applied, and so is the list of keys.
             self._member.when_free(partial(self._answer_time_to_live, call, request, seconds))
             return
         # The lease may have keys now that it did not have when the call was admitted.
-        if (error := error or self._door.refusal(call, request)) is not None:
+        if (error := error or self._door.rejection(call, request)) is not None:
             call.end(error)
             return
         response = pb.LeaseTimeToLiveResponse(header=self._member.header(), ID=request.ID, TTL=-1)
@@ -201,11 +207,11 @@ class LeaseService:
         if lease is not None and seconds >= 0:
             response.TTL, response.grantedTTL = seconds, lease.ttl
             response.keys = sorted(lease.keys) if request.keys else ()
-        call.answer(response)
+        call.respond(response)
 
     def leases(self, call: Call, request: pb.LeaseLeasesRequest) -> None:
         def answer() -> None:
             leases = [pb.LeaseStatus(ID=lease.id) for lease in self._lessor.leases()]
-            call.answer(pb.LeaseLeasesResponse(header=self._member.header(), leases=leases))
+            call.respond(pb.LeaseLeasesResponse(header=self._member.header(), leases=leases))
 
         self._door.admit(call, request, answer)

@@ -8,7 +8,7 @@ Another member answers on its peer port, where members trust each other:
 
     POST /vard/leases   [[lease, whether to renew it, user], …]  ->  [answer, …]
 
-The answers are those of `Lessor.answer`; the status is 409 if the member does not lead. Members
+The answers are those of `Lessor.resolve`; the status is 409 if the member does not lead. Members
 before version 0.6.0 send no user, refuse one with 400, and know only answers in seconds.
 """
 
@@ -25,75 +25,75 @@ import aiohttp
 import msgspec
 import structlog
 
-from vard_http.replica import ServerReplica, outcome_of
-from vard_http.replica.proposals import answer
+from vard_http.replica import ServerReplica, await_callback
+from vard_http.replica.proposals import run_callback
 from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.services.lessor import DENIED, UNDECIDED, Lessor, Question
+from vard_http.v3.services.lessor import DENIED, UNDECIDED, LeaseQuery, Lessor
 
 PATH: Final = b"/vard/leases"
 RETRY_SECONDS: Final = 0.1
 OVERLAP_SECONDS: Final = 0.25
 """The next batch waits at most this long for the answers to the one before."""
 MAX_BATCH_BYTES: Final = 128 << 10
-MAX_WAITING: Final = 100_000
+MAX_PENDING_QUERIES: Final = 100_000
 """Questions without an answer; more are refused."""
 
-_QUESTION_BYTES: Final = 32
+_QUERY_BYTES: Final = 32
 """An upper bound for a question in JSON, without the name of its user."""
 
 log = structlog.get_logger("leases")
 
-Told = Callable[[int | StatusError], None]
-AskMember = Callable[[int, Sequence[Question]], Awaitable[list[int] | None]]
+ResultCallback = Callable[[int | StatusError], None]
+SendQueries = Callable[[int, Sequence[LeaseQuery]], Awaitable[list[int] | None]]
 """Sends questions to the member with the given id; the result is None if it does not answer."""
 
-encode_answers: Final = msgspec.json.Encoder().encode
-decode_questions: Final = msgspec.json.Decoder(list[Question]).decode
-_decode_answers: Final = msgspec.json.Decoder(list[int]).decode
+encode_results: Final = msgspec.json.Encoder().encode
+decode_queries: Final = msgspec.json.Decoder(list[LeaseQuery]).decode
+_decode_results: Final = msgspec.json.Decoder(list[int]).decode
 
 
 @dataclass(slots=True)
-class _Asked:
+class _PendingQuery:
     """A question that times out at `until`, in monotonic seconds."""
 
-    question: Question
-    done: Told
-    until: float
+    query: LeaseQuery
+    done: ResultCallback
+    deadline: float
     finished: bool = False
 
 
-class Relay:
+class LeaseForwarder:
     """Queues this member's questions until the leader answers or they time out."""
 
-    def __init__(self, node: ServerReplica, lessor: Lessor, ask_member: AskMember) -> None:
+    def __init__(self, node: ServerReplica, lessor: Lessor, send_queries: SendQueries) -> None:
         self._node = node
         self._lessor = lessor
-        self._ask_member = ask_member
-        self._queue: deque[_Asked] = deque()
-        self._unanswered = 0
+        self._send_queries = send_queries
+        self._queue: deque[_PendingQuery] = deque()
+        self._pending_count = 0
         self._task: asyncio.Task[None] | None = None
         self._attempts: set[asyncio.Task[bool]] = set()
-        self._unrepeated: dict[int, Sequence[_Asked]] = {}
+        self._in_flight: dict[int, Sequence[_PendingQuery]] = {}
         """The batches under way that were not queued again, by the number of their attempt."""
         self._numbers = itertools.count()
         self._closed = False
         self._loop = asyncio.get_running_loop()
         node.leadership.observers.append(self._leader_changed)
 
-    def ask(self, question: Question, done: Told) -> None:
+    def submit(self, question: LeaseQuery, done: ResultCallback) -> None:
         """Call `done` with the seconds, 0 or less if there is no such lease, or with an error."""
-        if self._unanswered >= MAX_WAITING:
+        if self._pending_count >= MAX_PENDING_QUERIES:
             done(errors.TOO_MANY_REQUESTS.error())
             return
-        self._unanswered += 1
+        self._pending_count += 1
         until = self._node.clock.monotonic() + self._node.settings.request_timeout
-        self._queue.append(_Asked(question, done, until))
+        self._queue.append(_PendingQuery(question, done, until))
         self._start()
 
-    async def answer_member(self, questions: Sequence[Question]) -> list[int] | None:
+    async def serve_peer(self, questions: Sequence[LeaseQuery]) -> list[int] | None:
         """Answer another member's questions; None makes it ask again."""
-        answers = await self._ask_lessor(questions)
+        answers = await self._query_lessor(questions)
         if answers is None or (UNDECIDED in answers and questions[0].user is None):
             return None  # a member before 0.6.0 would pass UNDECIDED to its client as a TTL
         return answers
@@ -122,85 +122,89 @@ class Relay:
         finally:
             self._task = None
 
-    async def _attempt(self, batch: Sequence[_Asked]) -> bool:
+    async def _attempt(self, batch: Sequence[_PendingQuery]) -> bool:
         """Send a batch once, queue what needs asking again, and return whether it was answered."""
-        self._unrepeated[number := next(self._numbers)] = batch
-        timer = self._loop.call_later(self._node.settings.election_timeout, self._repeat, number)
-        answers = await self._ask_leader([asked.question for asked in batch])
+        self._in_flight[number := next(self._numbers)] = batch
+        timer = self._loop.call_later(
+            self._node.settings.election_timeout, self._requeue_attempt, number
+        )
+        answers = await self._query_leader([asked.query for asked in batch])
         timer.cancel()
         if answers is None or len(answers) != len(batch):
-            self._repeat(number)
+            self._requeue_attempt(number)
             return False
-        repeated = self._unrepeated.pop(number, None) is None
+        repeated = self._in_flight.pop(number, None) is None
         undecided = self._deliver(batch, answers)
         if undecided and not repeated:
             # They wait aside, so that they delay no others.
-            self._loop.call_later(RETRY_SECONDS, self._ask_again, undecided, errors.TIMED_OUT)
+            self._loop.call_later(RETRY_SECONDS, self._requeue, undecided, errors.TIMED_OUT)
         return True
 
-    def _repeat(self, attempt: int) -> None:
+    def _requeue_attempt(self, attempt: int) -> None:
         """Queue the batch of an attempt again, at most once."""
-        if (batch := self._unrepeated.pop(attempt, None)) is not None:
-            self._ask_again(batch, errors.NO_LEADER)
+        if (batch := self._in_flight.pop(attempt, None)) is not None:
+            self._requeue(batch, errors.NO_LEADER)
 
     def _leader_changed(self) -> None:
         """Ask the new leader without waiting for the old one, which may be paused."""
-        for attempt in self._unrepeated:
-            self._loop.call_soon(self._repeat, attempt)
+        for attempt in self._in_flight:
+            self._loop.call_soon(self._requeue_attempt, attempt)
 
-    def _take_batch(self) -> list[_Asked]:
+    def _take_batch(self) -> list[_PendingQuery]:
         batch, size = [], 0
         while self._queue and size < MAX_BATCH_BYTES:
             if (asked := self._queue.popleft()).finished:
                 continue
             batch.append(asked)
-            size += _QUESTION_BYTES + 2 * len(asked.question.user or b"")  # generous for base64
+            size += _QUERY_BYTES + 2 * len(asked.query.user or b"")  # generous for base64
         return batch
 
-    async def _ask_leader(self, questions: Sequence[Question]) -> list[int] | None:
+    async def _query_leader(self, questions: Sequence[LeaseQuery]) -> list[int] | None:
         node = self._node
         try:
             async with asyncio.timeout(node.settings.request_timeout):
                 if node.is_leader:
-                    return await self._ask_lessor(questions)
-                return await self._ask_member(node.leader, questions)
+                    return await self._query_lessor(questions)
+                return await self._send_queries(node.leader, questions)
         except TimeoutError:
             return None
 
-    async def _ask_lessor(self, questions: Sequence[Question]) -> list[int] | None:
-        answers: list[int] | None = await outcome_of(partial(self._lessor.answer, questions))
+    async def _query_lessor(self, questions: Sequence[LeaseQuery]) -> list[int] | None:
+        answers: list[int] | None = await await_callback(partial(self._lessor.resolve, questions))
         return answers
 
-    def _deliver(self, batch: Sequence[_Asked], answers: Sequence[int]) -> list[_Asked]:
+    def _deliver(
+        self, batch: Sequence[_PendingQuery], answers: Sequence[int]
+    ) -> list[_PendingQuery]:
         """Pass the answers on, and return the undecided questions."""
         undecided = []
         for asked, seconds in zip(batch, answers, strict=True):
             if seconds == UNDECIDED:
                 undecided.append(asked)
             elif seconds == DENIED:
-                status = errors.DENIED if asked.question.user else errors.USER_EMPTY
+                status = errors.DENIED if asked.query.user else errors.USER_EMPTY
                 self._finish(asked, status.error())
             else:
                 self._finish(asked, seconds)
         return undecided
 
-    def _ask_again(self, waiting: Sequence[_Asked], status: errors.Status) -> None:
+    def _requeue(self, waiting: Sequence[_PendingQuery], status: errors.Status) -> None:
         """Queue questions again; those that have waited too long fail with `status`."""
         if self._closed:
             return
         now = self._node.clock.monotonic()
         for asked in waiting:
-            if asked.until <= now:
+            if asked.deadline <= now:
                 self._finish(asked, status.error())
             else:
                 self._queue.append(asked)
         self._start()
 
-    def _finish(self, asked: _Asked, outcome: int | StatusError) -> None:
+    def _finish(self, asked: _PendingQuery, outcome: int | StatusError) -> None:
         if not asked.finished:
             asked.finished = True
-            self._unanswered -= 1
-            answer(asked.done, outcome)
+            self._pending_count -= 1
+            run_callback(asked.done, outcome)
 
 
 class PeerClient:
@@ -214,7 +218,9 @@ class PeerClient:
     async def close(self) -> None:
         await self._session.close()
 
-    async def ask(self, member_id: int, questions: Sequence[Question]) -> list[int] | None:
+    async def send_queries(
+        self, member_id: int, questions: Sequence[LeaseQuery]
+    ) -> list[int] | None:
         """See AskMember."""
         member = self._node.cluster.members.get(member_id)
         if member is None or not member.peer_urls:
@@ -224,7 +230,7 @@ class PeerClient:
             status, body = await self._post(url, questions)
             if status == 400:  # it runs a version before 0.6.0
                 status, body = await self._post(url, [(q.lease, q.renew) for q in questions])
-            return _decode_answers(body) if status == 200 else None
+            return _decode_results(body) if status == 200 else None
         except (aiohttp.ClientError, msgspec.MsgspecError) as error:
             log.debug("the leader did not answer about leases", url=url, error=repr(error))
             return None

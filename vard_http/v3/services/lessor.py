@@ -20,7 +20,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from vard_http.replica import ReplicaError, ServerReplica
-from vard_http.statemachine import NotYetKnown, PartCommand
+from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
 from vard_http.v3.mvcc import commands
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.leases import Deadlines, Lease, LeaseClock
@@ -29,10 +29,10 @@ from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.services.unapplied import UnappliedLeaseChanges
 
-CHECK_SECONDS: Final = 0.25
+LEASE_CHECK_INTERVAL_SECONDS: Final = 0.25
 """How often the leader checks for expired leases."""
 
-MAX_STEP_SECONDS: Final = 0.5
+MAX_CLOCK_STEP_SECONDS: Final = 0.5
 """Leases age by at most this much between two checks, however long the leader is stalled."""
 
 UNDECIDED: Final = -2
@@ -41,10 +41,10 @@ UNDECIDED: Final = -2
 DENIED: Final = -3
 """An answer: the user may not renew this lease."""
 
-Answered = Callable[[list[int] | None], None]
+ResultsCallback = Callable[[list[int] | None], None]
 
 
-class Question(NamedTuple):
+class LeaseQuery(NamedTuple):
     """A request to renew a lease, or to tell its remaining time.
 
     `user` asks for the renewal, and is empty for an anonymous client. It is None if there is
@@ -91,7 +91,7 @@ class Lessor:
 
     # Questions.
 
-    def answer(self, questions: Sequence[Question], done: Answered) -> None:
+    def resolve(self, questions: Sequence[LeaseQuery], done: ResultsCallback) -> None:
         """Call `done` with an answer to each question, or with None if this member does not lead.
 
         An answer is a number of seconds, UNDECIDED or DENIED. For a lease that does not exist it
@@ -103,11 +103,11 @@ class Lessor:
             return
 
         def confirmed(leads: bool) -> None:
-            done([self._answer(term, question) for question in questions] if leads else None)
+            done([self._resolve_one(term, question) for question in questions] if leads else None)
 
         self._confirm(term, confirmed)
 
-    def _answer(self, term: _Term, question: Question) -> int:
+    def _resolve_one(self, term: _Term, question: LeaseQuery) -> int:
         store = self._node.v3.store
         lease = store.leases.get(question.lease)
         if lease is None:
@@ -123,18 +123,18 @@ class Lessor:
         if term.unapplied.revokes(lease.id):
             return UNDECIDED
         if question.renew:
-            store.done.renewed += 1
+            store.counters.renewed += 1
             return lease.ttl
         return term.deadlines.remaining(lease, now)
 
-    def _may_renew(self, question: Question) -> bool:
+    def _may_renew(self, question: LeaseQuery) -> bool:
         """Check the user against the leader's state: a follower may not know all keys yet."""
         store = self._node.v3.store
-        if question.user is None or not store.access.enabled:
+        if question.user is None or not store.auth.enabled:
             return True
         user = question.user.decode("utf-8", "surrogateescape")
         try:
-            store.access.check(user, pb.LeaseKeepAliveRequest(ID=question.lease), store.leases)
+            store.auth.check(user, pb.LeaseKeepAliveRequest(ID=question.lease), store.leases)
         except StatusError:
             return False
         return True
@@ -143,7 +143,7 @@ class Lessor:
 
     def _schedule_check(self) -> None:
         if not self._closed:
-            self._timer = self._loop.call_later(CHECK_SECONDS, self._check)
+            self._timer = self._loop.call_later(LEASE_CHECK_INTERVAL_SECONDS, self._check)
 
     def _check(self) -> None:
         """Start a quorum round if there may be something to decide; an idle leader needs none."""
@@ -154,7 +154,9 @@ class Lessor:
         compact_to = self._compaction_due()
         if compact_to or len(self._node.v3.store.leases):
             began = term.clock.read(self._monotonic_ns())
-            self._timer = self._loop.call_later(CHECK_SECONDS, self._keep_clock_running, term)
+            self._timer = self._loop.call_later(
+                LEASE_CHECK_INTERVAL_SECONDS, self._keep_clock_running, term
+            )
             self._confirm(term, partial(self._decide, term, began, compact_to))
         else:
             term.clock.advance(self._monotonic_ns())
@@ -167,11 +169,13 @@ class Lessor:
         """
 
         def confirmed(leads: bool) -> None:
-            if leads and self._node.has_settled:
+            if leads and self._node.is_ready_leader:
                 term.clock.advance(self._monotonic_ns())
 
         if self._current_term() is term:
-            self._timer = self._loop.call_later(CHECK_SECONDS, self._keep_clock_running, term)
+            self._timer = self._loop.call_later(
+                LEASE_CHECK_INTERVAL_SECONDS, self._keep_clock_running, term
+            )
             self._confirm(term, confirmed)
 
     def _compaction_due(self) -> int:
@@ -189,14 +193,14 @@ class Lessor:
         if not leads:
             return
         # During a long apply the clock stops: followers apply it too, and relay renewals slowly.
-        if self._node.has_settled:
+        if self._node.is_ready_leader:
             # Keepalives that have arrived since the round began still wait for theirs.
             cutoff = min(began, term.clock.advance(self._monotonic_ns()))
             leases = self._node.v3.store.leases
             for number in term.deadlines.due(cutoff):
                 self._expire(term, leases.find(number), cutoff)
         if compact_to:
-            with contextlib.suppress(NotYetKnown):
+            with contextlib.suppress(UnsupportedByCluster):
                 command = self._command(pb.CompactionRequest(revision=compact_to))
                 self._node.propose_as_leader(command, lambda _: None)
 
@@ -214,20 +218,20 @@ class Lessor:
 
         def done(outcome: object) -> None:
             if isinstance(outcome, pb.LeaseRevokeResponse):
-                store.done.expired += 1
+                store.counters.expired += 1
             else:
                 term.deadlines.requeue(lease)
 
         try:
             command = self._command(pb.LeaseRevokeRequest(ID=lease.id))
             self._node.propose_as_leader(command, done, still_expired)
-        except NotYetKnown as error:
+        except UnsupportedByCluster as error:
             done(error)
 
-    def _command(self, request: Message) -> PartCommand:
+    def _command(self, request: Message) -> ApplierCommand:
         """Make a command of the cluster itself: it has no author, and needs no permission."""
         body = commands.encode_command(request, self._node.clock.time_ns(), "")
-        return PartCommand(commands.KIND, body)
+        return ApplierCommand(commands.KIND_V3, body)
 
     # Leadership.
 
@@ -245,13 +249,13 @@ class Lessor:
         if term is not None and not (node.is_leader and node.term == term.number):
             node.v3.store.leases.drop_callbacks()
             self._term = None
-        if self._term is None and node.has_settled:
+        if self._term is None and node.is_ready_leader:
             self._term = self._begin_term()
         return self._term
 
     def _begin_term(self) -> _Term:
         node, leases = self._node, self._node.v3.store.leases
-        clock = LeaseClock(self._monotonic_ns(), int(MAX_STEP_SECONDS * 1e9))
+        clock = LeaseClock(self._monotonic_ns(), int(MAX_CLOCK_STEP_SECONDS * 1e9))
         # Clients get an election timeout more to find the new leader, as in etcd.
         deadlines = Deadlines(leases, 0, int(node.settings.election_timeout * 1e9))
         leases.on_grant = lambda lease: deadlines.renew(lease, clock.read(self._monotonic_ns()))

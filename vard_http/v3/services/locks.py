@@ -17,14 +17,23 @@ from vard_http.v3.pb import messages
 from vard_http.v3.pb.messages import RangeRequest, RequestOp, TxnRequest, TxnResponse
 from vard_http.v3.pb.protobuf import Message, decode
 from vard_http.v3.rpc import calls
-from vard_http.v3.rpc.calls import ALONE, Call, OneAsked, Single, Streaming, Unary, ask, in_task
+from vard_http.v3.rpc.calls import (
+    NO_SUFFIXES,
+    Call,
+    LocalCall,
+    ServerStream,
+    Streaming,
+    Unary,
+    call_locally,
+    task_handler,
+)
 from vard_http.v3.rpc.streaming import LargeResponse
 from vard_http.v3.services.kv import Services
 
-LEASE_SECONDS: Final = 60
+DEFAULT_LEASE_TTL_SECONDS: Final = 60
 """Of a lease that is granted to who has none; nobody keeps it alive but he."""
 
-_UNREAD: Final = 16
+_MAX_UNREAD_RESPONSES: Final = 16
 """Responses that may wait here; what comes later is read from the store again."""
 
 _EXPIRED: Final = Status(UNKNOWN, "mutex: session is expired")
@@ -33,7 +42,7 @@ _NO_LEADER: Final = Status(UNKNOWN, "election: no leader")
 _NO_KEY: Final = Status(UNKNOWN, '"leader" field must be provided')
 
 
-class Locks:
+class LockService:
     """Each call has the rights of who makes it."""
 
     def __init__(
@@ -45,41 +54,41 @@ class Locks:
     def methods(self) -> calls.Methods:
         election = "v3electionpb.Election"
         named: dict[str, calls.Method] = {
-            "v3lockpb.Lock/Lock": Unary(pb.LockRequest, in_task(self.lock)),
-            "v3lockpb.Lock/Unlock": Unary(pb.UnlockRequest, in_task(self.unlock)),
-            f"{election}/Campaign": Unary(pb.CampaignRequest, in_task(self.campaign)),
-            f"{election}/Proclaim": Unary(pb.ProclaimRequest, in_task(self.proclaim)),
-            f"{election}/Resign": Unary(pb.ResignRequest, in_task(self.resign)),
-            f"{election}/Leader": Unary(pb.LeaderRequest, in_task(self.leader)),
+            "v3lockpb.Lock/Lock": Unary(pb.LockRequest, task_handler(self.lock)),
+            "v3lockpb.Lock/Unlock": Unary(pb.UnlockRequest, task_handler(self.unlock)),
+            f"{election}/Campaign": Unary(pb.CampaignRequest, task_handler(self.campaign)),
+            f"{election}/Proclaim": Unary(pb.ProclaimRequest, task_handler(self.proclaim)),
+            f"{election}/Resign": Unary(pb.ResignRequest, task_handler(self.resign)),
+            f"{election}/Leader": Unary(pb.LeaderRequest, task_handler(self.leader)),
             f"{election}/Observe": Streaming(
-                lambda call: OneAsked(call, pb.LeaderRequest, self.observe)
+                lambda call: ServerStream(call, pb.LeaderRequest, self.observe)
             ),
         }
         return {f"/{name}".encode(): method for name, method in named.items()}
 
     async def lock(self, call: Call, request: pb.LockRequest) -> pb.LockResponse:
-        key, _, entered = await self._enter(call, request, b"")
-        header = await self._first(call, key, entered, _EXPIRED)
+        key, _, entered = await self._enqueue(call, request, b"")
+        header = await self._wait_until_first(call, key, entered, _EXPIRED)
         return pb.LockResponse(header=header, key=key)
 
     async def unlock(self, call: Call, request: pb.UnlockRequest) -> pb.Headed:
-        deleted = await self._ask(call, messages.DeleteRangeRequest(key=request.key))
+        deleted = await self._execute(call, messages.DeleteRangeRequest(key=request.key))
         return pb.Headed(header=deleted.header)
 
     async def campaign(self, call: Call, request: pb.CampaignRequest) -> pb.CampaignResponse:
-        key, lease, entered = await self._enter(call, request, request.value)
-        created = _created(entered)
+        key, lease, entered = await self._enqueue(call, request, request.value)
+        created = _create_revision(entered)
         leader = pb.LeaderKey(name=request.name, key=key, rev=created, lease=lease)
-        if not entered.succeeded and _found(entered, 0).value != request.value:
+        if not entered.succeeded and _key_read_by(entered, 0).value != request.value:
             await self.proclaim(call, pb.ProclaimRequest(leader=leader, value=request.value))
-        await self._first(call, key, entered, _NOT_LEADER)
+        await self._wait_until_first(call, key, entered, _NOT_LEADER)
         return pb.CampaignResponse(header=entered.header, leader=leader)
 
     async def proclaim(self, call: Call, request: pb.ProclaimRequest) -> pb.Headed:
         if (leader := request.leader) is None:
             raise _NO_KEY.error()
         put = messages.PutRequest(key=leader.key, value=request.value, lease=leader.lease)
-        changed = await self._ask(call, _if_created(leader, RequestOp(request_put=put)))
+        changed = await self._execute(call, _if_created(leader, RequestOp(request_put=put)))
         if not changed.succeeded:
             raise _NOT_LEADER.error()
         return pb.Headed(header=changed.header)
@@ -88,28 +97,28 @@ class Locks:
         if (leader := request.leader) is None:
             raise _NO_KEY.error()
         delete = RequestOp(request_delete_range=messages.DeleteRangeRequest(key=leader.key))
-        changed = await self._ask(call, _if_created(leader, delete))
+        changed = await self._execute(call, _if_created(leader, delete))
         return pb.Headed(header=changed.header)
 
     async def leader(self, call: Call, request: pb.LeaderRequest) -> pb.LeaderResponse:
-        found = await self._ask(call, _oldest(request.name + b"/"))
+        found = await self._execute(call, _oldest_key_request(request.name + b"/"))
         if not found.kvs:
             raise _NO_LEADER.error()
         return pb.LeaderResponse(header=found.header, kv=found.kvs[0])
 
-    async def observe(self, client: OneAsked, request: pb.LeaderRequest) -> None:
+    async def observe(self, client: ServerStream, request: pb.LeaderRequest) -> None:
         """Tell the leader, then each of his changes and each new one."""
         prefix, call = request.name + b"/", client.call
         while True:
-            found = await self._ask(call, _oldest(prefix))
+            found = await self._execute(call, _oldest_key_request(prefix))
             since = found.header.revision + 1
             if not found.kvs:
-                with closing(_Watching(self._services, call)) as watch:
-                    watch.begin(prefix, since, _behind(prefix))
+                with closing(_LocalWatch(self._services, call)) as watch:
+                    watch.begin(prefix, since, _prefix_end(prefix))
                     await watch.next()
                 continue
             await client.send(pb.LeaderResponse(header=found.header, kv=found.kvs[0]))
-            with closing(_Watching(self._services, call)) as watch:
+            with closing(_LocalWatch(self._services, call)) as watch:
                 watch.begin(key_of(found.kvs[0]), since)
                 ended = False
                 while not ended:
@@ -122,7 +131,7 @@ class Locks:
 
     # What both are made of.
 
-    async def _ask(self, call: Call, request: Message) -> Any:
+    async def _execute(self, call: Call, request: Message) -> Any:
         """What comes of an ordinary request; its errors have no other code here."""
         handles: Mapping[type[Message], Callable[[Call, Any], None]] = {
             TxnRequest: self._services.txn,
@@ -131,40 +140,42 @@ class Locks:
             messages.LeaseGrantRequest: self._grant,
         }
         try:
-            return await ask(call, handles[type(request)], request)
+            return await call_locally(call, handles[type(request)], request)
         except StatusError as error:
             raise StatusError(UNKNOWN, error.text) from None
 
-    async def _enter(
+    async def _enqueue(
         self, call: Call, request: pb.LockRequest, value: bytes
     ) -> tuple[bytes, int, TxnResponse]:
         """Put the caller's key, unless it is there; its name, its lease, and what came of it."""
         lease = request.lease
         if not lease:
-            lease = (await self._ask(call, messages.LeaseGrantRequest(TTL=LEASE_SECONDS))).ID
+            lease = (
+                await self._execute(call, messages.LeaseGrantRequest(TTL=DEFAULT_LEASE_TTL_SECONDS))
+            ).ID
         prefix = request.name + b"/"
         key = prefix + f"{lease:x}".encode()
         put = messages.PutRequest(key=key, value=value, lease=lease)
-        oldest = RequestOp(request_range=_oldest(prefix))
+        oldest = RequestOp(request_range=_oldest_key_request(prefix))
         enter = _if_created(pb.LeaderKey(key=key, rev=0), RequestOp(request_put=put), oldest)
         enter.failure = [RequestOp(request_range=RangeRequest(key=key)), oldest]
-        return key, lease, await self._ask(call, enter)
+        return key, lease, await self._execute(call, enter)
 
-    async def _first(
+    async def _wait_until_first(
         self, call: Call, key: bytes, entered: TxnResponse, gone: Status
     ) -> messages.ResponseHeader | None:
         """Wait until the caller's key is the oldest; the header of what told so.
 
         Raises `gone` if the key goes meanwhile. If the caller does, it is deleted.
         """
-        created = _created(entered)
-        if _found(entered, 1).created == created:
+        created = _create_revision(entered)
+        if _key_read_by(entered, 1).created == created:
             return entered.header
         try:
             return await self._wait(call, key, created, gone)
         except asyncio.CancelledError:
-            left = Single(call.metadata, call.peer, call.names)
-            left.answered.add_done_callback(lambda done: done.cancelled() or done.exception())
+            left = LocalCall(call.metadata, call.peer, call.certificate_names)
+            left.response.add_done_callback(lambda done: done.cancelled() or done.exception())
             self._services.delete_range(left, messages.DeleteRangeRequest(key=key))
             raise
 
@@ -172,48 +183,48 @@ class Locks:
         self, call: Call, key: bytes, created: int, gone: Status
     ) -> messages.ResponseHeader | None:
         prefix = key[: key.rindex(b"/") + 1]
-        before = _oldest(prefix)
+        before = _oldest_key_request(prefix)
         before.sort_order, before.max_create_revision = messages.SortOrder.DESCEND, created - 1
         mine = RangeRequest(key=key, min_create_revision=created)
         look = TxnRequest(success=[RequestOp(request_range=one) for one in (mine, before)])
         while True:
-            found = await self._ask(call, look)
+            found = await self._execute(call, look)
             own, older = (one.response_range for one in found.responses)
             if not own.kvs:
                 raise gone.error()
             if not older.kvs:
                 header: messages.ResponseHeader = found.header
                 return header
-            with closing(_Watching(self._services, call)) as watch:
+            with closing(_LocalWatch(self._services, call)) as watch:
                 for watched in (key, key_of(older.kvs[0])):
                     watch.begin(watched, found.header.revision + 1, deletions=True)
                 await watch.next()
 
 
-def _behind(prefix: bytes) -> bytes:
+def _prefix_end(prefix: bytes) -> bytes:
     """The first key behind all that begin with `prefix`, which ends with a slash."""
     return prefix[:-1] + b"0"
 
 
-def _oldest(prefix: bytes) -> RangeRequest:
+def _oldest_key_request(prefix: bytes) -> RangeRequest:
     return RangeRequest(
         key=prefix,
-        range_end=_behind(prefix),
+        range_end=_prefix_end(prefix),
         limit=1,
         sort_order=messages.SortOrder.ASCEND,
         sort_target=messages.SortTarget.CREATE,
     )
 
 
-def _created(entered: TxnResponse) -> int:
+def _create_revision(entered: TxnResponse) -> int:
     """The revision that made the caller's key."""
     if entered.succeeded:
         assert entered.header is not None
         return entered.header.revision
-    return _found(entered, 0).created
+    return _key_read_by(entered, 0).created
 
 
-def _found(entered: TxnResponse, number: int) -> Fields:
+def _key_read_by(entered: TxnResponse, number: int) -> Fields:
     """The key that operation `number` of a transaction has read."""
     answer = entered.responses[number].response_range
     assert answer is not None
@@ -227,17 +238,17 @@ def _if_created(leader: pb.LeaderKey, *operations: RequestOp) -> TxnRequest:
     return TxnRequest(compare=[mine], success=list(operations))
 
 
-class _Watching(Single):
+class _LocalWatch(LocalCall):
     """A stream of watches whose events somebody here waits for."""
 
     def __init__(self, services: Services, call: Call) -> None:
-        super().__init__(call.metadata, call.peer, call.names)
+        super().__init__(call.metadata, call.peer, call.certificate_names)
         self._responses: asyncio.Queue[messages.WatchResponse | LargeResponse] = asyncio.Queue()
         self._receiver = services.watch(self)
 
     @property
     def busy(self) -> bool:
-        return self._responses.qsize() >= _UNREAD
+        return self._responses.qsize() >= _MAX_UNREAD_RESPONSES
 
     def close(self) -> None:
         self._receiver.close()
@@ -253,7 +264,7 @@ class _Watching(Single):
         )
         self._receiver.receive(messages.WatchRequest(create_request=create))
 
-    def send(self, response: Message, _: Sequence[bytes] = ALONE) -> None:
+    def send(self, response: Message, _: Sequence[bytes] = NO_SUFFIXES) -> None:
         assert isinstance(response, messages.WatchResponse)
         if response.events or response.canceled:
             self._responses.put_nowait(response)
@@ -265,7 +276,7 @@ class _Watching(Single):
         """The next events; none if what was asked for is compacted. Raises StatusError."""
         found = await self._responses.get()
         response: messages.WatchResponse
-        response = await found.whole() if isinstance(found, LargeResponse) else found
+        response = await found.read_all() if isinstance(found, LargeResponse) else found
         if self._responses.empty():
             self._receiver.resume()
         if response.cancel_reason:

@@ -7,10 +7,10 @@ import gc
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from vard_http.net.memory import Left, Memory
+from vard_http.net.memory import MemoryBudget, Reservation
 from vard_http.raft import NOBODY
 from vard_http.replica import ReplicaError, ServerReplica
-from vard_http.statemachine import NotYetKnown, PartCommand
+from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
 from vard_http.v3.mvcc import commands, errors
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
@@ -19,15 +19,15 @@ from vard_http.v3.mvcc.rows import Busy
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.mvcc.transactions import value_ranges
 from vard_http.v3.mvcc.validation import added_bytes
-from vard_http.v3.mvcc.watches import Hub
+from vard_http.v3.mvcc.watches import WatchHub
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message, encode
 from vard_http.v3.rpc.calls import Call
 from vard_http.v3.rpc.slices import SliceScheduler
 from vard_http.v3.services.compaction import Compactor
-from vard_http.v3.services.deferred_responses import respond
-from vard_http.v3.services.fastpath import Usual, write_failure
-from vard_http.v3.services.tokens import Signed, Tokens
+from vard_http.v3.services.deferred_responses import send_deferred
+from vard_http.v3.services.fastpath import FastPath, write_failure
+from vard_http.v3.services.tokens import JwtTokens, SimpleTokens
 
 LOOK_SECONDS: Final = 0.5
 """How often a member checks the size of its store."""
@@ -48,7 +48,7 @@ _ALARMS: Final = {kind.value: kind.name for kind in pb.AlarmType}
 def _tell_gathered(
     done: Callable[[commands.Response | StatusError], None], swap: bool, outcome: Any
 ) -> None:
-    """Make a response of what `Usual.gather` tells."""
+    """Make a response of what `FastPath.gather` tells."""
     if type(revision := outcome) is int:
         outcome = pb.PutResponse(header=pb.ResponseHeader(revision=revision))
         if swap:
@@ -65,7 +65,7 @@ class MemberHost:
         node: ServerReplica,
         max_request: int,
         quota: int,
-        memory: Memory,
+        memory: MemoryBudget,
     ) -> None:
         """`max_request`: bytes of a proposal; `quota`: bytes of the store."""
         self._memory = memory
@@ -79,7 +79,7 @@ class MemberHost:
         """Those that the garbage collector passes over."""
         self._node = node
         self._max_request = max_request
-        self.usual = Usual(node, quota, min(LARGE, max_request - _ETCD_OVERHEAD), self.respond)
+        self.usual = FastPath(node, quota, min(LARGE, max_request - _ETCD_OVERHEAD), self.respond)
         self._loop = asyncio.get_running_loop()
         self.slices = SliceScheduler(node.when_free, node.clock.monotonic)
         self._working = False
@@ -96,7 +96,7 @@ class MemberHost:
         return self.part.store
 
     @property
-    def hub(self) -> Hub:
+    def hub(self) -> WatchHub:
         return self.part.hub
 
     @property
@@ -124,10 +124,10 @@ class MemberHost:
         """Answer a call with what the store has made of its request."""
         if isinstance(response, PendingResponse):
             self.fill_header(response.message)
-            respond(call, response, self.slices)
+            send_deferred(call, response, self.slices)
         else:
             self.fill_header(response)
-            call.answer(response)
+            call.respond(response)
 
     def header(self) -> pb.ResponseHeader:
         """That of an answer which changes no key."""
@@ -169,7 +169,7 @@ class MemberHost:
         size = added_bytes(request)
         if not size:
             return
-        if self._node.quota.refuses(size):
+        if self._node.quota.rejects(size):
             raise errors.NO_SPACE.error()
         if self.store.size + size > self._quota:
             self._raise_alarm()
@@ -206,18 +206,20 @@ class MemberHost:
         most = self._max_request - _ETCD_OVERHEAD
         if len(body) > most and commands.request_size(body) > most:
             raise errors.TOO_LARGE.error()
-        left = Left() if len(body) > LARGE else None
-        if left is not None and self._memory.crowded:
+        left = Reservation() if len(body) > LARGE else None
+        if left is not None and self._memory.under_pressure:
             raise errors.TOO_MANY_REQUESTS.error()
-        command = PartCommand(commands.KIND, body)
-        if (by and self.store.access.enabled) or type(request) in commands.ABOUT_USERS:
-            command = PartCommand(commands.ACCESS, commands.encode_for(user, body))
+        command = ApplierCommand(commands.KIND_V3, body)
+        if (by and self.store.auth.enabled) or type(request) in commands.AUTH_AND_ALARM_REQUESTS:
+            command = ApplierCommand(commands.KIND_ACCESS, commands.encode_user_command(user, body))
         if isinstance(request, pb.TxnRequest) and any(value_ranges(request)):
             # Checked here already, for as long as some member cannot check it in the log.
             self.store.check_txn(request)
-            with contextlib.suppress(NotYetKnown):
-                self._node.machine.require_everywhere(commands.BOUNDED)
-                command = PartCommand(commands.BOUNDED, commands.encode_for(user, body))
+            with contextlib.suppress(UnsupportedByCluster):
+                self._node.machine.require_supported(commands.KIND_BOUNDED)
+                command = ApplierCommand(
+                    commands.KIND_BOUNDED, commands.encode_user_command(user, body)
+                )
 
         def applied(outcome: Any) -> None:
             if left is not None:
@@ -227,10 +229,10 @@ class MemberHost:
 
         try:
             self._node.propose(command, applied)
-        except NotYetKnown:
+        except UnsupportedByCluster:
             raise errors.NOT_CAPABLE.error() from None
         if left is not None:
-            self._memory.hold(left, len(body), None, own=len(body))
+            self._memory.reserve(left, len(body), None, server_bytes=len(body))
 
     def read(self, done: Callable[[StatusError | None], None]) -> None:
         """Call `done` when the store may be read linearizably."""
@@ -265,14 +267,14 @@ class MemberHost:
         if more:
             self.catch_up()
 
-    def hear_of_sessions(self, tokens: Tokens | Signed) -> None:
+    def hear_of_sessions(self, tokens: SimpleTokens | JwtTokens) -> None:
         """Note who logs in; those from before this start have ended with the process."""
 
         def begun(user: str, token: str) -> None:
             if self._node.presence.published.done():
-                tokens.add(self.store.access, user, token)
+                tokens.add(self.store.auth, user, token)
 
-        self.store.access.on_session = begun
+        self.store.auth.on_session = begun
 
     def _look(self) -> None:
         """Resume compaction, freeze new index chunks, and raise NOSPACE beyond the quota."""

@@ -20,17 +20,17 @@ import msgspec
 
 from vard_http.httpapi.scans import scan
 from vard_http.replica import ServerReplica
-from vard_http.v2.api.request import CONTENT_JSON, Answer, plain_error
+from vard_http.v2.api.request import CONTENT_JSON, Response, plain_error
 from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.etcd_rows import checksums, stored
+from vard_http.v3.mvcc.etcd_rows import checksums, stored_pairs
 
 PATH: Final = b"/vard/hash"
 
-CATCH_UP_SECONDS: Final = 5.0
+CATCH_UP_TIMEOUT_SECONDS: Final = 5.0
 """How long a member that lags is waited for."""
 
-POLL_SECONDS: Final = 0.05
-CONNECT_SECONDS: Final = 5.0
+POLL_INTERVAL_SECONDS: Final = 0.05
+CONNECT_TIMEOUT_SECONDS: Final = 5.0
 
 REST_FACTOR: Final = 9
 """After each slice of a hash a member rests so many times as long: it takes a tenth of its time."""
@@ -38,7 +38,7 @@ REST_FACTOR: Final = 9
 _MAX_REPLY_BYTES: Final = 4096
 
 
-class Question(msgspec.Struct, frozen=True):
+class HashQuery(msgspec.Struct, frozen=True):
     """Asks `member` of `cluster` where its store is, once that has applied log entry `applied`.
 
     With a `revision` it asks for the hash, too: that of the changes up to there which a compaction
@@ -53,7 +53,7 @@ class Question(msgspec.Struct, frozen=True):
     compacted: int = -1
 
 
-class Reply(msgspec.Struct, frozen=True):
+class HashReply(msgspec.Struct, frozen=True):
     """Where a store is. `hash` is None if none was asked for, or if the revision is not reached."""
 
     applied: int
@@ -79,7 +79,7 @@ class PeerHashes:
         self._make_context = make_context
         self._hashing = asyncio.Lock()
 
-    async def ask(self, question: Question) -> Reply:
+    async def query(self, question: HashQuery) -> HashReply:
         """Put a question to its member, which may be this one. Raises NoReply."""
         if question.member == self._node.me:
             return await self.reply(question)
@@ -92,8 +92,8 @@ class PeerHashes:
                 reason = f"{url}: {error!r}"
         raise NoReply(reason)
 
-    async def _post(self, url: str, question: Question) -> Reply:
-        timeout = aiohttp.ClientTimeout(connect=CONNECT_SECONDS)
+    async def _post(self, url: str, question: HashQuery) -> HashReply:
+        timeout = aiohttp.ClientTimeout(connect=CONNECT_TIMEOUT_SECONDS)
         async with (
             aiohttp.ClientSession(timeout=timeout) as session,
             session.post(
@@ -111,28 +111,28 @@ class PeerHashes:
                 body = shorter.partial
         if response.status != HTTPStatus.OK:
             raise NoReply(f"status {response.status}: {body.strip()!r}")
-        return msgspec.json.decode(body, type=Reply)
+        return msgspec.json.decode(body, type=HashReply)
 
-    async def answer(self, body: bytes) -> Answer:
+    async def handle(self, body: bytes) -> Response:
         """Answer a question that was posted to PATH."""
         try:
-            reply = await self.reply(msgspec.json.decode(body, type=Question))
+            reply = await self.reply(msgspec.json.decode(body, type=HashQuery))
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
             return plain_error(HTTPStatus.BAD_REQUEST, b"Bad Request")
         except NoReply as refusal:
             return plain_error(HTTPStatus.CONFLICT, str(refusal).encode())
-        return Answer(HTTPStatus.OK, (CONTENT_JSON,), msgspec.json.encode(reply))
+        return Response(HTTPStatus.OK, (CONTENT_JSON,), msgspec.json.encode(reply))
 
-    async def reply(self, question: Question) -> Reply:
+    async def reply(self, question: HashQuery) -> HashReply:
         """Answer a question to this member. Raises NoReply."""
         node = self._node
         if (question.cluster, question.member) != (node.cluster_id, node.me):
             raise NoReply("another member answers at its URL")
-        deadline = node.clock.monotonic() + CATCH_UP_SECONDS
+        deadline = node.clock.monotonic() + CATCH_UP_TIMEOUT_SECONDS
         while node.v3.store.applied < question.applied:
             if node.clock.monotonic() > deadline:
                 raise NoReply("it lags")
-            await asyncio.sleep(POLL_SECONDS)
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
         if not question.revision:
             return self._position()
         async with self._hashing:
@@ -146,15 +146,15 @@ class PeerHashes:
             except StatusError as error:
                 raise NoReply(error.text) from None
 
-    def _position(self) -> Reply:
+    def _position(self) -> HashReply:
         store = self._node.v3.store
-        return Reply(store.applied, store.revisions.revision, store.revisions.compacted)
+        return HashReply(store.applied, store.revisions.revision, store.revisions.compacted)
 
-    async def _hash(self, question: Question) -> int:
+    async def _hash(self, question: HashQuery) -> int:
         """Raises StatusError if the store is replaced, or the compactor will not wait longer."""
         clock, revisions = self._node.clock, self._node.v3.store.revisions
         reader = revisions.readers.open(question.compacted)
-        running = checksums(stored(revisions, question.revision, question.compacted))
+        running = checksums(stored_pairs(revisions, question.revision, question.compacted))
 
         def timed_slices() -> Iterator[tuple[int, float]]:
             while True:

@@ -14,15 +14,15 @@ import structlog
 
 from vard_http.config import Config, ConfigError
 from vard_http.gocompat.govalues import parse_duration, quote
-from vard_http.v3.mvcc.auth_store import Access
+from vard_http.v3.mvcc.auth_store import AuthStore
 from vard_http.v3.mvcc.errors import INVALID_TOKEN, UNKNOWN, Status
 
-TOKEN_SECONDS: Final = 300.0
-MAX_TOKENS: Final = 1 << 14
+DEFAULT_TOKEN_TTL_SECONDS: Final = 300.0
+MAX_TOKENS_PER_USER: Final = 1 << 14
 """Of one user; then his oldest one ends."""
 
-_LETTERS: Final = 16
-_READ: Final = 1 << 12
+_TOKEN_LETTERS: Final = 16
+_JWT_CACHE_ENTRIES: Final = 1 << 12
 """JWTs whose signature is not checked again."""
 
 _OPTIONS: Final = frozenset(("sign-method", "priv-key", "pub-key", "ttl"))
@@ -42,13 +42,15 @@ class _Session(NamedTuple):
     password: bytes
 
 
-class Tokens:
+class SimpleTokens:
     """Simple tokens, each known to all members and kept in memory only.
 
     They end when they are not used here for `ttl` seconds.
     """
 
-    def __init__(self, ttl: float = TOKEN_SECONDS, clock: Callable[[], float] = time.monotonic):
+    def __init__(
+        self, ttl: float = DEFAULT_TOKEN_TTL_SECONDS, clock: Callable[[], float] = time.monotonic
+    ):
         self._ttl = ttl
         self._clock = clock
         self._sessions: dict[str, _Session] = {}
@@ -57,26 +59,26 @@ class Tokens:
 
     def make(self, _: Caller, index: int) -> str:
         """A new one, in etcd's form."""
-        letters = (secrets.choice(string.ascii_letters) for _ in range(_LETTERS))
+        letters = (secrets.choice(string.ascii_letters) for _ in range(_TOKEN_LETTERS))
         return f"{''.join(letters)}.{index}"
 
-    def add(self, access: Access, user: str, token: str) -> None:
+    def add(self, access: AuthStore, user: str, token: str) -> None:
         """Somebody has logged in."""
         used = self._used.setdefault(user, {})
         oldest = self._clock() - self._ttl
-        while used and (len(used) >= MAX_TOKENS or next(iter(used.values())) < oldest):
+        while used and (len(used) >= MAX_TOKENS_PER_USER or next(iter(used.values())) < oldest):
             self._end(next(iter(used)))
-        self._sessions[token] = _Session(user, access.since, access.users[user].password)
+        self._sessions[token] = _Session(user, access.enabled_revision, access.users[user].password)
         used[token] = self._clock()
 
-    def caller(self, access: Access, token: str) -> Caller:
+    def caller(self, access: AuthStore, token: str) -> Caller:
         """Raises StatusError if the token stands for nobody."""
         session = self._sessions.get(token)
         if session is not None:
             user, now = access.users.get(session.user), self._clock()
             used = self._used[session.user]
             same = user is not None and user.password == session.password
-            valid = same and access.enabled and session.since == access.since
+            valid = same and access.enabled and session.since == access.enabled_revision
             if valid and now - used[token] <= self._ttl:
                 del used[token]
                 used[token] = now
@@ -88,7 +90,7 @@ class Tokens:
         del self._used[self._sessions.pop(token).user][token]
 
 
-class Signed:
+class JwtTokens:
     """JWTs: who has the key knows whose they are, and no member keeps them.
 
     They end with their time. For keys they end with the next change of users or roles, too.
@@ -100,12 +102,14 @@ class Signed:
 
         self._seconds = parse_duration(options.get("ttl") or "5m") / 1e9
         self._method = options.get("sign-method", "")
-        if self._method[:2] not in _KEYS or self._method[2:] not in ("256", "384", "512"):
+        if self._method[:2] not in _KEY_LOADERS or self._method[2:] not in ("256", "384", "512"):
             raise ValueError("invalid auth signature method")
         files = [options.get(name) for name in ("priv-key", "pub-key")]
         private, public = (Path(name).read_bytes() if name else b"" for name in files)
         try:
-            self._private, self._public = _KEYS[self._method[:2]](self._method, private, public)
+            self._private, self._public = _KEY_LOADERS[self._method[:2]](
+                self._method, private, public
+            )
             for key in filter(None, (self._private, self._public)):
                 jwt.get_algorithm_by_name(self._method).prepare_key(key)
         except (jwt.InvalidKeyError, TypeError, ValueError) as error:
@@ -116,8 +120,8 @@ class Signed:
             log.warning("unknown JWT options", keys=sorted(unknown))
         self._jwt: Any = jwt.PyJWT({"verify_aud": False, "verify_jti": False, "verify_sub": False})
         self._invalid = jwt.PyJWTError, KeyError, TypeError, ValueError, RecursionError
-        self._sign = lru_cache(_READ)(self._signed)
-        self._read = lru_cache(_READ)(self._claims)
+        self._sign = lru_cache(_JWT_CACHE_ENTRIES)(self._signed)
+        self._read = lru_cache(_JWT_CACHE_ENTRIES)(self._claims)
 
     def make(self, caller: Caller, _: int) -> str:
         """One for a user; the same for all who log in as him within a second."""
@@ -129,10 +133,10 @@ class Signed:
         claims = {"exp": end, "revision": revision, "username": user}
         return str(self._jwt.encode(claims, self._private, self._method))
 
-    def add(self, access: Access, user: str, token: str) -> None:
+    def add(self, access: AuthStore, user: str, token: str) -> None:
         """Nobody has to remember it."""
 
-    def caller(self, _: Access, token: str) -> Caller:
+    def caller(self, _: AuthStore, token: str) -> Caller:
         """Raises StatusError if the token stands for nobody."""
         try:
             user, revision, end = self._read(token)
@@ -148,7 +152,7 @@ class Signed:
         return str(claims["username"]), int(claims["revision"]), end
 
 
-def _secret(method: str, private: bytes, _: bytes) -> tuple[Any, Any]:
+def _load_hmac_key(method: str, private: bytes, _: bytes) -> tuple[Any, Any]:
     """A key of HMAC as that begins with it (RFC 2104), which may have been any file."""
     name = f"sha{method[2:]}"
     block = hashlib.new(name).block_size
@@ -156,7 +160,7 @@ def _secret(method: str, private: bytes, _: bytes) -> tuple[Any, Any]:
     return (key.ljust(block, b"\0"),) * 2 if key else (None, None)
 
 
-def _pair(_: str, private: bytes, public: bytes) -> tuple[Any, Any]:
+def _load_key_pair(_: str, private: bytes, public: bytes) -> tuple[Any, Any]:
     """The private key, or None, and the public one; a certificate may stand for that."""
     from cryptography.hazmat.primitives import serialization
     from cryptography.x509 import load_pem_x509_certificate
@@ -169,10 +173,15 @@ def _pair(_: str, private: bytes, public: bytes) -> tuple[Any, Any]:
     return None, serialization.load_pem_public_key(public) if public else None
 
 
-_KEYS: Final = {"HS": _secret, "RS": _pair, "PS": _pair, "ES": _pair}
+_KEY_LOADERS: Final = {
+    "HS": _load_hmac_key,
+    "RS": _load_key_pair,
+    "PS": _load_key_pair,
+    "ES": _load_key_pair,
+}
 
 
-def make_tokens(config: Config) -> Tokens | Signed:
+def make_tokens(config: Config) -> SimpleTokens | JwtTokens:
     """As --auth-token says. Raises ConfigError."""
     kind, *given = config.auth_token.split(",")
     pairs = [pair.split("=") for pair in given]
@@ -181,7 +190,7 @@ def make_tokens(config: Config) -> Tokens | Signed:
             raise ValueError("each option is NAME=VALUE, and there once")
         if kind not in ("simple", "jwt"):
             raise ValueError(f"unknown token type: {kind}")
-        return Signed(options) if kind == "jwt" else Tokens(config.auth_token_ttl)
+        return JwtTokens(options) if kind == "jwt" else SimpleTokens(config.auth_token_ttl)
     except (OSError, ValueError) as error:
         told = f"auth: invalid auth options: {error} (--auth-token is {quote(config.auth_token)})"
         raise ConfigError(told) from None

@@ -48,7 +48,9 @@ class UnappliedLeaseChanges:
 
 
 def _change_in(entry: Entry) -> _Change | None:
-    if entry.kind != NORMAL or not entry.data.startswith(appliers.MARK, REQUEST_NUMBER_BYTES):
+    if entry.kind != NORMAL or not entry.data.startswith(
+        appliers.COMMAND_MARKER, REQUEST_NUMBER_BYTES
+    ):
         return None
     command = appliers.decode(entry.data[REQUEST_NUMBER_BYTES:])
     request = lease_change(command.body, command.kind)

@@ -3,7 +3,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from tests.unit.net.tls.support import Pair, issue
+from tests.unit.net.tls.support import CertificateFiles, issue
 
 
 @pytest.fixture(scope="session")
@@ -18,7 +18,7 @@ def stranger() -> trustme.CA:
 
 
 @pytest.fixture
-def pair(ca: trustme.CA, tmp_path: Path) -> Pair:
+def pair(ca: trustme.CA, tmp_path: Path) -> CertificateFiles:
     return issue(ca, tmp_path, "server")
 
 

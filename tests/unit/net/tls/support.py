@@ -17,7 +17,7 @@ NOT_SO_LONG_AGO = datetime(2002, 1, 1, tzinfo=UTC)
 
 
 @dataclass(frozen=True)
-class Pair:
+class CertificateFiles:
     """The paths of a certificate and its key."""
 
     cert_file: str
@@ -30,7 +30,7 @@ def issue(
     name: str,
     *hosts: str,
     expired: bool = False,
-) -> Pair:
+) -> CertificateFiles:
     """A certificate for the common name `name` and for `hosts`, written to `directory`."""
     made = ca.issue_cert(
         *(hosts or ("127.0.0.1", "localhost")),
@@ -41,10 +41,10 @@ def issue(
     cert_file, key_file = directory / f"{name}.pem", directory / f"{name}.key"
     made.private_key_pem.write_to_path(key_file)
     cert_file.write_bytes(b"".join(blob.bytes() for blob in made.cert_chain_pems))
-    return Pair(str(cert_file), str(key_file))
+    return CertificateFiles(str(cert_file), str(key_file))
 
 
-def trusting(ca: trustme.CA, pair: Pair | None = None) -> ssl.SSLContext:
+def trusting_context(ca: trustme.CA, pair: CertificateFiles | None = None) -> ssl.SSLContext:
     """What a client uses that trusts `ca` and shows the certificate of `pair`."""
     cert_file, key_file = (pair.cert_file, pair.key_file) if pair else ("", "")
     settings = TlsSettings(cert_file=cert_file, key_file=key_file, trusted_ca_file="given")

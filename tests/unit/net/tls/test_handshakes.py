@@ -8,17 +8,19 @@ from pathlib import Path
 import pytest
 import trustme
 
-from tests.unit.net.tls.support import Pair, handshake, issue, trusting
-from vard_http.net.tls import Security, TlsError, TlsSettings
+from tests.unit.net.tls.support import CertificateFiles, handshake, issue, trusting_context
+from vard_http.net.tls import TlsContexts, TlsError, TlsSettings
 from vard_http.net.tls.contexts import HandshakeFailed
 
 
-def plain_security(pair: Pair, **settings: object) -> Security:
-    return Security(TlsSettings(cert_file=pair.cert_file, key_file=pair.key_file, **settings))  # type: ignore[arg-type]
+def plain_security(pair: CertificateFiles, **settings: object) -> TlsContexts:
+    return TlsContexts(TlsSettings(cert_file=pair.cert_file, key_file=pair.key_file, **settings))  # type: ignore[arg-type]
 
 
-def test_a_client_that_trusts_the_authority_connects(ca: trustme.CA, pair: Pair) -> None:
-    called, caller = handshake(plain_security(pair).server_context(), trusting(ca))
+def test_a_client_that_trusts_the_authority_connects(
+    ca: trustme.CA, pair: CertificateFiles
+) -> None:
+    called, caller = handshake(plain_security(pair).server_context(), trusting_context(ca))
     assert caller.version() == "TLSv1.3"
     assert called.getpeercert() is None
 
@@ -28,9 +30,9 @@ def test_a_client_that_trusts_the_authority_connects(ca: trustme.CA, pair: Pair)
     [(["h2", "http/1.1"], "http/1.1"), (["h2"], "h2"), (["http/1.1"], "http/1.1")],
 )
 def test_http_2_is_for_who_speaks_nothing_else(
-    ca: trustme.CA, pair: Pair, offered: list[str], chosen: str
+    ca: trustme.CA, pair: CertificateFiles, offered: list[str], chosen: str
 ) -> None:
-    client = trusting(ca)
+    client = trusting_context(ca)
     client.set_alpn_protocols(offered)
     _, caller = handshake(plain_security(pair).server_context(), client)
     assert caller.selected_alpn_protocol() == chosen
@@ -38,13 +40,13 @@ def test_http_2_is_for_who_speaks_nothing_else(
 
 @pytest.mark.parametrize("demand", ["trusted CA alone", "client-cert-auth"])
 def test_a_certificate_of_the_trusted_ca_is_let_in(
-    demand: str, ca: trustme.CA, pair: Pair, ca_file: str, tmp_path: Path
+    demand: str, ca: trustme.CA, pair: CertificateFiles, ca_file: str, tmp_path: Path
 ) -> None:
     server = plain_security(
         pair, trusted_ca_file=ca_file, client_cert_auth=demand == "client-cert-auth"
     )
     alice = issue(ca, tmp_path, "alice")
-    called, _ = handshake(server.server_context(), trusting(ca, alice))
+    called, _ = handshake(server.server_context(), trusting_context(ca, alice))
     assert called.getpeercert()
 
 
@@ -61,7 +63,7 @@ def test_any_other_certificate_is_refused_with_an_alert(
     reason: str,
     ca: trustme.CA,
     stranger: trustme.CA,
-    pair: Pair,
+    pair: CertificateFiles,
     ca_file: str,
     tmp_path: Path,
 ) -> None:
@@ -72,12 +74,12 @@ def test_any_other_certificate_is_refused_with_an_alert(
     }[case]
     server = plain_security(pair, trusted_ca_file=ca_file)
     with pytest.raises(HandshakeFailed) as failed:
-        handshake(server.server_context(), trusting(ca, shown))
+        handshake(server.server_context(), trusting_context(ca, shown))
     assert str(failed.value) == reason
     assert failed.value.alert
 
 
-def test_plain_http_gets_no_alert(pair: Pair) -> None:
+def test_plain_http_gets_no_alert(pair: CertificateFiles) -> None:
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     session = plain_security(pair).server_context().wrap_bio(incoming, outgoing, server_side=True)
     incoming.write(b"GET / HTTP/1.1\r\n\r\n")
@@ -87,8 +89,8 @@ def test_plain_http_gets_no_alert(pair: Pair) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-def test_tls_1_1_is_refused(ca: trustme.CA, pair: Pair) -> None:
-    client = trusting(ca)
+def test_tls_1_1_is_refused(ca: trustme.CA, pair: CertificateFiles) -> None:
+    client = trusting_context(ca)
     client.minimum_version = ssl.TLSVersion.TLSv1
     client.maximum_version = ssl.TLSVersion.TLSv1_1
     client.set_ciphers("DEFAULT@SECLEVEL=0")
@@ -114,12 +116,12 @@ def test_only_the_allowed_name_is_let_in(
     name: str,
     reason: str,
     ca: trustme.CA,
-    pair: Pair,
+    pair: CertificateFiles,
     ca_file: str,
     tmp_path: Path,
 ) -> None:
     server = plain_security(pair, trusted_ca_file=ca_file, **settings).server_context()
-    client = trusting(ca, issue(ca, tmp_path, name, f"{name}.test"))
+    client = trusting_context(ca, issue(ca, tmp_path, name, f"{name}.test"))
     if not reason:
         handshake(server, client)
         return
@@ -128,7 +130,7 @@ def test_only_the_allowed_name_is_let_in(
 
 
 def test_a_caller_too_wants_the_allowed_name(
-    ca: trustme.CA, pair: Pair, ca_file: str, tmp_path: Path
+    ca: trustme.CA, pair: CertificateFiles, ca_file: str, tmp_path: Path
 ) -> None:
     caller = plain_security(pair, trusted_ca_file=ca_file, allowed_cn="peer")
     other = plain_security(issue(ca, tmp_path, "other"))
@@ -139,28 +141,28 @@ def test_a_caller_too_wants_the_allowed_name(
 
 
 def test_a_caller_wants_a_certificate_for_the_host_it_calls(
-    ca: trustme.CA, pair: Pair, ca_file: str
+    ca: trustme.CA, pair: CertificateFiles, ca_file: str
 ) -> None:
     security = plain_security(pair, trusted_ca_file=ca_file)
     with pytest.raises(HandshakeFailed, match="Hostname mismatch"):
         handshake(security.server_context(), security.client_context(), "elsewhere.test")
 
 
-def test_with_certificates_of_their_own_making_nobody_is_verified(pair: Pair) -> None:
+def test_with_certificates_of_their_own_making_nobody_is_verified(pair: CertificateFiles) -> None:
     security = plain_security(pair, unverified=True)
     handshake(security.server_context(), security.client_context(), "elsewhere.test")
 
 
 def test_an_intermediate_authority_may_be_the_trusted_one(
-    ca: trustme.CA, pair: Pair, tmp_path: Path
+    ca: trustme.CA, pair: CertificateFiles, tmp_path: Path
 ) -> None:
     middle = ca.create_child_ca()
     path = tmp_path / "middle.pem"
     middle.cert_pem.write_to_path(path)
     server = plain_security(pair, trusted_ca_file=str(path))
-    handshake(server.server_context(), trusting(ca, issue(middle, tmp_path, "alice")))
+    handshake(server.server_context(), trusting_context(ca, issue(middle, tmp_path, "alice")))
     with pytest.raises(HandshakeFailed):
-        handshake(server.server_context(), trusting(ca, issue(ca, tmp_path, "bob")))
+        handshake(server.server_context(), trusting_context(ca, issue(ca, tmp_path, "bob")))
 
 
 @pytest.mark.parametrize(
@@ -172,17 +174,19 @@ def test_an_intermediate_authority_may_be_the_trusted_one(
     ],
 )
 def test_cipher_suites_are_chosen_below_tls_1_3(
-    suites: tuple[str, ...], version: str, chosen: str, ca: trustme.CA, pair: Pair
+    suites: tuple[str, ...], version: str, chosen: str, ca: trustme.CA, pair: CertificateFiles
 ) -> None:
-    client = trusting(ca)
+    client = trusting_context(ca)
     client.maximum_version = ssl.TLSVersion[version]
     server = plain_security(pair, cipher_suites=suites)
     _, caller = handshake(server.server_context(), client)
     assert (caller.cipher() or ("",))[0] == chosen
 
 
-def test_suites_of_tls_1_3_alone_leave_nothing_for_tls_1_2(ca: trustme.CA, pair: Pair) -> None:
-    client = trusting(ca)
+def test_suites_of_tls_1_3_alone_leave_nothing_for_tls_1_2(
+    ca: trustme.CA, pair: CertificateFiles
+) -> None:
+    client = trusting_context(ca)
     client.maximum_version = ssl.TLSVersion.TLSv1_2
     server = plain_security(pair, cipher_suites=("TLS_AES_128_GCM_SHA256",))
     with pytest.raises(HandshakeFailed):
@@ -190,7 +194,7 @@ def test_suites_of_tls_1_3_alone_leave_nothing_for_tls_1_2(ca: trustme.CA, pair:
 
 
 def test_settings_that_cannot_be_used_are_explained(
-    ca: trustme.CA, pair: Pair, ca_file: str, tmp_path: Path
+    ca: trustme.CA, pair: CertificateFiles, ca_file: str, tmp_path: Path
 ) -> None:
     other = issue(ca, tmp_path, "other")
     garbage = tmp_path / "garbage.pem"
@@ -215,5 +219,5 @@ def test_settings_that_cannot_be_used_are_explained(
     }
     for text, settings in cases.items():
         with pytest.raises(TlsError) as refused:
-            Security(settings)
+            TlsContexts(settings)
         assert text in str(refused.value)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.net.tls.security import common_name, is_valid_for, names_address
+from vard_http.net.tls.security import certificate_matches_address, common_name, is_valid_for
 
 
 def certificate(*names: str) -> dict[str, object]:
@@ -62,4 +62,4 @@ def test_the_last_common_name_counts(subject: object, name: str) -> None:
 async def test_a_caller_has_to_be_where_its_certificate_says(
     names: tuple[str, ...], may: bool
 ) -> None:
-    assert await names_address(certificate(*names), "127.0.0.1") is may
+    assert await certificate_matches_address(certificate(*names), "127.0.0.1") is may

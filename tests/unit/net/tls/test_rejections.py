@@ -8,19 +8,19 @@ import pytest
 from structlog.testing import capture_logs
 
 from vard_http.net.tls import server
-from vard_http.net.tls.server import MAX_KINDS, Rejections
+from vard_http.net.tls.server import MAX_REJECTIONS_PER_PERIOD, RejectionLog
 
 
 async def test_each_kind_is_logged_once_in_a_period(monkeypatch: pytest.MonkeyPatch) -> None:
-    rejections = Rejections()
+    rejections = RejectionLog()
     loop = asyncio.get_running_loop()
     with capture_logs() as lines, monkeypatch.context() as patch:
         patch.setattr(loop, "time", lambda: 1.0)
         for port in (1, 2, 3):
-            rejections.note(("10.0.0.1", port), "why")
-        rejections.note(("::1", 4), "why")
-        patch.setattr(loop, "time", lambda: 2.0 + server.PERIOD_SECONDS)
-        rejections.note(("10.0.0.1", 5), "why")
+            rejections.record(("10.0.0.1", port), "why")
+        rejections.record(("::1", 4), "why")
+        patch.setattr(loop, "time", lambda: 2.0 + server.REJECTION_LOG_PERIOD_SECONDS)
+        rejections.record(("10.0.0.1", 5), "why")
     assert [line["event"] for line in lines] == [
         'rejected connection from "10.0.0.1:1" (error "why")',
         'rejected connection from "[::1]:4" (error "why")',
@@ -29,14 +29,14 @@ async def test_each_kind_is_logged_once_in_a_period(monkeypatch: pytest.MonkeyPa
 
 
 async def test_a_flood_from_everywhere_does_not_flood_the_log() -> None:
-    rejections = Rejections()
+    rejections = RejectionLog()
     with capture_logs() as lines:
-        for number in range(10 * MAX_KINDS):
-            rejections.note((f"host{number}", 1), "why")
-    assert len(lines) == MAX_KINDS
+        for number in range(10 * MAX_REJECTIONS_PER_PERIOD):
+            rejections.record((f"host{number}", 1), "why")
+    assert len(lines) == MAX_REJECTIONS_PER_PERIOD
 
 
 async def test_a_reason_cannot_begin_a_line_of_its_own() -> None:
     with capture_logs() as lines:
-        Rejections().note(("10.0.0.1", 1), 'name "x\ny"')
+        RejectionLog().record(("10.0.0.1", 1), 'name "x\ny"')
     assert lines[0]["event"].endswith(r'(error "name \"x\ny\"")')

@@ -9,23 +9,23 @@ import pytest
 import trustme
 from structlog.testing import capture_logs
 
-from tests.unit.net.tls.support import Pair, handshake, issue, trusting
-from vard_http.net.tls import Security, TlsSettings
+from tests.unit.net.tls.support import CertificateFiles, handshake, issue, trusting_context
+from vard_http.net.tls import TlsContexts, TlsSettings
 from vard_http.net.tls.security import common_name
 
 
 @pytest.fixture
-def security(pair: Pair) -> Security:
-    return Security(TlsSettings(cert_file=pair.cert_file, key_file=pair.key_file))
+def security(pair: CertificateFiles) -> TlsContexts:
+    return TlsContexts(TlsSettings(cert_file=pair.cert_file, key_file=pair.key_file))
 
 
-def shown_name(security: Security, ca: trustme.CA) -> str:
-    _, caller = handshake(security.server_context(), trusting(ca))
+def shown_name(security: TlsContexts, ca: trustme.CA) -> str:
+    _, caller = handshake(security.server_context(), trusting_context(ca))
     return common_name(caller.getpeercert() or {})
 
 
 def test_a_renewed_pair_is_shown_to_those_who_connect_then(
-    security: Security, pair: Pair, ca: trustme.CA, tmp_path: Path
+    security: TlsContexts, pair: CertificateFiles, ca: trustme.CA, tmp_path: Path
 ) -> None:
     assert shown_name(security, ca) == "server"
     new = issue(ca, tmp_path, "renewed")
@@ -42,7 +42,9 @@ def test_a_renewed_pair_is_shown_to_those_who_connect_then(
     assert [line["event"] for line in lines] == ["certificate renewed"]
 
 
-def test_a_pair_that_has_gone_stays_in_use(security: Security, pair: Pair, ca: trustme.CA) -> None:
+def test_a_pair_that_has_gone_stays_in_use(
+    security: TlsContexts, pair: CertificateFiles, ca: trustme.CA
+) -> None:
     Path(pair.key_file).unlink()
     with capture_logs() as lines:
         assert shown_name(security, ca) == "server"
@@ -52,6 +54,6 @@ def test_a_pair_that_has_gone_stays_in_use(security: Security, pair: Pair, ca: t
     ]
 
 
-def test_the_same_context_serves_as_long_as_nothing_changes(security: Security) -> None:
+def test_the_same_context_serves_as_long_as_nothing_changes(security: TlsContexts) -> None:
     assert security.server_context() is security.server_context()
     assert security.client_context() is security.client_context()

@@ -11,8 +11,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from tests.unit.net.tls.support import Pair, handshake, issue, trusting
-from vard_http.net.tls import Security, TlsSettings
+from tests.unit.net.tls.support import CertificateFiles, handshake, issue, trusting_context
+from vard_http.net.tls import TlsContexts, TlsSettings
 from vard_http.net.tls.contexts import HandshakeFailed
 
 
@@ -33,7 +33,7 @@ def revoke(path: Path, *serials: int, pem: bool = True) -> None:
     path.write_bytes(signed.public_bytes(encoding))
 
 
-def serials(pair: Pair) -> list[int]:
+def serials(pair: CertificateFiles) -> list[int]:
     chain = x509.load_pem_x509_certificates(Path(pair.cert_file).read_bytes())
     return [certificate.serial_number for certificate in chain]
 
@@ -44,8 +44,8 @@ def crl(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def security(pair: Pair, ca_file: str, crl: Path) -> Security:
-    return Security(
+def security(pair: CertificateFiles, ca_file: str, crl: Path) -> TlsContexts:
+    return TlsContexts(
         TlsSettings(
             cert_file=pair.cert_file,
             key_file=pair.key_file,
@@ -57,10 +57,10 @@ def security(pair: Pair, ca_file: str, crl: Path) -> Security:
 
 @pytest.mark.parametrize("pem", [True, False])
 def test_a_revoked_certificate_is_refused_from_then_on(
-    pem: bool, security: Security, crl: Path, ca: trustme.CA, tmp_path: Path
+    pem: bool, security: TlsContexts, crl: Path, ca: trustme.CA, tmp_path: Path
 ) -> None:
     alice = issue(ca, tmp_path, "alice")
-    client = trusting(ca, alice)
+    client = trusting_context(ca, alice)
     revoke(crl, 1, pem=pem)
     handshake(security.server_context(), client)
     revoke(crl, 1, *serials(alice), pem=pem)
@@ -69,20 +69,20 @@ def test_a_revoked_certificate_is_refused_from_then_on(
 
 
 def test_a_revoked_intermediate_authority_counts_too(
-    security: Security, crl: Path, ca: trustme.CA, tmp_path: Path
+    security: TlsContexts, crl: Path, ca: trustme.CA, tmp_path: Path
 ) -> None:
     alice = issue(ca.create_child_ca(), tmp_path, "alice")
     _, middle = serials(alice)
     revoke(crl, middle)
     with pytest.raises(HandshakeFailed, match=f"serial {middle:x} revoked"):
-        handshake(security.server_context(), trusting(ca, alice))
+        handshake(security.server_context(), trusting_context(ca, alice))
 
 
 @pytest.mark.parametrize("content", [None, b"nonsense"])
 def test_nobody_is_let_in_without_a_readable_list(
-    content: bytes | None, security: Security, crl: Path, ca: trustme.CA, tmp_path: Path
+    content: bytes | None, security: TlsContexts, crl: Path, ca: trustme.CA, tmp_path: Path
 ) -> None:
     if content is not None:
         crl.write_bytes(content)
     with pytest.raises(HandshakeFailed, match="no usable revocation list"):
-        handshake(security.server_context(), trusting(ca, issue(ca, tmp_path, "alice")))
+        handshake(security.server_context(), trusting_context(ca, issue(ca, tmp_path, "alice")))

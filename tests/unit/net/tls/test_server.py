@@ -14,8 +14,8 @@ import pytest
 import trustme
 from structlog.testing import capture_logs
 
-from tests.unit.net.tls.support import Pair, issue, trusting
-from vard_http.net.tls import Security, TlsServer, TlsSettings, server
+from tests.unit.net.tls.support import CertificateFiles, issue, trusting_context
+from vard_http.net.tls import TlsContexts, TlsServer, TlsSettings, server
 
 
 class Echo(asyncio.Protocol):
@@ -32,7 +32,7 @@ class Echo(asyncio.Protocol):
 
 
 @contextlib.asynccontextmanager
-async def serving(security: Security, *, plain: bool = False) -> AsyncIterator[int]:
+async def serving(security: TlsContexts, *, plain: bool = False) -> AsyncIterator[int]:
     """The port of a server that echoes."""
     listening = socket.create_server(("127.0.0.1", 0))
     listening.setblocking(False)
@@ -57,41 +57,41 @@ async def exchange(port: int, context: ssl.SSLContext | None, *pieces: bytes) ->
 
 
 @pytest.fixture
-def settings(pair: Pair) -> TlsSettings:
+def settings(pair: CertificateFiles) -> TlsSettings:
     return TlsSettings(cert_file=pair.cert_file, key_file=pair.key_file)
 
 
 async def test_bytes_reach_the_protocol_and_the_one_it_hands_over_to(
     settings: TlsSettings, ca: trustme.CA
 ) -> None:
-    async with serving(Security(settings)) as port:
-        assert await exchange(port, trusting(ca), b"one", b"two") == b"onetwo"
+    async with serving(TlsContexts(settings)) as port:
+        assert await exchange(port, trusting_context(ca), b"one", b"two") == b"onetwo"
 
 
 async def test_plain_http_is_closed_without_a_byte_and_with_one_line(settings: TlsSettings) -> None:
     with capture_logs() as lines:
-        async with serving(Security(settings)) as port:
+        async with serving(TlsContexts(settings)) as port:
             assert await exchange(port, None, b"GET / HTTP/1.1\r\n\r\n") == b""
     assert len(lines) == 1
     assert lines[0]["event"].endswith('(error "plain HTTP on a TLS port")')
 
 
 async def test_a_port_for_both_takes_both(settings: TlsSettings, ca: trustme.CA) -> None:
-    async with serving(Security(settings), plain=True) as port:
+    async with serving(TlsContexts(settings), plain=True) as port:
         assert await exchange(port, None, b"plain", b"!") == b"plain!"
-        assert await exchange(port, trusting(ca), b"secret", b"!") == b"secret!"
+        assert await exchange(port, trusting_context(ca), b"secret", b"!") == b"secret!"
 
 
 async def test_a_client_is_told_why_it_was_refused(
-    pair: Pair, ca: trustme.CA, ca_file: str
+    pair: CertificateFiles, ca: trustme.CA, ca_file: str
 ) -> None:
     settings = TlsSettings(
         cert_file=pair.cert_file, key_file=pair.key_file, trusted_ca_file=ca_file
     )
     with capture_logs() as lines:
-        async with serving(Security(settings)) as port:
+        async with serving(TlsContexts(settings)) as port:
             with pytest.raises(ssl.SSLError, match="certificate required"):
-                await exchange(port, trusting(ca), b"hello")
+                await exchange(port, trusting_context(ca), b"hello")
     assert len(lines) == 1
     assert lines[0]["event"].endswith('(error "no certificate was presented")')
 
@@ -99,9 +99,9 @@ async def test_a_client_is_told_why_it_was_refused(
 async def test_a_silent_client_is_given_up(
     settings: TlsSettings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(server, "HANDSHAKE_SECONDS", 0.05)
+    monkeypatch.setattr(server, "HANDSHAKE_TIMEOUT_SECONDS", 0.05)
     with capture_logs() as lines:
-        async with serving(Security(settings)) as port:
+        async with serving(TlsContexts(settings)) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             assert await reader.read() == b""
             writer.close()
@@ -113,7 +113,7 @@ async def test_a_client_that_leaves_within_the_handshake_costs_one_line(
     settings: TlsSettings,
 ) -> None:
     with capture_logs() as lines:
-        async with serving(Security(settings)) as port:
+        async with serving(TlsContexts(settings)) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(b"\x16\x03\x01")
             writer.write_eof()
@@ -125,7 +125,7 @@ async def test_a_client_that_leaves_within_the_handshake_costs_one_line(
 
 @pytest.mark.parametrize(("host", "allowed"), [("127.0.0.1", True), ("127.0.0.9", False)])
 async def test_a_peer_has_to_call_from_where_its_certificate_says(
-    host: str, allowed: bool, pair: Pair, ca: trustme.CA, ca_file: str, tmp_path: Path
+    host: str, allowed: bool, pair: CertificateFiles, ca: trustme.CA, ca_file: str, tmp_path: Path
 ) -> None:
     settings = TlsSettings(
         cert_file=pair.cert_file,
@@ -133,9 +133,9 @@ async def test_a_peer_has_to_call_from_where_its_certificate_says(
         trusted_ca_file=ca_file,
         check_address=True,
     )
-    client = trusting(ca, issue(ca, tmp_path, "peer", host))
+    client = trusting_context(ca, issue(ca, tmp_path, "peer", host))
     with capture_logs() as lines:
-        async with serving(Security(settings)) as port:
+        async with serving(TlsContexts(settings)) as port:
             answer = b""
             with contextlib.suppress(OSError):
                 answer = await exchange(port, client, b"hello")

@@ -13,7 +13,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from tests.harness.timeouts import PATIENCE
-from vard_http.server.discovery import ClusterFull, DiscoveryError, Registry
+from vard_http.server.discovery import ClusterFull, DiscoveryClient, DiscoveryError
 
 READ = "quorum=false&recursive=false&sorted=false"
 T = "/v2/keys/d/t"
@@ -63,20 +63,20 @@ def service() -> Service:
 
 
 @pytest.fixture
-async def registry(service: Service) -> AsyncIterator[Registry]:
+async def registry(service: Service) -> AsyncIterator[DiscoveryClient]:
     app = web.Application()
     app.router.add_route("*", "/{path:.*}", service.answer)
     async with TestServer(app) as server, aiohttp.ClientSession() as session:
-        yield Registry(session, str(server.make_url(T)), OWN, sleep=service.sleep)
+        yield DiscoveryClient(session, str(server.make_url(T)), OWN, sleep=service.sleep)
 
 
-async def join(registry: Registry) -> dict[str, tuple[str, ...]]:
+async def join(registry: DiscoveryClient) -> dict[str, tuple[str, ...]]:
     async with asyncio.timeout(PATIENCE):
         return dict(await registry.join("me", ["http://h:1", "http://i:1"]))
 
 
 async def test_a_member_registers_and_waits_for_the_others(
-    service: Service, registry: Registry
+    service: Service, registry: DiscoveryClient
 ) -> None:
     own = {**node("ab", 12), "value": "me=http://h:1,me=http://i:1"}
     service.answers = [
@@ -101,7 +101,9 @@ async def test_a_member_registers_and_waits_for_the_others(
     ]
 
 
-async def test_a_full_cluster_is_not_registered_with(service: Service, registry: Registry) -> None:
+async def test_a_full_cluster_is_not_registered_with(
+    service: Service, registry: DiscoveryClient
+) -> None:
     service.answers = [size("2"), listing(node("c", 9), node("d", 10))]
     with pytest.raises(ClusterFull, match="discovery: cluster is full"):
         await join(registry)
@@ -109,7 +111,7 @@ async def test_a_full_cluster_is_not_registered_with(service: Service, registry:
 
 
 async def test_who_registers_too_late_finds_the_cluster_full(
-    service: Service, registry: Registry
+    service: Service, registry: DiscoveryClient
 ) -> None:
     own = node("ab", 12)
     service.answers = [
@@ -122,7 +124,7 @@ async def test_who_registers_too_late_finds_the_cluster_full(
 
 
 async def test_who_registered_in_time_ignores_who_did_not(
-    service: Service, registry: Registry
+    service: Service, registry: DiscoveryClient
 ) -> None:
     own = node("ab", 12)
     service.answers = [
@@ -149,7 +151,7 @@ EXISTS = {"errorCode": 105, "message": "Key already exists", "cause": "/d/t/ab",
     ],
 )
 async def test_answers_that_end_the_start(
-    service: Service, registry: Registry, answers: list[ANSWER], reason: str
+    service: Service, registry: DiscoveryClient, answers: list[ANSWER], reason: str
 ) -> None:
     service.answers = answers
     with pytest.raises(DiscoveryError) as caught:
@@ -166,7 +168,7 @@ async def test_answers_that_end_the_start(
     ],
 )
 async def test_registrations_that_make_no_cluster(
-    service: Service, registry: Registry, other: dict[str, Any], reason: str
+    service: Service, registry: DiscoveryClient, other: dict[str, Any], reason: str
 ) -> None:
     own = node("ab", 12, name="me")
     service.answers = [
@@ -180,7 +182,7 @@ async def test_registrations_that_make_no_cluster(
 
 
 async def test_a_service_without_a_leader_is_asked_again_less_and_less_often(
-    service: Service, registry: Registry
+    service: Service, registry: DiscoveryClient
 ) -> None:
     own = node("ab", 12)
     service.answers = [
@@ -197,7 +199,7 @@ async def test_a_service_without_a_leader_is_asked_again_less_and_less_often(
     "lost", [(503, ""), (200, ""), (400, {"errorCode": 401, "message": "outdated", "index": 9})]
 )
 async def test_a_watch_that_breaks_off_begins_with_a_new_list(
-    service: Service, registry: Registry, lost: ANSWER
+    service: Service, registry: DiscoveryClient, lost: ANSWER
 ) -> None:
     own = node("ab", 12)
     service.answers = [
@@ -211,7 +213,7 @@ async def test_a_watch_that_breaks_off_begins_with_a_new_list(
 
 
 async def test_one_who_only_looks_takes_those_who_were_in_time(
-    service: Service, registry: Registry
+    service: Service, registry: DiscoveryClient
 ) -> None:
     service.answers = [size("1"), listing(node("d", 10), node("c", 9))]
     assert dict(await registry.members()) == {"c": ("http://h:9",)}
@@ -225,7 +227,7 @@ async def test_requests_go_through_the_discovery_proxy(service: Service, through
     service.answers = [size("1"), listing(node("c", 9))]
     async with TestServer(app) as server, aiohttp.ClientSession() as session:
         proxy = f"{through}127.0.0.1:{server.port}"
-        await Registry(session, "http://nowhere.invalid/v2/keys/d/t", 0, proxy).members()
+        await DiscoveryClient(session, "http://nowhere.invalid/v2/keys/d/t", 0, proxy).members()
     assert service.asked[0] == f"GET http://nowhere.invalid{T}/_config/size?{READ}"
 
 
@@ -233,4 +235,4 @@ async def test_requests_go_through_the_discovery_proxy(service: Service, through
 async def test_a_url_that_leads_nowhere_is_refused(url: str) -> None:
     async with aiohttp.ClientSession() as session:
         with pytest.raises(DiscoveryError, match="unsupported protocol scheme"):
-            Registry(session, url, 0)
+            DiscoveryClient(session, url, 0)

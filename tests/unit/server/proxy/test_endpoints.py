@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 
 from vard_http.config import Config
-from vard_http.net.tls import Security, TlsSettings
+from vard_http.net.tls import TlsContexts, TlsSettings
 from vard_http.server.proxy.endpoints import Upstreams
 
 Make = Callable[[int], Upstreams]
@@ -20,7 +20,7 @@ Make = Callable[[int], Upstreams]
 async def make(tmp_path: Path) -> AsyncIterator[Make]:
     """Endpoints that rest for so many milliseconds."""
     async with aiohttp.ClientSession() as session:
-        security = Security(TlsSettings())
+        security = TlsContexts(TlsSettings())
         yield lambda milliseconds: Upstreams(
             Config(proxy_failure_wait=milliseconds), (), tmp_path, session, security
         )
@@ -33,14 +33,14 @@ async def test_there_are_none_at_first(make: Make) -> None:
 async def test_one_that_failed_rests(make: Make) -> None:
     some = make(60_000)
     some.replace(["a", "b"])
-    some.failed("a")
+    some.mark_failed("a")
     assert some.available() == ["b"]
 
 
 async def test_one_that_has_rested_is_asked_again(make: Make) -> None:
     some = make(1)
     some.replace(["a", "b"])
-    some.failed("a")
+    some.mark_failed("a")
     await asyncio.sleep(0.01)
     assert set(some.available()) == {"a", "b"}
 
@@ -48,7 +48,7 @@ async def test_one_that_has_rested_is_asked_again(make: Make) -> None:
 async def test_new_endpoints_do_not_rest(make: Make) -> None:
     some = make(60_000)
     some.replace(["a"])
-    some.failed("a")
+    some.mark_failed("a")
     some.replace(["a"])
     assert some.available() == ["a"]
 
@@ -56,7 +56,7 @@ async def test_new_endpoints_do_not_rest(make: Make) -> None:
 async def test_one_that_is_none_any_more_may_still_fail(make: Make) -> None:
     some = make(60_000)
     some.replace(["a"])
-    some.failed("b")
+    some.mark_failed("b")
     assert some.available() == ["a"]
 
 

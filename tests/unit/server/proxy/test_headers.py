@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.server.proxy.forwarding import SINGLE_HOP, request_headers, response_block
+from vard_http.server.proxy.forwarding import HOP_BY_HOP_HEADERS, request_headers, response_block
 
 
-@pytest.mark.parametrize("name", sorted(SINGLE_HOP))
+@pytest.mark.parametrize("name", sorted(HOP_BY_HOP_HEADERS))
 def test_headers_of_one_connection_stay_there(name: bytes) -> None:
     pair = (name.upper(), b"x")
     assert request_headers([pair], "1.2.3.4") == [("X-Forwarded-For", "1.2.3.4")]

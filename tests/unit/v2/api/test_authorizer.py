@@ -9,17 +9,17 @@ from collections.abc import Iterator
 import bcrypt
 import pytest
 
-from vard_http.v2.api.authorizer import Credentials, Guard
+from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
 from vard_http.v2.store import Store
 from vard_http.v2.store.auth_store import (
-    ROLES,
-    USERS,
+    ROLES_PATH,
+    USERS_PATH,
     Accounts,
     Permissions,
     Role,
     User,
-    write_role,
-    write_user,
+    encode_role,
+    encode_user,
 )
 
 
@@ -44,24 +44,30 @@ AS_ROOT = Credentials(_basic(b"root", b"rp"))
 def store() -> Store:
     store = Store()
     for user in (USER, ROOT, ALIKE):
-        store.set(b"%b/%b" % (USERS, user.name), write_user(user), now=0)
+        store.set(b"%b/%b" % (USERS_PATH, user.name), encode_user(user), now=0)
     for role in (ROLE, GUEST, BROKEN):
-        store.set(b"%b/%b" % (ROLES, role.name), write_role(role), now=0)
+        store.set(b"%b/%b" % (ROLES_PATH, role.name), encode_role(role), now=0)
     return store
 
 
 @pytest.fixture
-def guard(store: Store) -> Iterator[Guard]:
-    made = Guard(Accounts(store))
+def guard(store: Store) -> Iterator[KeysAuthorizer]:
+    made = KeysAuthorizer(Accounts(store))
     yield made
     made.passwords.close()
 
 
 async def _may(
-    guard: Guard, credentials: Credentials, method: bytes, key: bytes, recursive: bool = False
+    guard: KeysAuthorizer,
+    credentials: Credentials,
+    method: bytes,
+    key: bytes,
+    recursive: bool = False,
 ) -> bool:
     told: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-    guard.keys(method, key, recursive=recursive, credentials=credentials, verdict=told.set_result)
+    guard.authorize(
+        method, key, recursive=recursive, credentials=credentials, on_decision=told.set_result
+    )
     return await told
 
 
@@ -87,7 +93,7 @@ async def _may(
     ],
 )
 async def test_a_request_is_decided(
-    guard: Guard,
+    guard: KeysAuthorizer,
     credentials: Credentials,
     method: bytes,
     key: bytes,
@@ -110,32 +116,36 @@ async def test_a_request_is_decided(
     ],
 )
 async def test_failed_credentials_do_not_fall_back_to_guest(
-    guard: Guard, authorization: bytes
+    guard: KeysAuthorizer, authorization: bytes
 ) -> None:
     assert not await _may(guard, Credentials(authorization), b"GET", b"/pub/x")
     assert not await guard.is_root(Credentials(authorization))
 
 
-async def test_a_user_does_not_inherit_guest(guard: Guard) -> None:
+async def test_a_user_does_not_inherit_guest(guard: KeysAuthorizer) -> None:
     assert not await _may(guard, AS_USER, b"GET", b"/pub/x")
 
 
-async def test_without_role_guest_nobody_is_let_in_unnamed(store: Store, guard: Guard) -> None:
+async def test_without_role_guest_nobody_is_let_in_unnamed(
+    store: Store, guard: KeysAuthorizer
+) -> None:
     assert await _may(guard, NOBODY, b"GET", b"/pub/x")
-    store.delete(b"%b/guest" % ROLES, now=0)
+    store.delete(b"%b/guest" % ROLES_PATH, now=0)
     assert not await _may(guard, NOBODY, b"GET", b"/pub/x")
 
 
-async def test_a_change_of_role_counts_from_the_next_request_on(store: Store, guard: Guard) -> None:
+async def test_a_change_of_role_counts_from_the_next_request_on(
+    store: Store, guard: KeysAuthorizer
+) -> None:
     assert not await _may(guard, AS_USER, b"GET", b"/b")
     changed = Role(b"ra", Permissions((b"/b",), None))
-    store.update(b"%b/ra" % ROLES, write_role(changed), now=0)
+    store.update(b"%b/ra" % ROLES_PATH, encode_role(changed), now=0)
     assert await _may(guard, AS_USER, b"GET", b"/b")
 
 
-async def test_an_empty_pattern_refuses(store: Store, guard: Guard) -> None:
+async def test_an_empty_pattern_refuses(store: Store, guard: KeysAuthorizer) -> None:
     broken = User(b"u", USER.password, (b"broken",))
-    store.update(b"%b/u" % USERS, write_user(broken), now=0)
+    store.update(b"%b/u" % USERS_PATH, encode_user(broken), now=0)
     for key in (b"", b"/", b"/a"):
         assert not await _may(guard, AS_USER, b"GET", key)
 
@@ -156,7 +166,7 @@ async def test_an_empty_pattern_refuses(store: Store, guard: Guard) -> None:
     ],
 )
 async def test_root_is_who_has_the_role(
-    guard: Guard, credentials: Credentials, is_root: bool
+    guard: KeysAuthorizer, credentials: Credentials, is_root: bool
 ) -> None:
     assert await guard.is_root(credentials) == is_root
 
@@ -171,18 +181,18 @@ async def test_root_is_who_has_the_role(
     ],
 )
 async def test_a_certificate_names_the_user_or_the_guest(
-    guard: Guard, names: tuple[bytes, ...], key: bytes, allowed: bool
+    guard: KeysAuthorizer, names: tuple[bytes, ...], key: bytes, allowed: bool
 ) -> None:
     assert await _may(guard, Credentials(b"", names), b"GET", key) == allowed
 
 
-async def test_a_password_beats_a_certificate(guard: Guard) -> None:
+async def test_a_password_beats_a_certificate(guard: KeysAuthorizer) -> None:
     wrong = Credentials(_basic(b"u", b"bad"), (b"root",))
     assert not await _may(guard, wrong, b"GET", b"/a/x")
 
 
 async def test_a_user_who_does_not_exist_costs_as_much_as_a_wrong_password(
-    guard: Guard, monkeypatch: pytest.MonkeyPatch
+    guard: KeysAuthorizer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     costs: list[bytes] = []
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.v2.store.auth_store import read_basic
+from vard_http.v2.store.auth_store import parse_basic_auth
 
 
 @pytest.mark.parametrize(
@@ -33,4 +33,4 @@ from vard_http.v2.store.auth_store import read_basic
     ],
 )
 def test_the_header_is_read(header: bytes, found: tuple[bytes, bytes] | None) -> None:
-    assert read_basic(header) == found
+    assert parse_basic_auth(header) == found

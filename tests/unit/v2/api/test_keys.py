@@ -8,15 +8,15 @@ from hypothesis import strategies as st
 
 from tests.conformance.vocabulary import BAD_BOOLS, BAD_INDEXES, BAD_TTLS
 from vard_http.net import BrokenBody
-from vard_http.net.urls import FORM
+from vard_http.net.urls import FORM_MEDIA_TYPE
 from vard_http.v2.api.keys import (
     MAX_FORM_BYTES,
     Get,
     Operation,
     Watch,
     Write,
-    parse,
-    understand,
+    parse_keys_head,
+    parse_operation,
     wants_form,
 )
 from vard_http.v2.store import (
@@ -36,7 +36,7 @@ METHODS = (b"GET", b"HEAD", b"PUT", b"POST", b"DELETE")
 
 
 def operation(method: bytes, query: bytes = b"", body: bytes | BrokenBody = b"") -> Operation:
-    return parse(understand(method, TARGET, query, FORM), body, NOW)
+    return parse_operation(parse_keys_head(method, TARGET, query, FORM_MEDIA_TYPE), body, NOW)
 
 
 def refusal(method: bytes, query: bytes, body: bytes | BrokenBody = b"") -> tuple[int, bytes, int]:
@@ -202,7 +202,9 @@ def test_bodies_of_other_methods_are_ignored(method: bytes) -> None:
 
 @pytest.mark.parametrize("content_type", [b"", b"application/json", b"text/plain; x=y", b"bogus"])
 def test_bodies_of_other_types_are_ignored(content_type: bytes) -> None:
-    written = parse(understand(b"PUT", TARGET, b"value=query", content_type), b"value=%zz", NOW)
+    written = parse_operation(
+        parse_keys_head(b"PUT", TARGET, b"value=query", content_type), b"value=%zz", NOW
+    )
     assert written == Write(Set(NOW, PATH, b"query"), brief=False)
 
 
@@ -212,9 +214,11 @@ def test_bodies_of_other_types_are_ignored(content_type: bytes) -> None:
 )
 def test_a_malformed_content_type_is_an_error(content_type: bytes, cause: bytes) -> None:
     with pytest.raises(StoreError) as refused:
-        parse(understand(b"PUT", TARGET, b"", content_type), b"", NOW)
+        parse_operation(parse_keys_head(b"PUT", TARGET, b"", content_type), b"", NOW)
     assert (refused.value.code, refused.value.cause) == (210, cause)
-    assert parse(understand(b"DELETE", TARGET, b"", content_type), b"", NOW) == operation(b"DELETE")
+    assert parse_operation(
+        parse_keys_head(b"DELETE", TARGET, b"", content_type), b"", NOW
+    ) == operation(b"DELETE")
 
 
 def test_the_largest_form() -> None:
@@ -223,7 +227,9 @@ def test_the_largest_form() -> None:
     assert isinstance(written, Write)
     assert written.command == Set(NOW, PATH, fits[6:])
     assert refusal(b"PUT", b"", fits + b"x") == (210, b"http: POST too large", 0)
-    assert parse(understand(b"PUT", TARGET, b"", b""), fits + b"x", NOW) == operation(b"PUT")
+    assert parse_operation(
+        parse_keys_head(b"PUT", TARGET, b"", b""), fits + b"x", NOW
+    ) == operation(b"PUT")
 
 
 def test_a_body_that_could_not_be_read_is_an_error_where_it_counts() -> None:
@@ -243,17 +249,17 @@ def test_a_body_that_could_not_be_read_is_an_error_where_it_counts() -> None:
     ],
 )
 def test_where_a_key_is_in_the_store(path: bytes, key: bytes) -> None:
-    assert understand(b"GET", path, b"", b"").key == key
+    assert parse_keys_head(b"GET", path, b"", b"").key == key
 
 
 @pytest.mark.parametrize(
     ("method", "content_type", "wanted"),
     [
-        (b"PUT", FORM, True),
-        (b"POST", FORM.upper() + b"; charset=utf-8", True),
+        (b"PUT", FORM_MEDIA_TYPE, True),
+        (b"POST", FORM_MEDIA_TYPE.upper() + b"; charset=utf-8", True),
         (b"PUT", b"application/json", False),
-        (b"DELETE", FORM, False),
-        (b"GET", FORM, False),
+        (b"DELETE", FORM_MEDIA_TYPE, False),
+        (b"GET", FORM_MEDIA_TYPE, False),
     ],
 )
 def test_whose_body_counts(method: bytes, content_type: bytes, wanted: bool) -> None:
@@ -264,7 +270,7 @@ def outcome(
     method: bytes, query: bytes, content_type: bytes, body: bytes
 ) -> Operation | tuple[int, bytes]:
     try:
-        return parse(understand(method, TARGET, query, content_type), body, NOW)
+        return parse_operation(parse_keys_head(method, TARGET, query, content_type), body, NOW)
     except StoreError as error:
         return error.code, error.cause
 
@@ -280,12 +286,12 @@ FORMS = st.lists(
 
 @given(
     st.sampled_from(METHODS),
-    st.sampled_from([FORM, b"", b"text/plain", FORM + b";", b"/"]),
+    st.sampled_from([FORM_MEDIA_TYPE, b"", b"text/plain", FORM_MEDIA_TYPE + b";", b"/"]),
     FORMS | FORMS.map(lambda form: b"value=" + form),
 )
-@example(b"PUT", FORM, b"value=")
-@example(b"PUT", FORM, b"value=a+b=c")
-@example(b"PUT", FORM, b"value=a\n")
+@example(b"PUT", FORM_MEDIA_TYPE, b"value=")
+@example(b"PUT", FORM_MEDIA_TYPE, b"value=a+b=c")
+@example(b"PUT", FORM_MEDIA_TYPE, b"value=a\n")
 def test_the_shortcut_for_common_requests_agrees_with_the_general_path(
     method: bytes, content_type: bytes, body: bytes
 ) -> None:

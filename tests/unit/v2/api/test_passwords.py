@@ -13,7 +13,7 @@ import pytest
 
 from tests.harness.timeouts import PATIENCE
 from vard_http.v2.api import passwords as module
-from vard_http.v2.api.passwords import MAX_WAITING, NO_HASH, THREADS, Passwords
+from vard_http.v2.api.passwords import BCRYPT_THREADS, MAX_QUEUED_CHECKS, NO_HASH, PasswordChecker
 from vard_http.v2.store import StoreError
 from vard_http.v2.store.auth_store import User
 
@@ -46,8 +46,8 @@ def work(monkeypatch: pytest.MonkeyPatch) -> Bcrypt:
 
 
 @pytest.fixture
-def passwords() -> Iterator[Passwords]:
-    made = Passwords()
+def passwords() -> Iterator[PasswordChecker]:
+    made = PasswordChecker()
     yield made
     made.close()
 
@@ -57,26 +57,26 @@ def _user(password: bytes, name: bytes = b"u") -> User:
 
 
 async def _check(
-    passwords: Passwords, user: User, password: bytes, address: str = "10.0.0.1"
+    passwords: PasswordChecker, user: User, password: bytes, address: str = "10.0.0.1"
 ) -> bool:
     told: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
     passwords.check(user, password, told.set_result, address)
     return await told
 
 
-def _flood(passwords: Passwords, users: Iterable[User], address: str) -> int:
+def _flood(passwords: PasswordChecker, users: Iterable[User], address: str) -> int:
     """Guess until no more is taken; returns how many guesses wait."""
     taken = 0
     with contextlib.suppress(StoreError):
         for user in users:
             passwords.check(user, b"%d" % taken, lambda _: None, address)
             taken += 1
-    assert taken < MAX_WAITING
+    assert taken < MAX_QUEUED_CHECKS
     return taken
 
 
 async def test_a_right_password_is_told_at_once_from_the_second_time_on(
-    passwords: Passwords, work: Bcrypt
+    passwords: PasswordChecker, work: Bcrypt
 ) -> None:
     user = _user(b"right")
     assert await _check(passwords, user, b"right")
@@ -87,7 +87,7 @@ async def test_a_right_password_is_told_at_once_from_the_second_time_on(
 
 
 async def test_a_wrong_password_is_refused_and_costs_no_work_the_second_time(
-    passwords: Passwords, work: Bcrypt
+    passwords: PasswordChecker, work: Bcrypt
 ) -> None:
     user = _user(b"right")
     assert not await _check(passwords, user, b"wrong")
@@ -96,7 +96,7 @@ async def test_a_wrong_password_is_refused_and_costs_no_work_the_second_time(
     assert await _check(passwords, user, b"right")
 
 
-async def test_a_wrong_password_is_never_refused_at_once(passwords: Passwords) -> None:
+async def test_a_wrong_password_is_never_refused_at_once(passwords: PasswordChecker) -> None:
     user = _user(b"right")
     await _check(passwords, user, b"wrong")
     told: list[bool] = []
@@ -104,7 +104,7 @@ async def test_a_wrong_password_is_never_refused_at_once(passwords: Passwords) -
     assert told == []
 
 
-async def test_a_changed_hash_ends_what_was_known(passwords: Passwords, work: Bcrypt) -> None:
+async def test_a_changed_hash_ends_what_was_known(passwords: PasswordChecker, work: Bcrypt) -> None:
     assert await _check(passwords, _user(b"old"), b"old")
     changed = _user(b"new")
     assert not await _check(passwords, changed, b"old")
@@ -112,14 +112,14 @@ async def test_a_changed_hash_ends_what_was_known(passwords: Passwords, work: Bc
     assert work.checks == 3
 
 
-async def test_the_proof_of_one_user_does_not_help_another(passwords: Passwords) -> None:
+async def test_the_proof_of_one_user_does_not_help_another(passwords: PasswordChecker) -> None:
     mine, other = _user(b"mine"), _user(b"other", b"v")
     assert await _check(passwords, mine, b"mine")
     assert not await _check(passwords, other, b"mine")
 
 
 async def test_the_same_question_at_the_same_time_is_asked_once(
-    passwords: Passwords, work: Bcrypt
+    passwords: PasswordChecker, work: Bcrypt
 ) -> None:
     user = _user(b"right")
     answers = await asyncio.gather(*(_check(passwords, user, b"right") for _ in range(50)))
@@ -137,7 +137,7 @@ async def test_the_same_question_at_the_same_time_is_asked_once(
     ids=["another user", "another address", "IPv6"],
 )
 async def test_a_right_password_gets_in_while_somebody_guesses(
-    passwords: Passwords, work: Bcrypt, name: bytes, address: str, turns: int
+    passwords: PasswordChecker, work: Bcrypt, name: bytes, address: str, turns: int
 ) -> None:
     work.gate.clear()
     assert _flood(passwords, repeat(_user(b"right")), "10.0.0.1") > 100
@@ -145,11 +145,11 @@ async def test_a_right_password_gets_in_while_somebody_guesses(
     await asyncio.sleep(0)
     work.gate.set()
     assert await late
-    assert work.begun.index(b"late") < THREADS + turns + THREADS
+    assert work.begun.index(b"late") < BCRYPT_THREADS + turns + BCRYPT_THREADS
 
 
 async def test_many_addresses_of_one_ipv6_network_have_one_share(
-    passwords: Passwords, work: Bcrypt
+    passwords: PasswordChecker, work: Bcrypt
 ) -> None:
     work.gate.clear()
     user = _user(b"right")
@@ -157,12 +157,12 @@ async def test_many_addresses_of_one_ipv6_network_have_one_share(
     with pytest.raises(StoreError) as refused:
         passwords.check(user, b"right", lambda _: None, "2001:db8::2")
     assert refused.value.code == 300
-    assert waiting < MAX_WAITING // 2
+    assert waiting < MAX_QUEUED_CHECKS // 2
     work.gate.set()
 
 
 async def test_who_guesses_with_many_names_leaves_room_for_another_address(
-    passwords: Passwords, work: Bcrypt
+    passwords: PasswordChecker, work: Bcrypt
 ) -> None:
     work.gate.clear()
     _flood(passwords, (User(b"u%d" % number, NO_HASH) for number in count()), "10.0.0.1")
@@ -173,9 +173,9 @@ async def test_who_guesses_with_many_names_leaves_room_for_another_address(
 
 
 async def test_what_is_remembered_is_bounded(
-    passwords: Passwords, monkeypatch: pytest.MonkeyPatch
+    passwords: PasswordChecker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(module, "MAX_PROVED", 2)
+    monkeypatch.setattr(module, "VERIFIED_CACHE_ENTRIES", 2)
     users = [_user(b"p", b"u%d" % number) for number in range(3)]
     for user in users:
         assert await _check(passwords, user, b"p")
@@ -199,22 +199,22 @@ async def test_what_is_remembered_is_bounded(
     ],
 )
 async def test_any_bytes_may_be_a_password_and_72_of_them_count(
-    passwords: Passwords, password: bytes, presented: bytes, right: bool
+    passwords: PasswordChecker, password: bytes, presented: bytes, right: bool
 ) -> None:
     assert await _check(passwords, _user(password), presented) == right
 
 
 @pytest.mark.parametrize("stored", [b"", b"x", b"$2a$10$short", b"$1$md5$abc", b"\xff" * 60])
-async def test_what_is_no_hash_fits_no_password(passwords: Passwords, stored: bytes) -> None:
+async def test_what_is_no_hash_fits_no_password(passwords: PasswordChecker, stored: bytes) -> None:
     assert not await _check(passwords, User(b"u", stored), b"x")
 
 
-async def test_a_hash_is_of_etcd_s_form_and_fits(passwords: Passwords) -> None:
+async def test_a_hash_is_of_etcd_s_form_and_fits(passwords: PasswordChecker) -> None:
     stored = await passwords.hash(b"y" * 80)
     assert stored.startswith(b"$2a$10$")
     assert await _check(passwords, User(b"u", stored), b"y" * 80)
 
 
-async def test_a_hash_made_by_etcd_fits(passwords: Passwords) -> None:
+async def test_a_hash_made_by_etcd_fits(passwords: PasswordChecker) -> None:
     assert await _check(passwords, User(b"root", ETCD_HASH), b"rp")
     assert not await _check(passwords, User(b"root", ETCD_HASH), b"rq")

@@ -15,10 +15,10 @@ from hypothesis import strategies as st
 from tests.unit.v2.store.support import NOW, SECOND, commands
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.client.v3.messages import KeyValue, text
+from vard_http.client.v3.messages import KeyValue, to_base64
 from vard_http.v2.on_v3.layout import Transaction, lease_id
-from vard_http.v2.on_v3.mirror import FileInTheWay, KeyChange, TreeMirror, read_content
-from vard_http.v2.on_v3.planning import Planned
+from vard_http.v2.on_v3.mirror import KeyChange, ReloadRequired, TreeMirror, build_content
+from vard_http.v2.on_v3.planning import PlannedWrite
 from vard_http.v2.store import (
     Command,
     Create,
@@ -90,25 +90,25 @@ class Gateway:
         self.refill()
 
     def refill(self) -> None:
-        self.mirror.fill(read_content(self.etcd.revision, self.etcd.keys()))
+        self.mirror.load(build_content(self.etcd.revision, self.etcd.keys()))
 
-    def plan(self, command: Command) -> Planned:
+    def plan(self, command: Command) -> PlannedWrite:
         planned = apply(self.mirror, command)
-        assert isinstance(planned, Planned)
+        assert isinstance(planned, PlannedWrite)
         if isinstance(command, Create) and command.in_order:
             self.mirror.name_in_order(planned)
-        if planned.mortal is not None:
-            lease = planned.mortal["lease"] = lease_id(planned.expires, next(self.etcd.numbers))
+        if planned.leased_put is not None:
+            lease = planned.leased_put["lease"] = lease_id(planned.expires, next(self.etcd.numbers))
             self.etcd.store.grant(messages.LeaseGrantRequest(ID=lease, TTL=60))
         return planned
 
-    def run(self, planned: Planned, now: int) -> Event | None:
+    def run(self, planned: PlannedWrite, now: int) -> Event | None:
         changes = self.etcd.run(planned.transaction.message())
         assert changes is not None
         return self.follow(changes, now)
 
     def follow(self, changes: Sequence[KeyChange], now: int = NOW) -> Event | None:
-        return self.mirror.follow(self.etcd.revision, changes, now)
+        return self.mirror.apply_revision(self.etcd.revision, changes, now)
 
 
 def tree(store: Store, *, created: bool = True) -> dict[bytes, Node]:
@@ -147,7 +147,7 @@ def test_a_command_does_what_it_does_in_a_v2_store(written: list[Command]) -> No
     for command in written:
         if isinstance(command, Sync):
             model.delete_expired(command.now)
-            for planned in gateway.mirror.due(command.now):
+            for planned in gateway.mirror.plan_expiries(command.now):
                 gateway.run(planned, command.now)
         else:
             assert outcome(gateway, command) == expected(model, command)
@@ -170,7 +170,7 @@ def test_what_was_planned_on_old_keys_is_done_only_if_it_is_right_now(
             continue
         if catches_up:
             for revision, happened in missed:
-                late.mirror.follow(revision, happened, command.now)
+                late.mirror.apply_revision(revision, happened, command.now)
             missed = []
         try:
             changes = etcd.run(late.plan(command).transaction.message())
@@ -209,14 +209,14 @@ def test_whatever_clients_of_v3_do_all_gateways_show_the_same(
         transaction = Transaction(PREFIX)
         for key, deleted in keys.items():
             if deleted:
-                removal = {"request_delete_range": {"key": text(PREFIX + key)}}
+                removal = {"request_delete_range": {"key": to_base64(PREFIX + key)}}
                 transaction.success.append(removal)
             else:
                 transaction.put(key, b"v")
         if changes := etcd.run(transaction.message()):
             try:
                 gateway.follow(changes)
-            except FileInTheWay:
+            except ReloadRequired:
                 gateway.refill()
         assert shape(gateway.mirror) == shape(Gateway(etcd).mirror)
 

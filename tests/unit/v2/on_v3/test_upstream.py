@@ -13,10 +13,10 @@ from tests.harness.timeouts import PATIENCE
 from vard_http.client import AsyncClient, ClientError
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, Request
-from vard_http.client.v3.messages import text
+from vard_http.client.v3.messages import to_base64
 from vard_http.v2.on_v3 import upstream
 from vard_http.v2.on_v3.layout import Transaction
-from vard_http.v2.on_v3.upstream import HISTORY, Following
+from vard_http.v2.on_v3.upstream import REPLAYED_REVISIONS, UpstreamWatcher
 
 
 class Etcd:
@@ -38,7 +38,7 @@ class Etcd:
         self.watched.append(json.loads(request.body)["create_request"]["start_revision"])
         yield b'{"result":{"created":true}}\n'
         if len(self.watched) > 1:
-            kv = {"key": text(b"/p/a"), "value": text(b"1"), "mod_revision": "2"}
+            kv = {"key": to_base64(b"/p/a"), "value": to_base64(b"1"), "mod_revision": "2"}
             line = json.dumps({"result": {"events": [{"kv": kv}]}}).encode() + b"\n"
             yield line[:20]
             yield line[20:]
@@ -46,10 +46,10 @@ class Etcd:
 
 
 async def test_a_silent_member_is_left_for_another(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(upstream, "SILENT_SECONDS", 0.01)
-    monkeypatch.setattr(upstream, "RETRY_SECONDS", 0.0)
+    monkeypatch.setattr(upstream, "WATCH_SILENCE_SECONDS", 0.01)
+    monkeypatch.setattr(upstream, "RETRY_INTERVAL_SECONDS", 0.0)
     etcd = Etcd()
-    followed = Following(cast(AsyncClient, etcd), b"/p")
+    followed = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
     running = asyncio.create_task(followed.run())
     await followed.ready.wait()
     transaction = Transaction(b"/p")
@@ -67,7 +67,7 @@ class Restored(Etcd):
 
     def __init__(self) -> None:
         super().__init__()
-        self.revision = 1 + 2 * HISTORY
+        self.revision = 1 + 2 * REPLAYED_REVISIONS
         self.watched_again = asyncio.Event()
 
     async def stream(self, request: Request) -> AsyncIterator[bytes]:
@@ -81,13 +81,13 @@ class Restored(Etcd):
 
 
 async def test_an_etcd_that_was_restored_is_read_anew(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(upstream, "RETRY_SECONDS", 0.0)
+    monkeypatch.setattr(upstream, "RETRY_INTERVAL_SECONDS", 0.0)
     etcd = Restored()
-    followed = Following(cast(AsyncClient, etcd), b"/p")
+    followed = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
     running = asyncio.create_task(followed.run())
     await asyncio.wait_for(etcd.watched_again.wait(), PATIENCE)
     running.cancel()
-    assert etcd.watched == [2 + HISTORY, 2]
+    assert etcd.watched == [2 + REPLAYED_REVISIONS, 2]
 
 
 class Slow(Etcd):
@@ -96,15 +96,15 @@ class Slow(Etcd):
     async def stream(self, request: Request) -> AsyncIterator[bytes]:
         async for piece in super().stream(request):
             yield piece
-            await asyncio.sleep(5 * upstream.SILENT_SECONDS)
+            await asyncio.sleep(5 * upstream.WATCH_SILENCE_SECONDS)
 
 
 async def test_a_change_that_takes_long_comes_while_others_keep_asking(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(upstream, "SILENT_SECONDS", 0.01)
-    monkeypatch.setattr(upstream, "RETRY_SECONDS", 0.0)
-    followed = Following(cast(AsyncClient, Slow()), b"/p")
+    monkeypatch.setattr(upstream, "WATCH_SILENCE_SECONDS", 0.01)
+    monkeypatch.setattr(upstream, "RETRY_INTERVAL_SECONDS", 0.0)
+    followed = UpstreamWatcher(cast(AsyncClient, Slow()), b"/p")
     running = asyncio.create_task(followed.run())
     await followed.ready.wait()
     async with asyncio.TaskGroup() as writers:

@@ -39,7 +39,7 @@ def store_with(*files: bytes, directories: tuple[bytes, ...] = ()) -> Store:
     return store
 
 
-def shown(event: Event) -> dict[str, Any]:
+def body_of(event: Event) -> dict[str, Any]:
     """The body of an event, parsed."""
     body: dict[str, Any] = json.loads(event.to_json())
     return body
@@ -51,32 +51,32 @@ def keys(event: Event) -> list[str]:
     def below(node: dict[str, Any]) -> list[str]:
         return [key for child in node.get("nodes", []) for key in (child["key"], *below(child))]
 
-    return below(shown(event)["node"])
+    return below(body_of(event)["node"])
 
 
-class Heard:
+class EventCollector:
     """A receiver of events that remembers them and takes `room` of them."""
 
-    def __init__(self, room: int = 1_000_000) -> None:
+    def __init__(self, capacity: int = 1_000_000) -> None:
         self.events: list[Event] = []
-        self.room = room
+        self.capacity = capacity
 
     def __call__(self, event: Event) -> bool:
-        if len(self.events) == self.room:
+        if len(self.events) == self.capacity:
             return False
         self.events.append(event)
         return True
 
     @property
-    def told(self) -> list[tuple[str, bytes]]:
+    def received(self) -> list[tuple[str, bytes]]:
         return [(event.action, event.path) for event in self.events]
 
 
 def watch(
     store: Store, path: bytes, *, recursive: bool = False, stream: bool = False, since: int = 0
-) -> tuple[Heard, Watcher]:
+) -> tuple[EventCollector, Watcher]:
     """A watch together with what it hears."""
-    heard = Heard()
+    heard = EventCollector()
     watcher = store.watch(path, recursive=recursive, stream=stream, since=since, deliver=heard)
     return heard, watcher
 

@@ -9,24 +9,24 @@ import pytest
 from tests.harness.stores import dump
 from vard_http.v2.store import Store
 from vard_http.v2.store.auth_store import (
-    ENABLED,
-    ROLES,
-    USERS,
+    ENABLED_PATH,
+    ROLES_PATH,
+    USERS_PATH,
     Accounts,
     Permissions,
     Role,
     User,
-    write_role,
-    write_user,
+    encode_role,
+    encode_user,
 )
 
 
 def _store(*, users: tuple[User, ...] = (), roles: tuple[Role, ...] = ()) -> Store:
     store = Store()
     for user in users:
-        store.set(b"%b/%b" % (USERS, user.name), write_user(user), now=0)
+        store.set(b"%b/%b" % (USERS_PATH, user.name), encode_user(user), now=0)
     for role in roles:
-        store.set(b"%b/%b" % (ROLES, role.name), write_role(role), now=0)
+        store.set(b"%b/%b" % (ROLES_PATH, role.name), encode_role(role), now=0)
     return store
 
 
@@ -47,7 +47,7 @@ def test_in_a_fresh_store_there_is_nobody() -> None:
 @pytest.mark.parametrize(("value", "enabled"), [(b"true", True), (b"false", False), (b"", False)])
 def test_the_switch_is_read(value: bytes, enabled: bool) -> None:
     store = Store()
-    store.set(ENABLED, value, now=0)
+    store.set(ENABLED_PATH, value, now=0)
     assert Accounts(store).enabled == enabled
 
 
@@ -72,9 +72,9 @@ def test_what_is_parsed_once_is_kept_until_the_node_is_another() -> None:
     accounts = Accounts(store)
     first = accounts.user(b"u")
     assert accounts.user(b"u") is first
-    store.update(b"%b/u" % USERS, write_user(User(b"u", b"new")), now=0)
+    store.update(b"%b/u" % USERS_PATH, encode_user(User(b"u", b"new")), now=0)
     assert accounts.user(b"u") == User(b"u", b"new")
-    store.delete(b"%b/u" % USERS, now=0)
+    store.delete(b"%b/u" % USERS_PATH, now=0)
     assert accounts.user(b"u") is None
 
 
@@ -98,7 +98,7 @@ def test_names_are_no_paths(name: bytes) -> None:
 @pytest.mark.parametrize("value", [b"", b"x", b"[]", b'{"user":1}'])
 def test_a_damaged_user_is_nobody(value: bytes) -> None:
     store = Store()
-    store.set(b"%b/u" % USERS, value, now=0)
+    store.set(b"%b/u" % USERS_PATH, value, now=0)
     assert Accounts(store).user(b"u") is None
 
 

@@ -10,8 +10,8 @@ from vard_http.v2.store.auth_store import (
     Role,
     User,
     UserChange,
-    changed_role,
-    changed_user,
+    apply_role_change,
+    apply_user_change,
     with_root_role,
 )
 
@@ -41,11 +41,11 @@ def _user(roles: Names, password: bytes = b"old") -> User:
 )
 def test_a_user_s_roles_change(before: Names, grant: Names, revoke: Names, after: Names) -> None:
     change = UserChange(b"u", b"", None, grant, revoke)
-    assert changed_user(_user(before), change, None) == _user(after)
+    assert apply_user_change(_user(before), change, None) == _user(after)
 
 
 def test_a_new_password_alone_is_a_change() -> None:
-    changed = changed_user(_user(()), UserChange(b"u", b"clear"), b"new")
+    changed = apply_user_change(_user(()), UserChange(b"u", b"clear"), b"new")
     assert changed == _user((), b"new")
 
 
@@ -64,7 +64,7 @@ def test_a_change_of_a_user_is_refused(
     before: Names, grant: Names, revoke: Names, status: int, message: bytes
 ) -> None:
     with pytest.raises(AuthError) as refused:
-        changed_user(_user(before), UserChange(b"u", b"", None, grant, revoke), None)
+        apply_user_change(_user(before), UserChange(b"u", b"", None, grant, revoke), None)
     assert (refused.value.status, refused.value.message) == (status, message)
 
 
@@ -100,13 +100,13 @@ def _role(read: Names, write: Names) -> Role:
 def test_a_role_s_permissions_change(
     before: Role, grant: Permissions | None, revoke: Permissions | None, after: Role
 ) -> None:
-    assert changed_role(before, Role(b"r", Permissions(), grant, revoke)) == after
+    assert apply_role_change(before, Role(b"r", Permissions(), grant, revoke)) == after
 
 
 def test_empty_grants_kept_from_the_creation_go_with_the_first_change() -> None:
     before = Role(b"r", Permissions((), ()), grant=Permissions((), ()))
     change = Role(b"r", revoke=Permissions((b"z",)))
-    assert changed_role(before, change) == _role((), ())
+    assert apply_role_change(before, change) == _role((), ())
 
 
 @pytest.mark.parametrize(
@@ -138,5 +138,5 @@ def test_a_change_of_a_role_is_refused(
     message: bytes,
 ) -> None:
     with pytest.raises(AuthError) as refused:
-        changed_role(before, Role(b"r", Permissions(), grant, revoke))
+        apply_role_change(before, Role(b"r", Permissions(), grant, revoke))
     assert (refused.value.status, refused.value.message) == (status, message)

@@ -9,11 +9,11 @@ from vard_http.v2.store.auth_store import (
     Role,
     User,
     UserChange,
-    read_role,
-    read_user,
-    read_user_change,
-    write_role,
-    write_user,
+    encode_role,
+    encode_user,
+    parse_role,
+    parse_user,
+    parse_user_change,
 )
 
 
@@ -40,7 +40,7 @@ from vard_http.v2.store.auth_store import (
     ],
 )
 def test_a_request_for_a_user_is_read(text: bytes, change: UserChange) -> None:
-    assert read_user_change(text) == change
+    assert parse_user_change(text) == change
 
 
 @pytest.mark.parametrize(
@@ -71,7 +71,7 @@ def test_a_request_for_a_user_is_read(text: bytes, change: UserChange) -> None:
 )
 def test_what_is_no_user_raises(text: bytes) -> None:
     with pytest.raises(ValueError):  # noqa: PT011
-        read_user_change(text)
+        parse_user_change(text)
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_what_is_no_user_raises(text: bytes) -> None:
     ],
 )
 def test_a_role_is_read(text: bytes, role: Role) -> None:
-    assert read_role(text) == role
+    assert parse_role(text) == role
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_a_role_is_read(text: bytes, role: Role) -> None:
 )
 def test_what_is_no_role_raises(text: bytes) -> None:
     with pytest.raises(ValueError):  # noqa: PT011
-        read_role(text)
+        parse_role(text)
 
 
 @pytest.mark.parametrize(
@@ -122,8 +122,8 @@ def test_what_is_no_role_raises(text: bytes) -> None:
     ],
 )
 def test_a_user_is_stored_as_etcd_does(user: User, text: bytes) -> None:
-    assert write_user(user) == text
-    assert read_user(text) == user
+    assert encode_user(user) == text
+    assert parse_user(text) == user
 
 
 @pytest.mark.parametrize(
@@ -142,5 +142,5 @@ def test_a_user_is_stored_as_etcd_does(user: User, text: bytes) -> None:
     ],
 )
 def test_a_role_is_stored_as_etcd_does(role: Role, text: bytes) -> None:
-    assert write_role(role) == text
-    assert read_role(text) == role
+    assert encode_role(role) == text
+    assert parse_role(text) == role

@@ -12,7 +12,7 @@ from tests.harness.stores import digest, dump, load
 from tests.unit.v2.store.support import (
     NOW,
     SECOND,
-    Heard,
+    EventCollector,
     commands,
     keys,
     run,
@@ -20,9 +20,16 @@ from tests.unit.v2.store.support import (
     swept,
     watch,
 )
-from vard_http.v2.store import Command, DumpError, Set, Store, digest_in_slices, write_image
-from vard_http.v2.store.event_history import CAPACITY
-from vard_http.v2.store.store import SLICE
+from vard_http.v2.store import (
+    Command,
+    Set,
+    Store,
+    StoreSnapshotError,
+    digest_in_slices,
+    encode_store_snapshot,
+)
+from vard_http.v2.store.event_history import MAX_HISTORY_EVENTS
+from vard_http.v2.store.store import NODES_PER_DIGEST_SLICE
 
 logs = st.lists(commands, max_size=40)
 
@@ -165,7 +172,7 @@ def _damaged() -> list[tuple[str, list[bytes]]]:
 def test_damage_is_noticed_and_the_store_stays_as_it_was(chunks: list[bytes]) -> None:
     store = store_with(b"/1/mine")
     before = digest(store)
-    with pytest.raises(DumpError):
+    with pytest.raises(StoreSnapshotError):
         store.restore(chunks)
     assert digest(store) == before
 
@@ -173,8 +180,8 @@ def test_damage_is_noticed_and_the_store_stays_as_it_was(chunks: list[bytes]) ->
 def test_a_history_that_does_not_lead_up_to_the_index_is_refused() -> None:
     image = store_with(b"/1/a", b"/1/b").freeze()
     image.history.pop()
-    with pytest.raises(DumpError):
-        Store().restore(write_image(image))
+    with pytest.raises(StoreSnapshotError):
+        Store().restore(encode_store_snapshot(image))
 
 
 def test_restored_stores_keep_their_watchers() -> None:
@@ -202,24 +209,24 @@ def test_watchers_are_told_what_was_missed() -> None:
     behind.restore(dump(ahead))
     assert [event.index for event in one_shot.events] == [3]
     assert [event.index for event in stream.events] == [3, 4, 6]
-    assert below.told == [("delete", b"/1/p")]
+    assert below.received == [("delete", b"/1/p")]
 
 
 def test_watchers_who_may_have_missed_what_the_history_forgot_are_ended() -> None:
     ahead = store_with(b"/1/a")
     behind = load(dump(ahead))
-    for _ in range(CAPACITY + 1):
+    for _ in range(MAX_HISTORY_EVENTS + 1):
         ahead.set(b"/1/b", b"", now=NOW)
     ended: list[str] = []
-    heard = Heard()
+    heard = EventCollector()
     for name, since in (("now", 0), ("later", ahead.history.start_index)):
         behind.watch(
-            b"/1/b", stream=True, since=since, deliver=heard, ended=partial(ended.append, name)
+            b"/1/b", stream=True, since=since, deliver=heard, on_gap=partial(ended.append, name)
         )
     behind.restore(dump(ahead))
     assert ended == ["now"]
     assert behind.watchers == 1
-    assert len(heard.events) == CAPACITY
+    assert len(heard.events) == MAX_HISTORY_EVENTS
 
 
 def test_counters_come_from_the_dump() -> None:
@@ -263,7 +270,7 @@ def test_the_digest_looks_neither_at_counters_nor_at_order_of_insertion() -> Non
 
 def test_a_digest_is_of_one_moment_although_others_write_between_its_slices() -> None:
     store = Store()
-    for number in range(3 * SLICE):
+    for number in range(3 * NODES_PER_DIGEST_SLICE):
         store.set(b"/k/%d" % number, b"1", now=0)
     before = digest(store)
     slices = digest_in_slices(store.freeze())

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.unit.v2.store.support import NOW, SECOND, shown, store_with
+from tests.unit.v2.store.support import NOW, SECOND, body_of, store_with
 from vard_http.v2.store import Event, Store
 
 SOON = NOW + 3 * SECOND
@@ -196,7 +196,7 @@ def test_missing_parents_become_permanent_directories_of_the_same_index() -> Non
     store.set(b"/1/a/b/c", b"", now=NOW, expires=SOON)
     store.set(b"/1/a/b/d", b"", now=NOW)
     for path in (b"/1/a", b"/1/a/b"):
-        node = shown(store.get(path, now=NOW))["node"]
+        node = body_of(store.get(path, now=NOW))["node"]
         assert (node["modifiedIndex"], node["createdIndex"]) == (2, 2)
         assert "expiration" not in node
 
@@ -204,7 +204,7 @@ def test_missing_parents_become_permanent_directories_of_the_same_index() -> Non
 def test_empty_parents_stay() -> None:
     store = store_with(b"/1/a/b")
     store.delete(b"/1/a/b", now=NOW)
-    assert shown(store.get(b"/1/a", now=NOW))["node"] == {
+    assert body_of(store.get(b"/1/a", now=NOW))["node"] == {
         "key": "/a",
         "dir": True,
         "modifiedIndex": 1,
@@ -215,7 +215,7 @@ def test_empty_parents_stay() -> None:
 def test_a_directory_s_update_changes_its_ttl_but_not_its_stored_index() -> None:
     store = store_with(directories=(b"/1/d",))
     store.update(b"/1/d", b"", now=NOW, expires=SOON)
-    node = shown(store.get(b"/1/d", now=NOW))["node"]
+    node = body_of(store.get(b"/1/d", now=NOW))["node"]
     assert (node["modifiedIndex"], node["ttl"]) == (1, 3)
 
 
@@ -224,4 +224,4 @@ def test_an_event_s_body_does_not_change_with_the_node() -> None:
     event = store.update(b"/1/d", b"", now=NOW, expires=SOON)
     store.update(b"/1/d", b"", now=NOW)
     store.delete(b"/1/d", directory=True, now=NOW)
-    assert shown(event)["node"]["ttl"] == 3
+    assert body_of(event)["node"]["ttl"] == 3

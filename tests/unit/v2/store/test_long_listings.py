@@ -82,9 +82,9 @@ def test_one_that_is_held_is_rendered_in_slices_while_writes_go_on() -> None:
     expected = store.get(b"/1/d", recursive=True, now=NOW).to_json()
     listing = store.get(b"/1/d", recursive=True, now=NOW)
     assert isinstance(listing, Listing)
-    store.hold()
+    store.pin_reads()
     count, body = 0, bytearray()
-    for count, _ in enumerate(listing.slices(body), 1):
+    for count, _ in enumerate(listing.render_in_slices(body), 1):
         store.set(b"/1/d/%d/new" % count, b"", now=NOW)
         store.delete(b"/1/d/%d/f%d" % (6, 6 + 7 * count), now=NOW)
     assert count > 1
@@ -112,7 +112,7 @@ def test_one_that_is_sorted_has_no_slice_that_grows_with_it() -> None:
     listing = store.get(b"/1/d", sorted=True, now=NOW)
     assert isinstance(listing, Listing)
     body = bytearray()
-    slices = [(Name.comparisons, len(body)) for _ in listing.slices(body)]
+    slices = [(Name.comparisons, len(body)) for _ in listing.render_in_slices(body)]
     compared, appended = (
         max(after - before for before, after in pairwise(column))
         for column in zip(*slices, strict=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.v2.store.support import NOW, SECOND, keys, shown, store_with
+from tests.unit.v2.store.support import NOW, SECOND, body_of, keys, store_with
 from vard_http.v2.store import Store
 
 
@@ -40,7 +40,7 @@ def test_recursive_shows_all_levels() -> None:
     store = store_with(b"/1/x/y/z", b"/1/x/y/a", b"/1/w", directories=(b"/1/x/e",))
     event = store.get(b"/1", recursive=True, sorted=True, now=NOW)
     assert keys(event) == ["/w", "/x", "/x/e", "/x/y", "/x/y/a", "/x/y/z"]
-    directories = [node for node in shown(event)["node"]["nodes"] if node["key"] == "/x"]
+    directories = [node for node in body_of(event)["node"]["nodes"] if node["key"] == "/x"]
     assert "nodes" not in directories[0]["nodes"][0]
 
 
@@ -70,21 +70,21 @@ def test_a_hidden_directory_lists_its_visible_children() -> None:
 
 def test_a_directory_of_only_hidden_children_has_no_nodes_member() -> None:
     store = store_with(b"/1/d/_x")
-    assert "nodes" not in shown(store.get(b"/1/d", now=NOW))["node"]
+    assert "nodes" not in body_of(store.get(b"/1/d", now=NOW))["node"]
 
 
 def test_directories_in_listings_show_their_ttl() -> None:
     store = Store()
     store.set(b"/1/d/e", b"", directory=True, expires=NOW + SECOND, now=NOW)
     for recursive in (False, True):
-        node = shown(store.get(b"/1/d", recursive=recursive, now=NOW))["node"]["nodes"][0]
+        node = body_of(store.get(b"/1/d", recursive=recursive, now=NOW))["node"]["nodes"][0]
         assert node["ttl"] == 1
 
 
 def test_the_ttl_shown_is_the_reader_s() -> None:
     store = Store()
     store.set(b"/1/t", b"", expires=NOW + 10 * SECOND, now=NOW)
-    assert shown(store.get(b"/1/t", now=NOW + 4 * SECOND + 1))["node"]["ttl"] == 6
+    assert body_of(store.get(b"/1/t", now=NOW + 4 * SECOND + 1))["node"]["ttl"] == 6
 
 
 def test_keys_that_nest_deeper_than_python_recurses_are_listed() -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.unit.v2.store.support import NOW, SECOND, shown, watch
+from tests.unit.v2.store.support import NOW, SECOND, body_of, watch
 from vard_http.v2.store import Event, Store
 
 LATER = NOW + 60 * SECOND
@@ -29,7 +29,7 @@ def _store() -> Store:
 
 @refreshes
 def test_a_refresh_keeps_the_value_and_moves_the_expiry(action: str) -> None:
-    body = shown(REFRESHES[action](_store()))
+    body = body_of(REFRESHES[action](_store()))
     assert (body["action"], body["node"]["value"], body["node"]["ttl"]) == (action, "mine", 60)
     assert (body["prevNode"]["value"], body["prevNode"]["ttl"]) == ("mine", 5)
     assert "refresh" not in body
@@ -38,7 +38,7 @@ def test_a_refresh_keeps_the_value_and_moves_the_expiry(action: str) -> None:
 @refreshes
 def test_only_the_set_form_changes_created_index(action: str) -> None:
     event = REFRESHES[action](_store())
-    assert shown(event)["node"]["createdIndex"] == (2 if action == "set" else 1)
+    assert body_of(event)["node"]["createdIndex"] == (2 if action == "set" else 1)
     assert not event.is_new
 
 
@@ -61,14 +61,14 @@ def test_the_expiry_after_a_refresh_is_told_and_is_the_new_one() -> None:
     heard, _ = watch(store, b"/1/l")
     assert store.delete_expired(NOW + 6 * SECOND) == []
     store.delete_expired(LATER)
-    assert heard.told == [("expire", b"/1/l")]
+    assert heard.received == [("expire", b"/1/l")]
 
 
 def test_update_refreshes_directories() -> None:
     store = Store()
     store.set(b"/1/d", b"", directory=True, expires=NOW + 5 * SECOND, now=NOW)
     event = store.update(b"/1/d", b"", expires=LATER, refresh=True, now=NOW)
-    assert shown(event)["node"] == {
+    assert body_of(event)["node"] == {
         "key": "/d",
         "dir": True,
         "expiration": "2025-11-24T16:01:00Z",
@@ -80,4 +80,4 @@ def test_update_refreshes_directories() -> None:
 
 def test_a_write_that_is_no_refresh_empties_the_value() -> None:
     event = _store().update(b"/1/l", b"", expires=LATER, now=NOW)
-    assert shown(event)["node"]["value"] == ""
+    assert body_of(event)["node"]["value"] == ""

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tests.harness.stores import dump
 from tests.unit.v2.store.support import NOW, SECOND, commands, run, swept
 from vard_http.v2.store import Command, Store
-from vard_http.v2.store.store import SWEPT_AT_ONCE
+from vard_http.v2.store.store import NODES_PER_SWEEP
 from vard_http.v2.store.tree import NODE_BYTES
 
 EMPTY = Store().size
@@ -20,14 +20,14 @@ EMPTY = Store().size
 @pytest.mark.parametrize("key", [b"/1/d/%d", b"/1/d/%d/k"])
 def test_a_sweep_takes_so_many_nodes_apart_and_no_more(key: bytes) -> None:
     store = Store()
-    for number in range(2 * SWEPT_AT_ONCE):
+    for number in range(2 * NODES_PER_SWEEP):
         store.set(key % number, b"v", expires=NOW + SECOND, now=NOW)
     sizes = [store.size]
     store.delete(b"/1/d", recursive=True, now=NOW)
     sizes.append(store.size)
     while store.sweep():
         sizes.append(store.size)
-    most = SWEPT_AT_ONCE * (NODE_BYTES + len(b"9999v"))
+    most = NODES_PER_SWEEP * (NODE_BYTES + len(b"9999v"))
     assert all(before - after <= most for before, after in pairwise(sizes))
     assert store.size == EMPTY
     assert not store.has_ttl
@@ -40,7 +40,7 @@ def test_when_it_is_swept_makes_no_difference(steps: list[Command], data: st.Dat
     for step in steps:
         run(store, [step])
         run(never, [step])
-        store._removed.sweep(data.draw(st.integers(0, 2)))
+        store._sweeper.sweep(data.draw(st.integers(0, 2)))
     assert list(dump(store)) == list(dump(never))
     assert swept(store).size == swept(never).size
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.v2.store.support import NOW, SECOND, shown, store_with, swept
+from tests.unit.v2.store.support import NOW, SECOND, body_of, store_with, swept
 from vard_http.v2.store import Store, StoreError, expiration
-from vard_http.v2.store.ttl import TTLIndex, remaining
+from vard_http.v2.store.ttl import TTLIndex, remaining_seconds
 
 YEAR_2000 = 946_684_800 * SECOND
 
@@ -47,18 +47,18 @@ def test_expiration_wraps_as_int64(ttl: int, from_now: int) -> None:
     ],
 )
 def test_the_seconds_left_are_rounded_up(left: int, ttl: int) -> None:
-    assert remaining(NOW + left, NOW) == ttl
+    assert remaining_seconds(NOW + left, NOW) == ttl
 
 
 def test_ttl_zero_shows_an_expiration_but_no_ttl() -> None:
-    node = shown(_store_with_ttl(expiration(NOW, 0)).get(b"/1/t", now=NOW))["node"]
+    node = body_of(_store_with_ttl(expiration(NOW, 0)).get(b"/1/t", now=NOW))["node"]
     assert "expiration" in node
     assert "ttl" not in node
 
 
 def test_an_overdue_node_is_readable_with_a_negative_ttl() -> None:
     store = _store_with_ttl(NOW + SECOND)
-    assert shown(store.get(b"/1/t", now=NOW + 3 * SECOND))["node"]["ttl"] == -2
+    assert body_of(store.get(b"/1/t", now=NOW + 3 * SECOND))["node"]["ttl"] == -2
 
 
 @pytest.mark.parametrize("expires", [YEAR_2000 - 1, -1, expiration(NOW, 9_223_372_036)])
@@ -69,7 +69,7 @@ def test_set_and_create_take_a_time_before_2000_for_no_ttl(expires: int) -> None
         store.create(b"/1/c", b"", expires=expires, now=NOW),
         store.create(b"/1/q", b"", in_order=True, expires=expires, now=NOW),
     ]
-    assert all("expiration" not in shown(event)["node"] for event in events)
+    assert all("expiration" not in body_of(event)["node"] for event in events)
     assert not store.has_ttl
 
 
@@ -85,8 +85,8 @@ def test_update_and_compare_and_swap_use_a_wrapped_time_as_it_is() -> None:
         store.compare_and_swap(b"/1/c", b"", prev_index=2, expires=wrapped, now=NOW),
     ]
     for event in events:
-        assert shown(event)["node"]["ttl"] == -9_223_372_036
-        assert shown(event)["node"]["expiration"].startswith("1733-")
+        assert body_of(event)["node"]["ttl"] == -9_223_372_036
+        assert body_of(event)["node"]["expiration"].startswith("1733-")
     assert len(store.delete_expired(NOW)) == 2
 
 
@@ -116,7 +116,7 @@ def test_a_directory_expires_with_all_below_it_in_one_event() -> None:
     store.set(b"/1/d/e/f", b"", expires=NOW + 2 * SECOND, now=NOW)
     events = store.delete_expired(NOW + 9 * SECOND)
     assert [event.path for event in events] == [b"/1/d"]
-    assert shown(events[0])["node"] == {
+    assert body_of(events[0])["node"] == {
         "key": "/d",
         "dir": True,
         "modifiedIndex": 3,

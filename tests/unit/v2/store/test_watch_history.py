@@ -48,13 +48,13 @@ def test_index_zero_is_no_index() -> None:
 def test_recursive_matches_below_and_hidden_names_too() -> None:
     store = store_with(b"/1/hx", b"/1/h/_x/y")
     heard, _ = watch(store, b"/1/h", recursive=True, since=1)
-    assert heard.told == [("set", b"/1/h/_x/y")]
+    assert heard.received == [("set", b"/1/h/_x/y")]
 
 
 def test_recursive_on_the_root_skips_bookkeeping() -> None:
     store = store_with(b"/0/members/1", b"/1/a")
     heard, _ = watch(store, b"/1", recursive=True, since=1)
-    assert heard.told == [("set", b"/1/a")]
+    assert heard.received == [("set", b"/1/a")]
 
 
 @pytest.mark.parametrize("path", [b"/1/p", b"/1/p/q", b"/1/p/none", b"/1/px", b"/1/px/y"])
@@ -62,7 +62,7 @@ def test_the_removal_of_a_directory_matches_whatever_begins_like_it(path: bytes)
     store = store_with(b"/1/p/q")
     store.delete(b"/1/p", recursive=True, now=NOW)
     heard, _ = watch(store, path, since=2)
-    assert heard.told == [("delete", b"/1/p")]
+    assert heard.received == [("delete", b"/1/p")]
 
 
 def test_the_expiry_of_a_directory_matches_like_its_deletion() -> None:
@@ -70,7 +70,7 @@ def test_the_expiry_of_a_directory_matches_like_its_deletion() -> None:
     store.set(b"/1/p", b"", directory=True, expires=NOW, now=NOW)
     store.delete_expired(NOW)
     heard, _ = watch(store, b"/1/px", since=2)
-    assert heard.told == [("expire", b"/1/p")]
+    assert heard.received == [("expire", b"/1/p")]
 
 
 def test_the_removal_of_a_file_matches_only_itself() -> None:
@@ -129,7 +129,7 @@ def test_a_refused_watch_is_not_registered() -> None:
 def test_of_large_events_fewer_are_kept_and_the_same_after_a_restore(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(event_history, "HISTORY_BYTES", 10_000)
+    monkeypatch.setattr(event_history, "MAX_HISTORY_BYTES", 10_000)
     store = Store()
     for _ in range(30):
         store.set(b"/1/a", b"v" * 1000, now=NOW)
@@ -150,7 +150,7 @@ def test_of_large_events_fewer_are_kept_and_the_same_after_a_restore(
 
 
 def test_the_latest_event_is_kept_whatever_its_size(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(event_history, "HISTORY_BYTES", 10)
+    monkeypatch.setattr(event_history, "MAX_HISTORY_BYTES", 10)
     store = store_with(b"/1/a", b"/1/b")
     heard, _ = watch(store, b"/1/b", since=2)
     assert [event.index for event in heard.events] == [2]

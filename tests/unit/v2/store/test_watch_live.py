@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from tests.unit.v2.store.support import NOW, Heard, store_with, watch
+from tests.unit.v2.store.support import NOW, EventCollector, store_with, watch
 from vard_http.v2.store import Event, Store
 
 Write = Callable[[Store], Event]
@@ -70,7 +70,7 @@ def test_an_update_of_a_directory_s_ttl_tells_its_watcher() -> None:
     store = store_with(directories=(b"/1/d",))
     heard, _ = watch(store, b"/1/d")
     store.update(b"/1/d", b"", now=NOW)
-    assert heard.told == [("update", b"/1/d")]
+    assert heard.received == [("update", b"/1/d")]
 
 
 def test_a_one_shot_watcher_hears_one_event_even_when_it_is_in_and_above_the_removed() -> None:
@@ -96,22 +96,22 @@ def test_a_stream_on_the_removed_key_hears_it_twice_and_one_above_once(action: s
     on_it, _ = watch(store, b"/1/p/k", stream=True)
     above, _ = watch(store, b"/1/p", recursive=True, stream=True)
     REMOVALS[action](store)
-    assert on_it.told == [(action, b"/1/p/k")] * 2
-    assert above.told == [(action, b"/1/p/k")]
+    assert on_it.received == [(action, b"/1/p/k")] * 2
+    assert above.received == [(action, b"/1/p/k")]
 
 
 def test_a_stream_below_the_removed_directory_hears_it_once() -> None:
     store = store_with(b"/1/p/k")
     below, _ = watch(store, b"/1/p/k", stream=True)
     store.delete(b"/1/p", recursive=True, now=NOW)
-    assert below.told == [("delete", b"/1/p")]
+    assert below.received == [("delete", b"/1/p")]
 
 
 def test_a_stream_on_a_file_that_set_replaces_hears_it_once() -> None:
     store = store_with(b"/1/k")
     heard, _ = watch(store, b"/1/k", stream=True)
     store.set(b"/1/k", b"", now=NOW)
-    assert heard.told == [("set", b"/1/k")]
+    assert heard.received == [("set", b"/1/k")]
 
 
 def test_a_stream_goes_on_until_it_is_cancelled() -> None:
@@ -151,11 +151,11 @@ def test_watchers_of_one_key_are_told_in_order_of_registration() -> None:
 
 def test_a_stream_that_can_take_no_more_is_dropped_silently() -> None:
     store = Store()
-    heard = Heard(room=2)
+    heard = EventCollector(capacity=2)
     watcher = store.watch(b"/1/k", stream=True, deliver=heard)
     for _ in range(4):
         store.set(b"/1/k", b"", now=NOW)
-    heard.room = 9
+    heard.capacity = 9
     store.set(b"/1/k", b"", now=NOW)
     assert [event.index for event in heard.events] == [1, 2]
     assert watcher.hub is None
@@ -163,7 +163,7 @@ def test_a_stream_that_can_take_no_more_is_dropped_silently() -> None:
 
 def test_a_stream_that_fills_up_between_the_two_tellings_of_a_removal_is_dropped() -> None:
     store = store_with(b"/1/k")
-    watcher = store.watch(b"/1/k", stream=True, deliver=Heard(room=1))
+    watcher = store.watch(b"/1/k", stream=True, deliver=EventCollector(capacity=1))
     store.delete(b"/1/k", now=NOW)
     assert watcher.hub is None
 
@@ -189,8 +189,8 @@ def test_a_receiver_that_raises_is_dropped_and_reported_and_the_others_hear(stre
 
 def test_a_receiver_may_cancel_others_and_watch_again() -> None:
     store = Store()
-    again = Heard()
-    victim_heard = Heard()
+    again = EventCollector()
+    victim_heard = EventCollector()
 
     def meddle(event: Event) -> bool:
         victim.cancel()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from vard_http.v3.mvcc.rows import Fact, Row
+from vard_http.v3.mvcc.rows import MetadataValue, Row
 
 
 class MemoryRows:
@@ -13,7 +13,7 @@ class MemoryRows:
 
     def __init__(self) -> None:
         self._rows: dict[int, Row] = {}
-        self._facts: dict[str, Fact] = {}
+        self._facts: dict[str, MetadataValue] = {}
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -45,19 +45,19 @@ class MemoryRows:
         for number in numbers:
             del self._rows[number]
 
-    def set(self, name: str, value: Fact) -> None:
+    def set_metadata(self, name: str, value: MetadataValue) -> None:
         self._facts[name] = value
 
-    def facts(self) -> Mapping[str, bytes]:
+    def metadata(self) -> Mapping[str, bytes]:
         now = {name: fact() if callable(fact) else fact for name, fact in self._facts.items()}
         return {name: value for name, value in now.items() if value is not None}
 
-    def cut(self, number: int) -> None:
+    def truncate(self, number: int) -> None:
         self._rows = {key: row for key, row in self._rows.items() if key < number}
 
     def clear(self) -> None:
         self._rows.clear()
         self._facts.clear()
 
-    def settle(self) -> None:
+    def flush_excess(self) -> None:
         """Nothing waits."""

@@ -5,10 +5,16 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.v3.mvcc.apply import V3
-from vard_http.v3.mvcc.commands import ACCESS, KIND, check_command, encode_command, encode_for
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.commands import (
+    KIND_ACCESS,
+    KIND_V3,
+    check_command,
+    encode_command,
+    encode_user_command,
+)
 from vard_http.v3.mvcc.errors import DENIED, USER_EMPTY, USER_NOT_FOUND, StatusError
-from vard_http.v3.mvcc.permissions import Spans
+from vard_http.v3.mvcc.permissions import RangeSet
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb.administration import PermissionType
 from vard_http.v3.pb.messages import (
@@ -36,7 +42,7 @@ class Member:
     """A member's part that applies what is asked for at once."""
 
     def __init__(self) -> None:
-        self.part = V3(MemoryRows())
+        self.part = V3Applier(MemoryRows())
         self._index = 0
 
     def do(self, request: Message, user: str | None = None, by: str = "me") -> object:
@@ -44,8 +50,8 @@ class Member:
         self._index += 1
         body = encode_command(request, 1, by)
         if user is None:
-            return self.part.apply(self._index, KIND, body)
-        return self.part.apply(self._index, ACCESS, bytes(encode_for(user, body)))
+            return self.part.apply(self._index, KIND_V3, body)
+        return self.part.apply(self._index, KIND_ACCESS, bytes(encode_user_command(user, body)))
 
 
 @pytest.fixture
@@ -126,7 +132,7 @@ def puts(request: PutRequest) -> TxnRequest:
 )
 def test_what_a_user_may_do(member: Member, request_: Message, allowed: bool) -> None:
     store = member.part.store
-    store.access.check("root", request_, store.leases)
+    store.auth.check("root", request_, store.leases)
     for user, possible in (
         ("u", [None if allowed else DENIED]),
         ("", [USER_EMPTY]),
@@ -134,7 +140,7 @@ def test_what_a_user_may_do(member: Member, request_: Message, allowed: bool) ->
     ):
         found = None
         try:
-            store.access.check(user, request_, store.leases)
+            store.auth.check(user, request_, store.leases)
         except StatusError as error:
             found = error.status
         assert found in possible, user
@@ -142,7 +148,7 @@ def test_what_a_user_may_do(member: Member, request_: Message, allowed: bool) ->
 
 def test_that_there_is_no_such_lease_may_be_told_to_anybody(member: Member) -> None:
     store = member.part.store
-    store.access.check("", LeaseTimeToLiveRequest(ID=9, keys=True), store.leases)
+    store.auth.check("", LeaseTimeToLiveRequest(ID=9, keys=True), store.leases)
 
 
 def test_what_a_member_let_pass_that_was_behind_is_refused_when_applied(member: Member) -> None:
@@ -155,23 +161,23 @@ def test_what_a_member_let_pass_that_was_behind_is_refused_when_applied(member: 
 
 def test_users_are_kept_with_the_rows_and_travel_in_snapshots(member: Member) -> None:
     chunks = list(member.part.freeze())
-    other = V3(MemoryRows())
+    other = V3Applier(MemoryRows())
     other.restore(chunks)
-    again = V3(member.part.store.revisions.rows)
+    again = V3Applier(member.part.store.revisions.rows)
     for part in (other, again):
-        access = part.store.access
-        assert access.facts() == member.part.store.access.facts()
+        access = part.store.auth
+        assert access.metadata() == member.part.store.auth.metadata()
         assert (access.enabled, sorted(access.users)) == (True, ["root", "u", "v"])
         assert [*part.digest()][-1] == [*member.part.digest()][-1]
 
 
 def test_commands_about_users_are_refused_as_those_of_older_versions() -> None:
     body = encode_command(pb.AuthEnableRequest(), 1, "me")
-    check_command(encode_for("", body), ACCESS)
+    check_command(encode_user_command("", body), KIND_ACCESS)
     with pytest.raises(ValueError, match="another kind"):
         check_command(body)
     with pytest.raises(ValueError, match="without its user"):
-        check_command(b"\0\0\1\0", ACCESS)
+        check_command(b"\0\0\1\0", KIND_ACCESS)
 
 
 @pytest.mark.parametrize(
@@ -188,9 +194,9 @@ def test_commands_about_users_are_refused_as_those_of_older_versions() -> None:
     ],
 )
 def test_permissions_that_meet_count_as_one(key: bytes, end: bytes, covered: bool) -> None:
-    spans = Spans([(b"l", b"m"), (b"a", b""), (b"k", b"l"), (b"x", b"\0"), (b"z", b"b")])
-    assert spans.cover(key, end) == covered
+    spans = RangeSet([(b"l", b"m"), (b"a", b""), (b"k", b"l"), (b"x", b"\0"), (b"z", b"b")])
+    assert spans.covers(key, end) == covered
 
 
 def test_a_permission_without_a_key_allows_nothing() -> None:
-    assert not Spans([(b"", b"\0"), (b"", b"z")]).cover(b"a", b"")
+    assert not RangeSet([(b"", b"\0"), (b"", b"z")]).covers(b"a", b"")

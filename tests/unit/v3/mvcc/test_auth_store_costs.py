@@ -12,7 +12,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.unit.v3.mvcc.test_auth_store import READ, READWRITE, WRITE, Member
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb.messages import LeaseGrantRequest, PutRequest, RangeRequest
@@ -116,16 +116,16 @@ def test_cached_rights_are_those_that_a_restarted_member_computes() -> None:
             9: pb.AuthRoleAddRequest(name="r"),
         }
         member.do(chance.choices(list(changes.values()), list(changes))[0], "root")
-        restarted = V3(member.part.store.revisions.rows)
-        assert restarted.store.access.facts() == member.part.store.access.facts()
+        restarted = V3Applier(member.part.store.revisions.rows)
+        assert restarted.store.auth.metadata() == member.part.store.auth.metadata()
         for key in keys:
             for request in (PutRequest(key=key), RangeRequest(key=key, range_end=b"e")):
                 assert is_allowed(member.part, request) == is_allowed(restarted, request)
 
 
-def is_allowed(part: V3, request) -> bool:
+def is_allowed(part: V3Applier, request) -> bool:
     try:
-        part.store.access.check("u", request, part.store.leases)
+        part.store.auth.check("u", request, part.store.leases)
     except StatusError:
         return False
     return True

@@ -8,8 +8,8 @@ from tests.unit.v3.mvcc.outcomes import finished, steps_of
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.v3.mvcc import ranges, readers, transactions
 from vard_http.v3.mvcc import store as store_module
-from vard_http.v3.mvcc.apply import V3
-from vard_http.v3.mvcc.commands import BOUNDED, KIND, encode_command, encode_for
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.commands import KIND_BOUNDED, KIND_V3, encode_command, encode_user_command
 from vard_http.v3.mvcc.errors import (
     REVISION_GONE,
     TOO_MANY_KEYS,
@@ -113,7 +113,7 @@ def test_a_range_read_in_slices_is_that_of_its_beginning(
         store.put(PutRequest(key=b"%04d" % number, value=b"%d" % (number * 7 % 10)))
     store.delete_range(DeleteRangeRequest(key=b"0010", range_end=b"0015"))
     whole = finished(store.range(request_))
-    monkeypatch.setattr(ranges, "SLICE", 10)
+    monkeypatch.setattr(ranges, "KEYS_PER_SLICE", 10)
     pending, pauses = store.range(request_), 0
     for pauses, _ in enumerate(steps_of(pending), 1):
         store.put(PutRequest(key=b"%04d" % (pauses * 9), value=b"new"))
@@ -126,8 +126,8 @@ def test_a_range_read_in_slices_is_that_of_its_beginning(
 
 
 def test_a_range_is_whole_across_a_put_a_compaction_and_a_deletion_in_slices(monkeypatch):
-    monkeypatch.setattr(ranges, "SLICE", 10)
-    monkeypatch.setattr(store_module, "DELETED_AT_ONCE", 5)
+    monkeypatch.setattr(ranges, "KEYS_PER_SLICE", 10)
+    monkeypatch.setattr(store_module, "DELETE_SLICE_KEYS", 5)
     store = store_of(60, MemoryRows())
     pending = store.range(RangeRequest(key=ALL, range_end=ALL))
     steps = steps_of(pending)
@@ -139,7 +139,7 @@ def test_a_range_is_whole_across_a_put_a_compaction_and_a_deletion_in_slices(mon
 
 
 def test_a_read_that_was_ended_fails_with_a_status(monkeypatch):
-    monkeypatch.setattr(ranges, "SLICE", 10)
+    monkeypatch.setattr(ranges, "KEYS_PER_SLICE", 10)
     store = store_of(30, MemoryRows())
     steps = steps_of(store.range(RangeRequest(key=ALL, range_end=ALL)))
     next(steps)
@@ -150,7 +150,7 @@ def test_a_read_that_was_ended_fails_with_a_status(monkeypatch):
 
 
 def test_reads_that_need_much_memory_are_refused_while_others_hold_it(monkeypatch):
-    monkeypatch.setattr(readers, "SMALL_BYTES", 1000)
+    monkeypatch.setattr(readers, "GUARANTEED_MEMORY_BYTES", 1000)
     monkeypatch.setattr(readers, "MAX_MEMORY_BYTES", 10_000)
     store = MvccStore(MemoryRows())
     for number in range(10):
@@ -181,10 +181,10 @@ WITH_PREVIOUS = DeleteRangeRequest(key=ALL, range_end=ALL, prev_kv=True)
     ],
 )
 def test_applying_an_entry_reads_no_value_for_its_response(request_):
-    part = V3(UnreadRows())
+    part = V3Applier(UnreadRows())
     for number in range(80):
         part.store.put(PutRequest(key=b"%04d" % number))
-    assert part.apply(1, KIND, encode_command(request_, 1, "")).message.header.revision >= 81
+    assert part.apply(1, KIND_V3, encode_command(request_, 1, "")).message.header.revision >= 81
 
 
 def test_each_range_of_a_transaction_sees_the_operations_before_it_only():
@@ -206,17 +206,19 @@ COPIES = [RequestOp(request_put=PutRequest(key=b"%d" % n, ignore_value=True)) fo
 )
 def test_the_values_that_a_transaction_compares_or_copies_are_bounded(request_, monkeypatch):
     monkeypatch.setattr(transactions, "MAX_VALUE_BYTES", 3500)
-    refusing, replaying = V3(UnreadRows()), V3(MemoryRows())
+    refusing, replaying = V3Applier(UnreadRows()), V3Applier(MemoryRows())
     for part in (refusing, replaying):
         for number in range(4):
             part.store.put(PutRequest(key=b"%d" % number, value=bytes(1000)))
     command = encode_command(request_, 1, "")
-    assert refusing.apply(1, BOUNDED, encode_for("", command)).status == TOO_MANY_VALUES
-    assert replaying.apply(1, KIND, command).succeeded, "the entries of 0.5 keep their meaning"
+    assert (
+        refusing.apply(1, KIND_BOUNDED, encode_user_command("", command)).status == TOO_MANY_VALUES
+    )
+    assert replaying.apply(1, KIND_V3, command).succeeded, "the entries of 0.5 keep their meaning"
 
 
 def test_a_deletion_of_large_keys_goes_in_slices_of_bytes(monkeypatch):
-    monkeypatch.setattr(store_module, "DELETED_BYTES", 2500)
+    monkeypatch.setattr(store_module, "DELETE_SLICE_BYTES", 2500)
     store = MvccStore(MemoryRows())
     for number in range(6):
         store.put(PutRequest(key=b"%d" % number * 1000))
@@ -229,9 +231,9 @@ def test_a_deletion_of_large_keys_goes_in_slices_of_bytes(monkeypatch):
 def test_a_large_deletion_goes_in_slices_which_nobody_sees(
     by_lease: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(store_module, "DELETED_AT_ONCE", 10)
-    monkeypatch.setattr(ranges, "SLICE", 7)
-    part = V3(MemoryRows())
+    monkeypatch.setattr(store_module, "DELETE_SLICE_KEYS", 10)
+    monkeypatch.setattr(ranges, "KEYS_PER_SLICE", 7)
+    part = V3Applier(MemoryRows())
     store = part.store
     store.grant(LeaseGrantRequest(ID=1, TTL=60))
     for number in range(35):
@@ -244,7 +246,7 @@ def test_a_large_deletion_goes_in_slices_which_nobody_sees(
     command = encode_command(request, 1, "")
 
     slices = 0
-    while (outcome := part.apply(2, KIND, command)) is None:
+    while (outcome := part.apply(2, KIND_V3, command)) is None:
         slices += 1
         assert "".join(part.digest()) == before
         seen = finished(store.range(RangeRequest(key=ALL, range_end=ALL, limit=30)))

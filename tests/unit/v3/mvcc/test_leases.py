@@ -6,9 +6,9 @@ import pytest
 
 from vard_http.v3.mvcc.errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, Status, StatusError
 from vard_http.v3.mvcc.leases import (
-    MAX_EXAMINED,
-    MAX_REVOKED,
-    MAX_TTL,
+    MAX_EXAMINED_PER_CHECK,
+    MAX_REVOKED_PER_CHECK,
+    MAX_TTL_SECONDS,
     Deadlines,
     LeaseClock,
     Leases,
@@ -58,22 +58,22 @@ def test_a_lease_is_due_again_only_if_its_revocation_failed() -> None:
 
 
 def test_a_check_examines_a_bounded_number_of_deadlines() -> None:
-    leases = granted(*[1] * MAX_EXAMINED, 2)
+    leases = granted(*[1] * MAX_EXAMINED_PER_CHECK, 2)
     deadlines = Deadlines(leases, 0, 0)
-    for number in range(1, MAX_EXAMINED + 1):
+    for number in range(1, MAX_EXAMINED_PER_CHECK + 1):
         deadlines.renew(leases.find(number), 10 * SECOND)
     assert deadlines.due(10 * SECOND) == []
-    assert deadlines.due(10 * SECOND) == [MAX_EXAMINED + 1]
+    assert deadlines.due(10 * SECOND) == [MAX_EXAMINED_PER_CHECK + 1]
 
 
 def test_renewed_and_revoked_leases_leave_nothing_behind() -> None:
-    leases = granted(MAX_TTL)
+    leases = granted(MAX_TTL_SECONDS)
     deadlines = Deadlines(leases, 0, 0)
-    for number in range(2, 10 * MAX_REVOKED):
+    for number in range(2, 10 * MAX_REVOKED_PER_CHECK):
         deadlines.renew(leases.find(1), number)
-        deadlines.renew(lease := leases.grant(number, MAX_TTL), number)
+        deadlines.renew(lease := leases.grant(number, MAX_TTL_SECONDS), number)
         deadlines.forget(lease)
-    assert len(deadlines._heap) < 2 * MAX_REVOKED
+    assert len(deadlines._heap) < 2 * MAX_REVOKED_PER_CHECK
 
 
 def test_the_lease_clock_stops_during_a_stall_and_expires_nothing_right_after_it() -> None:
@@ -85,14 +85,15 @@ def test_the_lease_clock_stops_during_a_stall_and_expires_nothing_right_after_it
 
 
 def test_many_that_end_together_go_a_part_at_a_time_the_first_first() -> None:
-    deadlines = Deadlines(granted(*[5] * MAX_REVOKED, 1), 0, 0)
+    deadlines = Deadlines(granted(*[5] * MAX_REVOKED_PER_CHECK, 1), 0, 0)
     first = deadlines.due(5 * SECOND)
-    assert (len(first), first[0]) == (MAX_REVOKED, MAX_REVOKED + 1)
-    assert deadlines.due(5 * SECOND) == [MAX_REVOKED]
+    assert (len(first), first[0]) == (MAX_REVOKED_PER_CHECK, MAX_REVOKED_PER_CHECK + 1)
+    assert deadlines.due(5 * SECOND) == [MAX_REVOKED_PER_CHECK]
 
 
 @pytest.mark.parametrize(
-    ("number", "ttl", "error"), [(1, 5, LEASE_EXISTS), (2, MAX_TTL + 1, LEASE_TTL_TOO_LARGE)]
+    ("number", "ttl", "error"),
+    [(1, 5, LEASE_EXISTS), (2, MAX_TTL_SECONDS + 1, LEASE_TTL_TOO_LARGE)],
 )
 def test_what_cannot_be_granted_is_refused(number: int, ttl: int, error: Status) -> None:
     leases = granted(5)

@@ -9,16 +9,16 @@ import pytest
 
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.mvcc.test_watches import Client, create
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.commands import (
-    ACCESS,
-    KIND,
-    MOST,
-    PUTS,
+    KIND_ACCESS,
+    KIND_PUTS,
+    KIND_V3,
+    MAX_PUTS_PER_ENTRY,
     encode_command,
-    encode_for,
     encode_puts,
-    read_put,
+    encode_user_command,
+    parse_simple_put,
 )
 from vard_http.v3.mvcc.errors import NO_SPACE
 from vard_http.v3.mvcc.revisions import Put
@@ -31,7 +31,7 @@ KEYS = (b"a", b"ab", b"b" * 127, b"c")
 
 
 def put(request: PutRequest) -> Put:
-    found = read_put(encode(request))
+    found = parse_simple_put(encode(request))
     assert found is not None
     return "me", *found
 
@@ -39,12 +39,12 @@ def put(request: PutRequest) -> Put:
 @pytest.mark.parametrize("seed", range(20))
 def test_each_gets_a_revision_and_rows_as_if_it_had_come_alone(seed: int) -> None:
     chance = random.Random(seed)
-    together, alone = V3(MemoryRows()), V3(MemoryRows())
+    together, alone = V3Applier(MemoryRows()), V3Applier(MemoryRows())
     clients = Client(), Client()
     for part, client in zip((together, alone), clients, strict=True):
-        part.apply(1, KIND, encode_command(Grant(ID=7, TTL=60), 1, ""))
+        part.apply(1, KIND_V3, encode_command(Grant(ID=7, TTL=60), 1, ""))
         leased = PutRequest(key=b"a", value=b"1", lease=7)
-        part.apply(2, KIND, encode_command(leased, 1, "me"))
+        part.apply(2, KIND_V3, encode_command(leased, 1, "me"))
         WatchStream(part.hub, client, 1 << 20).receive(create(b"a", b"c", prev_kv=True))
     for index in range(3, 20):
         size = chance.choice((1, 127, 128, 16_383))
@@ -53,11 +53,11 @@ def test_each_gets_a_revision_and_rows_as_if_it_had_come_alone(seed: int) -> Non
             for _ in range(chance.randint(1, 5))
         ]
         body = encode_puts([put(one) for one in puts], index)
-        together.check(PUTS, body)
+        together.check(KIND_PUTS, body)
         first = alone.store.revisions.revision + 1
-        assert together.apply(index, PUTS, body) == list(range(first, first + len(puts)))
+        assert together.apply(index, KIND_PUTS, body) == list(range(first, first + len(puts)))
         for one in puts:
-            alone.apply(index, KIND, encode_command(one, index, "me"))
+            alone.apply(index, KIND_V3, encode_command(one, index, "me"))
             alone.store.applied = 0  # else it would pass over the next one
         alone.store.applied = index
     assert list(together.store.revisions.since(0)) == list(alone.store.revisions.since(0))
@@ -78,14 +78,14 @@ def test_each_gets_a_revision_and_rows_as_if_it_had_come_alone(seed: int) -> Non
     ],
 )
 def test_whoever_wants_more_than_a_value_has_an_entry_alone(request_: PutRequest) -> None:
-    assert read_put(encode(request_)) is None
+    assert parse_simple_put(encode(request_)) is None
 
 
 @pytest.mark.parametrize("size", [1, 127, 128, 300, 16_383])
 @pytest.mark.parametrize("key", [b"k", b"k" * 127])
 def test_the_usual_request_is_read_as_it_came(key: bytes, size: int) -> None:
     request = PutRequest(key=key, value=b"v" * size)
-    assert read_put(encode(request)) == (key, put(request)[2])
+    assert parse_simple_put(encode(request)) == (key, put(request)[2])
 
 
 @pytest.mark.parametrize(
@@ -111,7 +111,7 @@ def test_the_usual_request_is_read_as_it_came(key: bytes, size: int) -> None:
     ids=lambda request: request[:12].hex(),
 )
 def test_any_other_request_is_decoded(request_: bytes) -> None:
-    assert read_put(request_) is None
+    assert parse_simple_put(request_) is None
 
 
 @pytest.mark.parametrize(
@@ -129,18 +129,18 @@ def test_any_other_request_is_decoded(request_: bytes) -> None:
         [("me", b"k", b"0\x07")],
         [("me", b"k", b"*\x0110\x07")],
         [("me", b"k", b"*" + b"\xff" * 11)],
-        [("me", b"k", b"*\x011")] * (MOST + 1),
+        [("me", b"k", b"*\x011")] * (MAX_PUTS_PER_ENTRY + 1),
     ],
     ids=str,
 )
 def test_what_no_member_proposes_does_not_get_into_the_log(puts: list[Put]) -> None:
     with pytest.raises((ValueError, msgspec.MsgspecError)):
-        V3(MemoryRows()).check(PUTS, encode_puts(puts, 1))
+        V3Applier(MemoryRows()).check(KIND_PUTS, encode_puts(puts, 1))
 
 
 def test_an_alarm_refuses_all_of_them() -> None:
-    part = V3(MemoryRows())
+    part = V3Applier(MemoryRows())
     alarm = AlarmRequest(action=AlarmAction.ACTIVATE, alarm=AlarmType.NOSPACE)
-    part.apply(1, ACCESS, encode_for("", encode_command(alarm, 1, "")))
-    assert part.apply(2, PUTS, encode_puts([("me", b"k", b"")], 1)).status == NO_SPACE
+    part.apply(1, KIND_ACCESS, encode_user_command("", encode_command(alarm, 1, "")))
+    assert part.apply(2, KIND_PUTS, encode_puts([("me", b"k", b"")], 1)).status == NO_SPACE
     assert part.store.revisions.revision == 1

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
-from vard_http.v3.mvcc.retention import HOUR, KeepRevisions, KeepTime, Retention
+from vard_http.v3.mvcc.retention import (
+    HOUR_SECONDS,
+    PeriodicRetention,
+    Retention,
+    RevisionRetention,
+)
 
 
 def compacted(retention: Retention, seconds: int, step: float = 1) -> list[tuple[float, int]]:
@@ -16,15 +21,15 @@ def compacted(retention: Retention, seconds: int, step: float = 1) -> list[tuple
 
 
 def test_revisions_of_the_last_period_are_kept() -> None:
-    for now, revision in (found := compacted(KeepTime(100), 1000)):
+    for now, revision in (found := compacted(PeriodicRetention(100), 1000)):
         assert 99 <= now - revision <= 110
     assert len(found) == 9
 
 
 def test_a_long_period_is_looked_at_every_hour() -> None:
-    found = compacted(KeepTime(10 * HOUR), int(14 * HOUR), step=60)
-    assert [round(now / HOUR) for now, _ in found] == [10, 11, 12, 13]
+    found = compacted(PeriodicRetention(10 * HOUR_SECONDS), int(14 * HOUR_SECONDS), step=60)
+    assert [round(now / HOUR_SECONDS) for now, _ in found] == [10, 11, 12, 13]
 
 
 def test_a_number_of_revisions_is_kept() -> None:
-    assert compacted(KeepRevisions(500), 1000) == [(600, 101), (900, 401)]
+    assert compacted(RevisionRetention(500), 1000) == [(600, 101), (900, 401)]

@@ -12,9 +12,9 @@ from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.v3.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError
 from vard_http.v3.mvcc.keys import Item
-from vard_http.v3.mvcc.keyvalue import encode_end, encode_kv, fields_of, key_of
+from vard_http.v3.mvcc.keyvalue import encode_kv, encode_kv_suffix, fields_of, key_of
 from vard_http.v3.mvcc.pending import PendingResponse
-from vard_http.v3.mvcc.revisions import SWEPT_BYTES, Revisions
+from vard_http.v3.mvcc.revisions import SWEEP_SLICE_BYTES, Revisions
 from vard_http.v3.mvcc.stamps import ABSENT, stamp_of
 from vard_http.v3.pb.messages import KeyValue, RangeRequest
 from vard_http.v3.pb.protobuf import encode
@@ -30,7 +30,7 @@ def write(revisions: Revisions, state: State, chance: random.Random) -> State:
     state = dict(state)
     new = revisions.revision + 1
     for key in chance.sample(KEYS, chance.randint(1, 3)):
-        item = revisions.living(key)
+        item = revisions.get_live(key)
         if item is not None and chance.random() < 0.4:
             revisions.delete([item])
             del state[key]
@@ -45,10 +45,10 @@ def write(revisions: Revisions, state: State, chance: random.Random) -> State:
 
 def read(revisions: Revisions, revision: int) -> State:
     revision = revision if revision > 0 else revisions.current
-    kvs = [revisions.kv(stamp) for stamp in revisions.some(b"", None, revision, 1 << 30)[0]]
+    kvs = [revisions.kv(stamp) for stamp in revisions.stamps_at(b"", None, revision, 1 << 30)[0]]
     counting = RangeRequest(key=b"\x00", range_end=b"\x00", revision=revision, count_only=True)
     pending = PendingResponse(revisions, revision)
-    counted = finished(pending.around(pending.add_range(counting, revisions.end, revision)))
+    counted = finished(pending.wrap(pending.add_range(counting, revisions.end, revision)))
     assert counted.count == len(kvs)
     return {key_of(kv): fields_of(kv)[:4] for kv in kvs}
 
@@ -115,7 +115,7 @@ def test_a_sweep_reads_a_bounded_number_of_bytes():
     rows = MemoryRows()
     revisions = Revisions(rows)
     for _ in range(20):
-        revisions.put(b"k", bytes(SWEPT_BYTES // 2), 0)
+        revisions.put(b"k", bytes(SWEEP_SLICE_BYTES // 2), 0)
         revisions.commit()
     revisions.compact(revisions.revision)
     assert revisions.sweep(500)
@@ -160,7 +160,7 @@ def test_a_write_that_changes_nothing_makes_no_revision() -> None:
     ("value", "lease"), [(b"", 0), (b"v", 0), (b"", -5), (b"v" * 300, 1 << 40)]
 )
 def test_a_key_value_is_encoded_as_the_codec_would(value: bytes, lease: int) -> None:
-    kv = encode_kv(b"k" * 200, 3, 1 << 33, 1, encode_end(value, lease))
+    kv = encode_kv(b"k" * 200, 3, 1 << 33, 1, encode_kv_suffix(value, lease))
     message = KeyValue(
         key=b"k" * 200, create_revision=3, mod_revision=1 << 33, version=1, value=value, lease=lease
     )

@@ -14,8 +14,8 @@ from vard_http.v3.mvcc import watches
 from vard_http.v3.mvcc.keys import bounds
 from vard_http.v3.mvcc.keyvalue import key_of
 from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.mvcc.watcher_index import Interests
-from vard_http.v3.mvcc.watches import AT_ONCE, Hub, WatchStream
+from vard_http.v3.mvcc.watcher_index import WatcherIndex
+from vard_http.v3.mvcc.watches import WATCHERS_PER_SLICE, WatchHub, WatchStream
 from vard_http.v3.pb.messages import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -44,7 +44,7 @@ class Client:
     busy: bool = False
     responses: list[WatchResponse] = field(default_factory=list)
 
-    def takes(self, size):
+    def accepts(self, size):
         return not self.busy
 
     def send_pending(self, response):
@@ -72,7 +72,7 @@ def create(key: bytes, range_end: bytes = b"", start: int = 0, **more: object) -
     return WatchRequest(create_request=request)
 
 
-def put(store: MvccStore, hub: Hub, key: bytes) -> None:
+def put(store: MvccStore, hub: WatchHub, key: bytes) -> None:
     store.put(PutRequest(key=key, value=b"v"))
     hub.publish(store.changes)
 
@@ -81,7 +81,7 @@ def put(store: MvccStore, hub: Hub, key: bytes) -> None:
 def test_every_watcher_gets_its_events_once_and_in_order(seed: int) -> None:
     chance = random.Random(seed)
     store = MvccStore(MemoryRows())
-    hub = Hub(store.revisions)
+    hub = WatchHub(store.revisions)
     written: list[tuple[int, bytes]] = []
     watching = []
     for _ in range(200):
@@ -115,7 +115,7 @@ def test_every_watcher_gets_its_events_once_and_in_order(seed: int) -> None:
 
 def test_a_watcher_of_what_is_compacted_is_told_where_to_go_on() -> None:
     store = MvccStore(MemoryRows())
-    hub = Hub(store.revisions)
+    hub = WatchHub(store.revisions)
     for _ in range(5):
         put(store, hub, b"a")
     store.compact(CompactionRequest(revision=4))
@@ -133,7 +133,7 @@ def test_a_watcher_of_what_is_compacted_is_told_where_to_go_on() -> None:
 
 def test_progress_is_told_once_all_watchers_are_in_step() -> None:
     store = MvccStore(MemoryRows())
-    hub = Hub(store.revisions)
+    hub = WatchHub(store.revisions)
     put(store, hub, b"a")
     client = Client()
     stream = WatchStream(hub, client, 1 << 20)
@@ -147,7 +147,7 @@ def test_progress_is_told_once_all_watchers_are_in_step() -> None:
 @pytest.mark.parametrize("start", [-7, 1, 3])
 def test_progress_does_not_wait_for_a_watcher_of_what_is_compacted(start: int) -> None:
     store = MvccStore(MemoryRows())
-    hub = Hub(store.revisions)
+    hub = WatchHub(store.revisions)
     for _ in range(5):
         put(store, hub, b"a")
     store.compact(CompactionRequest(revision=4))
@@ -161,7 +161,7 @@ def test_progress_does_not_wait_for_a_watcher_of_what_is_compacted(start: int) -
 
 def test_progress_does_not_wait_for_a_cancelled_watcher() -> None:
     store = MvccStore(MemoryRows())
-    hub = Hub(store.revisions)
+    hub = WatchHub(store.revisions)
     put(store, hub, b"a")
     client = Client(busy=True)
     stream = WatchStream(hub, client, 1 << 20)
@@ -180,7 +180,7 @@ def test_a_watch_from_a_negative_revision_wants_what_is_gone(
 ) -> None:
     """As in etcd, where -1 stands for the revision of a compaction before there was one."""
     store = MvccStore(MemoryRows())
-    hub = Hub(store.revisions)
+    hub = WatchHub(store.revisions)
     put(store, hub, b"a")
     if compacted is not None:
         store.compact(CompactionRequest(revision=compacted))
@@ -196,7 +196,7 @@ def test_a_watch_from_a_negative_revision_wants_what_is_gone(
 def test_what_was_before_is_what_the_revision_before_had() -> None:
     """Not what the same transaction wrote; etcd takes a deletion without a last key with puts."""
     store = MvccStore(MemoryRows())
-    hub = Hub(store.revisions)
+    hub = WatchHub(store.revisions)
     put(store, hub, b"a")
     client = Client()
     WatchStream(hub, client, 1 << 20).receive(create(b"a", b"\0", prev_kv=True))
@@ -215,7 +215,7 @@ def test_what_was_before_is_what_the_revision_before_had() -> None:
 
 def test_a_closed_stream_leaves_no_watcher() -> None:
     store = MvccStore(MemoryRows())
-    hub = Hub(store.revisions)
+    hub = WatchHub(store.revisions)
     stream = WatchStream(hub, Client(), 1 << 20)
     for key, range_end in RANGES:
         stream.receive(create(key, range_end))
@@ -227,7 +227,7 @@ def test_a_closed_stream_leaves_no_watcher() -> None:
 
 def test_large_responses_are_divided_for_who_allows_it() -> None:
     store = MvccStore(MemoryRows())
-    hub = Hub(store.revisions)
+    hub = WatchHub(store.revisions)
     for _ in range(5):
         put(store, hub, b"a")
     whole, parts = Client(), Client()
@@ -241,7 +241,7 @@ def test_large_responses_are_divided_for_who_allows_it() -> None:
 
 def test_interests_find_the_same_as_comparing_all() -> None:
     chance = random.Random(3)
-    interests: Interests[int] = Interests()
+    interests: WatcherIndex[int] = WatcherIndex()
     ranges = {number: chance.choice(RANGES) for number in range(100)}
     for number, (key, range_end) in ranges.items():
         interests.add(number, key, range_end)
@@ -253,14 +253,14 @@ def test_interests_find_the_same_as_comparing_all() -> None:
             for number, one in ranges.items()
             if (span := bounds(*one))[0] <= key and (span[1] is None or key < span[1])
         }
-        assert set(interests.of(key)) == expected
+        assert set(interests.watchers_of(key)) == expected
 
 
 def test_of_very_many_watchers_some_are_told_at_once_and_all_in_the_end() -> None:
     store = MvccStore(MemoryRows())
-    hub = Hub(store.revisions)
+    hub = WatchHub(store.revisions)
     client = Client()
-    streams = [WatchStream(hub, client, 1 << 20) for _ in range(3 * AT_ONCE)]
+    streams = [WatchStream(hub, client, 1 << 20) for _ in range(3 * WATCHERS_PER_SLICE)]
     for stream in streams:
         stream.receive(create(b"a"))
     client.responses.clear()
@@ -270,28 +270,28 @@ def test_of_very_many_watchers_some_are_told_at_once_and_all_in_the_end() -> Non
     stream.receive(WatchRequest(progress_request=WatchProgressRequest()))
     while hub.catch_up():
         told.append(len(client.responses))
-    assert told == [AT_ONCE, 2 * AT_ONCE]
+    assert told == [WATCHERS_PER_SLICE, 2 * WATCHERS_PER_SLICE]
     assert [response.watch_id for response in client.responses] == [0] * len(streams) + [-1]
 
 
 def test_watchers_of_one_stream_that_get_the_same_are_told_together() -> None:
     store = MvccStore(MemoryRows())
-    hub = Hub(store.revisions)
+    hub = WatchHub(store.revisions)
     client = Client()
     stream = WatchStream(hub, client, 1 << 20)
-    for _ in range(3 * AT_ONCE):
+    for _ in range(3 * WATCHERS_PER_SLICE):
         stream.receive(create(b"a"))
     client.responses.clear()
     store.put(PutRequest(key=b"a"))
     assert not hub.publish(store.changes)
-    assert {response.watch_id for response in client.responses} == {*range(3 * AT_ONCE)}
+    assert {response.watch_id for response in client.responses} == {*range(3 * WATCHERS_PER_SLICE)}
 
 
 def test_more_watches_than_there_is_memory_for_are_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(watches, "MAX_HELD", 100 << 10)
-    hub = Hub(MvccStore(MemoryRows()).revisions)
+    monkeypatch.setattr(watches, "MAX_WATCHER_MEMORY_BYTES", 100 << 10)
+    hub = WatchHub(MvccStore(MemoryRows()).revisions)
     client = Client()
     stream = WatchStream(hub, client, 1 << 20)
     for key, range_end, fit in ((b"a", b"", 99), (b"a" * 50_000, b"", 2), (b"a", b"cc", 4)):
@@ -300,7 +300,7 @@ def test_more_watches_than_there_is_memory_for_are_refused(
             stream.receive(create(key, range_end))
         assert [response.canceled for response in client.responses] == [False] * fit + [True]
         stream.close()
-        assert hub.held == 0
+        assert hub.memory_bytes == 0
 
 
 def catch_up(hub):
@@ -315,7 +315,7 @@ def test_a_watch_from_the_compacted_revision_gets_its_deletion():
     store.delete_range(DeleteRangeRequest(key=b"a"))
     store.compact(CompactionRequest(revision=4))
     assert not store.revisions.sweep(100)
-    WatchStream(hub := Hub(store.revisions), client, 1 << 20).receive(create(b"a", start=4))
+    WatchStream(hub := WatchHub(store.revisions), client, 1 << 20).receive(create(b"a", start=4))
     catch_up(hub)
     assert client.changes(0) == [(4, b"a")]
     assert decode(Event, client.responses[-1].events[0]).type == EventType.DELETE
@@ -323,7 +323,7 @@ def test_a_watch_from_the_compacted_revision_gets_its_deletion():
 
 def test_no_progress_makes_a_watch_resume_before_its_start():
     store, client = MvccStore(MemoryRows()), Client()
-    stream = WatchStream(hub := Hub(store.revisions), client, 1 << 20)
+    stream = WatchStream(hub := WatchHub(store.revisions), client, 1 << 20)
     stream.receive(create(b"a", start=50, progress_notify=True))
     client.responses.clear()
     while store.revisions.revision < 50:
@@ -344,7 +344,7 @@ def test_no_progress_makes_a_watch_resume_before_its_start():
 def test_a_large_revision_gives_the_events_of_a_small_one(limit, options, monkeypatch):
     def responses():
         store, client = MvccStore(MemoryRows()), Client()
-        stream = WatchStream(hub := Hub(store.revisions), client, 1000)
+        stream = WatchStream(hub := WatchHub(store.revisions), client, 1000)
         stream.receive(create(b"010", b"290", **options))
         puts = [PutRequest(key=b"%03d" % number, value=bytes(50)) for number in range(300)]
         for _ in range(2):
@@ -354,7 +354,7 @@ def test_a_large_revision_gives_the_events_of_a_small_one(limit, options, monkey
         store.delete_range(DeleteRangeRequest(key=b"0", range_end=b"3"))
         hub.publish(store.changes)
         catch_up(hub)
-        assert not hub.behind
+        assert not hub.unsynced_count
         return client.responses
 
     def events(found):
@@ -373,7 +373,7 @@ def test_a_large_write_reads_no_value_for_watchers_while_it_is_applied(monkeypat
     store, client = MvccStore(rows := MemoryRows()), Client()
     for number in range(5):
         store.put(PutRequest(key=b"%d" % number, value=bytes(1 << 20)))
-    WatchStream(hub := Hub(store.revisions), client, 1 << 20).receive(
+    WatchStream(hub := WatchHub(store.revisions), client, 1 << 20).receive(
         create(b"0", b"9", prev_kv=True)
     )
     store.delete_range(DeleteRangeRequest(key=b"0", range_end=b"9"))

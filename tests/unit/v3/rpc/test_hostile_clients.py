@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from tests.unit.v3.support import Client, call, head, message
-from vard_http.net.http2_frames import DATA, FRAME_BYTES, WINDOW_UPDATE, frame
-from vard_http.v3.mvcc.commands import KIND, encode_command
+from vard_http.net.http2_frames import DATA, MAX_FRAME_BYTES, WINDOW_UPDATE, frame
+from vard_http.v3.mvcc.commands import KIND_V3, encode_command
 from vard_http.v3.mvcc.validation import check_txn
 from vard_http.v3.pb.messages import (
     DeleteRangeRequest,
@@ -25,8 +25,8 @@ from vard_http.v3.pb.messages import (
 )
 from vard_http.v3.pb.protobuf import DecodeError, decode
 from vard_http.v3.rpc import grpc_connection
-from vard_http.v3.rpc.grpc_call import BURST
-from vard_http.v3.rpc.grpc_connection import MAX_UNSENT
+from vard_http.v3.rpc.grpc_call import MAX_MESSAGES_PER_BURST
+from vard_http.v3.rpc.grpc_connection import MAX_UNSENT_BYTES
 
 Story = Callable[[], Awaitable[None]]
 
@@ -47,15 +47,15 @@ async def turns(number: int) -> None:
 def test_bodies_that_never_end_take_no_more_memory_than_all_clients_may() -> None:
     async def story() -> None:
         client = Client(held=8 << 20)
-        part = b"\0" + (1 << 20).to_bytes(4, "big") + bytes(FRAME_BYTES - 5)
+        part = b"\0" + (1 << 20).to_bytes(4, "big") + bytes(MAX_FRAME_BYTES - 5)
         for stream in range(1, 2000, 2):
             client.send(head(stream, "KV/Put"), frame(DATA, 0, stream, part))
             await turns(3)
-            assert client.crowd.memory.held < 5 << 20
+            assert client.crowd.memory.used_bytes < 5 << 20
         assert b"too many requests" in client.wire.written
         assert not client.wire.closed
         client.close()
-        assert client.crowd.memory.held == 0
+        assert client.crowd.memory.used_bytes == 0
 
     run(story)
 
@@ -64,9 +64,9 @@ def test_a_client_that_was_answered_holds_nothing() -> None:
     async def story() -> None:
         client = Client()
         client.send(call(1, "KV/Put", PutRequest(key=b"a", value=bytes(16_000))))
-        assert client.crowd.memory.held > 16_000
+        assert client.crowd.memory.used_bytes > 16_000
         await turns(5)
-        assert client.crowd.memory.held == 0
+        assert client.crowd.memory.used_bytes == 0
         client.close()
 
     run(story)
@@ -96,7 +96,7 @@ def test_many_messages_of_one_stream_leave_others_their_turns(
         create = message(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
         client.send(head(1, "Watch/Watch"))
         client.send(frame(DATA, 0, 1, create * 1000))
-        assert len(client.member.hub) == BURST
+        assert len(client.member.hub) == MAX_MESSAGES_PER_BURST
         assert not client.wire.reads
         while not client.wire.reads:
             await turns(1)
@@ -116,7 +116,7 @@ def test_requests_wait_while_their_client_takes_no_answers_and_none_is_refused()
         streams = range(3, 2003, 2)
         for stream in streams:
             client.send(call(stream, "KV/Range", asked))
-        assert client.grpc.http2.output.unsent < 1.2 * MAX_UNSENT
+        assert client.grpc.http2.output.unsent_bytes < 1.2 * MAX_UNSENT_BYTES
         assert len(client.wire.written) < 100_000
         credit = (1 << 30).to_bytes(4, "big")
         client.send(frame(WINDOW_UPDATE, 0, 0, credit))
@@ -133,7 +133,7 @@ def test_a_client_that_is_far_behind_with_reading_is_not_read_from() -> None:
         client = Client()
         client.grpc.pause_writing()
         assert client.wire.reads, "a large response must not keep other calls out"
-        client.wire.written = bytes(MAX_UNSENT + 1)
+        client.wire.written = bytes(MAX_UNSENT_BYTES + 1)
         client.send(call(1, "KV/Range", RangeRequest(key=b"a")))
         assert not client.wire.reads
         client.grpc.resume_writing()
@@ -191,7 +191,7 @@ def test_a_watch_that_cannot_be_told_ends_and_the_write_does_not_fail(
         create = message(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
         client.send(head(1, "Watch/Watch"), frame(DATA, 0, 1, create * 2))
         monkeypatch.setattr(client.grpc.http2.output, "send_data", None)
-        changes = client.member.part.apply(1, KIND, encode_command(PutRequest(key=b"a"), 1, ""))
+        changes = client.member.part.apply(1, KIND_V3, encode_command(PutRequest(key=b"a"), 1, ""))
         assert isinstance(changes, PutResponse)
         await turns(2)
         assert len(client.member.hub) == 0

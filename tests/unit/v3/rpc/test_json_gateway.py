@@ -6,18 +6,18 @@ import asyncio
 
 import pytest
 
-from tests.unit.v3.support import LocalMember, methods_of
-from vard_http.net.responses import Answer
+from tests.unit.v3.support import FakeMember, methods_of
+from vard_http.net.responses import Response
 from vard_http.v3.rpc.calls import Streaming
-from vard_http.v3.rpc.json_gateway import carry_out
+from vard_http.v3.rpc.json_gateway import handle_request
 
 
-async def _keep_alive(body: bytes) -> tuple[Answer, int]:
+async def _keep_alive(body: bytes) -> tuple[Response, int]:
     """The reply, and how many lines it has."""
-    methods = methods_of(LocalMember())
+    methods = methods_of(FakeMember())
     method = methods[b"/etcdserverpb.Lease/LeaseKeepAlive"]
     assert isinstance(method, Streaming)
-    reply = await carry_out(method, {}, body, "")
+    reply = await handle_request(method, {}, body, "")
     return reply, len([line async for line in reply.lines]) if reply.lines else 0
 
 

@@ -9,10 +9,10 @@ import bcrypt
 import pytest
 
 from tests.unit.v3.services.test_tokens import enabled
-from vard_http.v2.api.passwords import Passwords
+from vard_http.v2.api.passwords import PasswordChecker
 from vard_http.v3.mvcc.errors import AUTH_FAILED, StatusError
 from vard_http.v3.pb import administration as pb
-from vard_http.v3.services.auth import Auth
+from vard_http.v3.services.auth import AuthService
 
 
 class Services:
@@ -32,7 +32,7 @@ async def test_a_user_who_does_not_exist_costs_as_much_as_a_wrong_password(
         return False
 
     monkeypatch.setattr(bcrypt, "checkpw", checkpw)
-    auth = Auth(cast(Any, Services()), cast(Any, None), Passwords())
+    auth = AuthService(cast(Any, Services()), cast(Any, None), PasswordChecker())
     for name in ("u", "nobody", "nobody else"):
         request = pb.AuthenticateRequest(name=name, password="bad")
         with pytest.raises(StatusError) as refused:

@@ -7,11 +7,11 @@ from typing import cast
 import msgspec
 import pytest
 
-from tests.unit.httpapi.support import running_node
+from tests.unit.httpapi.support import running_replica
 from tests.unit.replica.support import until
-from vard_http.net.memory import Memory
+from vard_http.net.memory import MemoryBudget
 from vard_http.replica import ServerReplica
-from vard_http.v3.mvcc.commands import ACCESS, KIND
+from vard_http.v3.mvcc.commands import KIND_ACCESS, KIND_V3
 from vard_http.v3.mvcc.errors import NOT_CAPABLE
 from vard_http.v3.pb.messages import PutRequest, PutResponse
 from vard_http.v3.services.member import MemberHost
@@ -21,16 +21,16 @@ def forget_puts(node: ServerReplica) -> None:
     """Have a member that does not know them, as after an upgrade of the others."""
     cluster = node.cluster
     (member,) = cluster.members.values()
-    old = msgspec.structs.replace(member, commands=frozenset({KIND, ACCESS}))
+    old = msgspec.structs.replace(member, commands=frozenset({KIND_V3, KIND_ACCESS}))
     node.machine.cluster = msgspec.structs.replace(cluster, members={member.id: old})
 
 
 @pytest.mark.parametrize(("all_know", "entries"), [(True, 1), (False, 5)])
 async def test_puts_that_come_before_a_turn(all_know: bool, entries: int) -> None:
-    async with running_node() as node:
+    async with running_replica() as node:
         if not all_know:
             forget_puts(node)
-        host = MemberHost(node, 1 << 20, 1 << 30, Memory(1 << 30))
+        host = MemberHost(node, 1 << 20, 1 << 30, MemoryBudget(1 << 30))
         before, told = node.applied, list[object]()
         for number in range(5):
             host.propose(PutRequest(key=b"%d" % number, value=b"v"), "me", told.append)
@@ -42,8 +42,8 @@ async def test_puts_that_come_before_a_turn(all_know: bool, entries: int) -> Non
 
 
 async def test_an_older_member_that_comes_before_the_turn_stops_nobody() -> None:
-    async with running_node() as node:
-        host = MemberHost(node, 1 << 20, 1 << 30, Memory(1 << 30))
+    async with running_replica() as node:
+        host = MemberHost(node, 1 << 20, 1 << 30, MemoryBudget(1 << 30))
         told = list[object]()
         host.propose(PutRequest(key=b"k", value=b"v"), "me", told.append)
         forget_puts(node)

@@ -3,20 +3,20 @@
 import asyncio
 from types import SimpleNamespace
 
-from tests.unit.replica.support import Adjustable, until
+from tests.unit.replica.support import AdjustableClock, until
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.v3.mvcc.apply import V3
+from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.pb.messages import CompactionRequest, PutRequest
 from vard_http.v3.services.compaction import MAX_HELD_BACK_SECONDS, Compactor
 
 
 def compacted_store(rows):
-    part = V3(rows)
+    part = V3Applier(rows)
     for _ in range(3):
         part.store.put(PutRequest(key=b"k"))
     part.store.compact(CompactionRequest(revision=4))
     part.store.applied = 4
-    part.store.keep()
+    part.store.persist_state()
     return part
 
 
@@ -27,13 +27,13 @@ async def wake(compactor):
 
 async def test_a_compaction_from_before_the_start_is_finished():
     compacted_store(rows := MemoryRows())
-    await wake(Compactor(SimpleNamespace(clock=Adjustable()), V3(rows)))
+    await wake(Compactor(SimpleNamespace(clock=AdjustableClock()), V3Applier(rows)))
     assert len(rows) == 1
 
 
 async def test_a_caller_waits_until_the_storage_has_deleted_the_rows():
     part, turns, done = compacted_store(rows := MemoryRows()), [], []
-    node = SimpleNamespace(clock=Adjustable(), schedule=lambda: turns.append(None))
+    node = SimpleNamespace(clock=AdjustableClock(), schedule=lambda: turns.append(None))
     rows.pending_drops = 2
     Compactor(node, part).when_done(lambda: done.append(None))
     await until(lambda: len(turns) > 1)
@@ -43,7 +43,7 @@ async def test_a_caller_waits_until_the_storage_has_deleted_the_rows():
 
 
 async def test_a_read_holds_a_compaction_back_for_a_limited_time():
-    part, clock = compacted_store(rows := MemoryRows()), Adjustable()
+    part, clock = compacted_store(rows := MemoryRows()), AdjustableClock()
     compactor = Compactor(SimpleNamespace(clock=clock), part)
     slow, current = (part.store.revisions.readers.open(revision) for revision in (2, 4))
     await wake(compactor)

@@ -9,18 +9,29 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.replica.support import Adjustable, Network, lead_by_first, new_storage, until
+from tests.unit.replica.support import (
+    AdjustableClock,
+    Network,
+    new_storage,
+    start_with_first_as_leader,
+    until,
+)
 from tests.unit.v3.mvcc.rows import MemoryRows
-from tests.unit.v3.nodes import command_of, put, stored_node, write
-from vard_http.httpapi.key_history import when_free
-from vard_http.v3.mvcc.apply import V3
-from vard_http.v3.mvcc.commands import KIND
+from tests.unit.v3.nodes import command_of, put, stored_replica, write
+from vard_http.httpapi.key_history import read_when_storage_idle
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.commands import KIND_V3
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.etcd_rows import hash_kv
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.services import peer_hashes
-from vard_http.v3.services.hash_check import UNKNOWN_MEMBER, HashCheck, Triggers, blame
-from vard_http.v3.services.peer_hashes import PeerHashes, Question, Reply, Unsupported
+from vard_http.v3.services.hash_check import (
+    UNKNOWN_MEMBER,
+    HashCheck,
+    Triggers,
+    find_corrupt_members,
+)
+from vard_http.v3.services.peer_hashes import HashQuery, HashReply, PeerHashes, Unsupported
 
 
 @pytest.mark.parametrize(
@@ -43,22 +54,22 @@ from vard_http.v3.services.peer_hashes import PeerHashes, Question, Reply, Unsup
 )
 def test_the_verdict(found: str, voters: int, blamed: list[int] | None) -> None:
     fingerprints = {member: one for member, one in enumerate(found, 1) if one != "-"}
-    assert blame(fingerprints, range(1, voters + 1)) == blamed
+    assert find_corrupt_members(fingerprints, range(1, voters + 1)) == blamed
 
 
 class Trio:
     """Three members, of which the first leads; `before` runs ahead of each question."""
 
     def __init__(self, directory: Path) -> None:
-        self.network, self.clock = Network(), Adjustable()
+        self.network, self.clock = Network(), AdjustableClock()
         storages = [new_storage(directory / f"{me}", me, 3) for me in (1, 2, 3)]
-        self.nodes = [stored_node(storage, self.network) for storage in storages]
+        self.nodes = [stored_replica(storage, self.network) for storage in storages]
         self.leader = self.nodes[0]
         self.hashes = {node.me: PeerHashes(node, ssl.create_default_context) for node in self.nodes}
-        self.before: Callable[[Question], Awaitable[None]] | None = None
+        self.before: Callable[[HashQuery], Awaitable[None]] | None = None
         self.checker = HashCheck(self.leader, self.ask, Triggers())
 
-    async def ask(self, question: Question) -> Reply:
+    async def ask(self, question: HashQuery) -> HashReply:
         if self.before is not None:
             await self.before(question)
         return await self.hashes[question.member].reply(question)
@@ -93,7 +104,7 @@ class Trio:
 @pytest.fixture
 async def trio(tmp_path: Path) -> AsyncIterator[Trio]:
     trio = Trio(tmp_path)
-    await lead_by_first(trio.nodes)
+    await start_with_first_as_leader(trio.nodes)
     await asyncio.gather(*(put(trio.leader, b"k%d" % (number % 7)) for number in range(20)))
     yield trio
     await asyncio.gather(*(node.stop() for node in trio.nodes))
@@ -114,7 +125,7 @@ async def test_a_key_that_came_back_raises_the_alarm_for_its_member(
 async def test_it_is_seen_although_it_is_deleted_during_the_check(trio: Trio) -> None:
     await trio.resurrect(3, b"deleted")
 
-    async def delete(question: Question) -> None:
+    async def delete(question: HashQuery) -> None:
         if question.revision:
             await write(trio.leader, pb.DeleteRangeRequest(key=b"deleted"))
             await put(trio.leader, b"later")
@@ -142,18 +153,18 @@ async def test_a_compacted_value_counts_although_it_was_replaced_since(trio: Tri
 def test_a_store_opens_although_a_key_came_back_whose_lease_is_gone() -> None:
     """Else its member could be neither compared nor backed up."""
     rows = MemoryRows()
-    part = V3(rows)
+    part = V3Applier(rows)
     requests = (
         pb.LeaseGrantRequest(ID=7, TTL=9),
         pb.PutRequest(key=b"event", lease=7),
         pb.LeaseRevokeRequest(ID=7),
     )
     for index, request in enumerate(requests, 1):
-        part.apply(index, KIND, command_of(request).body)
+        part.apply(index, KIND_V3, command_of(request).body)
     rows.drop({row.number: row for row in rows.read(0) if row.deleted})
-    part = V3(rows)
-    assert part.store.revisions.living(b"event").lease == 7
-    assert part.apply(4, KIND, command_of(pb.DeleteRangeRequest(key=b"event")).body).deleted == 1
+    part = V3Applier(rows)
+    assert part.store.revisions.get_live(b"event").lease == 7
+    assert part.apply(4, KIND_V3, command_of(pb.DeleteRangeRequest(key=b"event")).body).deleted == 1
 
 
 async def test_a_member_that_lacks_the_last_write_is_found(trio: Trio) -> None:
@@ -177,7 +188,7 @@ async def test_the_hash_is_hashkv_while_no_compacted_value_is_replaced(trio: Tri
     await put(trio.leader, b"new")
     revisions = trio.leader.v3.store.revisions
     steps = hash_kv(revisions, revisions.revision, revisions.compacted)
-    expected = await when_free(trio.leader, lambda: [*steps][-1])
+    expected = await read_when_storage_idle(trio.leader, lambda: [*steps][-1])
     check = await trio.checker.check()
     assert [found for found, _ in check.fingerprints.values()] == [expected] * 3
 
@@ -191,7 +202,7 @@ async def test_writes_compactions_and_sweeps_raise_no_alarm(trio: Trio) -> None:
                 await trio.compact()
             # The members are at different points of their sweeps.
             node = trio.nodes[number % 2]
-            await when_free(node, node.v3.sweep)
+            await read_when_storage_idle(node, node.v3.sweep)
 
     writer = asyncio.create_task(churn())
     complete = 0
@@ -204,7 +215,7 @@ async def test_writes_compactions_and_sweeps_raise_no_alarm(trio: Trio) -> None:
 
 
 async def test_a_compaction_between_the_rounds_leaves_the_check_due(trio: Trio) -> None:
-    async def compact(question: Question) -> None:
+    async def compact(question: HashQuery) -> None:
         if question.revision and question.member == 3:
             await put(trio.leader, b"k0")
             await trio.compact()
@@ -220,7 +231,7 @@ async def test_a_member_that_lags_is_left_out_and_asked_again(
 ) -> None:
     await trio.in_step()
     monkeypatch.setattr(trio.nodes[2], "receive", lambda *_: None)
-    monkeypatch.setattr(peer_hashes, "CATCH_UP_SECONDS", 0.2)
+    monkeypatch.setattr(peer_hashes, "CATCH_UP_TIMEOUT_SECONDS", 0.2)
     await put(trio.leader, b"k0")
     await until(lambda: trio.nodes[1].applied == trio.leader.applied)
     check = await trio.checker.check()
@@ -229,7 +240,7 @@ async def test_a_member_that_lags_is_left_out_and_asked_again(
 
 
 async def test_an_older_version_is_left_out_and_two_that_differ_wait_for_it(trio: Trio) -> None:
-    async def old_version(question: Question) -> None:
+    async def old_version(question: HashQuery) -> None:
         if question.member == 3:
             raise Unsupported
 
@@ -244,9 +255,9 @@ async def test_an_older_version_is_left_out_and_two_that_differ_wait_for_it(trio
 async def test_a_leader_that_was_replaced_raises_no_alarm(trio: Trio) -> None:
     await trio.resurrect(3, b"deleted")
 
-    async def hand_over(question: Question) -> None:
+    async def hand_over(question: HashQuery) -> None:
         if question.revision and question.member == 2:
-            await trio.leader.leadership.hand_over(2)
+            await trio.leader.leadership.transfer(2)
 
     trio.before = hand_over
     check = await trio.checker.check()
@@ -291,7 +302,7 @@ async def test_after_a_long_check_compactions_wait_nine_times_as_long(
 ) -> None:
     monkeypatch.setattr(trio.leader, "clock", trio.clock)
 
-    async def slowly(question: Question) -> None:
+    async def slowly(question: HashQuery) -> None:
         trio.clock.ahead += 100 * (question.member == 1 and question.revision > 0)
 
     trio.before = slowly
@@ -314,4 +325,4 @@ async def test_after_a_long_check_compactions_wait_nine_times_as_long(
     ],
 )
 async def test_bad_questions(trio: Trio, body: bytes, status: int) -> None:
-    assert (await trio.hashes[1].answer(body)).status == status
+    assert (await trio.hashes[1].handle(body)).status == status

@@ -11,7 +11,7 @@ import pytest
 from vard_http.v3.mvcc.errors import NO_LEADER, StatusError
 from vard_http.v3.pb.messages import RangeRequest, WatchRequest
 from vard_http.v3.rpc.calls import Methods, Streaming, Unary
-from vard_http.v3.services.interceptors import guarded
+from vard_http.v3.services.interceptors import intercept
 
 WANTED = {b"hasleader": b"true"}
 
@@ -36,7 +36,7 @@ class Call:
 
 
 class Receiver:
-    request = WatchRequest
+    request_type = WatchRequest
     closed = False
 
     def receive(self, request: Any) -> None: ...
@@ -54,7 +54,7 @@ def methods(has_leader: bool, receiver: Receiver | None = None) -> Methods:
         b"/range": Unary(RangeRequest, lambda call, _: call.end()),
         b"/watch": Streaming(lambda _: receiver or Receiver()),
     }
-    return guarded(plain, lambda: has_leader, 0.01)
+    return intercept(plain, lambda: has_leader, 0.01)
 
 
 @pytest.mark.parametrize(
@@ -80,7 +80,7 @@ async def test_a_stream_ends_once_there_has_been_no_leader_for_long() -> None:
     leads = [True, False, True, False, False, False]
     receiver = Receiver()
     plain: Methods = {b"/watch": Streaming(lambda _: receiver)}
-    method = guarded(plain, lambda: leads.pop(0), 0.001)[b"/watch"]
+    method = intercept(plain, lambda: leads.pop(0), 0.001)[b"/watch"]
     assert isinstance(method, Streaming)
     call = Call(WANTED)
     opened = method.open(call)

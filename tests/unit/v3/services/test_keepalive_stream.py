@@ -6,26 +6,26 @@ import asyncio
 
 import pytest
 
-from tests.unit.v3.support import Client, LocalMember, NoShortWay, head, message, methods_of
+from tests.unit.v3.support import Client, FakeMember, NoFastPath, head, message, methods_of
 from vard_http.net import http2_frames
-from vard_http.net.http2_frames import DATA, END_STREAM, WINDOW, WINDOW_UPDATE, frame
+from vard_http.net.http2_frames import DATA, DEFAULT_WINDOW_BYTES, END_STREAM, WINDOW_UPDATE, frame
 from vard_http.v3.mvcc.errors import NO_LEADER
 from vard_http.v3.pb.messages import LeaseKeepAliveRequest, LeaseKeepAliveResponse
 from vard_http.v3.pb.protobuf import decode
-from vard_http.v3.rpc.grpc import GrpcLimits, Server
-from vard_http.v3.services.lease import MAX_RENEWALS
+from vard_http.v3.rpc.grpc import GrpcLimits, GrpcServer
+from vard_http.v3.services.lease import MAX_RENEWALS_PER_STREAM
 
 
 class Stream:
     """A client with one stream. `asked` has the questions that wait for the leader."""
 
     def __init__(self):
-        member = LocalMember()
-        server = Server(methods_of(member, relay=self), GrpcLimits(), NoShortWay(member))
+        member = FakeMember()
+        server = GrpcServer(methods_of(member, relay=self), GrpcLimits(), NoFastPath(member))
         self.client = Client(member, server=server)
         self.client.send(head(1, "Lease/LeaseKeepAlive"))
         self.asked = []
-        self.window = WINDOW
+        self.window = DEFAULT_WINDOW_BYTES
         self.sent = 0
         self.reset = None
         self.ended = False
@@ -119,11 +119,11 @@ async def test_no_renewal_starts_behind_one_that_failed(stream):
 
 async def test_renewals_wait_while_a_permission_is_in_doubt(stream):
     member, catching_up = stream.client.member, []
-    member.store.access.enabled, member.read = True, catching_up.append
+    member.store.auth.enabled, member.read = True, catching_up.append
     stream.send(100)
     await stream.receive()
     (caught_up,) = catching_up
-    member.store.access.enabled = False
+    member.store.auth.enabled = False
     caught_up(None)
     await stream.receive()
     assert len(stream.asked) == 100
@@ -133,7 +133,7 @@ async def test_a_silent_leader_stops_the_client(stream):
     for _ in range(10):
         stream.send(50_000)
         await stream.receive()
-    assert len(stream.asked) == MAX_RENEWALS
+    assert len(stream.asked) == MAX_RENEWALS_PER_STREAM
     assert stream.sent < 20_000
 
 
@@ -159,7 +159,7 @@ async def test_a_client_that_does_not_read_is_stopped_and_later_gets_everything(
 
 
 async def test_a_client_that_ignores_the_window_loses_the_stream(stream):
-    stream.send(2 * MAX_RENEWALS)
+    stream.send(2 * MAX_RENEWALS_PER_STREAM)
     await stream.receive()
     stream.window = 1 << 20
     stream.send(20_000)

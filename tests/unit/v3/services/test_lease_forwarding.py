@@ -14,10 +14,10 @@ from tests.harness.timeouts import PATIENCE
 from tests.unit.replica.support import until
 from vard_http.v3.mvcc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS
 from vard_http.v3.services import lease_forwarding
-from vard_http.v3.services.lease_forwarding import PeerClient, Relay
-from vard_http.v3.services.lessor import UNDECIDED, Question
+from vard_http.v3.services.lease_forwarding import LeaseForwarder, PeerClient
+from vard_http.v3.services.lessor import UNDECIDED, LeaseQuery
 
-RENEW = Question(1, True, b"user")
+RENEW = LeaseQuery(1, True, b"user")
 
 
 def follower(ask_member, election_timeout=0.02, request_timeout=None):
@@ -26,7 +26,7 @@ def follower(ask_member, election_timeout=0.02, request_timeout=None):
     )
     node = SimpleNamespace(clock=time, settings=settings, is_leader=False, leader=2)
     node.leadership = SimpleNamespace(observers=[])
-    return Relay(node, None, ask_member)
+    return LeaseForwarder(node, None, ask_member)
 
 
 async def refusing(_member, _questions):
@@ -80,7 +80,7 @@ async def test_a_new_leader_is_asked_without_waiting_for_the_old_one():
 
 
 async def test_a_flood_of_keepalives_without_a_leader_is_refused_not_kept(monkeypatch):
-    monkeypatch.setattr(lease_forwarding, "MAX_WAITING", 5)
+    monkeypatch.setattr(lease_forwarding, "MAX_PENDING_QUERIES", 5)
     asking, told = follower(refusing), []
     for _ in range(7):
         asking.ask(RENEW, told.append)
@@ -92,12 +92,12 @@ async def test_questions_share_batches_of_bounded_size():
     sizes, told = [], []
 
     async def leader(_member, questions):
-        sizes.append(len(lease_forwarding.encode_answers(questions)))
+        sizes.append(len(lease_forwarding.encode_results(questions)))
         return [5] * len(questions)
 
     asking = follower(leader)
     for _ in range(1000):
-        asking.ask(Question(1, True, b"u" * 1000), told.append)
+        asking.ask(LeaseQuery(1, True, b"u" * 1000), told.append)
     await until(lambda: len(told) == 1000)
     assert len(sizes) < 20
     assert max(sizes) < lease_forwarding.MAX_BATCH_BYTES
@@ -115,7 +115,7 @@ async def test_a_leader_of_version_0_5_is_asked_without_users():
     async with HttpServer(app) as server:
         leader = SimpleNamespace(peer_urls=[f"http://127.0.0.1:{server.port}"])
         client = PeerClient(SimpleNamespace(cluster=SimpleNamespace(members={2: leader})), None)
-        assert await client.ask(2, [RENEW]) == [5]
+        assert await client.send_queries(2, [RENEW]) == [5]
         await client.close()
 
 
@@ -148,6 +148,6 @@ async def test_a_slow_batch_does_not_hold_back_the_next():
     asking = follower(leader, election_timeout=3600)
     asking.ask(RENEW, told.append)
     await until(lambda: bool(batches))
-    asking.ask(Question(2, True, b"user"), told.append)
+    asking.ask(LeaseQuery(2, True, b"user"), told.append)
     await until(lambda: told == [9])
     asking.close()

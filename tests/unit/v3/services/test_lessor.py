@@ -10,33 +10,33 @@ import pytest
 
 from tests.harness.timeouts import PATIENCE
 from tests.unit.replica.support import (
-    Adjustable,
+    AdjustableClock,
     Network,
-    lead_by_first,
-    make_node,
+    make_replica,
     new_storage,
     put,
-    settled,
+    start_with_first_as_leader,
     until,
+    wait_until_ready,
 )
 from tests.unit.v3.support import methods_of
-from vard_http.net.memory import Memory
+from vard_http.net.memory import MemoryBudget
 from vard_http.raft import Propose, Settings
 from vard_http.raft.messages import TimeoutNow
-from vard_http.replica import NotLeader, outcome_of
+from vard_http.replica import NotLeader, await_callback
 from vard_http.v2.store import Set
 from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb import administration as users
 from vard_http.v3.pb import messages as pb
-from vard_http.v3.rpc.calls import Single
+from vard_http.v3.rpc.calls import LocalCall
 from vard_http.v3.services import lessor
-from vard_http.v3.services.lease_forwarding import Relay
-from vard_http.v3.services.lessor import UNDECIDED, Lessor, Question
+from vard_http.v3.services.lease_forwarding import LeaseForwarder
+from vard_http.v3.services.lessor import UNDECIDED, LeaseQuery, Lessor
 from vard_http.v3.services.member import MemberHost
 
 NO_ELECTIONS = Settings(heartbeat_interval=10, election_timeout=3_600_000)
-RENEW = Question(7, renew=True)
+RENEW = LeaseQuery(7, renew=True)
 LONG_DELETE = pb.DeleteRangeRequest(key=b"long apply")
 
 
@@ -44,12 +44,12 @@ class Member:
     """A replica with the Lease service. While `slow`, it does not finish applying LONG_DELETE."""
 
     def __init__(self, directory, number, size, network, members):
-        self.clock = Adjustable()
+        self.clock = AdjustableClock()
         storage = new_storage(directory / str(number), number, size)
-        self.node = make_node(storage, network, settings=NO_ELECTIONS, clock=self.clock)
-        self.host = MemberHost(self.node, 1 << 20, 1 << 30, Memory())
+        self.node = make_replica(storage, network, settings=NO_ELECTIONS, clock=self.clock)
+        self.host = MemberHost(self.node, 1 << 20, 1 << 30, MemoryBudget())
         self.lessor = Lessor(self.node, None)
-        self.relay = Relay(
+        self.relay = LeaseForwarder(
             self.node, self.lessor, lambda to, asked: members[to - 1].relay.answer_member(asked)
         )
         self.methods = methods_of(self.host, self.lessor, self.relay)
@@ -75,18 +75,18 @@ class Member:
 
     def answer(self, *questions):
         answers = asyncio.get_running_loop().create_future()
-        self.lessor.answer(questions, answers.set_result)
+        self.lessor.resolve(questions, answers.set_result)
         return answers
 
     def call(self, name, request, user=b""):
         """The first response of a method of the Lease service."""
-        call = Single({}, "client", (user,) if user else ())
+        call = LocalCall({}, "client", (user,) if user else ())
         method = self.methods[f"/etcdserverpb.Lease/{name}".encode()]
         if name == "LeaseKeepAlive":
             method.open(call).receive(request)
         else:
             method.handle(call, request)
-        return call.answered
+        return call.response
 
     def keep_alive(self, lease, user=b""):
         return self.call("LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=lease), user)
@@ -95,7 +95,7 @@ class Member:
         self.lessor.close()
         self.relay.close()
         self.host.close()
-        self.node.leadership.hand_over = partial(asyncio.sleep, 0)
+        self.node.leadership.transfer = partial(asyncio.sleep, 0)
         await self.node.stop()
 
 
@@ -108,9 +108,9 @@ async def cluster(directory, size=3):
         async with asyncio.timeout(PATIENCE):
             if size == 1:
                 members[0].node.start()
-                await settled(members[0].node)
+                await wait_until_ready(members[0].node)
             else:
-                await lead_by_first([member.node for member in members])
+                await start_with_first_as_leader([member.node for member in members])
             yield network, *members
     finally:
         for member in members:
@@ -123,13 +123,13 @@ async def elect(member, replaced, network=None):
     if network is not None:
         network.cut = {replaced.node.me}
     member.node.receive(replaced.node.me, TimeoutNow(member.node.term))
-    await until(lambda: member.node.has_settled)
+    await until(lambda: member.node.is_ready_leader)
 
 
 async def checks(count):
     """Let about so many periodic checks pass."""
     for _ in range(count):
-        await asyncio.sleep(lessor.CHECK_SECONDS)
+        await asyncio.sleep(lessor.LEASE_CHECK_INTERVAL_SECONDS)
 
 
 async def begin_long_apply(leader, *others):
@@ -141,7 +141,7 @@ async def begin_long_apply(leader, *others):
 
 @pytest.fixture(autouse=True)
 def _frequent_checks(monkeypatch):
-    monkeypatch.setattr(lessor, "CHECK_SECONDS", 0.01)
+    monkeypatch.setattr(lessor, "LEASE_CHECK_INTERVAL_SECONDS", 0.01)
 
 
 async def test_an_expired_lease_is_revoked_once(tmp_path):
@@ -156,7 +156,7 @@ async def test_a_deposed_leader_neither_confirms_nor_revokes(tmp_path):
     async with cluster(tmp_path) as (network, old, new, _):
         await old.grant(7, 20)
         await elect(new, old, network)
-        answers = old.answer(RENEW, Question(7, renew=False), Question(8, renew=True))
+        answers = old.answer(RENEW, LeaseQuery(7, renew=False), LeaseQuery(8, renew=True))
         old.clock.ahead += 25
         await checks(5)
         assert old.node.is_leader
@@ -170,11 +170,11 @@ async def test_a_deposed_leader_neither_confirms_nor_revokes(tmp_path):
 async def test_a_leaders_proposal_does_not_survive_into_its_next_term(tmp_path):
     async with cluster(tmp_path) as (_, first, second, _):
         proposals, outcomes = first.node.proposals, []
-        proposals._offer_to_leader = lambda: None  # as if no turn ran in between
+        proposals._flush_leader_only = lambda: None  # as if no turn ran in between
         first.node.propose_as_leader(put(), outcomes.append)
         await elect(second, first)
         await elect(first, second)
-        del proposals._offer_to_leader
+        del proposals._flush_leader_only
         await until(lambda: bool(outcomes))
         assert isinstance(outcomes[0], NotLeader)
 
@@ -183,12 +183,12 @@ async def test_expiry_of_v2_keys_is_not_forwarded_to_the_next_leader(tmp_path):
     async with cluster(tmp_path) as (network, first, second, _):
         now = first.clock.time_ns()
         with_ttl = Set(now, b"/1/k", b"v", expires=now + 10**12)
-        await outcome_of(partial(first.node.propose, with_ttl))
+        await await_callback(partial(first.node.propose, with_ttl))
         proposals = first.node.proposals
-        proposals.offer = lambda: None  # as during a transfer of leadership
+        proposals.flush = lambda: None  # as during a transfer of leadership
         await until(lambda: bool(proposals.pending))
         await elect(second, first)
-        del proposals.offer
+        del proposals.flush
         await until(lambda: not proposals.pending)
         assert not [m for source, _, m in network.sent if source == 1 and type(m) is Propose]
 
@@ -198,7 +198,7 @@ async def test_a_pause_without_an_election_does_not_count_against_leases(tmp_pat
         await leader.grant(7, 600)
         leader.clock.ahead += 1000
         await checks(5)
-        (remaining,) = await leader.answer(Question(7, renew=False))
+        (remaining,) = await leader.answer(LeaseQuery(7, renew=False))
         assert 500 < remaining < 600
 
 
@@ -219,7 +219,7 @@ async def test_leases_age_at_full_speed_while_slow_rounds_keep_completing(tmp_pa
         for confirmed in rounds[:10]:
             leader.clock.ahead += 0.4
             confirmed(None)
-        (remaining,) = await leader.answer(Question(7, renew=False))
+        (remaining,) = await leader.answer(LeaseQuery(7, renew=False))
         assert remaining <= 596
 
 
@@ -247,14 +247,14 @@ async def test_keepalives_are_answered_during_a_long_apply(tmp_path):
 
 
 async def test_a_long_apply_does_not_count_against_leases(tmp_path, monkeypatch):
-    monkeypatch.setattr(lessor, "MAX_STEP_SECONDS", 20)
+    monkeypatch.setattr(lessor, "MAX_CLOCK_STEP_SECONDS", 20)
     async with cluster(tmp_path, 1) as (_, leader):
         await leader.grant(7, 600)
         await begin_long_apply(leader)
         for _ in range(20):
             leader.clock.ahead += 10
             await checks(2)
-        (remaining,) = await leader.answer(Question(7, renew=False))
+        (remaining,) = await leader.answer(LeaseQuery(7, renew=False))
         assert remaining > 550
 
 
@@ -265,7 +265,7 @@ async def test_unapplied_grants_and_revocations_hold_back_only_their_own_leases(
         await begin_long_apply(leader)
         await follower.propose(pb.LeaseRevokeRequest(ID=7))
         await follower.propose(pb.LeaseGrantRequest(ID=8, TTL=80))
-        asked = [Question(lease, renew) for lease in (7, 8) for renew in (True, False)]
+        asked = [LeaseQuery(lease, renew) for lease in (7, 8) for renew in (True, False)]
         assert await leader.answer(*asked) == [UNDECIDED] * 4
         assert await leader.relay.answer_member([RENEW]) is None  # as a member of 0.5 asks
         revoked, granted = follower.keep_alive(7), follower.keep_alive(8)
@@ -293,11 +293,11 @@ async def test_expiry_spares_a_new_lease_with_the_same_id(tmp_path, monkeypatch)
 async def test_a_renewal_overtakes_a_revocation_that_is_not_appended_yet(tmp_path):
     async with cluster(tmp_path, 1) as (_, leader):
         proposals = leader.node.proposals
-        proposals._offer_to_leader = lambda: None
+        proposals._flush_leader_only = lambda: None
         await leader.grant(7, 1)
         await until(lambda: bool(proposals.pending))
         assert await leader.answer(RENEW) == [1]
-        del proposals._offer_to_leader
+        del proposals._flush_leader_only
         leader.node.schedule()
         await until(lambda: not proposals.pending)
         assert leader.has(7)

@@ -6,31 +6,31 @@ import asyncio
 
 import pytest
 
-from tests.unit.v3.support import LocalMember, lease_service
+from tests.unit.v3.support import FakeMember, lease_service
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.keyvalue import key_of
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb.messages import LeaseGrantRequest, LeaseRevokeRequest, RangeRequest
-from vard_http.v3.rpc.calls import Single, ask
+from vard_http.v3.rpc.calls import LocalCall, call_locally
 from vard_http.v3.services.kv import ServiceLimits, Services
-from vard_http.v3.services.locks import Locks
+from vard_http.v3.services.locks import LockService
 
 
 class Clients:
     """Leases 1 to 3 on a member of their own."""
 
     def __init__(self) -> None:
-        member = LocalMember()
+        member = FakeMember()
         self.services = Services(member, ServiceLimits())
         self.grant = lease_service(member).grant
-        self.locks = Locks(self.services, self.grant)
-        self.call = Single({}, "me")
+        self.locks = LockService(self.services, self.grant)
+        self.call = LocalCall({}, "me")
 
     @classmethod
     async def begin(cls) -> Clients:
         clients = cls()
         for lease in (1, 2, 3):
-            await ask(clients.call, clients.grant, LeaseGrantRequest(ID=lease, TTL=60))
+            await call_locally(clients.call, clients.grant, LeaseGrantRequest(ID=lease, TTL=60))
         return clients
 
     def lock(self, lease: int) -> asyncio.Task[pb.LockResponse]:
@@ -42,7 +42,7 @@ class Clients:
         """Wait until just these want the lock."""
         request = RangeRequest(key=b"m/", range_end=b"m0")
         while True:
-            found = await ask(self.call, self.services.range, request)
+            found = await call_locally(self.call, self.services.range, request)
             if [key_of(kv) for kv in found.kvs] == [*keys]:
                 return
 
@@ -69,7 +69,7 @@ async def test_a_waiter_whose_lease_has_gone_is_told_at_once() -> None:
     await clients.entered(b"m/1", b"m/2")
     third = clients.lock(3)
     await clients.entered(b"m/1", b"m/2", b"m/3")
-    await ask(clients.call, clients.services.propose, LeaseRevokeRequest(ID=2))
+    await call_locally(clients.call, clients.services.propose, LeaseRevokeRequest(ID=2))
     with pytest.raises(StatusError, match="session is expired"):
         await second
     assert not third.done()
@@ -84,7 +84,7 @@ async def test_a_caller_who_goes_away_no_longer_waits() -> None:
     await clients.entered(b"m/1", b"m/2")
     second.cancel()
     await clients.entered(b"m/1")
-    assert not clients.services._member.hub.held
+    assert not clients.services._member.hub.memory_bytes
 
 
 async def test_who_campaigns_without_a_lease_left_does_not_lead() -> None:
@@ -97,6 +97,6 @@ async def test_who_campaigns_without_a_lease_left_does_not_lead() -> None:
     )
     await first
     await clients.entered(b"m/1", b"m/2")
-    await ask(clients.call, clients.services.propose, LeaseRevokeRequest(ID=2))
+    await call_locally(clients.call, clients.services.propose, LeaseRevokeRequest(ID=2))
     with pytest.raises(StatusError, match="election: not leader"):
         await second

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable
 
 import pytest
 
-from tests.unit.httpapi.support import running_node
+from tests.unit.httpapi.support import running_replica
 from tests.unit.replica.support import until
 from tests.unit.v3.support import Client, call, headers, message, server_of
 from vard_http.net.hpack import Encoder
@@ -23,7 +23,7 @@ from vard_http.replica import ServerReplica
 from vard_http.v3.mvcc.errors import LEADER_CHANGED, StatusError
 from vard_http.v3.pb.messages import DeleteRangeRequest, PutRequest, RangeRequest
 from vard_http.v3.pb.protobuf import Message
-from vard_http.v3.rpc.grpc import Server
+from vard_http.v3.rpc.grpc import GrpcServer
 from vard_http.v3.services import fastpath
 
 READ = RangeRequest(key=b"k")
@@ -33,7 +33,7 @@ LOCAL = RangeRequest(key=b"k", serializable=True)
 class Reader(Client):
     """The client of a member whose confirmations come when the test says so."""
 
-    def __init__(self, server: Server, held: int = 1 << 30) -> None:
+    def __init__(self, server: GrpcServer, held: int = 1 << 30) -> None:
         super().__init__(server=server, held=held)
         self.confirmations: list[Callable[[StatusError | None], None]] = []
         server.ranges.confirm = self.confirmations.append  # type: ignore[method-assign, assignment]
@@ -58,7 +58,7 @@ class Reader(Client):
 
 @pytest.fixture
 async def node() -> AsyncIterator[ServerReplica]:
-    async with running_node() as running:
+    async with running_replica() as running:
         yield running
 
 
@@ -76,7 +76,7 @@ async def test_those_that_come_together_wait_for_one_confirmation(reader: Reader
     reader.send(reader.calls("KV/Range", READ, 3), reader.calls("KV/Range", LOCAL))
     assert (reader.unanswered, len(reader.confirmations)) == (3, 1)
     reader.confirmations.pop()(None)
-    assert reader.unanswered == reader.grpc.kept == 0
+    assert reader.unanswered == reader.grpc.held_bytes == 0
 
 
 async def test_an_answer_that_is_kept_is_no_confirmation(reader: Reader) -> None:
@@ -107,20 +107,20 @@ async def test_no_answer_outlasts_a_change(reader: Reader, method: str, change: 
 
 
 async def test_no_answer_outlasts_its_term(reader: Reader, node: ServerReplica) -> None:
-    before = reader.server.ranges.answer(message(LOCAL))
+    before = reader.server.ranges.range_response(message(LOCAL))
     node.raft.state.current_term += 1
-    assert reader.server.ranges.answer(message(LOCAL)) != before
+    assert reader.server.ranges.range_response(message(LOCAL)) != before
     node.raft.state.current_term -= 1
 
 
 async def test_answers_are_kept_up_to_a_number_and_a_size(reader: Reader) -> None:
     ranges = reader.server.ranges
-    assert isinstance(ranges, fastpath.Usual)
+    assert isinstance(ranges, fastpath.FastPath)
     await reader.ask("KV/Put", PutRequest(key=b"k", value=bytes(fastpath.KNOWN_BYTES)))
     await reader.ask("KV/Range", LOCAL)
     assert not ranges._known
     for number in range(fastpath.KNOWN + 1):
-        assert ranges.answer(message(RangeRequest(key=b"%d" % number)))
+        assert ranges.range_response(message(RangeRequest(key=b"%d" % number)))
     assert len(ranges._known) == fastpath.KNOWN
 
 
@@ -156,7 +156,7 @@ async def test_reads_that_wait_take_no_more_memory_than_all_clients_may(reader: 
         reader.send(reader.calls("KV/Range", READ), frame(RST_STREAM, 0, reader.stream, bytes(4)))
         assert len(reader.confirmations) < 600
     reader.grpc.connection_lost(None)
-    assert reader.grpc.kept == 0
+    assert reader.grpc.held_bytes == 0
 
 
 async def test_a_client_that_gives_up_its_table_is_sent_whole_fields(reader: Reader) -> None:
@@ -167,6 +167,6 @@ async def test_a_client_that_gives_up_its_table_is_sent_whole_fields(reader: Rea
 
 async def test_each_is_counted_once(reader: Reader, node: ServerReplica) -> None:
     await reader.ask("KV/Range", LOCAL)
-    counted = reader.server.calls[b"/etcdserverpb.KV/Range"]
-    assert counted.started == counted.handled[0] == node.v3.store.done.ranges == 2
+    counted = reader.server.counters[b"/etcdserverpb.KV/Range"]
+    assert counted.started == counted.handled[0] == node.v3.store.counters.ranges == 2
     assert counted.received_bytes == 2 * len(message(LOCAL)[5:])

@@ -15,28 +15,34 @@ from types import SimpleNamespace
 import orjson
 import pytest
 
-from tests.unit.replica.support import Adjustable, new_storage, propose, settled, until
+from tests.unit.replica.support import (
+    AdjustableClock,
+    new_storage,
+    propose,
+    until,
+    wait_until_ready,
+)
 from tests.unit.replica.support import put as v2_put
 from tests.unit.v3.mvcc.rows import MemoryRows
-from tests.unit.v3.nodes import command_of, put, stored_node, write
+from tests.unit.v3.nodes import command_of, put, stored_replica, write
 from vard_http.backup.archive import ArchiveReader
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.httpapi import backup as backup_route
-from vard_http.httpapi.key_history import settled as history_settled
-from vard_http.httpapi.key_history import when_free
-from vard_http.httpapi.peers import PeerSite
+from vard_http.httpapi.key_history import flush_history as history_settled
+from vard_http.httpapi.key_history import read_when_storage_idle
+from vard_http.httpapi.peers import PeerHandler
 from vard_http.replica import ServerReplica
-from vard_http.statemachine.appliers import share_of
-from vard_http.v3.mvcc.apply import V3
-from vard_http.v3.mvcc.commands import KIND
+from vard_http.statemachine.appliers import chunk_kind
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.commands import KIND_V3
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.etcd_rows import read_revision_key
 from vard_http.v3.pb import administration as admin
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import decode
-from vard_http.v3.rpc.calls import OneAsked, Single
+from vard_http.v3.rpc.calls import LocalCall, ServerStream
 from vard_http.v3.services import maintenance
-from vard_http.v3.services.maintenance import Maintenance
+from vard_http.v3.services.maintenance import MaintenanceService
 
 VALUE = bytes(100_000)
 KEYS = 50
@@ -45,28 +51,28 @@ KEYS = 50
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[ServerReplica]:
-    node = stored_node(new_storage(tmp_path / "data"), clock=Adjustable())
+    node = stored_replica(new_storage(tmp_path / "data"), clock=AdjustableClock())
     node.start()
-    await settled(node)
+    await wait_until_ready(node)
     await asyncio.gather(*(put(node, b"k%02d" % number, VALUE) for number in range(KEYS)))
     yield node
     await node.stop()
 
 
-def service_of(node: ServerReplica) -> Maintenance:
+def service_of(node: ServerReplica) -> MaintenanceService:
     anybody = SimpleNamespace(allow_here=lambda *_: None)
-    return Maintenance(node, anybody, node.v3, pb.ResponseHeader, lambda done: done())
+    return MaintenanceService(node, anybody, node.v3, pb.ResponseHeader, lambda done: done())
 
 
 class Download:
     """A call of Snapshot whose client stops reading while it is `busy`."""
 
-    def __init__(self, service: Maintenance, *, busy: bool = False) -> None:
+    def __init__(self, service: MaintenanceService, *, busy: bool = False) -> None:
         self.busy = busy
         self.responses: list[admin.SnapshotResponse] = []
         self.send = self.responses.append
         self.ended: asyncio.Future[StatusError | None] = asyncio.Future()
-        self.receiver = OneAsked(self, admin.SnapshotRequest, service.snapshot)
+        self.receiver = ServerStream(self, admin.SnapshotRequest, service.snapshot)
         self.receiver.receive(admin.SnapshotRequest())
 
     def end(self, error: StatusError | None = None) -> None:
@@ -96,22 +102,22 @@ def leases(file: DatabaseReader) -> set[int]:
 
 def replace_store(node: ServerReplica) -> Callable[[], object]:
     """What a snapshot from the leader does to the v3 store."""
-    leader = V3(MemoryRows())
+    leader = V3Applier(MemoryRows())
     for number in range(2 * KEYS):
         command = command_of(pb.PutRequest(key=b"other%d" % number, value=VALUE))
-        leader.apply(1000 + number, KIND, command.body)
+        leader.apply(1000 + number, KIND_V3, command.body)
     return lambda: node.v3.restore(leader.freeze()) or True
 
 
 async def test_every_key_of_a_snapshot_has_its_lease(tmp_path: Path) -> None:
     """A lease is granted and used at each cycle of the event loop."""
-    node = stored_node(new_storage(tmp_path / "idle"))
+    node = stored_replica(new_storage(tmp_path / "idle"))
     download, lease = Download(service_of(node)), 0
     while not download.ended.done():
         lease += 1
         used = pb.LeaseGrantRequest(ID=lease, TTL=9), pb.PutRequest(key=b"%d" % lease, lease=lease)
         for index, request in enumerate(used, 2 * lease):
-            node.v3.apply(index, KIND, command_of(request).body)
+            node.v3.apply(index, KIND_V3, command_of(request).body)
         await asyncio.sleep(0)
     file = await download.file()
     assert {kv.lease for kv in changes(file)} == leases(file) != set()
@@ -123,7 +129,7 @@ async def test_what_happens_during_a_download_is_not_in_it(node: ServerReplica) 
     await until(lambda: bool(download.responses))
     await write(node, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
     await write(node, pb.CompactionRequest(revision=await put(node, b"later")))
-    while await when_free(node, node.v3.sweep):
+    while await read_when_storage_idle(node, node.v3.sweep):
         pass
     file = await download.file()
     assert [kv.key for kv in changes(file)] == [b"k%02d" % number for number in range(KEYS)]
@@ -131,19 +137,19 @@ async def test_what_happens_during_a_download_is_not_in_it(node: ServerReplica) 
 
 
 async def test_a_revocation_that_is_half_applied_is_left_out_whole(tmp_path: Path) -> None:
-    node = stored_node(new_storage(tmp_path / "idle"))
+    node = stored_replica(new_storage(tmp_path / "idle"))
     part, count = node.v3, 12_000
     puts = (pb.PutRequest(key=b"%d" % number, lease=7) for number in range(count))
     for index, request in enumerate((pb.LeaseGrantRequest(ID=7, TTL=9), *puts), 1):
-        part.apply(index, KIND, command_of(request).body)
-    service, call = service_of(node), Single({}, "")
+        part.apply(index, KIND_V3, command_of(request).body)
+    service, call = service_of(node), LocalCall({}, "")
     hashed = await service.hash_kv(call, admin.HashKVRequest())
     revoke = command_of(pb.LeaseRevokeRequest(ID=7)).body
-    assert part.apply(count + 2, KIND, revoke) is None
+    assert part.apply(count + 2, KIND_V3, revoke) is None
     assert (await service.hash_kv(call, admin.HashKVRequest())).hash == hashed.hash
     download = Download(service, busy=True)
     await asyncio.sleep(0)
-    while part.apply(count + 2, KIND, revoke) is None:
+    while part.apply(count + 2, KIND_V3, revoke) is None:
         pass
     file = await download.file()
     assert leases(file) == {7}
@@ -173,7 +179,7 @@ async def test_a_slice_is_bounded_in_bytes(
             yield row
 
     monkeypatch.setattr(rows, "read", counted)
-    await service_of(node).hash_kv(Single({}, ""), admin.HashKVRequest())
+    await service_of(node).hash_kv(LocalCall({}, ""), admin.HashKVRequest())
     assert sum(per_slice) > KEYS * len(VALUE)
     assert max(per_slice) < (1 << 20) + 2 * len(VALUE)
 
@@ -188,12 +194,12 @@ async def test_a_client_that_stops_reading_blocks_no_other_and_is_dropped(
     assert len(stalled.responses) == 1
     await write(node, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
     await write(node, pb.CompactionRequest(revision=await put(node, b"later")))
-    monkeypatch.setattr(maintenance, "STALLED_SECONDS", 0.01)
+    monkeypatch.setattr(maintenance, "SNAPSHOT_STALL_TIMEOUT_SECONDS", 0.01)
     stalled.receiver.resume()
     assert "too slowly" in (await stalled.ended).text
-    while await when_free(node, node.v3.sweep):
+    while await read_when_storage_idle(node, node.v3.sweep):
         pass
-    kept = await when_free(node, lambda: list(node.v3.store.revisions.rows.read(0)))
+    kept = await read_when_storage_idle(node, lambda: list(node.v3.store.revisions.rows.read(0)))
     assert [row.key for row in kept] == [b"later"]
 
 
@@ -204,7 +210,7 @@ async def test_a_download_holds_back_only_later_compactions(node: ServerReplica)
     await write(node, pb.CompactionRequest(revision=revision))
     download = Download(service_of(node), busy=True)
     await until(lambda: bool(download.responses))
-    while await when_free(node, node.v3.sweep):
+    while await read_when_storage_idle(node, node.v3.sweep):
         pass
     assert node.v3.store.revisions.swept_to == revision
     assert len(changes(await download.file())) == KEYS - 20 + 1
@@ -213,7 +219,7 @@ async def test_a_download_holds_back_only_later_compactions(node: ServerReplica)
 async def test_a_client_that_never_stalls_but_never_ends_is_dropped(
     node: ServerReplica, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(maintenance, "download_seconds", lambda _: 0.05)
+    monkeypatch.setattr(maintenance, "download_timeout_seconds", lambda _: 0.05)
     slow = Download(service_of(node), busy=True)
     while not slow.ended.done():
         slow.receiver.resume()
@@ -226,10 +232,10 @@ async def test_a_hash_fails_if_the_store_is_replaced(node: ServerReplica, method
     replace = replace_store(node)
     await history_settled(node)
     hashing = asyncio.create_task(
-        getattr(service_of(node), method)(Single({}, ""), admin.HashKVRequest())
+        getattr(service_of(node), method)(LocalCall({}, ""), admin.HashKVRequest())
     )
     await asyncio.sleep(0)
-    await when_free(node, replace)
+    await read_when_storage_idle(node, replace)
     with pytest.raises(StatusError, match="replaced"):
         await hashing
 
@@ -237,7 +243,7 @@ async def test_a_hash_fails_if_the_store_is_replaced(node: ServerReplica, method
 async def test_a_snapshot_fails_if_the_store_is_replaced(node: ServerReplica) -> None:
     download = Download(service_of(node), busy=True)
     await until(lambda: bool(download.responses))
-    await when_free(node, replace_store(node))
+    await read_when_storage_idle(node, replace_store(node))
     download.busy = False
     download.receiver.resume()
     assert "replaced" in (await download.ended).text
@@ -252,7 +258,7 @@ async def backup_of(node: ServerReplica, monkeypatch: pytest.MonkeyPatch) -> Cal
     monkeypatch.setattr(backup_route, "require_administrator", allowed)
     service = SimpleNamespace(replica=node, cluster_id=(b"X-Etcd-Cluster-Id", b"1"))
     parts = (await backup_route.backup(service, None)).parts
-    return lambda: when_free(node, lambda: next(parts, None))
+    return lambda: read_when_storage_idle(node, lambda: next(parts, None))
 
 
 async def test_a_backup_fails_if_the_store_is_replaced(
@@ -261,7 +267,7 @@ async def test_a_backup_fails_if_the_store_is_replaced(
     next_part = await backup_of(node, monkeypatch)
     while len(await next_part()) < len(VALUE):
         pass
-    await when_free(node, replace_store(node))
+    await read_when_storage_idle(node, replace_store(node))
     with pytest.raises(StatusError, match="replaced"):
         await next_part()
 
@@ -279,7 +285,7 @@ async def test_a_backup_that_takes_too_long_fails(
 async def test_the_history_in_a_backup_ends_where_its_keys_end(
     node: ServerReplica, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node.storage.history.keep(1 << 20, 1 << 60)
+    node.storage.history.set_limits(1 << 20, 1 << 60)
     await propose(node, v2_put(b"v", b"/1/before"))
     next_part = await backup_of(node, monkeypatch)
     await propose(node, v2_put(b"v", b"/1/meanwhile"))
@@ -288,7 +294,7 @@ async def test_the_history_in_a_backup_ends_where_its_keys_end(
     while (part := await next_part()) is not None:
         file.write(part)
     file.seek(0)
-    history = b"".join(chunk for chunk in ArchiveReader(file, "").chunks() if share_of(chunk))
+    history = b"".join(chunk for chunk in ArchiveReader(file, "").chunks() if chunk_kind(chunk))
     assert b"/before" in history
     assert b"/meanwhile" not in history
 
@@ -296,18 +302,18 @@ async def test_the_history_in_a_backup_ends_where_its_keys_end(
 async def test_the_digest_waits_for_a_busy_disk_without_blocking_the_event_loop(
     tmp_path: Path,
 ) -> None:
-    node = stored_node(new_storage(tmp_path / "first"))
+    node = stored_replica(new_storage(tmp_path / "first"))
     node.start()
     await asyncio.gather(*(put(node, b"%d" % number, bytes(3000)) for number in range(600)))
-    await when_free(node, lambda: node.v3.store.revisions.rows.settle() or True)
-    site = PeerSite(node)
+    await read_when_storage_idle(node, lambda: node.v3.store.revisions.rows.flush_excess() or True)
+    site = PeerHandler(node)
     expected = orjson.loads((await site._state()).body)["digest"]
     rows = node.v3.store.revisions.rows
     rows._young, rows._old = {}, {}
     disk_works, released = threading.Event(), []
     node.storage.defragment = lambda: released.append(disk_works.wait(5))
     hanging = asyncio.create_task(node.defragment())
-    await until(lambda: node.storage.worker.is_elsewhere)
+    await until(lambda: node.storage.worker.is_busy_in_other_thread)
     state = asyncio.create_task(site._state())
     await asyncio.sleep(0.05)
     disk_works.set()

@@ -12,12 +12,12 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from vard_http.config import ConfigError, load
-from vard_http.v3.mvcc.auth_store import Access
+from vard_http.v3.mvcc.auth_store import AuthStore
 from vard_http.v3.mvcc.errors import INVALID_TOKEN, StatusError
 from vard_http.v3.pb import administration as pb
 from vard_http.v3.pb.protobuf import Message
 from vard_http.v3.services import tokens as module
-from vard_http.v3.services.tokens import Signed, Tokens, make_tokens
+from vard_http.v3.services.tokens import JwtTokens, SimpleTokens, make_tokens
 
 
 class Clock:
@@ -27,16 +27,16 @@ class Clock:
         return self.now
 
 
-def enabled() -> Access:
-    access = Access(lambda name, value: None)
+def enabled() -> AuthStore:
+    access = AuthStore(lambda name, value: None)
     for name in ("root", "u"):
-        access.carry_out(pb.AuthUserAddRequest(name=name, hashedPassword=f"hash of {name}"))
-    access.carry_out(pb.AuthUserGrantRoleRequest(user="root", role="root"))
-    access.carry_out(pb.AuthEnableRequest())
+        access.execute(pb.AuthUserAddRequest(name=name, hashedPassword=f"hash of {name}"))
+    access.execute(pb.AuthUserGrantRoleRequest(user="root", role="root"))
+    access.execute(pb.AuthEnableRequest())
     return access
 
 
-def is_valid(tokens: Tokens, access: Access, token: str = "t") -> bool:
+def is_valid(tokens: SimpleTokens, access: AuthStore, token: str = "t") -> bool:
     try:
         return tokens.caller(access, token)[0] == "u"
     except StatusError as error:
@@ -45,7 +45,7 @@ def is_valid(tokens: Tokens, access: Access, token: str = "t") -> bool:
 
 def test_a_token_ends_when_it_is_not_used_for_long() -> None:
     access, clock = enabled(), Clock()
-    tokens = Tokens(10, clock)
+    tokens = SimpleTokens(10, clock)
     tokens.add(access, "u", "t")
     for clock.now in (9, 18, 28):
         assert is_valid(tokens, access)
@@ -65,18 +65,18 @@ def test_a_token_ends_when_it_is_not_used_for_long() -> None:
     ],
 )
 def test_a_token_ends_with_what_it_was_given_for(changes: list[Message]) -> None:
-    access, tokens = enabled(), Tokens()
+    access, tokens = enabled(), SimpleTokens()
     tokens.add(access, "u", "t")
-    access.carry_out(pb.AuthRoleAddRequest(name="r"))
+    access.execute(pb.AuthRoleAddRequest(name="r"))
     assert is_valid(tokens, access)
     for change in changes:
-        access.carry_out(change)
+        access.execute(change)
     assert not is_valid(tokens, access)
 
 
 def test_who_logs_in_again_and_again_ends_his_own_tokens(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "MAX_TOKENS", 3)
-    access, tokens = enabled(), Tokens()
+    monkeypatch.setattr(module, "MAX_TOKENS_PER_USER", 3)
+    access, tokens = enabled(), SimpleTokens()
     tokens.add(access, "u", "t")
     for number in range(5):
         tokens.add(access, "root", f"r{number}")
@@ -86,7 +86,7 @@ def test_who_logs_in_again_and_again_ends_his_own_tokens(monkeypatch: pytest.Mon
     assert tokens.caller(access, "r2")[0] == "root"
 
 
-def signed(monkeypatch: pytest.MonkeyPatch, folder: Path, *options: str) -> Signed:
+def signed(monkeypatch: pytest.MonkeyPatch, folder: Path, *options: str) -> JwtTokens:
     """Made as by a command line in a folder with keys."""
     key = ec.generate_private_key(ec.SECP256R1())
     pem, info = serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo
@@ -95,7 +95,7 @@ def signed(monkeypatch: pytest.MonkeyPatch, folder: Path, *options: str) -> Sign
     (folder / "pub").write_bytes(key.public_key().public_bytes(pem, info))
     monkeypatch.chdir(folder)
     made = make_tokens(load([f"--auth-token={','.join(('jwt', *options))}"], {}))
-    assert isinstance(made, Signed)
+    assert isinstance(made, JwtTokens)
     return made
 
 
@@ -116,13 +116,13 @@ def test_who_has_the_public_key_takes_tokens_and_gives_none(
 ) -> None:
     token = signed(monkeypatch, tmp_path, "sign-method=ES256", "priv-key=key").make(("u", 7), 0)
     options = {"sign-method": "ES256", "pub-key": "pub"}
-    reader = Signed(options)
+    reader = JwtTokens(options)
     assert reader.caller(enabled(), token) == ("u", 7)
     with pytest.raises(StatusError, match="verify-only key"):
         reader.make(("u", 7), 0)
     signed(monkeypatch, tmp_path, "sign-method=ES256", "priv-key=key")
     with pytest.raises(StatusError, match="invalid auth token"):
-        Signed(options).caller(enabled(), token)
+        JwtTokens(options).caller(enabled(), token)
 
 
 @pytest.mark.parametrize("method", ["ES384", "RS256"])

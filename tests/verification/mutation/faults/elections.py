@@ -106,7 +106,7 @@ def count_minority(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(election, "is_quorum", is_half)
 
 
-def count_refusals(patch: pytest.MonkeyPatch) -> None:
+def count_rejections(patch: pytest.MonkeyPatch) -> None:
     """A candidate counts every answer as a vote."""
     original = election.handle_request_vote_reply
 
@@ -153,15 +153,15 @@ def pre_vote_takes_the_vote(patch: pytest.MonkeyPatch) -> None:
 
 def pre_vote_raises_the_term(patch: pytest.MonkeyPatch) -> None:
     """A question whether one would vote takes everybody to the term that it is about."""
-    original = stepping.term_counts
+    original = stepping.should_adopt_term
 
     def term_counts(state: State, message: HandledMessage) -> bool:
         return isinstance(message, RequestVote) or original(state, message)
 
-    patch.setattr(stepping, "term_counts", term_counts)
+    patch.setattr(stepping, "should_adopt_term", term_counts)
 
 
-def stand_in_the_same_term(patch: pytest.MonkeyPatch) -> None:
+def campaign_in_the_same_term(patch: pytest.MonkeyPatch) -> None:
     """A candidate does not begin a new term."""
     original = State.become_candidate
 

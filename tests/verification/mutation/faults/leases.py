@@ -12,7 +12,7 @@ from vard_http.v3.services.unapplied import UnappliedLeaseChanges
 
 def age_leases_during_a_stall(patch: pytest.MonkeyPatch) -> None:
     """Time in which the leader could not take renewals counts against leases."""
-    patch.setattr(lessor, "MAX_STEP_SECONDS", 1e6)
+    patch.setattr(lessor, "MAX_CLOCK_STEP_SECONDS", 1e6)
 
 
 def revoke_after_a_pause(patch: pytest.MonkeyPatch) -> None:
@@ -40,7 +40,7 @@ def renew_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
         term = self._current_term()
         done(None if term is None else [self._answer(term, one) for one in questions])
 
-    patch.setattr(Lessor, "answer", answer)
+    patch.setattr(Lessor, "resolve", answer)
 
 
 def overlook_unapplied_revocations(patch: pytest.MonkeyPatch) -> None:
@@ -52,5 +52,5 @@ def renew_only_after_the_apply(patch: pytest.MonkeyPatch) -> None:
     """The leader takes no renewals while it applies a long entry."""
     original = Lessor._current_term
     patch.setattr(
-        Lessor, "_current_term", lambda self: original(self) if self._node.has_settled else None
+        Lessor, "_current_term", lambda self: original(self) if self._node.is_ready_leader else None
     )

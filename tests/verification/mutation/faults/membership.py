@@ -103,7 +103,7 @@ def keep_a_change_that_was_cut_off(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(raft_log.Log, "_truncate", truncate)
 
 
-def removed_leader_never_stands(patch: pytest.MonkeyPatch) -> None:
+def removed_leader_never_campaigns(patch: pytest.MonkeyPatch) -> None:
     """A server that its own, uncommitted, last entry removes leaves elections to the others."""
     patch.setattr(
         State, "promotable", property(lambda state: state.me in state.configuration.voters)
@@ -131,7 +131,7 @@ def transfer_to_one_that_lags(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(core, "continue_transfer", continue_transfer)
 
 
-def successor_takes_over_unasked(patch: pytest.MonkeyPatch) -> None:
+def successor_skips_the_election(patch: pytest.MonkeyPatch) -> None:
     """A successor leads the next term without an election."""
 
     def handle_timeout_now(state: State, m: TimeoutNow) -> None:

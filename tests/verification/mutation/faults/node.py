@@ -9,24 +9,24 @@ import pytest
 
 from vard_http.raft import Change, InstallSnapshot, Proposal, Raft, Ready
 from vard_http.replica import ready as turn
-from vard_http.replica.loop import TurnLoop
-from vard_http.replica.proposals import Pending, Proposals, Waiting
-from vard_http.replica.reads import LinearizableReads, WaitingRead
-from vard_http.replica.ready import Execution, Writer, Written
+from vard_http.replica.loop import RaftLoop
+from vard_http.replica.proposals import PendingProposal, PendingProposals, Proposals
+from vard_http.replica.reads import LinearizableReads, PendingRead
+from vard_http.replica.ready import ReplicaReadyHandler, StorageWriter, WrittenCallback
 from vard_http.statemachine import ServerMachine, members
 from vard_http.statemachine.machine import Command
 from vard_http.v2.store import Store, StoreError, Sync
 
 
-def answer_before_the_write(patch: pytest.MonkeyPatch) -> None:
+def respond_before_the_write(patch: pytest.MonkeyPatch) -> None:
     """A turn goes on while its write has yet to begin."""
-    original = Writer.persist
+    original = StorageWriter.persist
 
-    def write(writer: Writer, ready: Ready, written: Written) -> bool:
+    def write(writer: StorageWriter, ready: Ready, written: WrittenCallback) -> bool:
         asyncio.get_running_loop().call_soon(original, writer, ready)
         return True
 
-    patch.setattr(Writer, "write", write)
+    patch.setattr(StorageWriter, "write", write)
 
 
 def send_before_the_write(patch: pytest.MonkeyPatch) -> None:
@@ -44,32 +44,32 @@ def send_before_the_write(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "ready", ready)
 
 
-def go_on_without_a_disk(patch: pytest.MonkeyPatch) -> None:
+def ignore_storage_errors(patch: pytest.MonkeyPatch) -> None:
     """An error of the storage is passed over."""
-    original = Writer.persist
+    original = StorageWriter.persist
 
-    def write(writer: Writer, ready: Ready) -> None:
+    def write(writer: StorageWriter, ready: Ready) -> None:
         try:
             original(writer, ready)
         except Exception:
             return
 
-    patch.setattr(Writer, "persist", write)
+    patch.setattr(StorageWriter, "persist", write)
 
 
 def apply_what_is_only_written(patch: pytest.MonkeyPatch) -> None:
     """Entries are applied, clients answered and watchers told once this node has them on disk."""
-    original = turn.finish
+    original = turn.finish_ready
 
-    def finish(raft: Raft, ready: Ready, hands: turn.Hands) -> None:
-        assert isinstance(hands, Execution)
+    def finish(raft: Raft, ready: Ready, hands: turn.ReadyHandler) -> None:
+        assert isinstance(hands, ReplicaReadyHandler)
         ready.committed = [entry for entry in ready.entries if entry.index > hands.applied]
         original(raft, ready, hands)
 
-    patch.setattr(turn, "finish", finish)
+    patch.setattr(turn, "finish_ready", finish)
 
 
-def apply_a_refused_command_as_nothing(patch: pytest.MonkeyPatch) -> None:
+def report_a_rejected_command_as_success(patch: pytest.MonkeyPatch) -> None:
     """Whoever asked for what is refused hears that it was done."""
 
     original = ServerMachine.apply
@@ -94,12 +94,12 @@ def count_a_change_of_members_twice(patch: pytest.MonkeyPatch) -> None:
 
 def read_before_it_is_applied(patch: pytest.MonkeyPatch) -> None:
     """A linearizable read is served once its index is known, applied or not."""
-    original = LinearizableReads.ready
+    original = LinearizableReads.pop_ready
 
-    def ready(reads: LinearizableReads, applied: int) -> Iterator[WaitingRead]:
+    def ready(reads: LinearizableReads, applied: int) -> Iterator[PendingRead]:
         return original(reads, 1 << 62)
 
-    patch.setattr(LinearizableReads, "ready", ready)
+    patch.setattr(LinearizableReads, "pop_ready", ready)
 
 
 def read_with_an_older_confirmation(patch: pytest.MonkeyPatch) -> None:
@@ -107,7 +107,7 @@ def read_with_an_older_confirmation(patch: pytest.MonkeyPatch) -> None:
 
     def add(reads: LinearizableReads, done: object, now: float) -> None:
         if reads._batches:
-            next(reversed(reads._batches.values())).reads.append(WaitingRead(done, now))  # type: ignore[arg-type]
+            next(reversed(reads._batches.values())).reads.append(PendingRead(done, now))  # type: ignore[arg-type]
         else:
             original(reads, done, now)  # type: ignore[arg-type]
 
@@ -123,26 +123,30 @@ def number_reads_from_one(patch: pytest.MonkeyPatch) -> None:
 
 def number_requests_from_one(patch: pytest.MonkeyPatch) -> None:
     """Requests have the numbers of an earlier run's, which may still be committed."""
-    original = Pending.__init__
-    patch.setattr(Pending, "__init__", lambda pending, me, now_ms: original(pending, me, 0))
+    original = PendingProposals.__init__
+    patch.setattr(
+        PendingProposals, "__init__", lambda pending, me, now_ms: original(pending, me, 0)
+    )
 
 
-def answer_whoever_waits_longest(patch: pytest.MonkeyPatch) -> None:
+def respond_to_the_oldest_request(patch: pytest.MonkeyPatch) -> None:
     """An applied entry answers the oldest request, whoever sent it."""
 
-    def pop(pending: Pending, number: bytes, none: Waiting | None = None) -> Waiting | None:
+    def pop(
+        pending: PendingProposals, number: bytes, none: PendingProposal | None = None
+    ) -> PendingProposal | None:
         return dict.pop(pending, next(iter(pending), number), none)
 
-    patch.setattr(Pending, "pop", pop)
+    patch.setattr(PendingProposals, "pop", pop)
 
 
-def propose_what_was_given_up(patch: pytest.MonkeyPatch) -> None:
+def propose_timed_out_requests(patch: pytest.MonkeyPatch) -> None:
     """What has timed out is proposed all the same when there is a leader again."""
 
-    def overdue(proposals: Proposals, before: float) -> list[Waiting]:
-        return list(proposals.pending.overdue(before))
+    def overdue(proposals: Proposals, before: float) -> list[PendingProposal]:
+        return list(proposals.pending.pop_expired(before))
 
-    patch.setattr(Proposals, "overdue", overdue)
+    patch.setattr(Proposals, "pop_expired", overdue)
 
 
 def propose_again_what_was_sent(patch: pytest.MonkeyPatch) -> None:
@@ -157,9 +161,9 @@ def propose_again_what_was_sent(patch: pytest.MonkeyPatch) -> None:
 
 def expire_by_the_local_clock(patch: pytest.MonkeyPatch) -> None:
     """Each node expires keys by its own clock when it is told to, not by the leader's."""
-    original = Execution.go_on
+    original = ReplicaReadyHandler.apply_pending
 
-    def go_on(execution: Execution) -> None:
+    def go_on(execution: ReplicaReadyHandler) -> None:
         clock, apply = execution._replica.clock, ServerMachine.apply
 
         def expire(machine: ServerMachine, index: int, command: Command) -> object:
@@ -170,17 +174,17 @@ def expire_by_the_local_clock(patch: pytest.MonkeyPatch) -> None:
             inner.setattr(ServerMachine, "apply", expire)
             original(execution)
 
-    patch.setattr(Execution, "go_on", go_on)
+    patch.setattr(ReplicaReadyHandler, "apply_pending", go_on)
 
 
 def expire_on_every_node(patch: pytest.MonkeyPatch) -> None:
     """Keys go when a node looks at them, without an entry in the log."""
-    original = TurnLoop._take_in
+    original = RaftLoop._step_inputs
 
-    def take_in(loop: TurnLoop, now: float) -> None:
+    def take_in(loop: RaftLoop, now: float) -> None:
         original(loop, now)
         machine = loop._replica.machine
         assert isinstance(machine, ServerMachine)
         machine.store.delete_expired(loop._clock.time_ns())
 
-    patch.setattr(TurnLoop, "_take_in", take_in)
+    patch.setattr(RaftLoop, "_step_inputs", take_in)

@@ -7,7 +7,7 @@ import pytest
 from vard_http.raft import core, reading, replication, stepping
 from vard_http.raft.messages import ReadIndex
 from vard_http.raft.progress import Progress
-from vard_http.raft.reads import PendingRead, Reads
+from vard_http.raft.reads import PendingRead, ReadQueue
 from vard_http.raft.state import State
 
 
@@ -16,7 +16,7 @@ def read_without_round(patch: pytest.MonkeyPatch) -> None:
 
     def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
         if state.is_leader:
-            reading.answer(state, PendingRead(0, node, m.context, state.commit_index))
+            reading.respond_to_read(state, PendingRead(0, node, m.context, state.commit_index))
 
     patch.setattr(core, "handle_read_index", handle_read_index)
     patch.setattr(stepping, "handle_read_index", handle_read_index)
@@ -36,15 +36,15 @@ def read_before_own_commit(patch: pytest.MonkeyPatch) -> None:
 
 def read_in_an_earlier_round(patch: pytest.MonkeyPatch) -> None:
     """A read joins a round whose heartbeats have left before it came."""
-    patch.setattr(Reads, "close_round", lambda _: None)
+    patch.setattr(ReadQueue, "close_round", lambda _: None)
 
 
 def read_with_one_acknowledgement_too_few(patch: pytest.MonkeyPatch) -> None:
     """A leader's own word confirms a read."""
 
     def confirm_reads(state: State) -> None:
-        for read in state.reads.confirmed(state.reads.round):
-            reading.answer(state, read)
+        for read in state.reads.take_confirmed(state.reads.round):
+            reading.respond_to_read(state, read)
 
     patch.setattr(reading, "confirm_reads", confirm_reads)
     patch.setattr(replication, "confirm_reads", confirm_reads)
@@ -58,5 +58,5 @@ def read_at_the_wrong_index(patch: pytest.MonkeyPatch) -> None:
         behind = PendingRead(read.number, read.node, read.context, progress.match_index)
         original(state, behind if read.node != state.me else read)
 
-    original = reading.answer
-    patch.setattr(reading, "answer", answer)
+    original = reading.respond_to_read
+    patch.setattr(reading, "respond_to_read", answer)

@@ -43,17 +43,17 @@ def count_itself_before_the_write(patch: pytest.MonkeyPatch) -> None:
 
 def count_what_was_sent(patch: pytest.MonkeyPatch) -> None:
     """A leader takes entries for replicated once they have left."""
-    original = replication.append_message
+    original = replication.build_append
 
     def append_message(state: State, progress: Progress, *, entries: bool = True) -> AppendEntries:
         message = original(state, progress, entries=entries)
         progress.match_index = max(progress.match_index, progress.next_index - 1)
         return message
 
-    patch.setattr(replication, "append_message", append_message)
+    patch.setattr(replication, "build_append", append_message)
 
 
-def count_refused_entries(patch: pytest.MonkeyPatch) -> None:
+def count_rejected_entries(patch: pytest.MonkeyPatch) -> None:
     """A leader takes a refusal for an acknowledgement."""
     original = replication.handle_append_entries_reply
 
@@ -163,12 +163,12 @@ def keep_conflicting_entries(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(raft_log.Log, "merge", merge)
 
 
-def ignore_refusals(patch: pytest.MonkeyPatch) -> None:
+def ignore_rejections(patch: pytest.MonkeyPatch) -> None:
     """A leader does not step back for a follower whose log is shorter."""
 
     def refused(*_: object) -> None: ...
 
-    patch.setattr(replication, "refused", refused)
+    patch.setattr(replication, "handle_append_rejected", refused)
 
 
 def step_back_below_one(patch: pytest.MonkeyPatch) -> None:
@@ -180,7 +180,7 @@ def step_back_below_one(patch: pytest.MonkeyPatch) -> None:
             progress.become_probe(following)
             progress.next_index = following
 
-    patch.setattr(replication, "refused", refused)
+    patch.setattr(replication, "handle_append_rejected", refused)
 
 
 def apply_twice(patch: pytest.MonkeyPatch) -> None:

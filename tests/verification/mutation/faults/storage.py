@@ -43,7 +43,7 @@ def commit_at_the_next_write(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Database, "transaction", transaction)
 
 
-def go_on_after_a_failed_write(patch: pytest.MonkeyPatch) -> None:
+def continue_after_a_failed_write(patch: pytest.MonkeyPatch) -> None:
     """A write that failed is reported, and the next one is tried all the same."""
     patch.setattr(Database, "_fail", lambda _, message: StorageFailed(message))
 
@@ -153,7 +153,7 @@ def count_an_unfinished_snapshot(patch: pytest.MonkeyPatch) -> None:
     def write(snapshots: Snapshots, snapshot: Snapshot, data: bytes) -> None:
         original(snapshots, snapshot, data)
         with snapshots._database.transaction() as connection:
-            row = storage_snapshots._row(snapshot, whole=True)
+            row = storage_snapshots._row(snapshot, complete=True)
             connection.execute(storage_snapshots._INSERT, row)
 
     patch.setattr(Snapshots, "write", write)

@@ -39,17 +39,17 @@ def keep_no_history_in_a_snapshot(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Store, "adopt", adopt)
 
 
-def tell_watchers_nothing_of_a_snapshot(patch: pytest.MonkeyPatch) -> None:
+def skip_watchers_after_a_snapshot(patch: pytest.MonkeyPatch) -> None:
     """Watchers of a member that gets a snapshot miss what happened meanwhile."""
     patch.setattr(WatcherHub, "notify_missed", lambda hub, event: None)
 
 
 def forget_events_early(patch: pytest.MonkeyPatch) -> None:
     """The history has fewer than a thousand events."""
-    patch.setattr(history_module, "CAPACITY", 900)
+    patch.setattr(history_module, "MAX_HISTORY_EVENTS", 900)
 
 
-def tell_one_shot_watchers_again(patch: pytest.MonkeyPatch) -> None:
+def notify_one_shot_watchers_again(patch: pytest.MonkeyPatch) -> None:
     """A watcher that wanted one event is told of the next as well."""
     original = WatcherHub.remove
 
@@ -60,7 +60,7 @@ def tell_one_shot_watchers_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(WatcherHub, "remove", remove)
 
 
-def tell_watchers_of_refreshes(patch: pytest.MonkeyPatch) -> None:
+def notify_watchers_of_refreshes(patch: pytest.MonkeyPatch) -> None:
     """A refresh is an event for watchers."""
 
     def publish(store: Store, event: Event, _: object = None) -> Event:
@@ -71,7 +71,7 @@ def tell_watchers_of_refreshes(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Store, "_publish", publish)
 
 
-def take_an_index_for_a_refusal(patch: pytest.MonkeyPatch) -> None:
+def use_an_index_for_a_rejection(patch: pytest.MonkeyPatch) -> None:
     """A compare-and-swap that fails moves the index."""
     original = Keyspace.compare_and_swap
 
@@ -129,7 +129,7 @@ def dump_what_is_written_meanwhile(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Tree, "freeze", freeze)
 
 
-def carry_out_requests_again(patch: pytest.MonkeyPatch) -> None:
+def execute_duplicate_requests(patch: pytest.MonkeyPatch) -> None:
     """A request of a vard client that comes twice is carried out twice."""
 
     def apply(cache: ClientCache, store: Store, request: ClientRequest) -> None:
@@ -143,7 +143,7 @@ def keep_no_clients_in_a_snapshot(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ClientCache, "restored", lambda entries: ClientCache())
 
 
-def never_count_clients_less(patch: pytest.MonkeyPatch) -> None:
+def keep_counting_evicted_clients(patch: pytest.MonkeyPatch) -> None:
     """The cache of vard's clients counts what it has forgotten as if it were still there."""
     patch.setattr(
         ClientCache, "_forget", lambda cache, client: cache._last.pop(client, None) and None
