@@ -14,10 +14,10 @@ from matplotlib import pyplot
 
 from loadtest.case import Row
 from loadtest.cases import rows
-from loadtest.figures import ratio
 from loadtest.report import summaries_to_compare
 from loadtest.results import Results, Summary
 from loadtest.servers import SIDES, Side
+from loadtest.stats import ratio
 
 _NAMES = {"vard": "vard_http", "etcd": "etcd"}
 _COLOURS = {"vard": "#3f51b5", "etcd": "#6b7280"}

@@ -19,10 +19,10 @@ from pathlib import Path
 from loadtest import report
 from loadtest.case import Bench, Case
 from loadtest.cases import CASES, UnknownRow, choose
-from loadtest.figures import number
 from loadtest.progress import Progress
 from loadtest.results import Missing, Results, describe_machine, now
 from loadtest.servers import OTHER_ETCD, SIDES, Side
+from loadtest.stats import number
 from loadtest.watchers import raise_file_limit
 from loadtest.wrk import WrkFailed
 

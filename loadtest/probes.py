@@ -12,7 +12,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from loadtest.figures import percentile
+from loadtest.stats import percentile
 
 _BLOCK = b"\0" * 4096
 

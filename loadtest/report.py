@@ -14,9 +14,9 @@ from pathlib import Path
 
 from loadtest.case import Row
 from loadtest.cases import CASES, rows
-from loadtest.figures import number, ratio
 from loadtest.results import Cell, Results, Summary
 from loadtest.servers import Side
+from loadtest.stats import number, ratio
 
 BEGIN = "<!-- results: begin (python -m loadtest.report writes what follows) -->"
 END = "<!-- results: end -->"

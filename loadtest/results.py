@@ -15,8 +15,8 @@ from pathlib import Path
 import msgspec
 
 from loadtest import procfs, wrk
-from loadtest.figures import median
 from loadtest.servers import OTHER_ETCD, Side
+from loadtest.stats import median
 
 STOLEN = "% stolen"
 MAX_STOLEN_SHARE = 0.03

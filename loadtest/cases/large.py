@@ -8,10 +8,10 @@ import time
 from loadtest import procfs
 from loadtest.case import Bench, Case, Row
 from loadtest.client import FORM, request_ok
-from loadtest.figures import median, percentile
 from loadtest.probes import PauseProbe
 from loadtest.results import Cell
 from loadtest.servers import Cluster, Member
+from loadtest.stats import median, percentile
 from loadtest.watchers import open_watchers
 
 WATCHERS = 10_000

@@ -8,8 +8,8 @@ from tests.client.queue_server import QueueServer
 from vard_http.client import ClusterUnavailable, NotHeld
 from vard_http.client.endpoints import Endpoints
 from vard_http.client.exchange import Attempt
+from vard_http.client.key_api import KeyApi
 from vard_http.client.queueing import Queue, QueueEntry
-from vard_http.client.space import KeyApi
 
 TTL = 6
 

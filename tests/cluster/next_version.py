@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any
 from unittest.mock import patch
 
-from tests.unit.statemachine.invented import KIND, Lists
+from tests.unit.statemachine.list_applier import KIND, Lists
 from vard_http import cli
 from vard_http.replica import start
 from vard_http.server import member

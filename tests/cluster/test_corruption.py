@@ -13,7 +13,7 @@ from tests.cluster.client import get as fetch
 from tests.cluster.client import wait_until
 from tests.cluster.membership import UNGUARDED
 from tests.cluster.test_v3_snapshots import etcdctl
-from tests.ctl.inside import run
+from tests.ctl.in_process import run
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server
 from tests.harness.v3 import ask, encoded, get, put

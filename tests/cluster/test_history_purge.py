@@ -8,7 +8,7 @@ import msgspec
 
 from tests.cluster.client import agree, get, value_of, wait_until, write
 from tests.cluster.test_history import ask, past, then
-from tests.ctl.inside import run
+from tests.ctl.in_process import run
 from tests.harness import v3
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server, start_server

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.transfers import only
-from tests.ctl.inside import run, run_with_environment
+from tests.ctl.in_process import run, run_with_environment
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server, start_server
 from tests.unit.backup.support import tree_json, unpack

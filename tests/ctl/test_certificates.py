@@ -11,7 +11,7 @@ from tests.compat.etcdctl import Etcdctl, Outcome
 from tests.compat.etcdctl_commands import ctl
 from tests.compat.https import HttpsServer, https_server
 from tests.compat.test_etcdctl_tls import COMMANDS
-from tests.ctl.inside import run_with_environment
+from tests.ctl.in_process import run_with_environment
 from tests.ctl.vardctl import Vardctl
 
 pytestmark = pytest.mark.etcd

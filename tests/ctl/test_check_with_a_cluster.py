@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.cluster.client import wait_until
-from tests.ctl.inside import RunResult, run, run_with_environment
+from tests.ctl.in_process import RunResult, run, run_with_environment
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server, start_server
 from vard_http.client import Client, ClientError

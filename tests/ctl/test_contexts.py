@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.ctl.inside import RunResult, run_with_environment
+from tests.ctl.in_process import RunResult, run_with_environment
 
 PROD, OTHER = "http://prod:1", "http://other:1"
 

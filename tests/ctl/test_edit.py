@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.ctl.inside import RunResult, run
+from tests.ctl.in_process import RunResult, run
 from tests.harness.processes import Server, start_server
 from vard_http.client import Client, KeyNotFound, v3
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import vard_http
-from tests.ctl.inside import run
+from tests.ctl.in_process import run
 from tests.harness.processes import Server, start_server
 from vard_http import backup
 from vard_http.client import Client

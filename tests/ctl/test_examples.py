@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 import pytest
 
-from tests.ctl.inside import run_with_environment
+from tests.ctl.in_process import run_with_environment
 from tests.harness.processes import start_server
 from vard_http.ctl import main
 

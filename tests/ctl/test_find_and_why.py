@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.ctl.inside import run
+from tests.ctl.in_process import run
 from tests.harness.processes import Server, start_server
 from vard_http.client import Client, v3
 from vard_http.client.v3.messages import rpc_call, to_base64

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.ctl.inside import run
+from tests.ctl.in_process import run
 from tests.harness.processes import Server, start_server
 from tests.packaging.distributions import ROOT
 from tests.ui.steps import put_v3

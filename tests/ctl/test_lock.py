@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.ctl.inside import run
-from tests.ctl.outside import vardctl, wait_until_gone
+from tests.ctl.child_process import vardctl, wait_until_gone
+from tests.ctl.in_process import run
 from tests.harness.processes import Server, start_server
 from vard_http.client import Client, KeyNotFound, Node
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.ctl.outside import vardctl
+from tests.ctl.child_process import vardctl
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import PATIENCE
 from vard_http.client import Client

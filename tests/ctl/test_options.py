@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from tests.ctl.inside import run_with_environment
+from tests.ctl.in_process import run_with_environment
 from vard_http.ctl.main import vardctl
 from vard_http.ctl.session import DEFAULT_ENDPOINTS, Options, Session
 

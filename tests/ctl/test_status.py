@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.ctl.inside import run, run_with_environment
+from tests.ctl.in_process import run, run_with_environment
 from tests.harness.cluster import Cluster, running_cluster
 from tests.unit.health.snapshots import healthy_metrics, snapshot
 from vard_http.ctl.status import format_table, is_healthy

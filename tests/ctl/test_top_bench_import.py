@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.ctl.inside import run, run_with_environment
+from tests.ctl.in_process import run, run_with_environment
 from tests.ctl.test_on_a_terminal import Terminal
 from tests.harness.processes import Server, start_server
 from vard_http.client import Client

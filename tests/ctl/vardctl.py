@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from tests.compat.etcdctl import Command, Etcdctl, Outcome
-from tests.ctl.inside import run_with_environment
+from tests.ctl.in_process import run_with_environment
 
 _HELP = re.compile(r"(NAME|Usage):")
 _NO_HEALTH = re.compile(r"(failed to check the health of .* on .*?): .*")

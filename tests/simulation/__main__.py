@@ -11,7 +11,7 @@ import sys
 import time
 from collections import Counter
 
-from tests.simulation.played import RunResult
+from tests.simulation.result import RunResult
 from tests.simulation.run import PROFILES, SimulationFailed, play
 from tests.simulation.shrink import shrink
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Protocol
 
-from tests.simulation.promises import DurabilityChecker, DurableState, Violation, require
+from tests.simulation.durability import DurabilityChecker, DurableState, Violation, require
 from vard_http.raft import NORMAL, Configuration, Entry, Raft, ReadState, Ready
 from vard_http.raft.configuration import is_quorum
 

@@ -10,6 +10,12 @@ from msgspec import structs
 
 from tests.simulation.checker import Checker
 from tests.simulation.clients import Clients
+from tests.simulation.describe import (
+    MESSAGE_FAULT_EFFECTS,
+    describe_entries,
+    describe_message,
+    describe_write,
+)
 from tests.simulation.disk import Disk
 from tests.simulation.machine import Machine
 from tests.simulation.nemesis import FAULT_EFFECTS as WHY_FAULTS
@@ -19,12 +25,6 @@ from tests.simulation.profiles import Profile
 from tests.simulation.schedule import Schedule, bits
 from tests.simulation.scheduler import Scheduler
 from tests.simulation.server import Action, Clock, Server
-from tests.simulation.words import (
-    MESSAGE_FAULT_EFFECTS,
-    describe_entries,
-    describe_message,
-    describe_write,
-)
 from vard_http.raft import (
     CONFIGURATION,
     AnyMessage,

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from tests.simulation.cluster import Cluster
+from tests.simulation.durability import require
 from tests.simulation.failure import build_failure
-from tests.simulation.played import RunResult
 from tests.simulation.profiles import PROFILES
-from tests.simulation.promises import require
+from tests.simulation.result import RunResult
 from tests.simulation.schedule import Schedule
 
 SETTLE_TIMEOUTS = 40

@@ -7,7 +7,7 @@ from tests.simulation.cores import play_cores
 from tests.simulation.failure import SimulationFailed
 from tests.simulation.nodes import profiles as node_profiles
 from tests.simulation.nodes.run import run_replicas
-from tests.simulation.played import RunResult
+from tests.simulation.result import RunResult
 from tests.simulation.schedule import Schedule
 
 __all__ = ["PROFILES", "RunResult", "SimulationFailed", "play"]

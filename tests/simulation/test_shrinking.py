@@ -15,7 +15,7 @@ from tests.simulation.__main__ import seed_range
 from tests.simulation.run import SimulationFailed, play
 from tests.simulation.schedule import Action, Schedule, bits
 from tests.simulation.shrink import minimize, shrink
-from vard_http.raft import core, stepping
+from vard_http.raft import core, dispatch
 from vard_http.raft.configuration import quorum_value
 from vard_http.raft.state import State
 from vard_http.replica import ServerReplica
@@ -45,7 +45,7 @@ def commit_by_counting(patch: pytest.MonkeyPatch) -> None:
         state.commit_index = max(state.commit_index, index)
 
     patch.setattr(core, "advance_commit_index", advance_commit_index)
-    patch.setattr(stepping, "advance_commit_index", advance_commit_index)
+    patch.setattr(dispatch, "advance_commit_index", advance_commit_index)
 
 
 def first_failure(profile: str, steps: int) -> tuple[int, SimulationFailed]:

@@ -26,7 +26,7 @@ from vard_http.health.snapshot import Observation
 from vard_http.replica import ServerReplica
 from vard_http.ui import WebUi
 from vard_http.ui import events as events_module
-from vard_http.ui.page import FILES
+from vard_http.ui.routes import FILES
 from vard_http.v2.api.service import Service
 
 GUARD = {"X-Vard-UI": "1"}

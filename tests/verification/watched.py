@@ -15,9 +15,9 @@ from tests.simulation.checker import Checker as SimulatorsChecker
 from tests.simulation.cluster import Cluster
 from tests.simulation.cores import settle
 from tests.simulation.disk import StoredSnapshot
+from tests.simulation.durability import DurableState
 from tests.simulation.machine import Machine
 from tests.simulation.profiles import PROFILES
-from tests.simulation.promises import DurableState
 from tests.simulation.schedule import Schedule
 from tests.simulation.server import Server
 from tests.verification import production

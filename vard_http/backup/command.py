@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from vard_http.backup import TransferError, archive, say
-from vard_http.backup.copying import BulkWriter, V2Copier, V2Missing, follow
+from vard_http.backup.copy_v2 import BulkWriter, V2Copier, V2Missing, follow
+from vard_http.backup.copy_v3 import V3Server, copy_accounts, copy_v3
 from vard_http.backup.etcd import read_data_directory, read_snapshot_file
 from vard_http.backup.new_cluster import make_data_directory, plan_cluster, require_absent
 from vard_http.backup.tree import path_of
-from vard_http.backup.v3 import V3Server, copy_accounts, copy_v3
 from vard_http.client import Client, ClientError, Tls
 from vard_http.client import v3 as v3client
 from vard_http.client.v3.messages import PERMISSION_DENIED, Refused, V3Missing

@@ -3,7 +3,7 @@
 docs/client.md tells how to use it. It needs nothing but the standard library.
 """
 
-from vard_http.client.asking import Tls as Tls
+from vard_http.client.base import Tls as Tls
 from vard_http.client.errors import ApiError as ApiError
 from vard_http.client.errors import ClientError as ClientError
 from vard_http.client.errors import ClusterUnavailable as ClusterUnavailable
@@ -22,8 +22,6 @@ from vard_http.client.errors import OutcomeUnknown as OutcomeUnknown
 from vard_http.client.errors import RaftInternal as RaftInternal
 from vard_http.client.errors import RootReadOnly as RootReadOnly
 from vard_http.client.errors import Unauthorized as Unauthorized
-from vard_http.client.faces import AsyncWatch as AsyncWatch
-from vard_http.client.faces import Watch as Watch
 from vard_http.client.locks import AsyncElection as AsyncElection
 from vard_http.client.locks import AsyncLock as AsyncLock
 from vard_http.client.locks import Election as Election
@@ -39,5 +37,7 @@ from vard_http.client.model import Version as Version
 from vard_http.client.operations import AsyncClient as AsyncClient
 from vard_http.client.operations import Client as Client
 from vard_http.client.queueing import Leader as Leader
+from vard_http.client.sync import AsyncWatch as AsyncWatch
+from vard_http.client.sync import Watch as Watch
 from vard_http.client.watching import Item as Item
 from vard_http.client.watching import Resync as Resync

@@ -8,16 +8,16 @@ from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 
 from vard_http.client.errors import ClientError, KeyNotFound
 from vard_http.client.exchange import Operation, Pause
-from vard_http.client.faces import (
+from vard_http.client.key_api import Lease
+from vard_http.client.queueing import retry_while_unavailable
+from vard_http.client.requests import Data, raw
+from vard_http.client.sync import (
     Asynchronous,
     Blocking,
     ClientResource,
     coroutine_method,
     operation_method,
 )
-from vard_http.client.queueing import retry_while_unavailable
-from vard_http.client.requests import Data, raw
-from vard_http.client.space import Lease
 
 
 class BaseKeepAlive(ClientResource):

@@ -11,14 +11,14 @@ from dataclasses import replace
 from typing import Any
 
 from vard_http.client.exchange import Operation
-from vard_http.client.faces import (
+from vard_http.client.queueing import Leader, LeaderObserver, Queue, QueueEntry, now
+from vard_http.client.sync import (
     Asynchronous,
     Blocking,
     ClientResource,
     operation_method,
     stream_method,
 )
-from vard_http.client.queueing import Leader, LeaderObserver, Queue, QueueEntry, now
 
 
 class BaseLock(ClientResource):

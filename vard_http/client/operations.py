@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from vard_http.client import accounts, cluster, keys
-from vard_http.client.asking import AsyncBaseClient, BaseClient, BlockingBaseClient
+from vard_http.client.base import AsyncBaseClient, BaseClient, BlockingBaseClient
 from vard_http.client.exchange import Operation
-from vard_http.client.faces import call_method, stream_method
+from vard_http.client.sync import call_method, stream_method
 from vard_http.client.watching import OnGap, Watcher
 
 

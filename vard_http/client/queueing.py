@@ -17,8 +17,8 @@ from typing import TypeVar
 
 from vard_http.client import errors
 from vard_http.client.exchange import Operation, Pause
+from vard_http.client.key_api import KeyApi, Lease
 from vard_http.client.model import Node
-from vard_http.client.space import KeyApi, Lease
 from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS
 
 T = TypeVar("T")

@@ -11,7 +11,7 @@ from enum import IntEnum
 import click
 
 from vard_http.client import ClientError, Lock
-from vard_http.client.faces import SIGNAL_CHECK_INTERVAL_SECONDS
+from vard_http.client.sync import SIGNAL_CHECK_INTERVAL_SECONDS
 from vard_http.ctl.console import ExitCode, command_error, echo, echo_error
 from vard_http.ctl.options import native_command
 from vard_http.ctl.processes import SignalForwarder, Signalled

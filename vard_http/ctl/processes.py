@@ -14,7 +14,7 @@ from typing import Final, Self
 
 import click
 
-from vard_http.client.faces import SIGNAL_CHECK_INTERVAL_SECONDS
+from vard_http.client.sync import SIGNAL_CHECK_INTERVAL_SECONDS
 
 FORWARDED_SIGNALS: Final = (
     *(signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT),

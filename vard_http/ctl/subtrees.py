@@ -26,7 +26,7 @@ from vard_http.ctl.console import (
     echo_error,
     spinner,
 )
-from vard_http.ctl.document import (
+from vard_http.ctl.dump_format import (
     Document,
     DocumentError,
     FileFormat,

@@ -17,11 +17,7 @@ import msgspec
 
 from vard_http.client import AsyncClient, ClientError
 from vard_http.dev import view
-from vard_http.dev.links import Links
-from vard_http.dev.member import TERMINATE, MemberProcess
-from vard_http.dev.plan import MAX_NODES, PORTS_PER_NODE, Plan, PlanError, reserve
-from vard_http.dev.view import ClusterView, Process
-from vard_http.dev.words import (
+from vard_http.dev.commands import (
     HELP,
     HINT,
     LEVELS,
@@ -30,6 +26,10 @@ from vard_http.dev.words import (
     parse_command,
     select_nodes,
 )
+from vard_http.dev.links import Links
+from vard_http.dev.member import TERMINATE, MemberProcess
+from vard_http.dev.plan import MAX_NODES, PORTS_PER_NODE, Plan, PlanError, reserve
+from vard_http.dev.view import ClusterView, Process
 from vard_http.dev.writer import KEY, WRITES_PER_SECOND, Writer
 from vard_http.health.metrics import RaftStatus
 from vard_http.terminal import Styled, write

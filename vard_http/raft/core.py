@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from vard_http.raft import messages as msg
 from vard_http.raft.configuration import Change, ChangeRefused, decode_change
+from vard_http.raft.dispatch import handle_message
 from vard_http.raft.election import handle_timeout
 from vard_http.raft.log import batches
 from vard_http.raft.membership import (
@@ -18,11 +19,10 @@ from vard_http.raft.membership import (
     step_down_if_removed,
 )
 from vard_http.raft.messages import CONFIGURATION, NOBODY, AnyMessage, Entry, Propose, Ready
-from vard_http.raft.reading import handle_read_index
+from vard_http.raft.read_index import handle_read_index
 from vard_http.raft.replication import advance_commit_index, do_leader
 from vard_http.raft.snapshots import receive_queued_chunk, record_chunk_size, snapshot_taken
 from vard_http.raft.state import Chance, Recovered, Settings, State
-from vard_http.raft.stepping import handle_message
 
 MAX_COMMITTED_ENTRIES_PER_READY = 4096
 MAX_COMMIT_LAG_ENTRIES = 1000

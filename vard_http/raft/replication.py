@@ -18,7 +18,7 @@ from vard_http.raft.configuration import quorum_value
 from vard_http.raft.log import data_bytes
 from vard_http.raft.messages import AnyMessage, AppendEntries, AppendEntriesReply, CommitIndex
 from vard_http.raft.progress import Progress
-from vard_http.raft.reading import confirm_reads, release_postponed
+from vard_http.raft.read_index import confirm_reads, release_postponed
 from vard_http.raft.snapshots import next_chunk
 from vard_http.raft.state import NEVER, State
 

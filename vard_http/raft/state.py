@@ -11,7 +11,7 @@ from vard_http.raft import messages as msg
 from vard_http.raft.log import Log
 from vard_http.raft.messages import NOBODY, NOOP, AnyMessage, Configuration, Entry, SnapshotMeta
 from vard_http.raft.progress import Progress
-from vard_http.raft.reads import ReadQueue
+from vard_http.raft.read_queue import ReadQueue
 
 NEVER: Final = 1 << 62
 """A deadline that does not come."""

@@ -32,7 +32,7 @@ from vard_http.storage import StorageFull
 
 if TYPE_CHECKING:
     from vard_http.replica.replica import Replica
-    from vard_http.replica.snapshotting import Snapshotter
+    from vard_http.replica.snapshotter import Snapshotter
     from vard_http.statemachine import Machine
 
 READ_RETRY_SECONDS: Final = 0.5

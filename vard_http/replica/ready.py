@@ -43,7 +43,7 @@ from vard_http.storage import Storage, StorageFull
 
 if TYPE_CHECKING:
     from vard_http.replica.replica import Replica
-    from vard_http.replica.snapshotting import Snapshotter
+    from vard_http.replica.snapshotter import Snapshotter
     from vard_http.statemachine import Machine
 
 log = structlog.get_logger("node")

@@ -24,7 +24,7 @@ from vard_http.replica.quota import Quota, free_bytes
 from vard_http.replica.reads import LinearizableReads, ReadCallback
 from vard_http.replica.reconfiguration import Reconfiguration
 from vard_http.replica.settings import Clock, ReplicaSettings
-from vard_http.replica.snapshotting import Snapshotter
+from vard_http.replica.snapshotter import Snapshotter
 from vard_http.statemachine import Cluster, M
 from vard_http.storage import Storage
 

@@ -7,7 +7,7 @@ from typing import Protocol
 import msgspec
 
 from vard_http import ETCD_VERSION
-from vard_http.replica.snapshotting import CATCH_UP_ENTRIES
+from vard_http.replica.snapshotter import CATCH_UP_ENTRIES
 
 
 class Clock(Protocol):

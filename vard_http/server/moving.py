@@ -12,7 +12,7 @@ from vard_http.backup.command import REQUEST_SECONDS, client_of, import_v2, logi
 from vard_http.backup.plan import Plan, Step, StepResult
 from vard_http.backup.tree import parents
 from vard_http.client import Client, ClientError, OutcomeUnknown, v3
-from vard_http.client.faces import wait_for
+from vard_http.client.sync import wait_for
 from vard_http.config import load
 from vard_http.net import BoundSocket
 from vard_http.server.gateway import parse_prefix, serve

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from tests.simulation.durability import require
 from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.register import KINDS, Input, Output, output_of, step
-from tests.simulation.promises import require
 from tests.verification.linearizability import Operation, Undecided, check
 from vard_http.replica import ReplicaError
 from vard_http.v2.store import Command, Create, Delete, Event, Set, StoreError, added_bytes, errors

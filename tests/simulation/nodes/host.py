@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from tests.simulation.describe import describe_write
+from tests.simulation.durability import require
 from tests.simulation.nodes.disk import Disk
 from tests.simulation.nodes.loop import SECOND, LocalClock, VirtualLoop
 from tests.simulation.nodes.storage import SimulatedStorage
-from tests.simulation.nodes.wire import Frame, SimulatedTransport
-from tests.simulation.promises import require
+from tests.simulation.nodes.transport import Frame, SimulatedTransport
 from tests.simulation.schedule import bits
-from tests.simulation.words import describe_write
 from tests.unit.storage.in_memory import MemoryDatabase
 from vard_http.net.memory import MemoryBudget
 from vard_http.peer import HandshakeRejected

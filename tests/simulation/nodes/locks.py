@@ -6,8 +6,8 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING, Final, Literal
 
+from tests.simulation.durability import require
 from tests.simulation.nodes.register import Input, Output
-from tests.simulation.promises import require
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.clients import Clients

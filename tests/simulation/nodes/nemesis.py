@@ -5,10 +5,10 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from tests.simulation.durability import require
 from tests.simulation.network import Conditions
 from tests.simulation.nodes.host import CRASH_POINTS, Host
 from tests.simulation.nodes.loop import SECOND
-from tests.simulation.promises import require
 from vard_http.replica import MembershipError
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ from collections.abc import Hashable, Sequence
 
 import msgspec
 
-from tests.simulation.promises import require
+from tests.simulation.durability import require
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.raft import Entry

@@ -10,12 +10,12 @@ from contextlib import contextmanager
 import pytest
 import structlog
 
+from tests.simulation.durability import require
 from tests.simulation.failure import build_failure
 from tests.simulation.nodes.nemesis import MILLISECOND
 from tests.simulation.nodes.profiles import PROFILES
 from tests.simulation.nodes.world import World
-from tests.simulation.played import RunResult
-from tests.simulation.promises import require
+from tests.simulation.result import RunResult
 from tests.simulation.schedule import Schedule
 from tests.unit.storage.in_memory import use_tiny_slices
 

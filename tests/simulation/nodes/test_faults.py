@@ -16,7 +16,7 @@ from vard_http.replica.loop import RaftLoop
 from vard_http.replica.proposals import PendingProposals, Proposals
 from vard_http.replica.reads import ReadCallback
 from vard_http.replica.ready import ReplicaReadyHandler, StorageWriter, WrittenCallback
-from vard_http.replica.snapshotting import Snapshotter
+from vard_http.replica.snapshotter import Snapshotter
 from vard_http.statemachine.vard_sessions import ClientCache
 from vard_http.v2.store import Store
 from vard_http.v2.store.ttl import TTLIndex

@@ -9,10 +9,10 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
+from tests.simulation.durability import require
 from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.oracle import encode_outcome
 from tests.simulation.nodes.watchers import ROUND_TRIP, WatchingClient
-from tests.simulation.promises import require
 from tests.unit.v3.mvcc.outcomes import finished
 from vard_http.replica import ServerReplica
 from vard_http.v3.mvcc.errors import UNAVAILABLE, UNKNOWN, StatusError

@@ -9,7 +9,7 @@ from tests.simulation.nodes.oracle import digest_of_v2
 from tests.simulation.nodes.profiles import Profile
 from tests.simulation.nodes.run import run_replicas
 from tests.simulation.nodes.world import World
-from tests.simulation.played import RunResult
+from tests.simulation.result import RunResult
 from tests.simulation.schedule import Schedule
 from tests.verification import production
 from tests.verification.theorems.incremental import Checker

@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from tests.simulation.durability import require
 from tests.simulation.nodes.host import Process
 from tests.simulation.nodes.oracle import visible_fields
-from tests.simulation.promises import require
 from vard_http.replica import ServerReplica
 from vard_http.v2.store import Event, Watcher
 

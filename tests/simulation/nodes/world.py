@@ -10,23 +10,23 @@ from typing import Final
 import msgspec
 
 from tests.simulation.checker import Checker
+from tests.simulation.describe import MESSAGE_FAULT_EFFECTS, describe_messages
+from tests.simulation.durability import DurableState, require
 from tests.simulation.network import RELIABLE, Network
-from tests.simulation.nodes.callers import VardClient
 from tests.simulation.nodes.clients import LARGE_VALUE_BYTES, Clients
 from tests.simulation.nodes.host import Host, Process
+from tests.simulation.nodes.lease_holders import LeasedLock, LeaseHolder
 from tests.simulation.nodes.locks import Contender, Lock
 from tests.simulation.nodes.loop import SECOND, LocalClock
 from tests.simulation.nodes.nemesis import FAST_WRITE_TIMES, MILLISECOND, Nemesis
 from tests.simulation.nodes.oracle import Reference, digest_of_v2
 from tests.simulation.nodes.profiles import Profile
-from tests.simulation.nodes.tenants import LeasedLock, LeaseHolder
+from tests.simulation.nodes.transport import Frame
 from tests.simulation.nodes.v3 import RevisionWatcher, V3Clients
+from tests.simulation.nodes.vard_clients import VardClient
 from tests.simulation.nodes.watchers import WatchingClient
-from tests.simulation.nodes.wire import Frame
-from tests.simulation.promises import DurableState, require
 from tests.simulation.schedule import Schedule, bits
 from tests.simulation.scheduler import Scheduler
-from tests.simulation.words import MESSAGE_FAULT_EFFECTS, describe_messages
 from vard_http.raft import AnyMessage, HardState, Settings
 from vard_http.raft.messages import RequestVoteReply
 from vard_http.replica import ServerReplica

@@ -6,7 +6,7 @@ from typing import cast
 
 import pytest
 
-from vard_http.backup.v3 import V3Server
+from vard_http.backup.copy_v3 import V3Server
 from vard_http.client.model import Response
 from vard_http.client.requests import Call
 from vard_http.client.v3 import Client

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.dev.words import CommandError, parse_command, select_nodes
+from vard_http.dev.commands import CommandError, parse_command, select_nodes
 
 
 @pytest.mark.parametrize(

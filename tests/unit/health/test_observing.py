@@ -8,7 +8,7 @@ from email.utils import formatdate
 
 import pytest
 
-from tests.unit.health.asking import FakeMembers, members, metrics, response, variables
+from tests.unit.health.fake_members import FakeMembers, members, metrics, response, variables
 from tests.unit.health.snapshots import member
 from vard_http.client import Response
 from vard_http.health.poll import Observer, Prober, observe_cluster

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.unit.health.asking import FakeMembers, members, metrics, response, variables
+from tests.unit.health.fake_members import FakeMembers, members, metrics, response, variables
 from tests.unit.health.snapshots import CLUSTER, member
 from vard_http.client import AsyncClient, Member, Response
 from vard_http.health.poll import MAX_SAMPLE_BYTES, Observer, Prober

@@ -6,6 +6,7 @@ import pytest
 
 from tests.unit.raft.support import entries, leader, sent_to
 from vard_http.raft import AnyMessage
+from vard_http.raft.dispatch import MAX_TERMS_AHEAD
 from vard_http.raft.messages import (
     AppendEntries,
     AppendEntriesReply,
@@ -14,7 +15,6 @@ from vard_http.raft.messages import (
     RequestVote,
     TimeoutNow,
 )
-from vard_http.raft.stepping import MAX_TERMS_AHEAD
 
 TERM = 2
 """The one that the member leads."""

@@ -25,7 +25,7 @@ from vard_http.raft.messages import TimeoutNow
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.replica import Replica
 from vard_http.replica.settings import Clock, ReplicaSettings
-from vard_http.replica.snapshotting import CATCH_UP_ENTRIES
+from vard_http.replica.snapshotter import CATCH_UP_ENTRIES
 from vard_http.replica.start import bootstrap_entries
 from vard_http.statemachine import ServerMachine
 from vard_http.storage import Identity, Storage, open_storage

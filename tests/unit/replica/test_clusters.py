@@ -32,7 +32,7 @@ from vard_http.raft import (
     SnapshotMeta,
 )
 from vard_http.raft.messages import NORMAL, RequestVoteReply
-from vard_http.replica import ServerReplica, snapshotting
+from vard_http.replica import ServerReplica, snapshotter
 from vard_http.statemachine.key_history import AuthoredCommand
 from vard_http.storage import SnapshotWriter, Storage, database, open_storage
 from vard_http.v2.store import Delete, Event, encode, event_history
@@ -253,7 +253,7 @@ class Narrow(Network):
 async def test_the_log_after_a_snapshot_that_is_being_sent(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chunks: int, size: int, stays: bool
 ) -> None:
-    monkeypatch.setattr(snapshotting, "TRANSFER_LOG_BYTES", 100_000)
+    monkeypatch.setattr(snapshotter, "TRANSFER_LOG_BYTES", 100_000)
     network = Narrow()
     network.chunks = chunks
     nodes = await with_short_logs(tmp_path, network)
@@ -314,8 +314,8 @@ async def test_a_snapshot_is_made_in_slices_while_writes_go_on(
 async def test_the_log_is_bounded_in_bytes_whatever_the_number_of_entries(
     storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(snapshotting, "LOW_SPACE_LOG_BYTES", 100_000)
-    monkeypatch.setattr(snapshotting, "RETAINED_LOG_BYTES", 500_000)
+    monkeypatch.setattr(snapshotter, "LOW_SPACE_LOG_BYTES", 100_000)
+    monkeypatch.setattr(snapshotter, "RETAINED_LOG_BYTES", 500_000)
     monkeypatch.setattr(event_history, "MAX_HISTORY_BYTES", 500_000)
     node = make_replica(storage)
     node.start()

@@ -23,7 +23,7 @@ from tests.unit.replica.support import (
 )
 from tests.unit.storage.full_disk import FillableDisk
 from vard_http.raft import NOBODY, InstallSnapshot
-from vard_http.replica import DiskFull, full_disk, loop, snapshotting
+from vard_http.replica import DiskFull, full_disk, loop, snapshotter
 from vard_http.replica.start import resume
 from vard_http.statemachine import ApplierCommand, replay
 from vard_http.storage import StorageFull, key_history, open_storage, revisions
@@ -35,7 +35,7 @@ from vard_http.v3.pb.messages import PutRequest
 @pytest.fixture(autouse=True)
 def quick_retries(monkeypatch):
     monkeypatch.setattr(full_disk, "RETRY_SECONDS", 0.005)
-    monkeypatch.setattr(snapshotting, "POSTPONE_SECONDS", 0.005)
+    monkeypatch.setattr(snapshotter, "POSTPONE_SECONDS", 0.005)
     monkeypatch.setattr(loop, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
 
 

@@ -14,7 +14,7 @@ from tests.unit.replica.support import (
     start_with_first_as_leader,
     until,
 )
-from tests.unit.v3.nodes import put, stored_replica
+from tests.unit.v3.replicas import put, stored_replica
 from vard_http.replica import history_erasure
 from vard_http.statemachine import ApplierCommand, purges
 from vard_http.v3.mvcc.key_history import Purge

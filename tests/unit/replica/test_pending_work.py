@@ -4,7 +4,7 @@ import pytest
 
 from tests.unit.replica.support import make_replica, propose, until, wait_until_ready
 from vard_http.replica import loop
-from vard_http.replica.snapshotting import RETAINED_LOG_BYTES, Snapshotter
+from vard_http.replica.snapshotter import RETAINED_LOG_BYTES, Snapshotter
 from vard_http.storage import open_storage
 
 

@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 from tests.unit.replica.support import propose, put
 from vard_http.replica import ServerReplica
 from vard_http.replica.quota import RESERVE_BYTES, WAL_RESERVE_BYTES, Quota
-from vard_http.replica.snapshotting import Snapshotter
+from vard_http.replica.snapshotter import Snapshotter
 from vard_http.statemachine import ServerMachine
 from vard_http.storage import FreeSpace, Storage
 from vard_http.v2.store import (

@@ -15,7 +15,7 @@ from tests.unit.replica.support import (
     wait_until_ready,
 )
 from tests.unit.v3.mvcc.rows import MemoryRows
-from tests.unit.v3.nodes import command_of, keys_of, put, stored_replica
+from tests.unit.v3.replicas import command_of, keys_of, put, stored_replica
 from vard_http.backup.archive import read_backup, read_member, write_archive
 from vard_http.backup.new_cluster import make_data_directory, plan_cluster
 from vard_http.raft import Configuration, HardState, SnapshotMeta

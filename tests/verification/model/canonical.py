@@ -28,7 +28,7 @@ from vard_http.raft import (
 from vard_http.raft.log import Log
 from vard_http.raft.messages import AppendEntries, InstallSnapshot
 from vard_http.raft.progress import Progress
-from vard_http.raft.reads import ReadQueue
+from vard_http.raft.read_queue import ReadQueue
 from vard_http.raft.state import NEVER, State
 
 Names = tuple[int, ...]

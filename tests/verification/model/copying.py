@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from vard_http.raft import Raft
 from vard_http.raft.log import Log
 from vard_http.raft.progress import Progress
-from vard_http.raft.reads import ReadQueue
+from vard_http.raft.read_queue import ReadQueue
 from vard_http.raft.state import State
 
 T = TypeVar("T")

@@ -8,10 +8,10 @@ from collections.abc import Callable
 import msgspec
 
 from tests.verification.model.choices import Choice, choices
+from tests.verification.model.counterexample import format_counterexample
 from tests.verification.model.properties import Violation
 from tests.verification.model.scope import Scope
 from tests.verification.model.script import Script
-from tests.verification.model.story import format_counterexample
 from tests.verification.model.world import World
 
 

@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any, Generic, TypeVar
 
-from vard_http.client.asking import AsyncBaseClient, BaseClient, BlockingBaseClient
+from vard_http.client.base import AsyncBaseClient, BaseClient, BlockingBaseClient
 from vard_http.client.errors import KeyNotFound
 from vard_http.client.exchange import Operation
-from vard_http.client.faces import (
+from vard_http.client.key_api import KeyApi, Lease
+from vard_http.client.model import Node
+from vard_http.client.requests import Call, Data, Request, raw
+from vard_http.client.sync import (
     Asynchronous,
     Blocking,
     ClientResource,
@@ -16,9 +19,6 @@ from vard_http.client.faces import (
     operation_method,
     stream_method,
 )
-from vard_http.client.model import Node
-from vard_http.client.requests import Call, Data, Request, raw
-from vard_http.client.space import KeyApi, Lease
 from vard_http.client.v3 import keys
 from vard_http.client.v3.keys import Range
 from vard_http.client.v3.messages import Api, KeyValue, Refused, to_base64

@@ -10,8 +10,8 @@ from vard_http.v2.store import errors, event
 from vard_http.v2.store.errors import StoreError
 from vard_http.v2.store.event import GET, SET, Event
 from vard_http.v2.store.listing import Listing
-from vard_http.v2.store.removed import DirectorySweeper
 from vard_http.v2.store.stats import Stats
+from vard_http.v2.store.sweeper import DirectorySweeper
 from vard_http.v2.store.tree import (
     Directory,
     Node,

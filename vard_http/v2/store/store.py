@@ -9,8 +9,8 @@ import msgspec
 from vard_http.v2.store.event import Event
 from vard_http.v2.store.event_history import EventHistory
 from vard_http.v2.store.keyspace import Keyspace
-from vard_http.v2.store.removed import DirectorySweeper
 from vard_http.v2.store.snapshot import DecodedStoreSnapshot, StoreSnapshot, decode_store_snapshot
+from vard_http.v2.store.sweeper import DirectorySweeper
 from vard_http.v2.store.tree import Directory, Node, Tree, find
 from vard_http.v2.store.watch import Deliver, GapCallback, Watcher, WatcherHub
 

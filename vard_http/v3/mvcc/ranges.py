@@ -11,7 +11,7 @@ from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from vard_http.v3.mvcc.deferred import DeferredValues, Selected, read_batches
-from vard_http.v3.mvcc.keys import bounds
+from vard_http.v3.mvcc.key_index import bounds
 from vard_http.v3.mvcc.keyvalue import Fields, fields_of, without_value
 from vard_http.v3.mvcc.readers import Pause, Reader
 from vard_http.v3.mvcc.revisions import Revisions

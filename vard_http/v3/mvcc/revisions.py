@@ -24,7 +24,7 @@ from operator import attrgetter
 from typing import Final
 
 from vard_http.v3.mvcc.errors import COMPACTED, FUTURE_REVISION
-from vard_http.v3.mvcc.keys import Item, KeyIndex, bounds
+from vard_http.v3.mvcc.key_index import Item, KeyIndex, bounds
 from vard_http.v3.mvcc.keyvalue import (
     encode_deletion,
     encode_kv,

@@ -17,7 +17,7 @@ from vard_http.v3.mvcc.alarms import AlarmStore
 from vard_http.v3.mvcc.auth_store import AuthStore
 from vard_http.v3.mvcc.deferred import DeferredValues
 from vard_http.v3.mvcc.errors import KEY_NOT_FOUND
-from vard_http.v3.mvcc.keys import Item
+from vard_http.v3.mvcc.key_index import Item
 from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.leases import Leases
 from vard_http.v3.mvcc.pending import PendingResponse

@@ -21,7 +21,7 @@ from vard_http.v3.mvcc.errors import (
     TOO_MANY_KEYS,
     TOO_MANY_VALUES,
 )
-from vard_http.v3.mvcc.keys import Item
+from vard_http.v3.mvcc.key_index import Item
 from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.leases import Leases
 from vard_http.v3.mvcc.revisions import Revisions, mod_revision_of

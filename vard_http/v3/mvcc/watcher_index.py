@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Generic, TypeVar
 
-from vard_http.v3.mvcc.keys import bounds
+from vard_http.v3.mvcc.key_index import bounds
 
 W = TypeVar("W")
 

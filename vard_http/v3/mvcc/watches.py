@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, Protocol
 
 from vard_http.v3.mvcc.events import DeferredEvents, LargeRevision, encode_event
-from vard_http.v3.mvcc.keys import bounds
+from vard_http.v3.mvcc.key_index import bounds
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.rows import Row

@@ -27,7 +27,7 @@ from vard_http.v3.mvcc.leases import Deadlines, Lease, LeaseClock
 from vard_http.v3.mvcc.retention import Retention
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message
-from vard_http.v3.services.unapplied import UnappliedLeaseChanges
+from vard_http.v3.services.unapplied_leases import UnappliedLeaseChanges
 
 LEASE_CHECK_INTERVAL_SECONDS: Final = 0.25
 """How often the leader checks for expired leases."""

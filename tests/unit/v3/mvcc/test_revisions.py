@@ -11,7 +11,7 @@ import pytest
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.v3.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError
-from vard_http.v3.mvcc.keys import Item
+from vard_http.v3.mvcc.key_index import Item
 from vard_http.v3.mvcc.keyvalue import encode_kv, encode_kv_suffix, fields_of, key_of
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.revisions import SWEEP_SLICE_BYTES, Revisions

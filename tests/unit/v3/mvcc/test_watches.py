@@ -11,7 +11,7 @@ import pytest
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.v3.mvcc import watches
-from vard_http.v3.mvcc.keys import bounds
+from vard_http.v3.mvcc.key_index import bounds
 from vard_http.v3.mvcc.keyvalue import key_of
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.mvcc.watcher_index import WatcherIndex

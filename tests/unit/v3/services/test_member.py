@@ -15,7 +15,7 @@ from vard_http.raft import NOBODY
 from vard_http.replica import ServerReplica
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.errors import TOO_MANY_REQUESTS, StatusError
-from vard_http.v3.mvcc.keys import MAX_CHUNK_KEYS
+from vard_http.v3.mvcc.key_index import MAX_CHUNK_KEYS
 from vard_http.v3.pb.messages import PutRequest, PutResponse
 from vard_http.v3.services.member import NEW_CHUNKS, MemberHost
 

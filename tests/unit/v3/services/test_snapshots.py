@@ -24,7 +24,7 @@ from tests.unit.replica.support import (
 )
 from tests.unit.replica.support import put as v2_put
 from tests.unit.v3.mvcc.rows import MemoryRows
-from tests.unit.v3.nodes import command_of, put, stored_replica, write
+from tests.unit.v3.replicas import command_of, put, stored_replica, write
 from vard_http.backup.archive import ArchiveReader
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.httpapi import backup as backup_route

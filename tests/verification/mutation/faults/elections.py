@@ -14,8 +14,8 @@ from vard_http.raft import (
     HardState,
     Raft,
     core,
+    dispatch,
     election,
-    stepping,
 )
 from vard_http.raft import log as raft_log
 from vard_http.raft.messages import (
@@ -36,7 +36,7 @@ def vote_twice(patch: pytest.MonkeyPatch) -> None:
             state.voted_for = NOBODY
         original(state, candidate, m)
 
-    patch.setattr(stepping, "handle_request_vote", handle_request_vote)
+    patch.setattr(dispatch, "handle_request_vote", handle_request_vote)
 
 
 def vote_for_shorter_log(patch: pytest.MonkeyPatch) -> None:
@@ -113,7 +113,7 @@ def count_rejections(patch: pytest.MonkeyPatch) -> None:
     def handle_request_vote_reply(state: State, voter: int, m: RequestVoteReply) -> None:
         original(state, voter, RequestVoteReply(m.term, True, m.pre_vote))
 
-    patch.setattr(stepping, "handle_request_vote_reply", handle_request_vote_reply)
+    patch.setattr(dispatch, "handle_request_vote_reply", handle_request_vote_reply)
 
 
 def count_old_votes(patch: pytest.MonkeyPatch) -> None:
@@ -136,7 +136,7 @@ def count_pre_votes(patch: pytest.MonkeyPatch) -> None:
         late = state.role is Role.CANDIDATE and m.term == state.current_term
         original(state, voter, RequestVoteReply(m.term, m.vote_granted, m.pre_vote and not late))
 
-    patch.setattr(stepping, "handle_request_vote_reply", handle_request_vote_reply)
+    patch.setattr(dispatch, "handle_request_vote_reply", handle_request_vote_reply)
 
 
 def pre_vote_takes_the_vote(patch: pytest.MonkeyPatch) -> None:
@@ -148,17 +148,17 @@ def pre_vote_takes_the_vote(patch: pytest.MonkeyPatch) -> None:
         if state.messages[-1][1] == RequestVoteReply(m.term, True, True):
             state.voted_for = candidate
 
-    patch.setattr(stepping, "handle_request_vote", handle_request_vote)
+    patch.setattr(dispatch, "handle_request_vote", handle_request_vote)
 
 
 def pre_vote_raises_the_term(patch: pytest.MonkeyPatch) -> None:
     """A question whether one would vote takes everybody to the term that it is about."""
-    original = stepping.should_adopt_term
+    original = dispatch.should_adopt_term
 
     def term_counts(state: State, message: HandledMessage) -> bool:
         return isinstance(message, RequestVote) or original(state, message)
 
-    patch.setattr(stepping, "should_adopt_term", term_counts)
+    patch.setattr(dispatch, "should_adopt_term", term_counts)
 
 
 def campaign_in_the_same_term(patch: pytest.MonkeyPatch) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.raft import NOBODY, Configuration, Raft, core, membership, replication, stepping
+from vard_http.raft import NOBODY, Configuration, Raft, core, dispatch, membership, replication
 from vard_http.raft import log as raft_log
 from vard_http.raft.configuration import (
     Change,
@@ -88,7 +88,7 @@ def commit_with_the_old_configuration(patch: pytest.MonkeyPatch) -> None:
         state.log._configurations = held
 
     patch.setattr(core, "advance_commit_index", advance_commit_index)
-    patch.setattr(stepping, "advance_commit_index", advance_commit_index)
+    patch.setattr(dispatch, "advance_commit_index", advance_commit_index)
 
 
 def keep_a_change_that_was_cut_off(patch: pytest.MonkeyPatch) -> None:
@@ -138,4 +138,4 @@ def successor_skips_the_election(patch: pytest.MonkeyPatch) -> None:
         state.become_candidate()
         state.become_leader()
 
-    patch.setattr(stepping, "handle_timeout_now", handle_timeout_now)
+    patch.setattr(dispatch, "handle_timeout_now", handle_timeout_now)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.raft import core, reading, replication, stepping
+from vard_http.raft import core, dispatch, read_index, replication
 from vard_http.raft.messages import ReadIndex
 from vard_http.raft.progress import Progress
-from vard_http.raft.reads import PendingRead, ReadQueue
+from vard_http.raft.read_queue import PendingRead, ReadQueue
 from vard_http.raft.state import State
 
 
@@ -16,10 +16,10 @@ def read_without_round(patch: pytest.MonkeyPatch) -> None:
 
     def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
         if state.is_leader:
-            reading.respond_to_read(state, PendingRead(0, node, m.context, state.commit_index))
+            read_index.respond_to_read(state, PendingRead(0, node, m.context, state.commit_index))
 
     patch.setattr(core, "handle_read_index", handle_read_index)
-    patch.setattr(stepping, "handle_read_index", handle_read_index)
+    patch.setattr(dispatch, "handle_read_index", handle_read_index)
 
 
 def read_before_own_commit(patch: pytest.MonkeyPatch) -> None:
@@ -28,10 +28,10 @@ def read_before_own_commit(patch: pytest.MonkeyPatch) -> None:
     def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
         if state.is_leader:
             state.reads.add(node, m.context, state.commit_index)
-            reading.confirm_reads(state)
+            read_index.confirm_reads(state)
 
     patch.setattr(core, "handle_read_index", handle_read_index)
-    patch.setattr(stepping, "handle_read_index", handle_read_index)
+    patch.setattr(dispatch, "handle_read_index", handle_read_index)
 
 
 def read_in_an_earlier_round(patch: pytest.MonkeyPatch) -> None:
@@ -44,9 +44,9 @@ def read_with_one_acknowledgement_too_few(patch: pytest.MonkeyPatch) -> None:
 
     def confirm_reads(state: State) -> None:
         for read in state.reads.take_confirmed(state.reads.round):
-            reading.respond_to_read(state, read)
+            read_index.respond_to_read(state, read)
 
-    patch.setattr(reading, "confirm_reads", confirm_reads)
+    patch.setattr(read_index, "confirm_reads", confirm_reads)
     patch.setattr(replication, "confirm_reads", confirm_reads)
 
 
@@ -58,5 +58,5 @@ def read_at_the_wrong_index(patch: pytest.MonkeyPatch) -> None:
         behind = PendingRead(read.number, read.node, read.context, progress.match_index)
         original(state, behind if read.node != state.me else read)
 
-    original = reading.respond_to_read
-    patch.setattr(reading, "respond_to_read", answer)
+    original = read_index.respond_to_read
+    patch.setattr(read_index, "respond_to_read", answer)

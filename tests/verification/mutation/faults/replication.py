@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 import pytest
 
-from vard_http.raft import Configuration, Entry, Raft, core, replication, stepping
+from vard_http.raft import Configuration, Entry, Raft, core, dispatch, replication
 from vard_http.raft import log as raft_log
 from vard_http.raft.configuration import quorum_value
 from vard_http.raft.messages import AppendEntries, AppendEntriesReply, CommitIndex
@@ -24,7 +24,7 @@ def commit_by_counting(patch: pytest.MonkeyPatch) -> None:
         state.commit_index = max(state.commit_index, index)
 
     patch.setattr(core, "advance_commit_index", advance_commit_index)
-    patch.setattr(stepping, "advance_commit_index", advance_commit_index)
+    patch.setattr(dispatch, "advance_commit_index", advance_commit_index)
 
 
 def commit_with_a_minority(patch: pytest.MonkeyPatch) -> None:
@@ -60,7 +60,7 @@ def count_rejected_entries(patch: pytest.MonkeyPatch) -> None:
     def handle_append_entries_reply(state: State, follower: int, m: AppendEntriesReply) -> None:
         original(state, follower, AppendEntriesReply(m.term, True, m.index))
 
-    patch.setattr(stepping, "handle_append_entries_reply", handle_append_entries_reply)
+    patch.setattr(dispatch, "handle_append_entries_reply", handle_append_entries_reply)
 
 
 def acknowledge_all_that_is_there(patch: pytest.MonkeyPatch) -> None:
@@ -76,7 +76,7 @@ def acknowledge_all_that_is_there(patch: pytest.MonkeyPatch) -> None:
             )
             state.messages[-1] = (to, longer)
 
-    patch.setattr(stepping, "handle_append_entries", handle_append_entries)
+    patch.setattr(dispatch, "handle_append_entries", handle_append_entries)
 
 
 def truncate_always(patch: pytest.MonkeyPatch) -> None:
@@ -101,7 +101,7 @@ def heartbeats_truncate(patch: pytest.MonkeyPatch) -> None:
             state.log._truncate(m.prev_log_index + 1)
         original(state, leader, m)
 
-    patch.setattr(stepping, "handle_append_entries", handle_append_entries)
+    patch.setattr(dispatch, "handle_append_entries", handle_append_entries)
 
 
 def replace_committed_entries(patch: pytest.MonkeyPatch) -> None:
@@ -116,7 +116,7 @@ def replace_committed_entries(patch: pytest.MonkeyPatch) -> None:
             state.commit_index = end
         original(state, leader, m)
 
-    patch.setattr(stepping, "handle_append_entries", handle_append_entries)
+    patch.setattr(dispatch, "handle_append_entries", handle_append_entries)
 
 
 def commit_past_match(patch: pytest.MonkeyPatch) -> None:
@@ -127,7 +127,7 @@ def commit_past_match(patch: pytest.MonkeyPatch) -> None:
         original(state, leader, m)
         state.commit_index = max(state.commit_index, min(m.leader_commit, state.log.last_index))
 
-    patch.setattr(stepping, "handle_append_entries", handle_append_entries)
+    patch.setattr(dispatch, "handle_append_entries", handle_append_entries)
 
 
 def commit_index_goes_back(patch: pytest.MonkeyPatch) -> None:
@@ -136,7 +136,7 @@ def commit_index_goes_back(patch: pytest.MonkeyPatch) -> None:
     def handle_commit_index(state: State, m: CommitIndex) -> None:
         state.commit_index = min(m.commit, state.log.last_index)
 
-    patch.setattr(stepping, "handle_commit_index", handle_commit_index)
+    patch.setattr(dispatch, "handle_commit_index", handle_commit_index)
 
 
 def skip_previous_check(patch: pytest.MonkeyPatch) -> None:
@@ -151,7 +151,7 @@ def skip_previous_check(patch: pytest.MonkeyPatch) -> None:
         )
         original(state, leader, copy)
 
-    patch.setattr(stepping, "handle_append_entries", handle_append_entries)
+    patch.setattr(dispatch, "handle_append_entries", handle_append_entries)
 
 
 def keep_conflicting_entries(patch: pytest.MonkeyPatch) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.raft import InstallSnapshot, Raft, SnapshotMeta, core, snapshots, stepping
+from vard_http.raft import InstallSnapshot, Raft, SnapshotMeta, core, dispatch, snapshots
 from vard_http.raft.progress import Progress
 from vard_http.raft.state import State
 
@@ -18,7 +18,7 @@ def take_chunks_in_any_order(patch: pytest.MonkeyPatch) -> None:
             state.receiving = (*state.receiving[:3], m.chunk)
         original(state, leader, m)
 
-    patch.setattr(stepping, "handle_install_snapshot", handle_install_snapshot)
+    patch.setattr(dispatch, "handle_install_snapshot", handle_install_snapshot)
 
 
 def snapshot_with_the_wrong_term(patch: pytest.MonkeyPatch) -> None:
@@ -66,7 +66,7 @@ def install_what_is_old(patch: pytest.MonkeyPatch) -> None:
         state.commit_index = state.commit_index or commit
 
     original = snapshots.handle_install_snapshot
-    patch.setattr(stepping, "handle_install_snapshot", handle_install_snapshot)
+    patch.setattr(dispatch, "handle_install_snapshot", handle_install_snapshot)
 
 
 def forget_more_than_the_snapshot_holds(patch: pytest.MonkeyPatch) -> None:

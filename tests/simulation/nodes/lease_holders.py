@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 import msgspec
 
+from tests.simulation.durability import require
 from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.loop import SECOND
 from tests.simulation.nodes.v3 import ResponseCallback, V3Clients
-from tests.simulation.promises import require
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.pb.messages import (
     Compare,

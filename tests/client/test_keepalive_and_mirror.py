@@ -7,7 +7,7 @@ import pytest
 from tests.client.steps import error, make_response, play
 from vard_http.client import Client, KeyNotFound, Result
 from vard_http.client.endpoints import Endpoints
-from vard_http.client.space import KeyApi
+from vard_http.client.key_api import KeyApi
 
 
 def test_a_kept_key_is_there_while_it_is_kept(client: Client) -> None:

@@ -13,7 +13,11 @@ from vard_http.client import requests
 from vard_http.client.connections import Connections
 from vard_http.client.endpoints import DEFAULT_ENDPOINTS, Endpoints
 from vard_http.client.exchange import BodyReader, Operation, exchange
-from vard_http.client.faces import (
+from vard_http.client.key_api import KeyApi
+from vard_http.client.living import AsyncKept, AsyncMirror, Kept, Mirror
+from vard_http.client.locks import AsyncElection, AsyncLock, Election, Lock
+from vard_http.client.requests import Call, Request
+from vard_http.client.sync import (
     Asynchronous,
     Blocking,
     ClientResource,
@@ -23,10 +27,6 @@ from vard_http.client.faces import (
     operation_method,
     stream_method,
 )
-from vard_http.client.living import AsyncKept, AsyncMirror, Kept, Mirror
-from vard_http.client.locks import AsyncElection, AsyncLock, Election, Lock
-from vard_http.client.requests import Call, Request
-from vard_http.client.space import KeyApi
 
 T = TypeVar("T")
 

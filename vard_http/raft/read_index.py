@@ -2,7 +2,7 @@
 
 from vard_http.raft.configuration import quorum_value
 from vard_http.raft.messages import ReadIndex, ReadIndexReply, ReadState
-from vard_http.raft.reads import PendingRead
+from vard_http.raft.read_queue import PendingRead
 from vard_http.raft.state import State
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 
-from tests.simulation.promises import require
+from tests.simulation.durability import require
 from vard_http.peer import Handshake, Transport
 from vard_http.peer.codec import FrameDecoder, encode_frame
 from vard_http.peer.outbound import MAX_BUFFER_BYTES, Peer

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from loadtest.figures import number, percentile, ratio
+from loadtest.stats import number, percentile, ratio
 
 
 @pytest.mark.parametrize(

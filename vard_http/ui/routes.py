@@ -14,9 +14,9 @@ from vard_http.httpapi.routes import find_endpoint
 from vard_http.net.tls import TlsContexts
 from vard_http.ui.access import account, uncached_json
 from vard_http.ui.events import events
-from vard_http.ui.others import MetricsSampler, PeerPoller
+from vard_http.ui.origins import CSRF_HEADER, OriginPolicy
+from vard_http.ui.peer_poller import MetricsSampler, PeerPoller
 from vard_http.ui.tree import search, tree
-from vard_http.ui.trust import CSRF_HEADER, OriginPolicy
 from vard_http.v2.api.admin_access import require_administrator
 from vard_http.v2.api.keys import PREFIX as KEYS
 from vard_http.v2.api.members import PREFIX as MEMBERS

@@ -21,8 +21,8 @@ from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from vard_http.client.connections import Connections, Executor, run
 from vard_http.client.exchange import Operation
+from vard_http.client.key_api import KeyApi
 from vard_http.client.requests import Call
-from vard_http.client.space import KeyApi
 from vard_http.client.watching import BaseWatcher
 
 P = ParamSpec("P")

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from tests.simulation.promises import require
+from tests.simulation.durability import require
 from vard_http.statemachine.vard_sessions import Output
 from vard_http.vard.codec import Request, encode_error, encode_not_leader, encode_response
 

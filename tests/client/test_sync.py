@@ -17,7 +17,7 @@ import pytest
 from tests.client.clients import ClientKind, open_client
 from tests.harness.processes import Server
 from tests.harness.timeouts import PATIENCE
-from vard_http.client import AsyncClient, Client, ClusterUnavailable, faces, v3
+from vard_http.client import AsyncClient, Client, ClusterUnavailable, sync, v3
 
 IMPORTS = """
 import sys, vard_http.client.v3
@@ -91,7 +91,7 @@ def test_an_interruption_while_a_call_begins_leaves_nothing_behind(
 
     monkeypatch.setattr(asyncio.BaseEventLoop, "call_soon_threadsafe", interrupted)
     with pytest.raises(KeyboardInterrupt):
-        faces.wait_for(call())
+        sync.wait_for(call())
     assert told == (["begun", "ended"] if begun else [])
 
 
@@ -104,7 +104,7 @@ def test_a_signal_that_the_thread_of_the_loop_gets_interrupts_a_call() -> None:
         slept.append(await asyncio.sleep(PATIENCE, True))
 
     with pytest.raises(KeyboardInterrupt):
-        faces.wait_for(call())
+        sync.wait_for(call())
     assert slept == []
 
 

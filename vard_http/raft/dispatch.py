@@ -9,7 +9,7 @@ from vard_http.raft.election import (
     handle_timeout_now,
 )
 from vard_http.raft.messages import NOBODY, HandledMessage
-from vard_http.raft.reading import handle_read_index, handle_read_index_reply
+from vard_http.raft.read_index import handle_read_index, handle_read_index_reply
 from vard_http.raft.replication import (
     advance_commit_index,
     handle_append_entries,
