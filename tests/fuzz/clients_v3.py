@@ -146,7 +146,8 @@ _TOKENS = (
 )  # fmt: skip
 TARGETS = (
     Target(
-        "grpc", st.tuples(st.lists(_calls | mutated(_calls, max_edits=1) | _frames, max_size=8), CUTS),
+        "grpc",
+        st.tuples(st.lists(_calls | mutated(_calls, max_edits=1) | _frames, max_size=8), CUTS),
         check_connection, 500,
     ),
     Target(

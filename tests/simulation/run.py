@@ -29,4 +29,4 @@ def play(
     `steps` is how much trouble there is: events of cores, milliseconds of nodes.
     """
     player = play_cores if profile in profiles.PROFILES else run_replicas
-    return player(profile, seed, steps, schedule or Schedule(), whole=full_trace)
+    return player(profile, seed, steps, schedule or Schedule(), full_trace=full_trace)

@@ -109,7 +109,8 @@ class V2Copier:
         if plan.conflicts and not follows:
             paths = [each.path for each in plan.conflicts]
             raise TransferError(
-                f"{len(paths)} nodes are different in {target}, and were left alone: {summarize_paths(paths)};"
+                f"{len(paths)} nodes are different in {target}, and were left alone:"
+                f" {summarize_paths(paths)};"
                 " all others are there. --overwrite gives keys the source's values; a directory in"
                 " place of a key, or a key in place of a directory, has to be removed first"
             )
@@ -198,7 +199,8 @@ class V2Copier:
         if failed is not None:
             path, error = failed
             raise TransferError(
-                f"{self.target.endpoints[0]}: {printable_path(path)}: {error}; once the cause is gone,"
+                f"{self.target.endpoints[0]}: {printable_path(path)}: {error}; once the cause"
+                f" is gone,"
                 " run the same command again: it goes on where it stopped"
             ) from error
         return plan, overtaken

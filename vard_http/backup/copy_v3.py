@@ -177,7 +177,8 @@ class _KeyCopier:
         if in_the_way:
             raise TransferError(
                 f"{len(in_the_way)} keys are different in {target}, and were left alone:"
-                f" {summarize_paths(in_the_way)}; all others are there. --overwrite gives them the source's"
+                f" {summarize_paths(in_the_way)}; all others are there. --overwrite gives them"
+                f" the source's"
                 " values"
             )
         extra += (theirs is not None) + sum(1 for _ in found)

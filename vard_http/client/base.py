@@ -184,7 +184,7 @@ class BlockingBaseClient(Blocking, BaseClient):
 
 
 class AsyncBaseClient(Asynchronous, BaseClient):
-    async def call(self, call: Call[T], timeout: float | None = None) -> T:  # noqa: ASYNC109
+    async def call(self, call: Call[T], timeout: float | None = None) -> T:
         """Make a call, with `timeout` seconds for each endpoint; raises what it raises."""
         return await self._execute(self._exchange(_with_timeout(call, timeout)))
 

@@ -95,7 +95,8 @@ def _from_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Con
         setting, other = ETCD_SETTINGS[name], given.get(name, told)
         if parse_value(setting, told) != parse_value(setting, other):
             raise verification_error(
-                f"{told.source} and {other.source} contradict each other: {told.source} makes {name}"
+                f"{told.source} and {other.source} contradict each other: {told.source} makes"
+                f" {name}"
                 f" {quote(told.text)}, but {other.source} is {quote(other.text)}; give one of them"
             )
         given[name] = told
@@ -263,7 +264,8 @@ def _given(setting: Setting, value: object, at: str) -> RawValue | None:
         wanted = " or ".join(_TYPES[one] for one in takes)
         advice = "; quote it to make it text" if str in takes else ""
         raise verification_error(
-            f"{at}: expected {wanted}, not {type(value).__name__}{advice} ({setting.allowed_description})"
+            f"{at}: expected {wanted}, not {type(value).__name__}{advice}"
+            f" ({setting.allowed_description})"
         )
     if isinstance(value, list):
         return RawValue(",".join(value), at)

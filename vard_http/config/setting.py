@@ -235,7 +235,10 @@ def parse_value(setting: Setting, given: RawValue, *, by_flag_parser: bool = Fal
     try:
         return setting.kind.parse(given.text)
     except ValueError as error:
-        told = f"invalid value {quote(given.text)} for {given.source}: {error} ({setting.allowed_description})"
+        told = (
+            f"invalid value {quote(given.text)} for {given.source}: {error}"
+            f" ({setting.allowed_description})"
+        )
         if by_flag_parser:
             raise ConfigError(told, exit_code=2) from None
         raise verification_error(told, setting.late_status or 1) from None

@@ -162,7 +162,8 @@ def dump(
         )
         if paths := trees.possibly_mangled_paths(reading.tree):
             echo_error(
-                f"{pluralize(len(paths), 'node holds', 'nodes hold')} U+FFFD, which servers show for"
+                f"{pluralize(len(paths), 'node holds', 'nodes hold')} U+FFFD, which servers"
+                f" show for"
                 f" bytes that are not UTF-8: {trees.summarize_paths(paths)}"
             )
 

@@ -141,7 +141,7 @@ class ClientHandler(RequestHandler):
                 stream=watch.stream,
                 since=watch.since,
                 deliver=stream.deliver,
-                ended=reply.end,
+                on_gap=reply.end,
             )
         except StoreError as error:
             reply.respond(service.watch_error_response(error))

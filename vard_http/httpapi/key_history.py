@@ -131,7 +131,7 @@ async def _check_read_permission(
         ask = partial(service.authorizer.authorize, b"GET", asked.key, recursive=asked.below)
         try:
             if await await_callback(
-                lambda done: ask(credentials=request.credentials, verdict=done)
+                lambda done: ask(credentials=request.credentials, on_decision=done)
             ):
                 return None
         except StoreError as error:

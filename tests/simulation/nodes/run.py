@@ -29,12 +29,12 @@ def run_replicas(
     milliseconds: int,
     schedule: Schedule,
     *,
-    whole: bool = False,
+    full_trace: bool = False,
     make: type[World] = World,
 ) -> RunResult:
-    """`milliseconds` of trouble, then peace. Raises SimulationFailed, with the `whole` story or
+    """`milliseconds` of trouble, then peace. Raises SimulationFailed, with the full trace or
     the end of it."""
-    world = make(seed, PROFILES[profile], schedule, None if whole else TRACE_LENGTH)
+    world = make(seed, PROFILES[profile], schedule, None if full_trace else TRACE_LENGTH)
     random.seed(seed)
     with _suppress_logs(), pytest.MonkeyPatch.context() as patch:
         use_tiny_slices(patch, world.stream("slices"))
@@ -57,7 +57,7 @@ def run_replicas(
         world.clients.completed,
         world.clients.reads,
         schedule.counts,
-        world.format_trace() if whole else "",
+        world.format_trace() if full_trace else "",
     )
 
 

@@ -193,7 +193,8 @@ def missing_leases_note(orphans: Mapping[bytes, int]) -> str:
     named += ", ..." * (len(ids) > _MAX_LEASES_IN_NOTE)
     return (
         f"{pluralize(len(orphans), 'key has', 'keys have')} a lease that the source lacks:"
-        f" {summarize_paths(sorted(orphans))}. The keys are kept, and each such lease ({named}) is granted for"
+        f" {summarize_paths(sorted(orphans))}. The keys are kept, and each such lease ({named})"
+        f" is granted for"
         f" {MISSING_LEASE_SECONDS} s: its keys expire then unless it is renewed. `etcdctl lease"
         " revoke ID` deletes them sooner; a key that is put again without a lease stays"
     )

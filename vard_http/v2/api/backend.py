@@ -69,7 +69,7 @@ class Backend(Protocol):
         stream: bool = ...,
         since: int = ...,
         deliver: Callable[[Event], bool],
-        ended: Callable[[], None] = ...,
+        on_gap: Callable[[], None] = ...,
     ) -> Watcher:
         """Tell `deliver` of events, as Store.watch. Raises StoreError (401)."""
 

@@ -366,7 +366,7 @@ class GrpcConnection(UpgradedProtocol):
 
     def _begin(self, event: RequestReceived, deadline: float) -> None:
         call = self._new_call(event)
-        if (refusal := event.head.route.refusal) is not None:
+        if (refusal := event.head.route.error) is not None:
             call.end(refusal)
         elif not call.begin(event.body):
             stream = event.stream
