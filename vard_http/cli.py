@@ -1,23 +1,26 @@
-"""The command `vard-http`."""
+"""This module is the `vard-http` command: it runs a subcommand, or else a member or a proxy.
+
+The subcommands are imported only when they are used, so that a server starts without loading them.
+The server's own flags have etcd's syntax and are parsed in config/.
+"""
 
 import os
 import signal
 import sys
 from collections.abc import Coroutine, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import structlog
 import uvloop
 
 from vard_http import logs
-from vard_http.backup import command
 from vard_http.config import Config, ConfigError, InformationRequested, load
 from vard_http.config.setting import verification_error
 from vard_http.gocompat.govalues import quote
 from vard_http.net.tls import TlsError
 from vard_http.replica import StartError
-from vard_http.server import gateway, moving, process
+from vard_http.server import gateway, process
 from vard_http.server.discovery import ClusterFull, DiscoveryError
 from vard_http.server.member import run_member
 from vard_http.server.proxy.forwarding import PROXY_DIRECTORY, run_proxy
@@ -26,27 +29,49 @@ from vard_http.storage import StorageError, StorageFailed, exists
 
 log = structlog.get_logger("main")
 
-_REASONS = (
-    *(ConfigError, DiscoveryError, OSError, StartError),
-    *(StorageError, StorageFailed, TlsError, UnknownCommand),
+_FATAL_ERRORS: Final = (
+    ConfigError,
+    DiscoveryError,
+    OSError,
+    StartError,
+    StorageError,
+    StorageFailed,
+    TlsError,
+    UnknownCommand,
 )
-"""What ends a start with a line in the log."""
+"""These errors stop the server with one log line instead of a traceback."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run a member, or the command that the first argument names; returns the exit status."""
+    """Runs the subcommand that the first argument names, or a server. Returns the exit status."""
     argv = sys.argv[1:] if argv is None else argv
-    if argv and argv[0] in (*command.COMMANDS, "move"):
-        return command.main(argv, move=moving.move)
-    if argv and argv[0] == "dev":
-        from vard_http.dev import session as dev  # no member waits for what it imports
+    match argv:
+        case ["backup" | "restore" | "import" as name, *arguments]:
+            from vard_http.backup.command import COMMANDS, run_command
 
-        return dev.main(argv)
-    behind = None
+            return run_command(COMMANDS[name], arguments)
+        case ["move", *arguments]:
+            from vard_http.backup.command import run_command
+            from vard_http.server.commands import move
+
+            return run_command(move, arguments)
+        case ["dev", *_]:
+            from vard_http.dev import session as dev
+
+            return dev.main(argv)
+        case ["gateway", *arguments]:
+            from vard_http.server.commands import read_gateway_options
+
+            upstream, flags = read_gateway_options(arguments)
+            return _serve(flags, upstream)
+        case _:
+            return _serve(argv, None)
+
+
+def _serve(flags: Sequence[str], upstream: gateway.UpstreamConfig | None) -> int:
+    """Runs a gateway to `upstream`, or without one a member or proxy. Returns the exit status."""
     try:
-        if argv and argv[0] == "gateway":
-            behind, argv = gateway.read_options(argv[1:])
-        config = load(argv, os.environ)
+        config = load(flags, os.environ)
     except InformationRequested as information:
         print(information.text)
         return 0
@@ -56,38 +81,41 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         logs.configure(config)
     except OSError as error:
-        path, reason = error.filename, (error.strerror or str(error)).lower()
-        unopened = verification_error(f"open sink {quote(path)}: open {path}: {reason}")
-        print(unopened, file=sys.stderr)
+        path = error.filename
+        reason = (error.strerror or str(error)).lower()
+        message = verification_error(f"open sink {quote(path)}: open {path}: {reason}")
+        print(message, file=sys.stderr)
         return 1
     for warning in config.warnings:
         log.warning(warning)
-    return _run(gateway.run_gateway(config, behind) if behind else _member_or_proxy(config))
+    return _run(gateway.run_gateway(config, upstream) if upstream else _member_or_proxy(config))
 
 
-def _run(role: Coroutine[Any, Any, signal.Signals | None]) -> int:
+def _run(server: Coroutine[Any, Any, signal.Signals | None]) -> int:
+    """Runs `server` until it stops. If a signal stopped it, the process exits by that signal."""
     try:
-        received = uvloop.run(role)
-    except process.Stopped as early:
-        received = early.signal
-    except _REASONS as error:
+        received = uvloop.run(server)
+    except process.Stopped as stopped:  # the signal arrived during startup
+        received = stopped.signal
+    except _FATAL_ERRORS as error:
         log.critical(str(error))
         return 1
     return process.exit_by_signal(received) if received is not None else 0
 
 
 async def _member_or_proxy(config: Config) -> signal.Signals | None:
-    """Serve as what the data directory was before, else as what the settings ask for.
+    """Runs a member or a proxy. An existing data directory decides which; otherwise --proxy does.
 
-    Raises what `run_member` and `run_proxy` do, and StartError for a directory that is both.
+    Raises the errors of `run_member` and `run_proxy`, and StartError if the directory has both.
     """
     data_dir = Path(config.data_dir)
-    member, proxy = exists(data_dir), (data_dir / PROXY_DIRECTORY).exists()
-    if member and proxy:
+    was_member = exists(data_dir)
+    was_proxy = (data_dir / PROXY_DIRECTORY).exists()
+    if was_member and was_proxy:
         raise StartError("invalid datadir. Both member and proxy directories exist.")
-    if member and config.proxy != "off":
+    if was_member and config.proxy != "off":
         log.warning("--proxy ignored: the data directory is that of a member")
-    if proxy or (config.proxy != "off" and not member):
+    if was_proxy or (config.proxy != "off" and not was_member):
         return await run_proxy(config)
     try:
         return await run_member(config)

@@ -182,7 +182,7 @@ def test_what_one_side_does_not_serve_is_left_out_with_status_1() -> None:
         import_keys(etcd, gateway)
         put(etcd, "new", "3")
         said = import_keys(etcd, gateway, status=1)
-        assert f"what the v3 API of {etcd.endpoint.client_url} has was left out" in said
+        assert f"the v3 data of {etcd.endpoint.client_url} was left out" in said
         assert value_of(gateway, "old") == "2"
         said = import_keys(etcd, behind, status=1)
         assert "v2's keys were left out" in said

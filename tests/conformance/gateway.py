@@ -16,7 +16,8 @@ from tests.harness.processes import Kind, Server, start_server
 from tests.harness.readiness import is_ready
 from tests.harness.timeouts import PATIENCE
 from vard_http.config import load
-from vard_http.server.gateway import UpstreamConfig, read_options, run_gateway
+from vard_http.server.commands import read_gateway_options
+from vard_http.server.gateway import UpstreamConfig, run_gateway
 from vard_http.v2.on_v3 import upstream, users
 from vard_http.v2.on_v3.layout import SYNC_KEY
 
@@ -79,7 +80,7 @@ def replay_through_gateway(scenario: Scenario, kind: Kind) -> list[Mismatch]:
     ):
         for _ in range(2):
             v3.put(etcd, PREFIX + SYNC_KEY.decode(), "")
-        behind, flags = read_options(gateway.command()[4:])
+        behind, flags = read_gateway_options(gateway.command()[4:])
         serving = run_gateway(
             load(flags, {}), UpstreamConfig(behind.endpoints, behind.prefix, "root", "rp")
         )

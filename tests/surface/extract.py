@@ -140,7 +140,7 @@ def subcommand(name: str) -> Iterator[str]:
 
     with (
         mock.patch.object(argparse.ArgumentParser, "print_help", stop),
-        mock.patch.object(click.Command, "main", stop),
+        mock.patch.object(click.Command, "make_context", stop),
         contextlib.redirect_stdout(io.StringIO()),
         contextlib.redirect_stderr(io.StringIO()),
         contextlib.suppress(SystemExit),
@@ -157,13 +157,12 @@ def subcommand(name: str) -> Iterator[str]:
 
 
 def commands() -> Iterator[str]:
-    from vard_http.backup.command import COMMANDS
     from vard_http.config.table import FLAG_SETTINGS, VARIABLE_SETTINGS
     from vard_http.ctl.main import vardctl
 
     yield from (f"vard-http --{name}" for name in FLAG_SETTINGS)
     yield from (f"vard-http $ETCD_{one.variable_suffix}" for one in VARIABLE_SETTINGS.values())
-    for name in (*COMMANDS, "move", "gateway", "dev"):
+    for name in ("backup", "restore", "import", "move", "gateway", "dev"):
         yield from subcommand(name)
     yield from click_command("vardctl", vardctl)
 

@@ -1,21 +1,8 @@
-"""Backup, restore and import: a store's content from one cluster into another.
+"""This package backs up, restores and imports the data of a cluster.
 
-`command` is what `vard-http backup`, `restore` and `import` run.
+command.py defines `vard-http backup`, `restore` and `import`. archive.py is the backup file format,
+etcd/ reads etcd's own files, and new_cluster.py turns either into a data directory. online.py
+copies between running servers, with copy_v2.py and copy_v3.py.
 """
 
-import sys
-
-from vard_http.terminal import escape_controls
-
-
-class TransferError(Exception):
-    """The message says what cannot be done, why, and what to do; nothing was left half done."""
-
-
-def say(text: str, *, passing: bool = False) -> None:
-    """A line on standard error; one in passing is for terminals, and the next replaces it."""
-    live = sys.stderr.isatty()
-    if live or not passing:
-        # CR and "erase to the end of the line" remove the line that was shown in passing.
-        line = f"\r\x1b[K{escape_controls(text)}" if live else text
-        print(line, end="" if passing else "\n", file=sys.stderr, flush=True)
+from vard_http.backup.errors import TransferError as TransferError

@@ -18,7 +18,7 @@ from typing import BinaryIO, Final
 import bcrypt
 import msgspec
 
-from vard_http.backup import TransferError
+from vard_http.backup.errors import TransferError
 from vard_http.client import ApiError, Client, ClientError
 from vard_http.client.requests import get_request
 from vard_http.files import atomic_write

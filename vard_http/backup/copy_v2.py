@@ -12,7 +12,8 @@ from http import HTTPStatus
 from queue import Empty, SimpleQueue
 from typing import Final, TypeVar
 
-from vard_http.backup import TransferError, say, tree
+from vard_http.backup import tree
+from vard_http.backup.errors import TransferError
 from vard_http.backup.plan import (
     WORKER_THREADS,
     CopyState,
@@ -21,6 +22,7 @@ from vard_http.backup.plan import (
     execute_phases,
     make_plan,
 )
+from vard_http.backup.status import print_status
 from vard_http.backup.tree import (
     Tree,
     is_within,
@@ -295,7 +297,7 @@ class ChangedPaths:
             self._queue.put(error)
 
 
-def follow(copying: V2Copier) -> list[str]:
+def follow_changes(copying: V2Copier) -> list[str]:
     """Copy everything, then what changes, until Ctrl-C; returns what a last comparison finds.
 
     It says a line when all is there for the first time, and when a server goes away; after that
@@ -313,14 +315,14 @@ def follow(copying: V2Copier) -> list[str]:
         while not ended.is_set():
             if waiting and not (waiting := _retry_while_unavailable(copying.copy_paths, waiting)):
                 told = f"all is there up to index {changes.index}"
-                say(f"{told}; {copying.written} nodes were written", passing=was_there)
+                print_status(f"{told}; {copying.written} nodes were written", transient=was_there)
                 # Clients may move now: what differs may be theirs, and they watch for each key.
                 was_there, copying.overwrite, copying.bulk_writer = True, False, None
             waiting |= (
                 _retry_while_unavailable(changes.take, 0 if waiting else _POLL_INTERVAL_SECONDS)
                 | copying.paths_due_for_ttl_check()
             )
-    say("comparing both sides once more")
+    print_status("comparing both sides once more")
     return _retry_while_unavailable(lambda: list(copying.copy(follows=True)))
 
 
@@ -334,6 +336,6 @@ def _retry_while_unavailable(work: Callable[..., T], *arguments: object) -> T:
             cause = error.__cause__ or error
             if not isinstance(cause, errors.ClusterUnavailable | errors.RaftInternal):
                 raise
-            say(f"{error}; trying again", passing=is_away)
+            print_status(f"{error}; trying again", transient=is_away)
         is_away = True
         time.sleep(_POLL_INTERVAL_SECONDS)

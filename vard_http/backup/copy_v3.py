@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any, BinaryIO, Final, TypeVar
 
-from vard_http.backup import TransferError, say
+from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.backup.etcd.directory import (
     MISSING_LEASE_SECONDS,
@@ -25,6 +25,7 @@ from vard_http.backup.etcd.directory import (
     missing_leases_note,
     skipped_passwords_note,
 )
+from vard_http.backup.status import print_status
 from vard_http.backup.tree import summarize_paths
 from vard_http.client.requests import Call, json_request
 from vard_http.client.v3 import Client, Conflict, KeyValue, Refused, V3Missing, keys
@@ -216,7 +217,7 @@ class _KeyCopier:
         with contextlib.suppress(Conflict):
             self._ours.add(self.target.call(keys.commit(compare, wanted).repeatable()))
             self._written += len(self._batch)
-            say(f"{self._written} keys of v3", passing=True)
+            print_status(f"{self._written} keys of v3", transient=True)
         self._batch = []
 
     def _has_lease(self, lease: int) -> bool:

@@ -17,8 +17,8 @@ from typing import Final
 
 import msgspec
 
-from vard_http.backup import TransferError
 from vard_http.backup.archive import Content, read_member
+from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd import read_data_directory
 from vard_http.config import Config, ConfigError, check_bootstrap, load
 from vard_http.config.identity import cluster_id, format_id, member_id

@@ -1,19 +1,16 @@
 """`vard-http gateway`: etcd's v2 API in front of an etcd that has only the v3 one."""
 
-import argparse
 import asyncio
 import re
 import signal
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
-from pathlib import Path
 from typing import Final
 
 import msgspec
 import orjson
 import structlog
 
-from vard_http.client.endpoints import Endpoints
 from vard_http.client.v3 import AsyncClient
 from vard_http.config import Config
 from vard_http.config.identity import format_id, member_id
@@ -46,26 +43,6 @@ class UpstreamConfig(msgspec.Struct, frozen=True):
     prefix: bytes
     user: str | None
     password: str | None
-
-
-def read_options(argv: Sequence[str]) -> tuple[UpstreamConfig, Sequence[str]]:
-    """The gateway's own options, and all others. Ends the process for wrong ones."""
-    parser = argparse.ArgumentParser(
-        "vard-http gateway", allow_abbrev=False, epilog="All other options are those of vard-http."
-    )
-    parser.add_argument("--endpoints", required=True, metavar="URL,...", help="of the etcd behind")
-    parser.add_argument("--prefix", default="/v2", help="of its keys (default: %(default)s)")
-    parser.add_argument("--user", metavar="NAME", help="a user of the etcd behind")
-    parser.add_argument("--password-file", type=Path, metavar="FILE", help="with their password")
-    own, others = parser.parse_known_args(argv)
-    if bool(own.user) != bool(own.password_file):
-        parser.error("--user needs --password-file, and the other way round")
-    try:
-        endpoints = Endpoints(own.endpoints).urls
-        password = own.user and own.password_file.read_text().rstrip("\n")
-    except (ValueError, OSError) as error:
-        parser.error(str(error))
-    return UpstreamConfig(endpoints, parse_prefix(own.prefix), own.user, password), others
 
 
 def parse_prefix(option: str) -> bytes:

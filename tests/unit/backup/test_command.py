@@ -34,16 +34,16 @@ def backup(tmp_path: Path) -> Path:
 @pytest.mark.parametrize("command", ["backup", "restore", "import"])
 def test_each_command_has_its_help(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([command, "--help"]) == 0
-    assert f"usage: vard-http {command}" in capsys.readouterr().out
+    assert f"Usage: vard-http {command}" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
     ("arguments", "reason"),
     [
-        (["backup"], "required: FILE"),
+        (["backup"], "Missing argument 'FILE'"),
         (["backup", "--endpoint", "http://x:1", "--data-dir", "d", "f"], "not allowed with"),
-        (["restore", "f"], "required: --data-dir"),
-        (["restore", "f", "--data", "d"], "required: --data-dir"),
+        (["restore", "f"], "Missing option '--data-dir'"),
+        (["restore", "f", "--data", "d"], "No such option"),
         (["import"], IMPORT_NEEDS),
         (["import", "--from", "http://x:1"], IMPORT_NEEDS),
         (["import", "--from", "u", "--to", "u", "--into", "d"], IMPORT_NEEDS),

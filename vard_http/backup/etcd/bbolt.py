@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import BinaryIO, Final
 
-from vard_http.backup import TransferError
+from vard_http.backup.errors import TransferError
 
 PAGE_BYTES: Final = 4096
 _BRANCH, _LEAF, _META, _FREELIST = 1, 2, 4, 16

@@ -11,8 +11,8 @@ from itertools import count, islice
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from vard_http.backup import TransferError
 from vard_http.backup.archive import Content
+from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.backup.etcd.messages import Position
 from vard_http.backup.etcd.requests import replay_log

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from vard_http.backup import TransferError
+from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.snapshot import read_root
 from vard_http.v2.store import Directory, Node
 

@@ -14,7 +14,7 @@ from typing import Final
 import bcrypt
 import orjson
 
-from vard_http.backup import TransferError
+from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd import messages as pb
 from vard_http.backup.tree import clean_path
 from vard_http.raft import Change

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from google_crc32c import extend
 
-from vard_http.backup import TransferError
+from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd.messages import EtcdSnapshot, Position, SnapshotFile, SnapshotMetadata
 from vard_http.backup.etcd.wal import damaged
 from vard_http.v2.store import (

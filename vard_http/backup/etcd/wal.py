@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 from google_crc32c import extend
 
-from vard_http.backup import TransferError
+from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd import messages as pb
 from vard_http.v3.pb.protobuf import DecodeError, decode
 

@@ -1,0 +1,102 @@
+"""This module imports from one running server into another: `vard-http import --from --to`.
+
+It finds out which of the v2 and v3 APIs each server has, and runs copy_v2.py and copy_v3.py.
+"""
+
+from collections.abc import Sequence
+
+from vard_http.backup.copy_v2 import BulkWriter, V2Copier, V2Missing, follow_changes
+from vard_http.backup.copy_v3 import V3Server, copy_accounts, copy_v3
+from vard_http.backup.errors import TransferError
+from vard_http.backup.options import ConnectionOptions
+from vard_http.backup.status import print_status
+from vard_http.backup.tree import path_of
+from vard_http.client import Client, v3
+from vard_http.client.v3.messages import PERMISSION_DENIED, Refused, V3Missing
+
+
+def import_online(
+    source_url: str,
+    source_options: ConnectionOptions,
+    target_url: str,
+    target_options: ConnectionOptions,
+    *,
+    hidden: Sequence[str],
+    overwrite: bool,
+    follow: bool,
+) -> None:
+    """Copies the data of both APIs, or with `follow` only the v2 keys and their changes.
+
+    Either server may lack either API. Raises TransferError if the source has data for an API that
+    the target lacks, but only after it has copied everything else.
+    """
+    source_login = source_options.read_login()
+    target_login = target_options.read_login()
+    source = source_options.make_client(Client, source_url, source_login)
+    target = target_options.make_client(Client, target_url, target_login)
+    if follow:
+        import_v2(source, target, hidden=hidden, overwrite=overwrite, follow=True)
+        return
+    try:
+        source_v3 = V3Server(source_options.make_client(v3.Client, source_url, source_login))
+    except V3Missing:
+        import_v2(source, target, hidden=hidden, overwrite=overwrite)
+        return
+
+    target_lacks_v2 = False
+    try:
+        import_v2(source, target, hidden=hidden, overwrite=overwrite)
+    except V2Missing as missing:
+        print_status(str(missing))
+        target_lacks_v2 = missing.url == target_url
+
+    try:
+        # The import copies the source's users, so their login also works when it is repeated.
+        login = target_login or source_login
+        target_v3 = V3Server(target_options.make_client(v3.Client, target_url, login))
+    except V3Missing as missing:
+        if source_v3.is_authenticated or any(source_v3.all_keys()):
+            raise TransferError(
+                f"the v3 data of {source_v3.url} was left out: {missing}. If that is a gateway,"
+                " import into the etcd behind it"
+            ) from missing
+    else:
+        _import_v3(source_v3, target_v3, overwrite=overwrite)
+    if target_lacks_v2:
+        raise TransferError(f"v2's keys were left out: {target_url} does not serve the v2 API")
+
+
+def import_v2(
+    source: Client,
+    target: Client,
+    *,
+    hidden: Sequence[str],
+    overwrite: bool,
+    follow: bool = False,
+    bulk_writer: BulkWriter | None = None,
+) -> None:
+    """Copies the v2 keys. With `follow` it keeps copying their changes until Ctrl-C."""
+
+    def show_progress(done: int, total: int) -> None:
+        print_status(f"{done} of {total} nodes", transient=True)
+
+    hidden_paths = [path_of(key) for key in hidden]
+    copier = V2Copier(
+        source, target, hidden_paths, show_progress, overwrite=overwrite, bulk_writer=bulk_writer
+    )
+    report = follow_changes(copier) if follow else copier.copy()
+    for line in report:
+        print_status(line)
+
+
+def _import_v3(source: V3Server, target: V3Server, *, overwrite: bool) -> None:
+    """Copies the v3 keys and leases, and the users and roles if the login is permitted to."""
+    for line in copy_v3(source, target, overwrite=overwrite):
+        print_status(line)
+    try:
+        for line in copy_accounts(source, target, overwrite=overwrite):
+            print_status(line)
+    except Refused as error:
+        if error.code != PERMISSION_DENIED:
+            raise
+        print_status(f"users and roles were left out, as only role root may copy them: {error}")
