@@ -13,7 +13,8 @@ from tests.fuzz.target import Target
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.commands import KIND_PUTS, KIND_SWAPS, KIND_V3, encode_command, encode_puts
+from vard_http.v3.mvcc.commands import KIND_PUTS, KIND_SWAPS, KIND_V3, encode_command
+from vard_http.v3.mvcc.put_batches import encode_puts
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.pb.messages import (
     CompactionRequest,

@@ -69,7 +69,7 @@ def start_replica(
         recovered = storage.recover()
     share = shutil.disk_usage(config.data_dir).total // HISTORY_DISK_DIVISOR
     storage.history.set_limits(min(config.history_bytes, share), config.history_retention)
-    storage.history.excluded = tuple(map(os.fsencode, config.history_exclude))
+    storage.history.set_excluded(map(os.fsencode, config.history_exclude))
     identity = storage.identity
     return resume(
         ReplicaSettings(

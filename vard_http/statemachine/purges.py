@@ -57,7 +57,8 @@ class PurgeApplier:
         """Hide what the purge covers; the outcome is the index of its entry."""
         purge = _decode(body)
         others = [one for one in self._changes.purges if not purge.includes(one)]
-        self.index, self._changes.purges = index, (*others, purge)
+        self.index = index
+        self._changes.set_purges((*others, purge))
         self._drop_events(purge)
         return index
 
@@ -76,9 +77,11 @@ class PurgeApplier:
         return iter([encode((self.index, self._changes.purges))] if self.index else [])
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        self.index, self._changes.purges = 0, ()
+        self.index = 0
+        self._changes.set_purges(())
         for chunk in chunks:
-            self.index, self._changes.purges = _decode_snapshot(chunk)
+            self.index, purges = _decode_snapshot(chunk)
+            self._changes.set_purges(purges)
 
     def digest(self) -> Iterator[str]:
         yield "".join(sha256(chunk).hexdigest() for chunk in self.freeze())

@@ -154,6 +154,13 @@ class SqliteKeyHistory:
             with suppress(StorageFull):  # none is returned, and the next start deletes them
                 self.replace(())
 
+    def set_excluded(self, prefixes: Iterable[bytes]) -> None:
+        """Sets the prefixes of the keys whose changes are not recorded."""
+        self.excluded = tuple(prefixes)
+
+    def set_purges(self, purges: Sequence[Purge]) -> None:
+        self.purges = purges
+
     def _is_hidden(self, change: Change) -> bool:
         """Whether a change is of an excluded key, or was purged."""
         if change.key.startswith(self.excluded):

@@ -21,7 +21,7 @@ from vard_http.statemachine.vard_sessions import ClientCache
 from vard_http.v2.store import Store
 from vard_http.v2.store.ttl import TTLIndex
 from vard_http.v2.store.watch import WatcherHub
-from vard_http.v3.mvcc.watches import WatchHub
+from vard_http.v3.mvcc.watch_hub import WatchHub
 from vard_http.vard.codec import encode_not_leader, encode_response
 from vard_http.vard.requests import PendingRequest, RequestProposer
 

@@ -17,7 +17,7 @@ from tests.unit.v3.mvcc.outcomes import finished
 from vard_http.replica import ServerReplica
 from vard_http.v3.mvcc.errors import UNAVAILABLE, UNKNOWN, StatusError
 from vard_http.v3.mvcc.pending import PendingResponse
-from vard_http.v3.mvcc.watches import WatchStream
+from vard_http.v3.mvcc.watch_stream import WatchStream
 from vard_http.v3.pb.messages import (
     CompactionRequest,
     Compare,
@@ -180,7 +180,7 @@ class RevisionWatcher(WatchingClient):
         self.send(finished(response))
 
     def send(self, response: WatchResponse, _: Sequence[bytes] = ()) -> None:
-        """Take what a member tells (mvcc.watches.Client)."""
+        """Take what a member tells (mvcc.watcher.WatchClient)."""
         process = self._process
         if process is None or process.loop.dead:
             return

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from vard_http.storage import revisions, schema
-from vard_http.v3.mvcc import apply, store, watches
+from vard_http.v3.mvcc import apply, store, watch_hub
 
 
 @functools.cache
@@ -57,7 +57,7 @@ def use_tiny_slices(monkeypatch, rng):
     monkeypatch.setattr(revisions, "DELETE_SLICE_BYTES", rng.choice((60, 1000)))
     monkeypatch.setattr(revisions, "DELETE_SLICE_SECONDS", math.inf)  # a seed must repeat exactly
     monkeypatch.setattr(apply, "SWEEP_SLICE_ROWS", rng.choice((1, 3, 50)))
-    monkeypatch.setattr(watches, "MAX_BUFFERED_ROWS", rng.choice((1, 3, 1000)))
+    monkeypatch.setattr(watch_hub, "MAX_BUFFERED_ROWS", rng.choice((1, 3, 1000)))
     monkeypatch.setattr(store, "DELETE_SLICE_KEYS", rng.choice((1, 2, 50)))
 
 

@@ -43,7 +43,7 @@ class FakeMember(MemberHost):
 
     def __init__(self) -> None:
         self.part = V3Applier(MemoryRows())
-        self.part.on_work = self.catch_up
+        self.part.set_work_listener(self.catch_up)
         self._loop = asyncio.get_running_loop()
         self.slices = SliceScheduler(self.when_free, time.monotonic)
         self._index = 0

@@ -1,1 +1,9 @@
-"""The store of the v3 API: keys by revision, transactions, leases, watches; pure."""
+"""This package implements the multi-version key-value store behind the v3 API.
+
+It covers keys and their revisions, transactions, leases, watches, users and alarms. It does no I/O
+and reads no clock: rows are persisted through the `Rows` protocol, and times come with the log.
+
+Start with `apply` (the entry point for committed log entries), `store` (the request handlers) and
+`revisions` (the MVCC core). Work that could block the event loop for long runs in bounded steps,
+which the package calls slices.
+"""

@@ -1,11 +1,11 @@
-"""Alarms of the cluster: each stops writes on all members until somebody takes it back.
+"""This module stores the cluster's alarms. An alarm blocks writes on all members until disarmed.
 
-| alarm | who raises it | what is refused |
+| alarm | raised by | rejects |
 | --- | --- | --- |
-| NOSPACE | a member without room, or anybody | what adds to the store |
-| CORRUPT | the leader, for a member whose data differ, or anybody | all writes |
+| NOSPACE | a member that is out of space, or a client | writes that grow the store |
+| CORRUPT | the leader, for a member whose data differs, or a client | all writes |
 
-They are kept as facts beside the store's rows, `alarm/TYPE/MEMBER`.
+Each alarm is persisted in the store's metadata, under the name `alarm/TYPE/MEMBER`.
 """
 
 from collections.abc import Callable, Iterable
@@ -13,7 +13,7 @@ from typing import Final
 
 from vard_http.v3.mvcc.errors import TOO_MANY_REQUESTS
 from vard_http.v3.pb import messages
-from vard_http.v3.pb.messages import AlarmAction, AlarmMember, AlarmResponse
+from vard_http.v3.pb.messages import AlarmAction, AlarmMember, AlarmResponse, AlarmType
 
 MAX_ALARMS: Final = 1000
 
@@ -21,48 +21,60 @@ _ALARM_PREFIX: Final = "alarm/"
 
 
 class AlarmStore:
-    """Those that are raised, as pairs of type and member."""
+    """Holds the active alarms in `raised`, as pairs of alarm type and member ID."""
 
     def __init__(self, set_metadata: Callable[[str, bytes | None], None]) -> None:
-        """`set_metadata` keeps a fact."""
+        """Creates an empty store that persists its changes through `set_metadata`."""
         self._set_metadata = set_metadata
         self.raised: set[tuple[int, int]] = set()
 
     def load(self, metadata: Iterable[str]) -> None:
+        """Restores the alarms from the names in the store's metadata."""
         for name in metadata:
             if name.startswith(_ALARM_PREFIX):
                 kind, member = map(int, name.removeprefix(_ALARM_PREFIX).split("/"))
                 self.raised.add((kind, member))
 
     def metadata(self) -> dict[str, bytes]:
-        """All that is kept."""
-        return {f"{_ALARM_PREFIX}{kind}/{member}": b"" for kind, member in self.raised}
+        """Returns the metadata entries of all active alarms."""
+        return {_metadata_name(kind, member): b"" for kind, member in self.raised}
 
-    def has(self, kind: messages.AlarmType) -> bool:
+    def has(self, kind: AlarmType) -> bool:
+        """Returns whether an alarm of this type is active for any member."""
         return any(kind == raised for raised, _ in self.raised)
 
-    def members(self, kind: messages.AlarmType) -> set[int]:
-        """Return the members for which `kind` is raised."""
+    def members(self, kind: AlarmType) -> set[int]:
+        """Returns the members for which an alarm of this type is active."""
         return {member for raised, member in self.raised if raised == kind}
 
     def execute(self, request: messages.AlarmRequest) -> AlarmResponse:
-        """The alarms that are asked for, or the one that is raised or taken back.
+        """Activates, deactivates or lists alarms, and returns the alarms concerned.
 
-        Raises StatusError if there are too many: nobody checks whose they are.
+        Raises StatusError beyond MAX_ALARMS. The limit is needed because the member ID in a request
+        is not checked against the cluster's members.
         """
-        one = request.alarm, request.memberID
-        found = [one]
+        alarm = (request.alarm, request.memberID)
         if request.action == AlarmAction.ACTIVATE:
             if len(self.raised) >= MAX_ALARMS:
                 raise TOO_MANY_REQUESTS.error()
-            self.raised.add(one)
-            self._set_metadata(f"{_ALARM_PREFIX}{one[0]}/{one[1]}", b"")
+            alarms = [alarm]
+            self.raised.add(alarm)
+            self._set_metadata(_metadata_name(*alarm), b"")
         elif request.action == AlarmAction.DEACTIVATE:
-            found = [one] if one in self.raised else []
-            self.raised.discard(one)
-            self._set_metadata(f"{_ALARM_PREFIX}{one[0]}/{one[1]}", None)
+            alarms = [alarm] if alarm in self.raised else []
+            self.raised.discard(alarm)
+            self._set_metadata(_metadata_name(*alarm), None)
         else:
-            found = sorted(each for each in self.raised if request.alarm in (0, each[0]))
+            # The type NONE lists alarms of every type.
+            alarms = sorted(
+                (kind, member)
+                for kind, member in self.raised
+                if request.alarm in (AlarmType.NONE, kind)
+            )
         return AlarmResponse(
-            alarms=[AlarmMember(memberID=member, alarm=kind) for kind, member in found]
+            alarms=[AlarmMember(memberID=member, alarm=kind) for kind, member in alarms]
         )
+
+
+def _metadata_name(kind: int, member: int) -> str:
+    return f"{_ALARM_PREFIX}{kind}/{member}"

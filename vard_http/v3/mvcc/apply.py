@@ -1,8 +1,12 @@
-"""The v3 API's store as a part of the server's machine (statemachine/appliers.py).
+"""This module connects the v3 store to the replicated state machine (statemachine/appliers.py).
 
-Its rows are on disk by themselves, and may be ahead of the snapshot from which a member starts:
-then it passes over the entries that it has applied already. Its share of a snapshot is for members
-that have to start from another's: the facts first, then the rows in their order.
+V3Applier applies committed v3 commands, publishes their events to watchers, and writes and restores
+the v3 section of a Raft snapshot.
+
+The store persists its own rows, so after a restart it may be ahead of the member's latest snapshot.
+It then skips the entries that it has already applied. Its snapshot section is needed only by
+members that start from another member's snapshot. The section consists of a header with the
+metadata, followed by the rows in order.
 """
 
 import contextlib
@@ -12,6 +16,7 @@ from typing import Final
 
 import msgspec
 
+from vard_http.v3.mvcc.auth_store import LoginListener
 from vard_http.v3.mvcc.commands import (
     KIND_ACCESS,
     KIND_BOUNDED,
@@ -25,16 +30,17 @@ from vard_http.v3.mvcc.commands import (
 from vard_http.v3.mvcc.errors import TIMED_OUT
 from vard_http.v3.mvcc.rows import Busy, Row, Rows
 from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.mvcc.watches import WatchHub
+from vard_http.v3.mvcc.watch_hub import WatchHub
 from vard_http.v3.pb.messages import CompactionResponse
 
 SNAPSHOT_CHUNK_BYTES: Final = 256 << 10
+
 SWEEP_SLICE_ROWS: Final = 500
-"""How many rows are looked at in one slice of a compaction."""
+"""One slice of a compaction examines at most this many rows."""
 
 
 class _SnapshotHeader(msgspec.Struct, array_like=True):
-    """The first chunk: what is kept beside rows."""
+    """This is the first chunk of the snapshot section. It holds everything except the rows."""
 
     applied: int
     metadata: dict[str, bytes]
@@ -46,12 +52,15 @@ _decode_rows: Final = msgspec.msgpack.Decoder(list[Row]).decode
 
 
 def snapshot_applied_index(first_chunk: bytes) -> int:
-    """Return the last log entry that a share of a snapshot covers."""
+    """Returns the index of the last log entry that a snapshot's v3 section covers."""
     return _decode_header(first_chunk).applied
 
 
 class V3Applier:
-    """See machine.parts.Part. Nothing in it ends by itself: the leader has leases revoked."""
+    """Implements the state machine's Applier protocol for the v3 store.
+
+    Nothing in the store expires by itself: the leader proposes the revocation of expired leases.
+    """
 
     is_persistent = True
     kinds = (KIND_V3, KIND_ACCESS, KIND_PUTS, KIND_SWAPS, KIND_BOUNDED)
@@ -59,24 +68,40 @@ class V3Applier:
     def __init__(self, rows: Rows) -> None:
         self.store = MvccStore(rows)
         self.hub = WatchHub(self.store.revisions)
-        self.on_work: Callable[[], None] = lambda: None
-        """Called when there is something for `sweep` or `catch_up` to do."""
+        self._on_work: Callable[[], None] = lambda: None
+        self._on_login: LoginListener | None = None
         self._sweep_holds = 0
-        """How many snapshots are being made, for which no row may be dropped."""
+        """This counts the snapshots and hashes in progress, during which no row may be dropped."""
+
+    # The v3 services are created after the log has been replayed, so they register their listeners
+    # instead of passing them to the constructor.
+
+    def set_work_listener(self, listener: Callable[[], None]) -> None:
+        """Registers the callback that runs when `sweep` or `catch_up` has work to do."""
+        self._on_work = listener
+
+    def set_login_listener(self, listener: LoginListener) -> None:
+        """Registers the callback that receives every applied login, also after a `restore`."""
+        self._on_login = listener
+        self.store.auth.set_login_listener(listener)
 
     @property
     def size(self) -> int:
         return self.store.size
 
     def check(self, kind: str, body: bytes) -> None:
-        """Raises ValueError for what could not be applied."""
+        """Raises ValueError if the command could not be applied."""
         check_command(body, kind)
 
     def apply(self, index: int, kind: str, body: bytes) -> Outcome | None:
-        """What the client is to be told; those who watch are told at once."""
+        """Applies a command, notifies the watchers, and returns the outcome for the client.
+
+        Returns None if only a slice is done. The caller must then apply the same entry again.
+        """
         store = self.store
         if index <= store.applied:
-            # The leader did, and sent us its rows: its answer is not known here.
+            # The stored rows already include this entry, for example because they came with the
+            # leader's snapshot. Its outcome is not known here.
             return TIMED_OUT.error()
         outcome = apply_command(store, body, kind)
         if outcome is None:
@@ -85,22 +110,29 @@ class V3Applier:
         store.persist_state()
         if store.changes:
             if self.hub.is_watched:
-                several = type(outcome) is list
-                for changes in [[row] for row in store.changes] if several else [store.changes]:
+                # In a batch of Puts, every row is a revision of its own.
+                is_batch = type(outcome) is list
+                by_revision = [[row] for row in store.changes] if is_batch else [store.changes]
+                for changes in by_revision:
                     if self.hub.publish(changes):
-                        self.on_work()
+                        self._on_work()
             store.changes = ()
         elif type(outcome) is CompactionResponse:
-            self.on_work()
+            self._on_work()
         return outcome
 
     def sweep(self) -> bool:
-        """Drop a slice of what compactions freed; whether more can be dropped now. Raises Busy."""
+        """Drops a slice of compacted rows and returns whether more can be dropped now.
+
+        Raises Busy.
+        """
         revisions = self.store.revisions
-        return not (self._sweep_holds or revisions.is_writing) and revisions.sweep(SWEEP_SLICE_ROWS)
+        if self._sweep_holds or revisions.is_writing:
+            return False
+        return revisions.sweep(SWEEP_SLICE_ROWS)
 
     def catch_up(self) -> bool:
-        """Send a slice of events to watchers that are behind; whether there is more.
+        """Sends a slice of events to unsynced watchers and returns whether more remain.
 
         Raises Busy.
         """
@@ -109,16 +141,19 @@ class V3Applier:
         return self.hub.catch_up()
 
     def freeze(self) -> Iterator[bytes]:
+        """Returns the snapshot chunks of the current state. They may be consumed later."""
         if not self.store.applied:
             return iter(())
-        facts = _SnapshotHeader(self.store.applied, self.store.metadata())
-        chunks = self._chunks(self.store.revisions.state()[2])
+        header = _SnapshotHeader(self.store.applied, self.store.metadata())
+        _, _, next_number = self.store.revisions.state()
+        chunks = self._chunks(next_number)
+        # Start the generator, so that sweeping pauses now and not when the first row is read.
         next(chunks)
-        return chain((_encode(facts),), chunks)
+        return chain((_encode(header),), chunks)
 
     @contextlib.contextmanager
     def pause_sweeping(self) -> Iterator[MvccStore]:
-        """The store, of which no row is dropped meanwhile."""
+        """Yields the store and prevents rows from being dropped until the context exits."""
         self._sweep_holds += 1
         try:
             yield self.store
@@ -126,7 +161,7 @@ class V3Applier:
             self._sweep_holds -= 1
 
     def _chunks(self, end: int) -> Iterator[bytes]:
-        """Rows before number `end`; the first, empty chunk holds compaction back until the last."""
+        """Yields an empty chunk for `freeze` to consume, then the rows numbered below `end`."""
         with self.pause_sweeping() as store:
             yield b""
             chunk: list[Row] = []
@@ -136,17 +171,18 @@ class V3Applier:
                 size += len(row.kv)
                 if size >= SNAPSHOT_CHUNK_BYTES:
                     yield _encode(chunk)
-                    chunk, size = [], 0
+                    chunk = []
+                    size = 0
             yield _encode(chunk)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Take a share of a snapshot, unless our own rows go further."""
+        """Replaces the store with a snapshot section, unless the stored rows are as recent."""
         chunks = iter(chunks)
         first = next(chunks, None)
         if first is None:
             return
-        facts = _decode_header(first)
-        if facts.applied <= self.store.applied:
+        header = _decode_header(first)
+        if header.applied <= self.store.applied:
             return
         rows = self.store.revisions.rows
         self.store.revisions.readers.close_before(self.store.revisions.current + 1)
@@ -154,13 +190,16 @@ class V3Applier:
         for chunk in chunks:
             rows.add(_decode_rows(chunk))
             rows.flush_excess()
-        for name, value in facts.metadata.items():
+        for name, value in header.metadata.items():
             rows.set_metadata(name, value)
-        on_session, self.store = self.store.auth.on_session, MvccStore(rows, self.store.counters)
-        self.store.auth.on_session = on_session
+        self.store = MvccStore(rows, self.store.counters)
+        if self._on_login is not None:
+            self.store.auth.set_login_listener(self._on_login)
         self.hub.switch_store(self.store.revisions)
-        self.on_work()  # watchers are behind now
+        # The watchers are now unsynced and have to catch up.
+        self._on_work()
 
     def digest(self) -> Iterator[str]:
+        """Computes the store's fingerprint in slices; see MvccStore.digest."""
         with self.pause_sweeping() as store:
             yield from store.digest()

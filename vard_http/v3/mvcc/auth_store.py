@@ -1,11 +1,11 @@
-"""Users and roles of the v3 API (contract 6).
+"""This module stores the v3 API's users and roles and authorizes requests (v3 contract 6).
 
-They are kept as facts beside the store's rows, in etcd's own form:
+The state is persisted in the store's metadata, in etcd's own encoding:
 
-| fact | value |
+| name | value |
 | --- | --- |
-| `access` | whether it is on, how many changes there were, and when it was enabled |
-| `user/NAME`, `role/NAME` | the messages User and Role; names in hexadecimal |
+| `access` | whether auth is enabled, the auth revision, and the revision at which it was enabled |
+| `user/NAME`, `role/NAME` | an encoded User or Role message; NAME is in hexadecimal |
 """
 
 import struct
@@ -24,7 +24,10 @@ from vard_http.v3.pb.messages import LeaseTimeToLiveRequest
 from vard_http.v3.pb.protobuf import Message, decode, encode
 
 ROOT: Final = "root"
-"""The user who must exist, and the role that may do everything."""
+"""This names both the user that must exist and the role that may do everything."""
+
+LoginListener = Callable[[str, str], None]
+"""A login listener receives the user name and the token of every applied login."""
 
 _permission_key: Final = attrgetter("key")
 
@@ -35,29 +38,30 @@ _ROLE_PREFIX: Final = "role/"
 
 
 class AuthStore:
-    """What the log says of users and roles; requests are its own messages.
-
-    `on_session` gets the user and the token of everybody who logs in.
-    """
+    """Holds the replicated users and roles, and executes the Auth service's requests on them."""
 
     def __init__(self, set_metadata: Callable[[str, MetadataValue], None]) -> None:
-        """`set_metadata` keeps a fact."""
+        """Creates an empty store that persists its changes through `set_metadata`."""
         self.enabled = False
         self.revision = 1
         self.enabled_revision = 0
-        """The revision at which it was enabled."""
+        """This is the auth revision at which auth was last enabled."""
         self.users: dict[str, pb.User] = {}
         self.roles: dict[str, pb.Role] = {}
-        self.on_session: Callable[[str, str], None] = lambda _user, _token: None
+        self._on_login: LoginListener = lambda _user, _token: None
         self._set_metadata = set_metadata
         self._permission_cache: dict[str, UserPermissions] = {}
-        """A cache by user; each change updates or drops the entries that it affects."""
+        """This is keyed by user name. Every change updates or drops the entries it affects."""
+
+    def set_login_listener(self, listener: LoginListener) -> None:
+        """Registers the callback that receives every applied login."""
+        self._on_login = listener
 
     def load(self, metadata: Mapping[str, bytes]) -> None:
+        """Restores the state from the store's metadata."""
         if _STATE_NAME in metadata:
-            self.enabled, self.revision, self.enabled_revision = _STATE_FORMAT.unpack(
-                metadata[_STATE_NAME]
-            )
+            state = _STATE_FORMAT.unpack(metadata[_STATE_NAME])
+            self.enabled, self.revision, self.enabled_revision = state
         for name, value in metadata.items():
             if name.startswith(_USER_PREFIX):
                 user = decode(pb.User, value)
@@ -67,64 +71,69 @@ class AuthStore:
                 self.roles[role.name] = role
 
     def metadata(self) -> dict[str, bytes]:
-        """All that is kept; nothing if there never was a change."""
+        """Returns the metadata entries of the whole state, or none if it was never changed."""
         if self.revision == 1 and not self.enabled:
             return {}
-        users = {
-            _metadata_name(_USER_PREFIX, name): encode(user) for name, user in self.users.items()
-        }
-        roles = {
-            _metadata_name(_ROLE_PREFIX, name): encode(role) for name, role in self.roles.items()
-        }
-        return {_STATE_NAME: self._encode_state(), **users, **roles}
+        entries = {_STATE_NAME: self._encode_state()}
+        for name, user in self.users.items():
+            entries[_metadata_name(_USER_PREFIX, name)] = encode(user)
+        for name, role in self.roles.items():
+            entries[_metadata_name(_ROLE_PREFIX, name)] = encode(role)
+        return entries
 
     def _encode_state(self) -> bytes:
         return _STATE_FORMAT.pack(self.enabled, self.revision, self.enabled_revision)
 
-    # Who may do what.
+    # Authorization.
 
     def check(
         self, user: str, request: Message, leases: Leases, revision: int | None = None
     ) -> None:
-        """Raises StatusError unless `user` may have `request` carried out; empty is nobody.
+        """Raises StatusError unless `user` may execute `request`. An empty name is anonymous.
 
-        If he was known at another `revision` than this, he has to log in again to use keys.
+        `revision` is the auth revision at which the user authenticated. If it is not the current
+        one, the user has to log in again before accessing keys.
         """
         if not self.enabled or isinstance(request, pb.Session):
             return
         if not user:
             if isinstance(request, LeaseTimeToLiveRequest) and leases.get(request.ID) is None:
-                return  # that there is no such lease may be told to anybody
+                # Any client may learn that a lease does not exist.
+                return
             raise errors.USER_EMPTY.error()
-        wanted = required_access(request, leases)
-        if revision not in (None, self.revision) and any(wanted or ()):
+        # None means that the request needs the root role.
+        required = required_access(request, leases)
+        if revision not in (None, self.revision) and any(required or ()):
             raise errors.OLD_REVISION.error()
-        known = self.users.get(user)
-        if known is None:
-            raise errors.USER_NOT_FOUND.error() if wanted is None else errors.DENIED.error()
-        if ROOT in known.roles:
+        account = self.users.get(user)
+        if account is None:
+            raise errors.USER_NOT_FOUND.error() if required is None else errors.DENIED.error()
+        if ROOT in account.roles:
             return
-        if wanted is None:
-            # Without role root one may still look at oneself and at one's own roles.
-            if isinstance(request, pb.AuthRoleGetRequest) and request.role in known.roles:
+        if required is None:
+            # Users without the root role may still read their own account and their own roles.
+            if isinstance(request, pb.AuthRoleGetRequest) and request.role in account.roles:
                 return
             if isinstance(request, pb.AuthUserGetRequest) and request.name == user:
                 return
             raise errors.DENIED.error()
-        rights = self._permission_cache.get(user)
-        if rights is None:
-            roles = (self.roles[name] for name in known.roles if name in self.roles)
-            rights = UserPermissions(one for role in roles for one in role.keyPermission)
-            self._permission_cache[user] = rights
-        if not all(map(rights.allows, wanted)):
+        permissions = self._permission_cache.get(user)
+        if permissions is None:
+            roles = (self.roles[name] for name in account.roles if name in self.roles)
+            permissions = UserPermissions(grant for role in roles for grant in role.keyPermission)
+            self._permission_cache[user] = permissions
+        if not all(map(permissions.allows, required)):
             raise errors.DENIED.error()
 
     def execute(self, request: Message) -> pb.Headed:
-        """The answer, without a header. Raises StatusError if nothing was done."""
-        answer: pb.Headed | None = _BY_REQUEST[type(request)](self, request)
-        return pb.Headed() if answer is None else answer
+        """Executes an Auth request and returns its response without a header.
 
-    # Changes.
+        Raises StatusError, in which case nothing has changed.
+        """
+        response: pb.Headed | None = _BY_REQUEST[type(request)](self, request)
+        return pb.Headed() if response is None else response
+
+    # Writes.
 
     def _bump_revision(self) -> None:
         self.revision += 1
@@ -141,12 +150,12 @@ class AuthStore:
 
     def _set_role(self, role: pb.Role) -> None:
         self.roles[role.name] = role
-        # It is encoded when facts are written; doing so for each grant would be quadratic.
+        # The role is encoded when the metadata is flushed. Encoding it per grant is quadratic.
         self._set_metadata(_metadata_name(_ROLE_PREFIX, role.name), partial(encode, role))
         self._bump_revision()
 
     def _cached_users_with(self, role: pb.Role) -> list[str]:
-        """The users who have `role` and whose rights are cached."""
+        """Returns the users that have `role` and whose permissions are cached."""
         return [name for name in self._permission_cache if role.name in self.users[name].roles]
 
     def _invalidate_cache(self, role: pb.Role) -> None:
@@ -164,7 +173,7 @@ class AuthStore:
         return self.roles[name]
 
     def _guard_root(self, *names: str) -> None:
-        """While access is checked, somebody must be able to change that."""
+        """Rejects the removal of root while auth is enabled, since only root can disable it."""
         if self.enabled and set(names) == {ROOT}:
             raise errors.INVALID_MANAGEMENT.error()
 
@@ -174,7 +183,9 @@ class AuthStore:
         if ROOT not in self.users[ROOT].roles:
             raise errors.ROOT_WITHOUT_ROLE.error()
         if not self.enabled:
-            self.enabled, self.enabled_revision = True, self.revision  # which etcd leaves as it is
+            # As in etcd, enabling does not increase the auth revision.
+            self.enabled = True
+            self.enabled_revision = self.revision
             self._set_metadata(_STATE_NAME, self._encode_state())
 
     def disable(self, _: pb.AuthDisableRequest) -> None:
@@ -183,13 +194,13 @@ class AuthStore:
             self._bump_revision()
 
     def log_in(self, request: pb.Session) -> pb.AuthenticateResponse:
-        """Tell all members of a token, unless the password has changed since it was checked."""
+        """Passes a new token to the listener, unless the password changed after it was checked."""
         if not self.enabled:
             raise errors.AUTH_DISABLED.error()
         user = self.users.get(request.name)
         if user is None or user.password != request.hashedPassword:
             raise errors.AUTH_FAILED.error()
-        self.on_session(user.name, request.token)
+        self._on_login(user.name, request.token)
         return pb.AuthenticateResponse(token=request.token)
 
     def add_user(self, request: pb.AuthUserAddRequest) -> None:
@@ -202,7 +213,8 @@ class AuthStore:
 
     def delete_user(self, request: pb.AuthUserDeleteRequest) -> None:
         self._guard_root(request.name)
-        del self.users[self._require_user(request.name).name]
+        user = self._require_user(request.name)
+        del self.users[user.name]
         self._permission_cache.pop(request.name, None)
         self._set_metadata(_metadata_name(_USER_PREFIX, request.name), None)
         self._bump_revision()
@@ -213,12 +225,13 @@ class AuthStore:
         self._set_user(user)
 
     def reset_root(self, password: bytes) -> None:
-        """Let root in by the hash of another password, unless there are no users."""
+        """Recreates the root user with this password hash. Does nothing if there are no users."""
         if self.users:
             self._set_user(pb.User(name=ROOT, password=password, roles=[ROOT]))
 
     def grant_role(self, request: pb.AuthUserGrantRoleRequest) -> None:
         user = self._require_user(request.user)
+        # The root role can be granted without having been added.
         if request.role != ROOT:
             self._require_role(request.role)
         if request.role not in user.roles:
@@ -242,7 +255,8 @@ class AuthStore:
 
     def delete_role(self, request: pb.AuthRoleDeleteRequest) -> None:
         self._guard_root(request.role)
-        del self.roles[self._require_role(request.role).name]
+        deleted = self._require_role(request.role)
+        del self.roles[deleted.name]
         self._set_metadata(_metadata_name(_ROLE_PREFIX, request.role), None)
         for user in self.users.values():
             if request.role in user.roles:
@@ -252,35 +266,37 @@ class AuthStore:
 
     def grant_permission(self, request: pb.AuthRoleGrantPermissionRequest) -> None:
         role = self._require_role(request.name)
-        if (new := request.perm) is None:
+        new = request.perm
+        if new is None:
             raise errors.NO_PERMISSION_GIVEN.error()
-        # As etcd: a range that has a permission gets another one beside it, unless that is the
-        # first of its key. Only revoking it takes both.
-        held = _permissions_of(role)
-        at = bisect_left(held, new.key, key=_permission_key)
-        if at < len(held) and (held[at].key, held[at].range_end) == (new.key, new.range_end):
-            if held[at].permType != new.permType:
+        # As in etcd, only the first permission with the same key can be replaced. If a later one
+        # has the same range, the new permission is added beside it, and revoking removes both.
+        granted = _permissions_of(role)
+        index = bisect_left(granted, new.key, key=_permission_key)
+        old = granted[index] if index < len(granted) else None
+        if old is not None and (old.key, old.range_end) == (new.key, new.range_end):
+            if old.permType != new.permType:
                 self._invalidate_cache(role)
-            held[at] = new
+            granted[index] = new
         else:
-            insort(held, new, key=_permission_key)
+            insort(granted, new, key=_permission_key)
             for name in self._cached_users_with(role):
                 self._permission_cache[name].add(new)
         self._set_role(role)
 
     def revoke_permission(self, request: pb.AuthRoleRevokePermissionRequest) -> None:
         role = self._require_role(request.role)
-        held = _permissions_of(role)
-        first = bisect_left(held, request.key, key=_permission_key)
-        stop = bisect_right(held, request.key, key=_permission_key)
-        others = [one for one in held[first:stop] if one.range_end != request.range_end]
-        if len(others) == stop - first:
+        granted = _permissions_of(role)
+        first = bisect_left(granted, request.key, key=_permission_key)
+        stop = bisect_right(granted, request.key, key=_permission_key)
+        remaining = [grant for grant in granted[first:stop] if grant.range_end != request.range_end]
+        if len(remaining) == stop - first:
             raise errors.PERMISSION_NOT_GRANTED.error()
-        held[first:stop] = others
+        granted[first:stop] = remaining
         self._invalidate_cache(role)
         self._set_role(role)
 
-    # Questions.
+    # Reads.
 
     def get_user(self, request: pb.AuthUserGetRequest) -> pb.AuthUserGetResponse:
         return pb.AuthUserGetResponse(roles=self._require_user(request.name).roles)
@@ -296,17 +312,20 @@ class AuthStore:
 
 
 def _permissions_of(role: pb.Role) -> list[pb.Permission]:
-    """The role's own list, sorted by key, to be changed in place."""
+    """Returns the role's permissions, sorted by key, as a list that can be changed in place."""
     if not isinstance(role.keyPermission, list):
         role.keyPermission = list(role.keyPermission)
     return role.keyPermission
 
 
-def _metadata_name(kind: str, name: str) -> str:
-    return kind + name.encode("utf-8", "surrogateescape").hex()
+def _metadata_name(prefix: str, name: str) -> str:
+    return prefix + name.encode("utf-8", "surrogateescape").hex()
 
 
-# By their number in the log: the changes. 0: a question, which is not in it.
+_NOT_LOGGED: Final = 0
+
+# Each row has the operation's number in the Raft log, its request class and its handler. The
+# numbers are part of the log format. Reads do not go through the log.
 _METHODS: Final[Sequence[tuple[int, type[Message], Any]]] = (
     (16, pb.AuthEnableRequest, AuthStore.enable),
     (17, pb.AuthDisableRequest, AuthStore.disable),
@@ -320,14 +339,16 @@ _METHODS: Final[Sequence[tuple[int, type[Message], Any]]] = (
     (25, pb.AuthRoleDeleteRequest, AuthStore.delete_role),
     (26, pb.AuthRoleGrantPermissionRequest, AuthStore.grant_permission),
     (27, pb.AuthRoleRevokePermissionRequest, AuthStore.revoke_permission),
-    (0, pb.AuthUserGetRequest, AuthStore.get_user),
-    (0, pb.AuthUserListRequest, AuthStore.list_users),
-    (0, pb.AuthRoleGetRequest, AuthStore.get_role),
-    (0, pb.AuthRoleListRequest, AuthStore.list_roles),
+    (_NOT_LOGGED, pb.AuthUserGetRequest, AuthStore.get_user),
+    (_NOT_LOGGED, pb.AuthUserListRequest, AuthStore.list_users),
+    (_NOT_LOGGED, pb.AuthRoleGetRequest, AuthStore.get_role),
+    (_NOT_LOGGED, pb.AuthRoleListRequest, AuthStore.list_roles),
 )
 _BY_REQUEST: Final = {request: method for _, request, method in _METHODS}
 
-AUTH_WRITE_REQUESTS: Final = {number: request for number, request, _ in _METHODS if number}
-"""The requests that are in the log, by their number there."""
+AUTH_WRITE_REQUESTS: Final = {
+    number: request for number, request, _ in _METHODS if number != _NOT_LOGGED
+}
+"""This maps operation numbers to the request classes that go through the log."""
 
-AUTH_READ_REQUESTS: Final = [request for number, request, _ in _METHODS if not number]
+AUTH_READ_REQUESTS: Final = [request for number, request, _ in _METHODS if number == _NOT_LOGGED]

@@ -1,4 +1,8 @@
-"""Fields of a response whose size is known, and whose content is read only as it is sent."""
+"""This module provides response fields whose size is known but whose content is read later.
+
+A large response can then be framed first and read from storage in batches while it is being sent.
+See pending.py for the responses that hold such fields.
+"""
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
@@ -9,23 +13,23 @@ from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.stamps import count_fitting, size_of
 from vard_http.v3.pb.protobuf import varint
 
+# One batch reads at most this many rows and bytes. A larger row is read alone.
 BATCH_ROWS: Final = 128
 BATCH_BYTES: Final = 256 << 10
-"""One slice reads so many rows, or bytes of them; a larger row is read alone."""
 
 Selected = int | bytes
-"""A KeyValue of a response: the stamp of its row, or its bytes if it differs from the row."""
+"""A selected KeyValue is the stamp of its row, or its encoding if that differs from the row."""
 
 
 def prefixed_size(size: int) -> int:
-    """Return the bytes of a protobuf value of `size` bytes together with its length."""
+    """Returns the size of a protobuf value of `size` bytes, including its length prefix."""
     return len(varint(size)) + size
 
 
 class Deferred(ABC):
-    """Stands in a field of a response for `count` encoded messages.
+    """Stands in for `count` encoded messages in a field of a response.
 
-    `size` is their bytes together with their lengths, but without the field's tags.
+    `size` is their total size in bytes, including length prefixes but excluding the field's tags.
     """
 
     count = 0
@@ -33,11 +37,11 @@ class Deferred(ABC):
 
     @abstractmethod
     def batches(self, revisions: Revisions, reader: Reader) -> Iterator[list[bytes] | Pause]:
-        """Read the messages, in order, a slice at a time. Raises StatusError."""
+        """Reads the messages in order, one batch at a time. Raises StatusError."""
 
 
 class DeferredValues(Deferred):
-    """KeyValues that were selected from the index."""
+    """Stands in for KeyValues that were selected from the key index."""
 
     def __init__(self, selected: Sequence[Selected] = ()) -> None:
         self._selected: list[Selected] = []
@@ -55,21 +59,22 @@ class DeferredValues(Deferred):
 def read_batches(
     revisions: Revisions, reader: Reader, selected: Sequence[Selected]
 ) -> Iterator[list[bytes] | Pause]:
-    """Read KeyValues in order, with a pause between any two batches. Raises StatusError."""
+    """Reads KeyValues in order and pauses between batches. Raises StatusError."""
     start = 0
     while start < len(selected):
         if start:
             yield Pause.SLICE
         batch = selected[start : start + BATCH_ROWS]
         batch = batch[: count_fitting([*map(_size, batch)], BATCH_BYTES)]
-        stamps = [one for one in batch if isinstance(one, int)]
+        stamps = [entry for entry in batch if isinstance(entry, int)]
         reader.check()
         while (stored := revisions.kvs(stamps)) is None:
             yield Pause.BUSY
             reader.check()
+        # After reversing, pop() returns the values in the order of their stamps.
         stored.reverse()
         start += len(batch)
-        yield [stored.pop() if isinstance(one, int) else one for one in batch]
+        yield [stored.pop() if isinstance(entry, int) else entry for entry in batch]
 
 
 def _size(selected: Selected) -> int:

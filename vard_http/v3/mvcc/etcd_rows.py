@@ -1,4 +1,8 @@
-"""Changes as etcd stores them: those that it would have after a compaction (contract 3.8)."""
+"""This module presents the store's rows as the key-value pairs of etcd's `key` bucket.
+
+Hashes and snapshots have to match etcd's byte for byte (v3 contract 3.8). The pairs are therefore
+those that etcd would hold after a compaction, however far this member has swept its rows.
+"""
 
 import struct
 from collections.abc import Generator, Iterator
@@ -9,33 +13,35 @@ from google_crc32c import extend
 from vard_http.v3.mvcc.revisions import Revisions
 
 SLICE_BYTES: Final = 1 << 20
-"""A slice ends with the row that takes it past this."""
+"""A slice ends with the row that reaches this size."""
 
 _ROW_COST_BYTES: Final = 2048
-"""What a row counts for beside its own bytes: handling one takes as long as copying so many."""
+"""Handling a row takes as long as copying this many bytes, so it is added to each row's size."""
 
 _KEYS_PER_SLICE: Final = 500
-"""Keys of the index that one slice looks at, without reading their values."""
+"""One slice visits this many keys of the index, without reading their values."""
 
 _TOMBSTONE: Final = b"t"
-"""What etcd appends to the storage key of a deletion."""
+"""etcd appends this to the bucket key of a deletion."""
 
 _REVISION_FORMAT: Final = struct.Struct(">QcQ")
+"""etcd's bucket key is the main revision, an underscore, and the sub-revision."""
 
 Pair = tuple[bytes, bytes]
 
 
 def revision_key(revision: int, position: int = 0) -> bytes:
-    """A revision as etcd writes it."""
-    return _REVISION_FORMAT.pack(
-        revision, b"_", position
-    )  # etcd separates the two by an underscore
+    """Returns etcd's bucket key for a revision. `position` is etcd's sub-revision."""
+    return _REVISION_FORMAT.pack(revision, b"_", position)
 
 
 def read_revision_key(key: bytes) -> tuple[int, int, bool]:
-    """Revision, position, and whether it is a deletion. Raises ValueError."""
-    if len(key) - _REVISION_FORMAT.size not in (0, 1):
-        raise ValueError(f"{key!r} is no revision")
+    """Returns a bucket key's revision, position, and whether it is a deletion.
+
+    Raises ValueError.
+    """
+    if len(key) - _REVISION_FORMAT.size not in (0, len(_TOMBSTONE)):
+        raise ValueError(f"{key!r} is not a revision")
     revision, _, position = _REVISION_FORMAT.unpack_from(key)
     return revision, position, len(key) > _REVISION_FORMAT.size
 
@@ -43,15 +49,16 @@ def read_revision_key(key: bytes) -> tuple[int, int, bool]:
 def stored_pairs(
     revisions: Revisions, revision: int, compacted: int, *, surviving: bool = False
 ) -> Iterator[list[Pair]]:
-    """Yield, in slices, the changes up to `revision` that a compaction at `compacted` leaves.
+    """Yields, in slices, the changes up to `revision` that a compaction at `compacted` leaves.
 
-    They come in their order, as pairs of storage key and KeyValue. With `surviving`, a change at or
-    before `compacted` is left out unless its key still has that value at `revision`.
+    They come in order, as pairs of bucket key and KeyValue. With `surviving`, a change at or before
+    `compacted` is omitted unless its key still has that value at `revision`.
 
-    Each step reads rows, so the storage must be free for it. Between steps there may be writes, and
+    Each step reads rows, so the storage must not be busy. Between steps there may be writes, and
     rows may be swept up to `compacted`, but not beyond.
     """
-    exists = revisions.exists
+    is_current = revisions.exists
+    current_at = revision if surviving else compacted
     number = 0
     while True:
         pairs: list[Pair] = []
@@ -59,8 +66,10 @@ def stored_pairs(
         for row in revisions.rows.read(number):
             if row.revision > revision:
                 break
-            if row.revision > compacted or exists(row, revision if surviving else compacted):
-                key = revision_key(row.revision, row.position) + _TOMBSTONE * row.deleted
+            if row.revision > compacted or is_current(row, current_at):
+                key = revision_key(row.revision, row.position)
+                if row.deleted:
+                    key += _TOMBSTONE
                 pairs.append((key, row.kv))
             number = row.number + 1
             cost += len(row.kv) + _ROW_COST_BYTES
@@ -72,7 +81,7 @@ def stored_pairs(
 
 
 def checksums(slices: Iterator[list[Pair]], bucket: bytes = b"key", crc: int = 0) -> Iterator[int]:
-    """Yield etcd's running CRC-32C of a bucket, continued from `crc`, after each slice."""
+    """Yields etcd's running CRC-32C of a bucket after each slice, continuing from `crc`."""
     crc = extend(crc, bucket)
     for pairs in slices:
         crc = extend(crc, b"".join([part for pair in pairs for part in pair]))
@@ -80,20 +89,22 @@ def checksums(slices: Iterator[list[Pair]], bucket: bytes = b"key", crc: int = 0
 
 
 def hash_kv(revisions: Revisions, revision: int, compacted: int) -> Iterator[int]:
-    """Compute etcd's HashKV of `revision` in steps, as `stored` reads; the last number is the hash.
+    """Computes etcd's HashKV at `revision` in slices. The last number yielded is the hash.
 
-    Of the compacted changes etcd covers only those that are current at `revision`, unless no key
-    exists then.
+    Of the compacted changes, etcd hashes only those that are current at `revision`, unless no key
+    exists at that revision. The rules of `stored_pairs` apply between slices.
     """
-    surviving = compacted > 0 and (yield from _any_exists(revisions, revision))
+    surviving = False
+    if compacted > 0:
+        surviving = yield from _any_exists(revisions, revision)
     yield from checksums(stored_pairs(revisions, revision, compacted, surviving=surviving))
 
 
 def _any_exists(revisions: Revisions, revision: int) -> Generator[int, None, bool]:
-    """Return whether there was any key at `revision`; yield 0 between slices."""
-    first: bytes | None = b""
-    while first is not None:
-        stamps, first = revisions.stamps_at(first, None, revision, _KEYS_PER_SLICE)
+    """Returns whether any key existed at `revision`. Yields 0 between slices."""
+    next_key: bytes | None = b""
+    while next_key is not None:
+        stamps, next_key = revisions.stamps_at(next_key, None, revision, _KEYS_PER_SLICE)
         if stamps:
             return True
         yield 0

@@ -1,8 +1,8 @@
-"""Events as they travel, and those of a revision that is too large to be held in memory.
+"""This module encodes watch events, including those of a revision too large to hold in memory.
 
-All events of a revision go into one response, unless the watch allows fragments. For a large
-revision the rows are read twice: once to learn the size of each watcher's response, and again as
-that response is sent.
+All events of a revision go into one response, unless the watch allows fragments. The rows of a
+large revision are read twice: once to measure each watcher's response, and again while that
+response is being sent.
 """
 
 from collections.abc import Iterator
@@ -14,46 +14,49 @@ from vard_http.v3.mvcc.revisions import Revisions
 from vard_http.v3.mvcc.rows import Busy, Row
 from vard_http.v3.mvcc.stamps import ABSENT, is_deletion, size_of
 from vard_http.v3.mvcc.watcher_index import WatcherIndex
+from vard_http.v3.pb.messages import EventType
 from vard_http.v3.pb.protobuf import varint
+from vard_http.v3.pb.tags import EVENT_KV, EVENT_PREV_KV, EVENT_TYPE, KV_MOD_REVISION
 
 _EVENTS_PER_SLICE: Final = 1000
-"""One slice measures about so many events, of all watchers together."""
+"""One slice measures about this many events, summed over all watchers."""
 
-_DELETE_TYPE: Final = b"\x08\x01"
-"""Event.type, field 1, with the value DELETE."""
-
-_KV_TAG: Final = b"\x12"
-"""Event.kv, field 2."""
-
-_PREV_KV_TAG: Final = b"\x1a"
-"""Event.prev_kv, field 3."""
-
-_MOD_REVISION_TAG: Final = b"\x18"
-"""KeyValue.mod_revision, field 3."""
+_DELETE_TYPE_FIELD: Final = EVENT_TYPE + varint(EventType.DELETE.value)
 
 
 def encode_event(row: Row, before: bytes | None) -> bytes:
-    """Encode an Event; a deletion tells its key and revision (contract 4.2)."""
-    kind, kv = b"", row.kv
+    """Encodes the Event of a row, with `before` as its prev_kv (v3 contract 4.2)."""
+    kv = row.kv
+    # PUT is the default type, so the field is omitted.
+    type_field = b""
     if row.deleted:
-        kind, kv = _DELETE_TYPE, kv + _MOD_REVISION_TAG + varint(row.revision)
+        # The row of a deletion stores only the key, but its event also carries the revision.
+        type_field = _DELETE_TYPE_FIELD
+        kv = kv + KV_MOD_REVISION + varint(row.revision)
     if before is None:
-        return b"".join((kind, _KV_TAG, varint(len(kv)), kv))
-    return b"".join((kind, _KV_TAG, varint(len(kv)), kv, _PREV_KV_TAG, varint(len(before)), before))
+        return b"".join((type_field, EVENT_KV, varint(len(kv)), kv))
+    return b"".join(
+        (type_field, EVENT_KV, varint(len(kv)), kv, EVENT_PREV_KV, varint(len(before)), before)
+    )
 
 
 def event_size(row: Row, previous: int) -> int:
-    """Return the bytes of the Event of `row` with the row of the stamp `previous`."""
-    size = (
-        len(encode_event(row, None)) if row.deleted else len(_KV_TAG) + prefixed_size(len(row.kv))
-    )
+    """Returns the encoded size of a row's Event. `previous` is the stamp of its prev_kv."""
+    if row.deleted:
+        size = len(encode_event(row, None))
+    else:
+        # Computing the size avoids copying a value that may be large.
+        size = len(EVENT_KV) + prefixed_size(len(row.kv))
     if not is_deletion(previous):
-        size += len(_PREV_KV_TAG) + prefixed_size(size_of(previous))
+        size += len(EVENT_PREV_KV) + prefixed_size(size_of(previous))
     return size
 
 
 def read_slice(revisions: Revisions, number: int, revision: int) -> list[Row]:
-    """Read some rows of `revision`, from row `number` on; none if that was all. Raises Busy."""
+    """Reads the next rows of `revision`, starting at row `number`. Raises Busy.
+
+    Returns an empty list after the revision's last row.
+    """
     rows: list[Row] = []
     size = 0
     for row in revisions.rows.read(number):
@@ -67,51 +70,53 @@ def read_slice(revisions: Revisions, number: int, revision: int) -> list[Row]:
 
 
 class EventFilter(Protocol):
-    """What a watcher wants."""
+    """Describes which events a watcher receives, and in what form."""
 
     prev_kv: bool
     fragment_bytes: int | None
-    """A larger response is divided; None if the watch allows no fragments."""
+    """A larger response is split into fragments. None means that the watch allows no fragments."""
 
     def wants(self, row: Row) -> bool:
-        """Tell whether a change of a key in its range is for the watcher now."""
+        """Returns whether to send a change, given that its key is in the watched range."""
 
     def matches(self, row: Row) -> bool:
-        """Tell whether the watcher's range and filters let this change through."""
+        """Returns whether a change passes the watcher's range and filters, at any revision."""
 
 
 W = TypeVar("W", bound=EventFilter)
 
 
 class DeferredEvents(Deferred):
-    """The events for one watcher among consecutive rows of one revision."""
+    """Stands in for one watcher's events among consecutive rows of one revision."""
 
-    def __init__(self, interest: EventFilter, first: Row, *, with_previous: bool) -> None:
-        self._filter = interest
+    def __init__(self, event_filter: EventFilter, first: Row, *, with_previous: bool) -> None:
+        self._filter = event_filter
         self._number = first.number
         self._revision = first.revision
         self._with_previous = with_previous
 
     def add(self, size: int) -> None:
-        """Count the next matching row, whose event has `size` bytes."""
+        """Counts the next matching row, whose event has `size` bytes."""
         self.count += 1
         self.size += prefixed_size(size)
 
     def batches(self, revisions: Revisions, reader: Reader) -> Iterator[list[bytes] | Pause]:
-        number, left = self._number, self.count
-        while left:
+        number = self._number
+        remaining = self.count
+        while remaining:
             reader.check()
             try:
                 rows = read_slice(revisions, number, self._revision)
-                wanted = [row for row in rows if self._filter.matches(row)][:left]
-                events = [self._encode(revisions, row) for row in wanted]
+                matching = [row for row in rows if self._filter.matches(row)][:remaining]
+                events = [self._encode(revisions, row) for row in matching]
             except Busy:
                 yield Pause.BUSY
                 continue
-            number, left = rows[-1].number + 1, left - len(events)
+            number = rows[-1].number + 1
+            remaining -= len(events)
             if events:
                 yield events
-            if left:
+            if remaining:
                 yield Pause.SLICE
 
     def _encode(self, revisions: Revisions, row: Row) -> bytes:
@@ -120,20 +125,21 @@ class DeferredEvents(Deferred):
 
 
 class LargeRevision(Generic[W]):
-    """Measures, a slice at a time, what some watchers get of one large revision."""
+    """Measures, one slice at a time, the responses that watchers get for one large revision."""
 
     def __init__(self, revisions: Revisions, watchers: WatcherIndex[W], first: Row) -> None:
         self.watchers = watchers
         self.revision = first.revision
+        # The previous revision has to stay readable for prev_kv.
         self.reader = revisions.readers.open(first.revision - 1)
         self.responses: dict[W, list[DeferredEvents]] = {}
-        """What each watcher gets: one response, or its fragments."""
+        """This maps each watcher to its one response, or to its fragments."""
         self._revisions = revisions
         self._number = first.number
         self._has_previous = first.revision > revisions.compacted
 
     def measure(self) -> bool:
-        """Go through the next rows; whether there were any. Raises Busy."""
+        """Measures the next rows and returns whether there were any. Raises Busy."""
         rows = read_slice(self._revisions, self._number, self.revision)
         events = 0
         for row in rows:
@@ -147,6 +153,7 @@ class LargeRevision(Generic[W]):
         return bool(rows)
 
     def _add(self, watcher: W, row: Row) -> None:
+        """Adds a row's event to the watcher's last response, or starts a new fragment with it."""
         with_previous = watcher.prev_kv and self._has_previous
         size = event_size(row, self._revisions.previous(row) if with_previous else ABSENT)
         responses = self.responses.setdefault(watcher, [])

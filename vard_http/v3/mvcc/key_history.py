@@ -1,7 +1,8 @@
-"""What was changed, when and by whom, and what was there before: enough to undo each change.
+"""This module defines the key history: a record of which key changed, when, and by which client.
 
-The store of v2 tells of each change as it is made. The rows of v3 say the same for as long as they
-are there; when a compaction takes them away, what they said comes here.
+Each record also holds the previous value, so every change can be undone. The v2 store adds a record
+for each change as it is applied. The v3 rows hold the same information until they are compacted, so
+v3 records are added when a compaction drops the rows. storage/key_history.py persists the records.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -12,18 +13,20 @@ import msgspec
 from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.rows import Row
 
+# These are the values of `Change.api`.
 V2: Final = 2
 V3: Final = 3
 
 DEFAULT_EXCLUDED_PREFIXES: Final = (b"/registry/secrets/",)
-"""The default of --history-exclude: where Kubernetes stores its Secrets."""
+"""This is the default of --history-exclude. Kubernetes stores its Secrets there."""
 
 
 class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A change of `key`, which had the value `before` since revision `since`; None and 0: no value.
+    """Records a change of `key`, which had held the value `before` since revision `since`.
 
-    `revision` is v3's, or v2's etcd index. `at` is when the change was asked for, in nanoseconds
-    since 1970, `by` who did: USER@ADDRESS or an address; empty if the cluster itself did.
+    If the key had no value, `before` is None and `since` is 0. `revision` is the v3 revision or the
+    v2 etcd index. `at` is the time of the request in nanoseconds since 1970. `by` is the client, as
+    USER@ADDRESS or an address, and is empty for a change that the cluster itself made.
     """
 
     api: int
@@ -37,10 +40,10 @@ class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class Purge(msgspec.Struct, array_like=True, frozen=True):
-    """The removal of all changes of the keys that begin with `prefix`, up to one moment.
+    """Removes the history of all keys that start with `prefix`, up to one point in time.
 
-    That moment is `v2_index` in v2, `v3_revision` in v3, and `at` in nanoseconds since 1970. It is
-    named in the command, so every member removes the same changes, whenever it applies it.
+    That point is `v2_index` in v2, `v3_revision` in v3, and `at` in nanoseconds since 1970. It is
+    part of the command, so every member removes the same changes no matter when it applies it.
     """
 
     prefix: bytes
@@ -49,67 +52,77 @@ class Purge(msgspec.Struct, array_like=True, frozen=True):
     at: int
 
     def last(self, api: int) -> int:
-        """The last revision of an API that is purged."""
+        """Returns the last purged revision of an API."""
         return self.v2_index if api == V2 else self.v3_revision
 
     def covers(self, change: Change) -> bool:
-        """Whether `change` is purged."""
+        """Returns whether this purge removes `change`."""
         return change.key.startswith(self.prefix) and change.revision <= self.last(change.api)
 
     def includes(self, other: "Purge") -> bool:
-        """Whether this purges all that `other` does."""
+        """Returns whether this purge removes everything that `other` removes."""
         later = self.v2_index >= other.v2_index and self.v3_revision >= other.v3_revision
         return later and other.prefix.startswith(self.prefix)
 
 
 Span = tuple[int, int]
-"""Numbers of the first and the last of some hundred changes that are read at once."""
+"""A span is the first and the last number of a few hundred changes that are read together."""
 
 
 class KeyHistory(Protocol):
-    """Where changes are kept, the latest ones as far as there is room."""
+    """Stores the most recent changes, up to a size limit and an age limit."""
 
-    purges: Sequence[Purge]
-    """The changes that these cover are neither kept nor returned."""
+    @property
+    def purges(self) -> Sequence[Purge]:
+        """Returns the active purges. Changes that they cover are neither stored nor returned."""
+
+    def set_purges(self, purges: Sequence[Purge]) -> None:
+        """Replaces the active purges."""
 
     @property
     def is_enabled(self) -> bool:
-        """Whether any are kept."""
+        """Returns whether changes are recorded at all."""
 
     @property
     def size(self) -> int:
-        """Bytes of all that are on disk."""
+        """Returns the size in bytes of the changes on disk."""
 
     @property
     def latest(self) -> int:
-        """The time of the last one on disk; 0 if there is none."""
+        """Returns the time of the last change on disk, or 0 if there is none."""
 
     def add(self, change: Change) -> None:
-        """Keep a change."""
+        """Records a change."""
 
     def add_all(self, changes: Iterator[Change]) -> None:
-        """Keep many, which are asked for as they are written, perhaps in another thread."""
+        """Records many changes. The iterator is consumed lazily, possibly in another thread."""
 
     def resume(self, index: int) -> int:
-        """Go on with v2's changes from `index` on; the last index whose changes are kept already.
+        """Prepares for a replay of v2 changes from `index`, and returns the last recorded index.
 
-        What a crash has left of the last one goes, if it is to come again.
+        A crash may have left the last index incomplete, so its changes are deleted if the replay
+        will produce them again.
         """
 
     def spans(self) -> Sequence[Span]:
-        """All that are on disk, in their order."""
+        """Returns the spans on disk, oldest first."""
 
     def read(self, span: Span, api: int = 0, first: bytes = b"", end: bytes = b"") -> list[Change]:
-        """Those of a span, the last first; with `api` only those of keys from `first` to `end`."""
+        """Returns the changes of a span, newest first.
+
+        If `api` is given, only that API's changes of keys with first <= key < end are returned.
+        """
 
     def replace(self, changes: Iterable[Sequence[Change]]) -> None:
-        """Keep these in place of all."""
+        """Replaces the whole history with these changes."""
 
 
 def changes_for_dropped_row(row: Row, old: Row) -> Iterator[Change]:
-    """What is to be kept of v3's row `old`, which is dropped as `row` has followed on it."""
-    fields, key = fields_of(old.kv), old.key
+    """Yields the records to keep when a compaction drops `old`, which `row` had superseded."""
+    fields = fields_of(old.kv)
+    key = old.key
     if fields.created == old.revision:
+        # `old` created the key, so no earlier row has produced a record for it.
         yield Change(V3, old.revision, old.at, old.by, "put", key)
     action = "delete" if row.deleted else "put"
     yield Change(V3, row.revision, row.at, row.by, action, key, old.revision, fields.value)

@@ -1,7 +1,9 @@
-"""Every key that has a change on record, in byte order.
+"""This module implements the in-memory index of all keys that have a stored row, in byte order.
 
-The keys are in chunks of some hundred, so that an insertion moves little, nothing has to be copied
-at once as the index grows, and a count of a large range adds up chunks.
+The keys are held in sorted chunks of a few hundred. An insertion therefore moves little data, the
+index never has to be copied as it grows, and counting a large range only sums per-chunk counts.
+
+A key is live if its last change is a put. A deleted key stays in the index until it is compacted.
 """
 
 from bisect import bisect_left, bisect_right
@@ -14,17 +16,21 @@ import msgspec
 from vard_http.v3.mvcc.stamps import ABSENT
 
 MAX_CHUNK_KEYS: Final = 1024
-"""A chunk that grows past this is cut in two."""
+"""A chunk that grows beyond this size is split in two."""
+
+_key_of: Final = attrgetter("key")
+_created_of: Final = attrgetter("created")
 
 
 class Item(msgspec.Struct, gc=False):
-    """A key, and what its current life is like; `created` is 0 while the key is deleted.
+    """Holds a key's current create revision, version and lease, and the stamps of its rows.
 
-    It has the stamps of its changes on record (see stamps.py): the `last`, 0 if there is none,
-    and those that are `older`, in order. Most keys have one: there are millions of them, so that
-    each object for a key costs much, and those that the garbage collector looks at even more.
+    `created` is 0 while the key is deleted. `last` is the stamp (see stamps.py) of the newest row,
+    or 0 if there is none. `older` holds the other stamps in order, and may start with ABSENT in
+    place of stamps that were forgotten.
 
-    `older` may begin with ABSENT, in the place of stamps that were forgotten.
+    Most keys have a single row and therefore need no list. That matters with millions of keys,
+    where every object per key is costly, especially one that the garbage collector tracks.
     """
 
     key: bytes
@@ -35,7 +41,7 @@ class Item(msgspec.Struct, gc=False):
     lease: int = 0
 
     def add_stamp(self, stamp: int) -> None:
-        """Note the stamp of a change."""
+        """Records the stamp of the key's newest row."""
         if self.older:
             self.older.append(self.last)
         elif self.last:
@@ -43,39 +49,40 @@ class Item(msgspec.Struct, gc=False):
         self.last = stamp
 
     def before(self, end: int) -> int:
-        """Return the last stamp below `end`, or ABSENT."""
+        """Returns the last stamp below `end`, or ABSENT."""
         if self.last < end:
             return self.last or ABSENT
-        at = bisect_left(self.older, end)
-        return self.older[at - 1] if at else ABSENT
+        index = bisect_left(self.older, end)
+        return self.older[index - 1] if index else ABSENT
 
     @property
     def oldest(self) -> int:
-        """The first stamp on record."""
+        """Returns the first stamp that has not been forgotten."""
         first = bisect_right(self.older, ABSENT)
         return self.older[first] if first < len(self.older) else self.last
 
     def forget(self, end: int) -> Sequence[int]:
-        """Drop the stamps below `end`, and return them."""
+        """Drops the stamps below `end` and returns them."""
         older = self.older or []
         first = bisect_right(older, ABSENT)
         if self.last < end:
             dropped = [*older[first:], self.last]
-            self.last, self.older = 0, ()
+            self.last = 0
+            self.older = ()
             return dropped
-        at = max(first, bisect_left(older, end))
-        dropped = older[first:at]
+        stop = max(first, bisect_left(older, end))
+        dropped = older[first:stop]
         # Deleting from the front moves the whole list, which would make the compaction of a key
         # with many revisions quadratic. So the list is cut only when half of it is forgotten.
-        if 2 * at >= len(older):
-            self.older = older[at:] or ()
+        if 2 * stop >= len(older):
+            self.older = older[stop:] or ()
         else:
-            older[first:at] = [ABSENT] * len(dropped)
+            older[first:stop] = [ABSENT] * len(dropped)
         return dropped
 
 
 class _Chunk(msgspec.Struct, gc=False):
-    """`alive` counts the items that are not deleted."""
+    """Holds consecutive keys and their items in parallel lists, and counts the live ones."""
 
     keys: list[bytes]
     items: list[Item]
@@ -83,113 +90,133 @@ class _Chunk(msgspec.Struct, gc=False):
 
 
 def bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes | None]:
-    """The first key of a range, and the first behind it; None if it has no end (contract 3.2)."""
+    """Converts a request's range to a half-open interval (v3 contract 3.2).
+
+    The end is None if the range has no upper bound.
+    """
     if not range_end:
+        # Appending a zero byte gives the next key in byte order.
         return key, key + b"\0"
-    return key, None if range_end == b"\0" else range_end
+    if range_end == b"\0":
+        # In etcd's API, a single zero byte means "all keys from `key` on".
+        return key, None
+    return key, range_end
 
 
 class KeyIndex:
+    """Maps keys to their items and iterates over key ranges in order."""
+
     def __init__(self, items: Sequence[Item] = ()) -> None:
-        """Begin with `items`, which are in order."""
+        """Builds the index from `items`, which must be sorted by key."""
         self._chunks: list[_Chunk] = []
-        for start in range(0, len(items), MAX_CHUNK_KEYS // 2):
-            part = [*items[start : start + MAX_CHUNK_KEYS // 2]]
-            alive = len(part) - [*map(attrgetter("created"), part)].count(0)
-            self._chunks.append(_Chunk([*map(attrgetter("key"), part)], part, alive))
+        # Chunks start half full, so that the first insertions do not split them.
+        size = MAX_CHUNK_KEYS // 2
+        for start in range(0, len(items), size):
+            chunk_items = list(items[start : start + size])
+            deleted_count = list(map(_created_of, chunk_items)).count(0)
+            keys = list(map(_key_of, chunk_items))
+            self._chunks.append(_Chunk(keys, chunk_items, len(chunk_items) - deleted_count))
         self._firsts = [chunk.keys[0] for chunk in self._chunks]
-        """The first key of each chunk; chunks are never empty."""
+        """This holds the first key of each chunk. Chunks are never empty."""
 
     def __len__(self) -> int:
-        """How many chunks there are."""
+        """Returns the number of chunks, not of keys."""
         return len(self._chunks)
 
     def get(self, key: bytes) -> Item | None:
-        if number := bisect_right(self._firsts, key):
-            chunk = self._chunks[number - 1]
+        """Returns the item of a live or deleted key, or None if the key is not in the index."""
+        next_chunk = bisect_right(self._firsts, key)
+        if next_chunk:
+            chunk = self._chunks[next_chunk - 1]
             keys = chunk.keys
-            at = bisect_left(keys, key)
-            if at < len(keys) and keys[at] == key:
-                return chunk.items[at]
+            index = bisect_left(keys, key)
+            if index < len(keys) and keys[index] == key:
+                return chunk.items[index]
         return None
 
     def add(self, item: Item) -> None:
-        """Take in a deleted item whose key is new."""
+        """Inserts the item of a new key. It counts as deleted until `adjust_live_count`."""
         if not self._chunks:
             self._firsts.append(item.key)
             self._chunks.append(_Chunk([item.key], [item], 0))
             return
         number = max(0, bisect_right(self._firsts, item.key) - 1)
         chunk = self._chunks[number]
-        at = bisect_left(chunk.keys, item.key)
-        chunk.keys.insert(at, item.key)
-        chunk.items.insert(at, item)
+        index = bisect_left(chunk.keys, item.key)
+        chunk.keys.insert(index, item.key)
+        chunk.items.insert(index, item)
         self._firsts[number] = chunk.keys[0]
         if len(chunk.keys) > MAX_CHUNK_KEYS:
             self._split(number)
 
     def remove(self, key: bytes) -> None:
-        """Forget a deleted key."""
+        """Removes a deleted key from the index."""
         number = bisect_right(self._firsts, key) - 1
         chunk = self._chunks[number]
-        at = bisect_left(chunk.keys, key)
-        del chunk.keys[at], chunk.items[at]
+        index = bisect_left(chunk.keys, key)
+        del chunk.keys[index]
+        del chunk.items[index]
         if chunk.keys:
             self._firsts[number] = chunk.keys[0]
         else:
-            del self._chunks[number], self._firsts[number]
+            del self._chunks[number]
+            del self._firsts[number]
 
-    def adjust_live_count(self, key: bytes, by: int) -> None:
-        """Note that `key` was deleted (-1), or lives again (1)."""
-        self._chunks[bisect_right(self._firsts, key) - 1].live_count += by
+    def adjust_live_count(self, key: bytes, delta: int) -> None:
+        """Records that `key` became live (1) or was deleted (-1)."""
+        self._chunks[bisect_right(self._firsts, key) - 1].live_count += delta
 
     def mark_deleted(self, items: Sequence[Item]) -> None:
-        """Note that `items`, which are in order, were deleted."""
-        number = 0
-        while number < len(items):
-            at = bisect_right(self._firsts, items[number].key)
-            end = len(items)
-            if at < len(self._firsts):
-                end = bisect_left(items, self._firsts[at], number, key=lambda item: item.key)
-            self._chunks[at - 1].live_count -= end - number
-            number = end
+        """Subtracts deleted `items`, which must be sorted by key, from the live counts."""
+        start = 0
+        # Each iteration handles all the items that are in one chunk.
+        while start < len(items):
+            next_chunk = bisect_right(self._firsts, items[start].key)
+            stop = len(items)
+            if next_chunk < len(self._firsts):
+                stop = bisect_left(items, self._firsts[next_chunk], start, key=_key_of)
+            self._chunks[next_chunk - 1].live_count -= stop - start
+            start = stop
 
     def between(self, first: bytes, end: bytes | None) -> Iterator[Item]:
-        """The items with first <= key < end. Not to be used across changes of the index."""
-        for chunk, begin, stop in self._chunk_slices(first, end):
-            yield from chunk.items[begin:stop]
+        """Yields the items with first <= key < end. The index must not change meanwhile."""
+        for chunk, start, stop in self._chunk_slices(first, end):
+            yield from chunk.items[start:stop]
 
     def live_between(self, first: bytes, end: bytes | None) -> Iterator[Item]:
-        """Those of `between` that are not deleted."""
-        for chunk, begin, stop in self._chunk_slices(first, end):
+        """Yields the items of `between` that are live."""
+        for chunk, start, stop in self._chunk_slices(first, end):
             if chunk.live_count:
-                yield from (item for item in chunk.items[begin:stop] if item.created)
+                yield from (item for item in chunk.items[start:stop] if item.created)
 
     def count_live(self, first: bytes, end: bytes | None) -> int:
-        """How many items `living` would give."""
-        return sum(
-            chunk.live_count
-            if stop - begin == len(chunk.keys)
-            else sum(1 for item in chunk.items[begin:stop] if item.created)
-            for chunk, begin, stop in self._chunk_slices(first, end)
-        )
+        """Returns the number of live keys with first <= key < end."""
+        count = 0
+        for chunk, start, stop in self._chunk_slices(first, end):
+            if stop - start == len(chunk.keys):
+                count += chunk.live_count
+            else:
+                count += sum(1 for item in chunk.items[start:stop] if item.created)
+        return count
 
     def _chunk_slices(self, first: bytes, end: bytes | None) -> Iterator[tuple[_Chunk, int, int]]:
-        """The chunks that have a part of a range, and where in them that begins and stops."""
-        number = max(0, bisect_right(self._firsts, first) - 1)
-        behind = len(self._chunks) if end is None else bisect_left(self._firsts, end)
-        for chunk in self._chunks[number:behind]:
-            begin = bisect_left(chunk.keys, first)
+        """Yields each chunk that overlaps a range, with the start and stop of the overlap."""
+        first_chunk = max(0, bisect_right(self._firsts, first) - 1)
+        end_chunk = len(self._chunks) if end is None else bisect_left(self._firsts, end)
+        for chunk in self._chunks[first_chunk:end_chunk]:
+            start = bisect_left(chunk.keys, first)
             stop = len(chunk.keys) if end is None else bisect_left(chunk.keys, end)
-            yield chunk, begin, stop
+            yield chunk, start, stop
 
     def _split(self, number: int) -> None:
+        """Moves the upper half of a chunk into a new chunk."""
         chunk = self._chunks[number]
         half = len(chunk.keys) // 2
         items = chunk.items[half:]
-        alive = sum(1 for item in items if item.created)
-        upper = _Chunk(chunk.keys[half:], items, alive)
-        del chunk.keys[half:], chunk.items[half:]
-        chunk.live_count -= alive
+        live_count = sum(1 for item in items if item.created)
+        upper = _Chunk(chunk.keys[half:], items, live_count)
+        del chunk.keys[half:]
+        del chunk.items[half:]
+        chunk.live_count -= live_count
         self._chunks.insert(number + 1, upper)
         self._firsts.insert(number + 1, upper.keys[0])

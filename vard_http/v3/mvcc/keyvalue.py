@@ -1,44 +1,65 @@
-"""A KeyValue as it is stored and sent: encoded once, when its key is written.
+"""This module encodes and parses etcd's KeyValue message by hand, for speed.
 
-What only looks at one reads it in place: the fields come in their order, empty ones are missing.
+A KeyValue is encoded once, when its key is written, and is then stored and sent as those bytes.
+The parsers read only what this module has encoded, so they can rely on the order of the fields:
+
+    key | create_revision | mod_revision | version | value | lease
+
+An empty value and a zero lease are omitted. A deletion has only the key. Every tag has one byte.
 """
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from vard_http.v3.pb.protobuf import read_varint, varint
+from vard_http.v3.pb.tags import (
+    KV_CREATE_REVISION,
+    KV_KEY,
+    KV_LEASE,
+    KV_MOD_REVISION,
+    KV_VALUE,
+    KV_VERSION,
+)
 
-_MASK64 = (1 << 64) - 1
-_VALUE = ord("*")
-"""The tag of the value's field."""
+_MASK64: Final = (1 << 64) - 1
+_INT64_MAX: Final = (1 << 63) - 1
+
+_VALUE_TAG: Final = ord(KV_VALUE)
 
 
 def encode_kv_suffix(value: bytes, lease: int) -> bytes:
-    """What the KeyValue of a key that exists ends with."""
-    end = b"*%b%b" % (varint(len(value)), value) if value else b""
-    return b"%b0%b" % (end, varint(lease & _MASK64)) if lease else end
+    """Encodes the value and lease fields, which are known before a revision is assigned."""
+    suffix = b"%b%b%b" % (KV_VALUE, varint(len(value)), value) if value else b""
+    if not lease:
+        return suffix
+    # A negative lease ID is encoded as its 64-bit two's complement.
+    return b"%b%b%b" % (suffix, KV_LEASE, varint(lease & _MASK64))
 
 
-def encode_kv(key: bytes, created: int, modified: int, version: int, end: bytes) -> bytes:
-    """The KeyValue of a key that exists; `end` is from `encode_kv_suffix`."""
+def encode_kv(key: bytes, created: int, modified: int, version: int, suffix: bytes) -> bytes:
+    """Encodes the KeyValue of a put. `suffix` comes from `encode_kv_suffix`."""
     return b"".join((
-        b"\n", varint(len(key)), key,
-        b"\x10", varint(created), b"\x18", varint(modified), b" ", varint(version), end,
+        KV_KEY, varint(len(key)), key,
+        KV_CREATE_REVISION, varint(created),
+        KV_MOD_REVISION, varint(modified),
+        KV_VERSION, varint(version),
+        suffix,
     ))  # fmt: skip
 
 
 def encode_deletion(key: bytes) -> bytes:
-    """The KeyValue that tells of a deletion: only its key."""
-    return b"\n" + varint(len(key)) + key
+    """Encodes the KeyValue of a deletion, which has only the key."""
+    return KV_KEY + varint(len(key)) + key
 
 
 def key_of(kv: bytes) -> bytes:
-    """The key of any encoded KeyValue."""
+    """Returns the key of an encoded KeyValue."""
+    # Byte 0 is the key's tag.
     size, start = read_varint(kv, 1)
     return kv[start : start + size]
 
 
 class Fields(NamedTuple):
-    """All of a KeyValue but its key; kv[before_value:after_value] is the value's field."""
+    """Holds a KeyValue's fields except the key. kv[before_value:after_value] is the value field."""
 
     created: int
     modified: int
@@ -50,54 +71,75 @@ class Fields(NamedTuple):
 
 
 def fields_of(kv: bytes) -> Fields:
-    """The fields of a key that exists."""
-    size, at = read_varint(kv, 1)
-    created, at = read_varint(kv, at + size + 1)
-    modified, at = read_varint(kv, at + 1)
-    version, at = read_varint(kv, at + 1)
-    before, value, lease = at, b"", 0
-    if kv[at : at + 1] == b"*":
-        size, start = read_varint(kv, at + 1)
-        at = start + size
-        value = kv[start:at]
-    if at < len(kv):
-        lease, _ = read_varint(kv, at + 1)
-        lease -= (lease >> 63) << 64
-    return Fields(created, modified, version, value, lease, before, at)
+    """Parses the KeyValue of a put."""
+    # Each `+ 1` skips a tag.
+    key_size, position = read_varint(kv, 1)
+    created, position = read_varint(kv, position + key_size + 1)
+    modified, position = read_varint(kv, position + 1)
+    version, position = read_varint(kv, position + 1)
+    before_value = position
+    value = b""
+    if kv[position : position + 1] == KV_VALUE:
+        value_size, start = read_varint(kv, position + 1)
+        position = start + value_size
+        value = kv[start:position]
+    lease = 0
+    if position < len(kv):
+        lease, _ = read_varint(kv, position + 1)
+        if lease > _INT64_MAX:
+            lease -= 1 << 64
+    return Fields(created, modified, version, value, lease, before_value, position)
 
 
 def parse_index_fields(kv: bytes, modified: int) -> tuple[bytes, int, int, int]:
-    """The key, and of its fields `created`, `version` and `lease`; a deletion has zeros.
+    """Returns the key, create revision, version and lease. The numbers are 0 for a deletion.
 
-    A start reads millions, so numbers of one byte are read here, and all else is passed over
-    where that can be: version 1 was created at the revision at which it was `modified`.
+    `modified` is the KeyValue's mod revision. Startup calls this for millions of rows, so it avoids
+    calls: it reads one-byte varints (0x7F or less) inline and skips fields that it does not need.
     """
-    size, at = kv[1], 2
-    if size > 0x7F:
-        size, at = read_varint(kv, 1)
-    key, at = kv[at : at + size], at + size
-    if at == len(kv):
+    key_size = kv[1]
+    position = 2
+    if key_size > 0x7F:
+        key_size, position = read_varint(kv, 1)
+    key = kv[position : position + key_size]
+    position += key_size
+    if position == len(kv):
         return key, 0, 0, 0
-    first = at = at + 1
-    while kv[at] > 0x7F:
-        at += 1
-    at += 2
-    while kv[at] > 0x7F:
-        at += 1
-    created, version, at = modified, kv[at + 2], at + 3
-    if version != 1:
-        created, (version, at) = read_varint(kv, first)[0], read_varint(kv, at - 1)
-    if at < len(kv) and kv[at] == _VALUE:
-        size, at = kv[at + 1], at + 2
-        if size > 0x7F:
-            size, at = read_varint(kv, at - 1)
-        at += size
-    if at == len(kv):
+
+    # Skip the tag of create_revision, and move to the last byte of its varint.
+    position += 1
+    created_start = position
+    while kv[position] > 0x7F:
+        position += 1
+    # Skip that byte and the tag of mod_revision, and move to the last byte of its varint.
+    position += 2
+    while kv[position] > 0x7F:
+        position += 1
+    # Skip that byte and the tag of version.
+    position += 2
+    version = kv[position]
+    if version == 1:
+        # This row created the key, so the create revision need not be parsed.
+        created = modified
+        position += 1
+    else:
+        created, _ = read_varint(kv, created_start)
+        version, position = read_varint(kv, position)
+
+    if position < len(kv) and kv[position] == _VALUE_TAG:
+        value_size = kv[position + 1]
+        position += 2
+        if value_size > 0x7F:
+            value_size, position = read_varint(kv, position - 1)
+        position += value_size
+    if position == len(kv):
         return key, created, version, 0
-    lease, _ = read_varint(kv, at + 1)
-    return key, created, version, lease - ((lease >> 63) << 64)
+    lease, _ = read_varint(kv, position + 1)
+    if lease > _INT64_MAX:
+        lease -= 1 << 64
+    return key, created, version, lease
 
 
 def without_value(kv: bytes, fields: Fields) -> bytes:
-    """The same with an empty value; `fields` are its own."""
+    """Returns `kv` without its value. `fields` must be `fields_of(kv)`."""
     return kv[: fields.before_value] + kv[fields.after_value :]

@@ -1,12 +1,13 @@
-"""A response whose values are still in the store.
+"""This module defines PendingResponse, a response whose values have not been read yet.
 
-Applying an entry reads no value for its response. It notes what is to be read, and at which moment.
-Only the member that has the client goes on, after the entry, and in slices:
+Applying a log entry reads no values for its response. It only records what to read, and as of which
+point in the store's history. The member that serves the client then finishes the response in
+slices, after the entry has been applied:
 
-1. `open` keeps that moment readable. It has to be called before the next sweep.
-2. `select` finds the keys of the ranges. After it the size of the response is known.
-3. `read` puts the values into the message; or a large response is sent as they are read.
-4. `close` lets the rows go.
+1. `open` keeps that point readable. It must be called before the next sweep.
+2. `select` finds the keys of the ranges. After this the size of the response is known.
+3. `read` fills the values into the message. A large response is streamed with `batches` instead.
+4. `close` allows the rows to be dropped again.
 """
 
 from collections.abc import Iterator
@@ -21,13 +22,13 @@ from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message
 
 _RANGES_PER_SLICE: Final = 2
-"""Ranges of a transaction that are begun in one slice; those of a lock are two."""
+"""One slice starts this many ranges of a transaction. The transaction of a lock has two."""
 
 M = TypeVar("M", bound=Message)
 
 
 class _Range(NamedTuple):
-    """A range that sees the rows whose stamps are below `bound`."""
+    """Describes a range that is still to be selected from the rows with stamps below `bound`."""
 
     request: pb.RangeRequest
     bound: int
@@ -35,30 +36,35 @@ class _Range(NamedTuple):
 
 
 class _Field(NamedTuple):
+    """Describes a field of `message` that is still to be read."""
+
     message: Message
     name: str
     deferred: Deferred
 
 
 class PendingResponse:
-    """Collects what a response has to read, and then reads it."""
+    """Collects the ranges and values that a response needs, and reads them later."""
 
     message: Message
+    """This is the whole response. `wrap` sets it."""
+
     _reader: Reader
+    """`open` sets this."""
 
     def __init__(self, revisions: Revisions, revision: int) -> None:
-        """`revision` is the oldest that is needed, unless a range asks for an older one."""
+        """Creates a response that needs no revision before `revision`, unless a range says so."""
         self._revisions = revisions
         self._revision = revision
         self._ranges: list[_Range] = []
         self._fields: list[_Field] = []
 
-    # While the response is made.
+    # These methods are called while the request is being applied.
 
     def add_range(self, request: pb.RangeRequest, bound: int, revision: int) -> pb.RangeResponse:
-        """Note a range, and return its response, which has `revision` in its header.
+        """Records a range and returns its unfinished response, with `revision` in the header.
 
-        A request for the newest revision sees the rows whose stamps are below `bound`.
+        A request for the latest revision sees the rows whose stamps are below `bound`.
         """
         if request.revision > 0:
             self._revision = min(self._revision, request.revision)
@@ -67,48 +73,51 @@ class PendingResponse:
         if not is_single_key_read(request) or bound < self._revisions.end:
             self._ranges.append(_Range(request, bound, response))
         elif (item := self._revisions.get_live(request.key)) is not None:
-            # The fast path for one key as it is now: the index has its row at once.
+            # The current value of a single key needs no selection: the index has its stamp.
             response.count = 1
             self.defer(response, "kvs", DeferredValues((item.last,)))
         return response
 
     def defer(self, message: Message, name: str, deferred: Deferred) -> None:
-        """Put `deferred` into a field of the response, or of a message within it."""
+        """Puts `deferred` into a field of the response or of a message nested in it."""
         if deferred.count:
             setattr(message, name, deferred)
             self._fields.append(_Field(message, name, deferred))
 
     def wrap(self, message: M) -> "M | PendingResponse":
-        """Return the outcome for the whole response: itself, if there is nothing to be read."""
+        """Sets the whole response. Returns `message` if nothing is left to read, or else self."""
         self.message = message
         return self if self._ranges or self._fields else message
 
-    # On the member that has the client. All that reads raises StatusError.
+    # These methods are called on the member that serves the client. Reads may raise StatusError.
 
     def open(self) -> None:
+        """Prevents the rows that the response needs from being dropped."""
         self._reader = self._revisions.readers.open(self._revision)
 
     def select(self) -> Iterator[Pause]:
-        for number, (request, bound, response) in enumerate(self._ranges):
-            if number and not number % _RANGES_PER_SLICE:
+        """Selects the keys of all recorded ranges."""
+        for index, (request, bound, response) in enumerate(self._ranges):
+            if index and index % _RANGES_PER_SLICE == 0:
                 yield Pause.SLICE
             selection = Selection(self._revisions, self._reader, request, bound)
             yield from selection.run()
-            response.count, response.more = selection.count, selection.more
+            response.count = selection.count
+            response.more = selection.more
             self.defer(response, "kvs", selection.values)
 
     @property
     def size(self) -> int:
-        """The bytes that are still to be read."""
+        """Returns the number of bytes that are still to be read."""
         return sum(field.deferred.size for field in self._fields)
 
     @property
     def count(self) -> int:
-        """The KeyValues or events that are still to be read."""
+        """Returns the number of KeyValues or events that are still to be read."""
         return sum(field.deferred.count for field in self._fields)
 
     def read(self) -> Iterator[Pause]:
-        """Put the values into the message, one field after the other."""
+        """Reads the values into the message, one field at a time."""
         while self._fields:
             message, name, deferred = self._fields[-1]
             values: list[bytes] = []
@@ -117,13 +126,15 @@ class PendingResponse:
                     yield batch
                 else:
                     values += batch
+            # PutResponse.prev_kv is the only deferred field that is not repeated.
             is_single = isinstance(message, pb.PutResponse)
             setattr(message, name, values[0] if is_single else values)
             self._fields.pop()
 
     def batches(self, deferred: Deferred) -> Iterator[list[bytes] | Pause]:
-        """Read one field of the message without keeping its values."""
+        """Reads one deferred field in batches, without storing its values in the message."""
         return deferred.batches(self._revisions, self._reader)
 
     def close(self) -> None:
+        """Allows the rows to be dropped again."""
         self._reader.close()

@@ -1,7 +1,8 @@
-"""What a user of v3 may read and write (contract 6.1 and 6.4).
+"""This module decides which keys a v3 user may read and write (v3 contract 6.1 and 6.4).
 
-Decided here for every request alike, on the member that is asked and again when the log is applied:
-a member that has not heard of a change yet lets nobody do what is forbidden by then.
+`required_access` lists the key ranges that a request touches, and UserPermissions checks them
+against a user's roles. The same check runs on the member that receives the request and again when
+the entry is applied, so a lagging member cannot let a write use a revoked permission.
 """
 
 from bisect import bisect_left, bisect_right
@@ -19,22 +20,23 @@ UNRESTRICTED_REQUESTS: Final = (
     messages.MemberListRequest,
     messages.StatusRequest,
 )
-"""Requests of any user that there is."""
+"""Every existing user may make these requests."""
 
-_KV_REQUESTS = (
+_KV_REQUESTS: Final = (
     messages.RangeRequest,
     messages.PutRequest,
     messages.DeleteRangeRequest,
     messages.TxnRequest,
 )
-_END_OF_KEYSPACE: Final = (1, b"")
-"""Behind all keys; a key is (0, key) beside it."""
 
 Bound = tuple[int, bytes]
+"""The bound of a range is (0, key), or _END_OF_KEYSPACE, which sorts after every key."""
+
+_END_OF_KEYSPACE: Final = (1, b"")
 
 
 class RangeAccess(NamedTuple):
-    """A range that must be allowed to be written, or read."""
+    """Describes a key range that a request needs to read or write."""
 
     write: bool
     key: bytes
@@ -42,41 +44,43 @@ class RangeAccess(NamedTuple):
 
 
 class LeaseAccess(NamedTuple):
-    """The keys of a lease, at least one, which must all be allowed to be written, or read."""
+    """Describes a lease's keys, at least one, all of which a request needs to read or write."""
 
     write: bool
     keys: Collection[bytes]
 
 
 def required_access(request: Message, leases: Leases) -> Iterator[RangeAccess | LeaseAccess] | None:
-    """What a request takes; None for what is for role root only.
+    """Returns the access that a request needs, or None if it needs the root role.
 
-    In a transaction that of every comparison and operation, whichever are carried out.
+    A transaction needs access for all its comparisons and for the operations of both branches.
     """
     if isinstance(request, _KV_REQUESTS):
         return _key_access(request, leases, set())
     match request:
         case messages.WatchCreateRequest():
+            # An empty key stands for the smallest possible key.
             return iter((RangeAccess(False, request.key or b"\0", request.range_end),))
         case messages.LeaseRevokeRequest() | messages.LeaseKeepAliveRequest():
             return _lease_access(request.ID, leases, write=True)
         case messages.LeaseTimeToLiveRequest():
+            # Only listing the keys needs a permission. No lease has the ID 0.
             return _lease_access(request.ID if request.keys else 0, leases, write=False)
         case messages.AlarmRequest(action=messages.AlarmAction.GET):
             return iter(())
     return iter(()) if isinstance(request, UNRESTRICTED_REQUESTS) else None
 
 
-def _lease_access(lease: int, leases: Leases, *, write: bool) -> Iterator[LeaseAccess]:
-    found = leases.get(lease)
-    if found is not None and found.keys:
-        yield LeaseAccess(write, found.keys)
+def _lease_access(lease_id: int, leases: Leases, *, write: bool) -> Iterator[LeaseAccess]:
+    lease = leases.get(lease_id)
+    if lease is not None and lease.keys:
+        yield LeaseAccess(write, lease.keys)
 
 
 def _key_access(
     request: Message | None, leases: Leases, seen_leases: set[int]
 ) -> Iterator[RangeAccess | LeaseAccess]:
-    """Of an operation of a transaction, too; a lease counts once, however many Puts name it."""
+    """Yields the access of a KV request. A lease is yielded once, however many Puts name it."""
     match request:
         case messages.RangeRequest():
             yield RangeAccess(False, request.key, request.range_end)
@@ -94,71 +98,80 @@ def _key_access(
         case messages.TxnRequest():
             for compare in request.compare:
                 yield RangeAccess(False, compare.key, compare.range_end)
-            for one in (*request.success, *request.failure):
-                for name in one.ONEOF:
-                    yield from _key_access(getattr(one, name), leases, seen_leases)
+            for operation in (*request.success, *request.failure):
+                for name in operation.ONEOF:
+                    yield from _key_access(getattr(operation, name), leases, seen_leases)
 
 
 class RangeSet:
-    """Ranges that may overlap, and what they cover together."""
+    """Holds the union of key ranges as sorted, disjoint intervals."""
 
     def __init__(self, ranges: Iterable[tuple[bytes, bytes]]) -> None:
-        """Each as `key` and `range_end` of a permission."""
+        """Builds the union of `ranges`, which are pairs of `key` and `range_end`."""
         self._begins: list[Bound] = []
         self._ends: list[Bound] = []
         for key, range_end in sorted(ranges):
             self.add(key, range_end)
 
     def add(self, key: bytes, range_end: bytes) -> None:
-        """Cover one more range, merged with those that it touches.
+        """Adds a range and merges it with those that it overlaps or touches.
 
-        One that ends where it begins is empty, and so is one without a key, as in etcd.
+        As in etcd, a range is empty if it has no key or if it ends where it begins.
         """
         begin, end = _bounds(key, range_end)
         if not key or begin >= end:
             return
-        first, stop = bisect_left(self._ends, begin), bisect_right(self._begins, end)
+        first = bisect_left(self._ends, begin)
+        stop = bisect_right(self._begins, end)
         if first < stop:
-            begin, end = min(begin, self._begins[first]), max(end, self._ends[stop - 1])
+            begin = min(begin, self._begins[first])
+            end = max(end, self._ends[stop - 1])
         self._begins[first:stop] = [begin]
         self._ends[first:stop] = [end]
 
     def covers(self, key: bytes, range_end: bytes) -> bool:
-        """Whether all of a range is covered; of one that is empty, both its ends."""
+        """Returns whether the set contains a whole range, or both ends of an empty range."""
         begin, end = sorted(_bounds(key, range_end))
-        at = bisect_right(self._begins, begin) - 1
-        return at >= 0 and end <= self._ends[at]
+        index = bisect_right(self._begins, begin) - 1
+        return index >= 0 and end <= self._ends[index]
 
 
 def _bounds(key: bytes, range_end: bytes) -> tuple[Bound, Bound]:
+    """Works like key_index.bounds, but returns bounds that can always be compared."""
     if range_end == b"\0":
         return (0, key), _END_OF_KEYSPACE
     return (0, key), (0, range_end or key + b"\0")
 
 
 class UserPermissions:
-    """Those of one user, of all roles together."""
+    """Holds the readable and the writable keys of one user, merged over all the user's roles."""
 
     def __init__(self, permissions: Iterable[pb.Permission]) -> None:
-        permissions = list(permissions)
-        self._read, self._write = (
-            RangeSet((p.key, p.range_end) for p in permissions if p.permType != other)
-            for other in (pb.PermissionType.WRITE, pb.PermissionType.READ)
+        grants = list(permissions)
+        self._read = RangeSet(
+            (grant.key, grant.range_end)
+            for grant in grants
+            if grant.permType != pb.PermissionType.WRITE
+        )
+        self._write = RangeSet(
+            (grant.key, grant.range_end)
+            for grant in grants
+            if grant.permType != pb.PermissionType.READ
         )
 
     def add(self, permission: pb.Permission) -> None:
-        """Allow what one more permission allows."""
+        """Merges in one more permission."""
         if permission.permType != pb.PermissionType.WRITE:
             self._read.add(permission.key, permission.range_end)
         if permission.permType != pb.PermissionType.READ:
             self._write.add(permission.key, permission.range_end)
 
-    def allows(self, need: RangeAccess | LeaseAccess) -> bool:
-        """Whether a range, or all keys of a lease, may be read or written."""
-        spans = self._write if need.write else self._read
-        if isinstance(need, RangeAccess):
-            return spans.covers(need.key, need.range_end)
-        # Usually one permission covers all keys of a lease, and one lookup shows that.
-        if spans.covers(min(need.keys), max(need.keys) + b"\0"):
+    def allows(self, access: RangeAccess | LeaseAccess) -> bool:
+        """Returns whether the user may read or write a range, or all keys of a lease."""
+        allowed = self._write if access.write else self._read
+        if isinstance(access, RangeAccess):
+            return allowed.covers(access.key, access.range_end)
+        # One permission typically covers all keys of a lease, and a single lookup shows that.
+        if allowed.covers(min(access.keys), max(access.keys) + b"\0"):
             return True
-        return all(spans.covers(key, b"") for key in need.keys)
+        return all(allowed.covers(key, b"") for key in access.keys)

@@ -1,4 +1,7 @@
-"""A change of a key as it is kept, and what keeps it: on disk or in memory."""
+"""This module defines Row, the stored form of one change, and the protocol of the rows' storage.
+
+storage/revisions.py implements the protocol on SQLite. Tests also implement it in memory.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Protocol
@@ -10,10 +13,11 @@ from vard_http.v3.mvcc.stamps import stamp_of
 
 
 class Row(msgspec.Struct, frozen=True, gc=False):
-    """One change: `kv` is the encoded KeyValue, of which a deletion has the key only.
+    """Records one change of one key. `kv` is the encoded KeyValue; a deletion has only the key.
 
-    `position` counts the changes of a revision from 0 on. `at` is when the change was asked for, in
-    nanoseconds since 1970, `by` who asked: an address, or empty if the leader did.
+    `number` counts all rows, and `position` counts the rows of one revision from 0. `at` is the
+    time of the request in nanoseconds since 1970. `by` is the client, or empty if the leader made
+    the change.
     """
 
     number: int
@@ -26,71 +30,71 @@ class Row(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def key(self) -> bytes:
-        """The key that was changed."""
+        """Returns the key that was changed."""
         return key_of(self.kv)
 
     @property
     def stamp(self) -> int:
-        """The row in the index."""
+        """Returns the integer by which the key index refers to this row."""
         return stamp_of(self.revision, self.number, len(self.kv), self.deleted)
 
 
 class Busy(Exception):
-    """A row cannot be read while the disk is being written: ask again after the turn."""
+    """The storage thread is using the database. The read can be retried after the Ready cycle."""
 
 
 MetadataValue = bytes | Callable[[], bytes] | None
-"""A value, or what tells it when it is written."""
+"""This is a value, a function that computes it when it is written, or None to delete it."""
 
 
 class Rows(Protocol):
-    """Where rows are kept, and facts, which are small values with names.
+    """Stores rows, and metadata: small named values such as leases, users and the applied index.
 
-    Numbers rise; those of rows that were dropped are missing. Any method that reads a row may raise
-    Busy, but never while a command is applied.
+    Row numbers increase, with gaps where rows were dropped. Any method that reads a row may raise
+    Busy, but never while a command is being applied.
     """
 
     @property
     def size(self) -> int:
-        """Bytes of all rows."""
+        """Returns the total size of all rows in bytes."""
 
     @property
     def pending_drops(self) -> int:
-        """How many rows were dropped and are still stored."""
+        """Returns the number of dropped rows that have not been deleted from storage yet."""
 
     def add(self, rows: Sequence[Row]) -> None:
-        """Keep rows, whose numbers are higher than all before."""
+        """Stores rows, whose numbers must be higher than all earlier ones."""
 
     def kv(self, number: int) -> bytes:
-        """The encoded KeyValue of a row."""
+        """Returns the encoded KeyValue of a row."""
 
     def row(self, number: int) -> Row:
-        """All of a row."""
+        """Returns a whole row."""
 
     def first_of(self, revision: int) -> int:
-        """From which number on the rows are of `revision` or later."""
+        """Returns the number from which all rows are of `revision` or later."""
 
     def read(self, number: int) -> Iterator[Row]:
-        """The rows from `number` on, in order, without those that are added meanwhile."""
+        """Yields the rows from `number` on, in order, excluding those that are added meanwhile."""
 
     def drop(self, freed: Mapping[int, Row]) -> None:
-        """Forget rows, by their numbers, each with the row of its key that has made it needless.
+        """Drops rows. `freed` maps each row's number to the row that superseded it.
 
-        They are deleted in this order: a deletion must outlast the older rows of its key, or the
-        key would be back after a restart.
+        The rows are deleted in the given order. A deletion must outlast the older rows of its key,
+        or the key would reappear after a restart.
         """
 
     def set_metadata(self, name: str, value: MetadataValue) -> None:
-        """Keep a fact; None: forget it."""
+        """Stores a metadata value, or deletes it if `value` is None."""
 
     def metadata(self) -> Mapping[str, bytes]:
-        """All of them, as they were at the start."""
+        """Returns all metadata. The store calls this when it is loaded."""
 
     def truncate(self, number: int) -> None:
-        """Forget the rows from `number` on, which were kept of a write that did not end."""
+        """Deletes the rows from `number` on, which are left over from an interrupted write."""
 
     def clear(self) -> None:
-        """Forget all rows and facts at once."""
+        """Deletes all rows and metadata atomically."""
 
     def flush_excess(self) -> None:
-        """Have less wait in memory, where much was added at once."""
+        """Writes buffered rows to disk after a bulk load, to limit the memory they take."""

@@ -1,13 +1,13 @@
-"""A stamp is what the index knows of a row, packed into one integer.
+"""This module packs what the key index needs to know about a row into one integer, its stamp.
 
-| bits | what |
+| bits | content |
 | --- | --- |
-| from 96 on | the revision |
+| 96 and up | the revision |
 | 33 to 95 | the row's number |
-| 1 to 32 | the bytes of its KeyValue, so that work can be bounded before anything is read |
+| 1 to 32 | the size of its KeyValue, so that work can be bounded before anything is read |
 | 0 | whether the row is a deletion |
 
-Stamps therefore sort in the order in which their rows were made. They exist in memory only.
+Stamps therefore sort in the order in which their rows were created. They exist only in memory.
 """
 
 from bisect import bisect_right
@@ -17,23 +17,24 @@ from typing import Final
 
 REVISION_SHIFT: Final = 96
 NUMBER_SHIFT: Final = 33
+_SIZE_SHIFT: Final = 1
 _NUMBER_MASK: Final = (1 << 63) - 1
 _SIZE_MASK: Final = (1 << 32) - 1
 
 DELETION: Final = 1
-"""The bit of a deletion, for loops over all keys, in which a call would show."""
+"""This is the deletion bit. Hot loops test it directly instead of calling `is_deletion`."""
 
 ABSENT: Final = DELETION
-"""The stamp of a key without a row: it reads as a deletion, and sorts before all others."""
+"""This is the stamp of a key without a row. It reads as a deletion and sorts before all others."""
 
 
 def stamp_of(revision: int, number: int, size: int = 0, deleted: bool = False) -> int:
-    """Pack a stamp. Without a size it is the lowest that the row can have."""
-    return revision << REVISION_SHIFT | number << NUMBER_SHIFT | size << 1 | deleted
+    """Packs a stamp. Without a size, the result is the lowest stamp that the row can have."""
+    return revision << REVISION_SHIFT | number << NUMBER_SHIFT | size << _SIZE_SHIFT | deleted
 
 
 def start_of(revision: int) -> int:
-    """Return a bound above all stamps of earlier revisions, and below those of this one."""
+    """Returns a bound above all stamps of earlier revisions and below those of this one."""
     return revision << REVISION_SHIFT
 
 
@@ -46,7 +47,7 @@ def number_of(stamp: int) -> int:
 
 
 def size_of(stamp: int) -> int:
-    return stamp >> 1 & _SIZE_MASK
+    return stamp >> _SIZE_SHIFT & _SIZE_MASK
 
 
 def is_deletion(stamp: int) -> int:
@@ -54,5 +55,5 @@ def is_deletion(stamp: int) -> int:
 
 
 def count_fitting(sizes: Sequence[int], max_bytes: int) -> int:
-    """Count the first of `sizes` that fit into `max_bytes`; one does in any case."""
+    """Returns how many leading `sizes` fit into `max_bytes` together, but at least one."""
     return max(1, bisect_right(list(accumulate(sizes)), max_bytes))

@@ -1,8 +1,10 @@
-"""The replicated state of the v3 API, and what its requests do with it (contract 3 and 5).
+"""This module holds the v3 API's replicated state and executes requests on it.
 
-Requests have passed checks.py. What raises StatusError has changed nothing. The header of an answer
-has the store's revision; who sends it fills in the rest. A response with values is a
-PendingResponse: they are read after the request was applied.
+It implements the KV and Lease requests of v3 contract 3 and 5, and delegates alarms and auth.
+Requests have already passed validation.py. A method that raises StatusError has changed nothing.
+
+A response's header has only the store's revision; the service that sends it fills in the rest. A
+response that contains values is returned as a PendingResponse, which reads them after the apply.
 """
 
 import hashlib
@@ -19,7 +21,7 @@ from vard_http.v3.mvcc.deferred import DeferredValues
 from vard_http.v3.mvcc.errors import KEY_NOT_FOUND
 from vard_http.v3.mvcc.key_index import Item
 from vard_http.v3.mvcc.keyvalue import fields_of
-from vard_http.v3.mvcc.leases import Leases
+from vard_http.v3.mvcc.leases import Lease, Leases
 from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.ranges import is_single_key_read
 from vard_http.v3.mvcc.revisions import Revisions
@@ -38,20 +40,21 @@ from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.administration import Headed
 from vard_http.v3.pb.protobuf import Message
 
-_STATE_FORMAT: Final = struct.Struct(">QqqQ")
-"""The last entry applied, and `Revisions.state`."""
-
+# One slice of a write deletes at most this many keys, and bytes of keys. That takes about 20 ms.
 DELETE_SLICE_KEYS: Final = 5000
 DELETE_SLICE_BYTES: Final = 4 << 20
-"""Keys that a write deletes before other work may run, and bytes of those keys: some 20 ms."""
 
-# Names of facts.
+# The store's metadata has one entry "state", and an entry "lease/ID" with the TTL of each lease.
 _STATE_NAME: Final = "state"
 _LEASE_PREFIX: Final = "lease/"
+_TTL_BYTES: Final = 8
+
+_STATE_FORMAT: Final = struct.Struct(">QqqQ")
+"""It holds the applied index, followed by the three numbers of `Revisions.state`."""
 
 
 class StoreCounters(msgspec.Struct):
-    """How often what was done since the process started."""
+    """Counts the store's operations since the process started, for the metrics."""
 
     puts: int = 0
     deletes: int = 0
@@ -64,68 +67,66 @@ class StoreCounters(msgspec.Struct):
 
 
 class MvccStore:
-    """One member's copy. `changes` are the rows of the last write; none if it changed nothing."""
+    """Holds one member's copy of the keys, leases, users and alarms."""
 
     def __init__(self, rows: Rows, counters: StoreCounters | None = None) -> None:
-        """The state that `rows` keeps."""
+        """Loads the state that `rows` has stored."""
         self.counters = counters or StoreCounters()
         self.revisions = Revisions(rows)
         self.leases = Leases()
         self.auth = AuthStore(rows.set_metadata)
         self.alarms = AlarmStore(rows.set_metadata)
         self.changes: Sequence[Row] = ()
+        """These are the rows of the last write, for the watchers."""
         self._deleted = DeferredValues()
-        """What a deletion under way has to tell of the keys that it has deleted already."""
+        """This collects the prev_kvs of a DeleteRange across its slices."""
         self._revoking: list[bytes] = []
-        """A heap of the keys that a revocation under way has still to delete."""
+        """This is a heap of the keys that the revocation in progress has yet to delete."""
         self.applied = 0
-        """The index of the last entry of the log that was applied."""
+        """This is the index of the last applied log entry."""
         self._load(rows.metadata())
 
     def _load(self, metadata: Mapping[str, bytes]) -> None:
         if _STATE_NAME not in metadata:
+            # Any rows are from an interrupted first write or restore, and will be created again.
             self.revisions.rows.truncate(0)
             return
-        self.applied, *state = _STATE_FORMAT.unpack(metadata[_STATE_NAME])
+        self.applied, revision, compacted, next_number = _STATE_FORMAT.unpack(metadata[_STATE_NAME])
         self.auth.load(metadata)
         self.alarms.load(metadata)
         for name, value in metadata.items():
             if name.startswith(_LEASE_PREFIX):
-                self.leases.grant(int(name[len(_LEASE_PREFIX) :]), int.from_bytes(value, "big"))
-        for item in self.revisions.load(*state):
+                lease_id = int(name.removeprefix(_LEASE_PREFIX))
+                self.leases.grant(lease_id, int.from_bytes(value, "big"))
+        for item in self.revisions.load(revision, compacted, next_number):
             # Versions 0.4 and 0.5 could bring back a key whose lease was revoked.
             if self.leases.get(item.lease) is not None:
                 self.leases.move(item.key, 0, item.lease)
 
     def metadata(self) -> dict[str, bytes]:
-        """What is kept beside rows."""
-        leases = {
-            f"{_LEASE_PREFIX}{lease.id}": lease.ttl.to_bytes(8, "big") for lease in self.leases
-        }
-        return (
-            {_STATE_NAME: self._encode_state()}
-            | leases
-            | self.auth.metadata()
-            | self.alarms.metadata()
-        )
+        """Returns the whole state except the rows, as metadata entries."""
+        state = {_STATE_NAME: self._encode_state()}
+        leases = {_lease_name(lease): _encode_ttl(lease) for lease in self.leases}
+        return state | leases | self.auth.metadata() | self.alarms.metadata()
 
     def digest(self) -> Iterator[str]:
-        """A fingerprint of keys, their history and leases, last of all; empty texts between slices.
+        """Computes a fingerprint of the keys, their history, the leases, users and alarms.
 
-        That of a store never written to is empty, too.
+        It yields an empty string after each slice and the fingerprint last. The fingerprint of a
+        store that was never written to is also empty.
         """
         if not self.applied:
             yield ""
             return
         leases = sorted((lease.id, lease.ttl) for lease in self.leases)
-        more = sorted((self.auth.metadata() | self.alarms.metadata()).items())
-        fingerprint = hashlib.sha256(repr([leases, *more] if more else leases).encode())
+        others = sorted((self.auth.metadata() | self.alarms.metadata()).items())
+        fingerprint = hashlib.sha256(repr([leases, *others] if others else leases).encode())
         for _ in self.revisions.fingerprint(fingerprint):
             yield ""
         yield fingerprint.hexdigest()
 
     def persist_state(self) -> None:
-        """Have the rows kept together with how far they go."""
+        """Schedules the applied index and the revision to be written together with the rows."""
         self.revisions.rows.set_metadata(_STATE_NAME, self._encode_state)
 
     def _encode_state(self) -> bytes:
@@ -133,13 +134,13 @@ class MvccStore:
 
     @property
     def size(self) -> int:
-        """Bytes of all keys, their history and their values."""
+        """Returns the size in bytes of all keys and values, including past revisions."""
         return self.revisions.rows.size
 
     def range(self, request: pb.RangeRequest) -> pb.RangeResponse | PendingResponse:
-        """Read the last whole revision, also between the slices of a write.
+        """Executes a Range. Between the slices of a write it reads the last committed revision.
 
-        Raises StatusError if the revision that is asked for cannot be read.
+        Raises StatusError if the requested revision cannot be read.
         """
         revisions = self.revisions
         revisions.check(request.revision)
@@ -149,8 +150,10 @@ class MvccStore:
         return pending.wrap(pending.add_range(request, bound, revisions.revision))
 
     def try_fast_range(self, request: pb.RangeRequest, max_bytes: int) -> pb.RangeResponse | None:
-        """Answer a plain request for one key; None if it has to take the way of `range`."""
-        kv = self.try_get_newest(request.key, max_bytes) if is_single_key_read(request) else None
+        """Executes a read of a single key directly. Returns None if `range` has to handle it."""
+        if not is_single_key_read(request):
+            return None
+        kv = self.try_get_newest(request.key, max_bytes)
         if kv is None:
             return None
         self.counters.ranges += 1
@@ -158,14 +161,15 @@ class MvccStore:
         return pb.RangeResponse(header=self._header(), kvs=kvs, count=len(kvs))
 
     def try_get_newest(self, key: bytes, max_bytes: int) -> bytes | None:
-        """Return the KeyValue of a key, empty if there is none.
+        """Returns a key's current KeyValue, or empty bytes if the key does not exist.
 
-        None if it is larger than `max_bytes`, or cannot be read right now.
+        Returns None if the KeyValue is larger than `max_bytes` or cannot be read right now.
         """
         revisions = self.revisions
         if revisions.is_writing:
             return None
-        if (item := revisions.get_live(key)) is None:
+        item = revisions.get_live(key)
+        if item is None:
             return b""
         try:
             return revisions.newest(item) if size_of(item.last) <= max_bytes else None
@@ -173,11 +177,15 @@ class MvccStore:
             return None
 
     def put(self, request: pb.PutRequest) -> pb.PutResponse | PendingResponse:
-        """Raises StatusError for an unknown lease, or a missing key of which a part shall stay."""
+        """Executes a Put.
+
+        Raises StatusError for an unknown lease, or for ignore_value or ignore_lease on a key that
+        does not exist.
+        """
         if request.lease:
             self.leases.find(request.lease)
-        keeps = request.ignore_value or request.ignore_lease
-        if keeps and self.revisions.get_live(request.key) is None:
+        needs_existing_key = request.ignore_value or request.ignore_lease
+        if needs_existing_key and self.revisions.get_live(request.key) is None:
             raise KEY_NOT_FOUND.error()
         pending = self._pending()
         response = self._put(request, pending)
@@ -187,30 +195,38 @@ class MvccStore:
     def delete_range(
         self, request: pb.DeleteRangeRequest
     ) -> pb.DeleteRangeResponse | PendingResponse | None:
-        """None: a slice is done, and the same has to be called again before anything else."""
+        """Executes one slice of a DeleteRange.
+
+        Returns None if keys may remain. The caller must then repeat the call before any other
+        write.
+        """
         revisions = self.revisions
-        found = revisions.first_live(request.key, request.range_end, DELETE_SLICE_KEYS)
-        items = found[: count_fitting([len(item.key) for item in found], DELETE_SLICE_BYTES)]
+        candidates = revisions.first_live(request.key, request.range_end, DELETE_SLICE_KEYS)
+        key_sizes = [len(item.key) for item in candidates]
+        items = candidates[: count_fitting(key_sizes, DELETE_SLICE_BYTES)]
         if request.prev_kv:
             self._deleted.extend([item.last for item in items])
         self._delete(items)
-        if len(items) < len(found) or len(found) == DELETE_SLICE_KEYS:
+        if len(items) < len(candidates) or len(candidates) == DELETE_SLICE_KEYS:
             return None
-        before, self._deleted = self._deleted, DeferredValues()
+        prev_kvs = self._deleted
+        self._deleted = DeferredValues()
         response = pb.DeleteRangeResponse(header=self._header(), deleted=revisions.changed)
         pending = self._pending()
-        pending.defer(response, "prev_kvs", before)
+        pending.defer(response, "prev_kvs", prev_kvs)
         self.changes = revisions.commit()
         return pending.wrap(response)
 
     def txn(self, request: pb.TxnRequest) -> pb.TxnResponse | PendingResponse:
-        """Raises StatusError if an operation of the chosen branches cannot be."""
+        """Executes a Txn. Raises StatusError if an operation of the chosen branch would fail."""
         check_ranges(self.revisions, request, MAX_KEYS)
-        chosen = choose_branch(self.revisions, request)
-        check_branch(self.revisions, self.leases, chosen)
+        branch = choose_branch(self.revisions, request)
+        check_branch(self.revisions, self.leases, branch)
         pending = self._pending()
-        response = self._execute_branch(chosen, pending)
-        self.counters.txns += len(response.responses) > 1  # as etcd counts them
+        response = self._execute_branch(branch, pending)
+        # etcd's metric counts only transactions with several operations.
+        if len(response.responses) > 1:
+            self.counters.txns += 1
         response.header = self._header()
         self.changes = self.revisions.commit()
         return pending.wrap(response)
@@ -218,45 +234,47 @@ class MvccStore:
     def check_txn(self, request: pb.TxnRequest) -> None:
         """Raises StatusError if applying the transaction would read too many bytes of values."""
         if any(value_ranges(request)):
-            check_ranges(self.revisions, request, MAX_KEYS)  # bounds the work of the next line
+            # Limiting the number of keys first bounds the work of `check_values`.
+            check_ranges(self.revisions, request, MAX_KEYS)
             check_values(self.revisions, request)
 
     def read_only_txn(self, request: pb.TxnRequest) -> pb.TxnResponse | PendingResponse:
-        """Carry out a transaction without writes outside the log. Raises StatusError, and Busy."""
+        """Executes a Txn without writes, outside the log. Raises StatusError or Busy."""
         if self.revisions.is_writing:
             raise Busy
         self.check_txn(request)
         return self.txn(request)
 
     def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse:
-        """Raises StatusError for a revision that is compacted already, or not reached yet."""
+        """Executes a Compact. Raises StatusError for a compacted or a future revision."""
         self.revisions.compact(request.revision)
         return pb.CompactionResponse(header=self._header())
 
     def grant(self, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse:
-        """Raises StatusError if the id is taken, or the TTL too large."""
+        """Grants a lease. Raises StatusError if the ID is taken or the TTL is too large."""
         lease = self.leases.grant(request.ID, request.TTL)
-        self.revisions.rows.set_metadata(f"{_LEASE_PREFIX}{lease.id}", lease.ttl.to_bytes(8, "big"))
+        self.revisions.rows.set_metadata(_lease_name(lease), _encode_ttl(lease))
         self.counters.granted += 1
         return pb.LeaseGrantResponse(header=self._header(), ID=lease.id, TTL=lease.ttl)
 
     def alarm(self, request: pb.AlarmRequest) -> pb.AlarmResponse:
-        """Its answer has no header."""
+        """Executes an Alarm request. The response has no header."""
         return self.alarms.execute(request)
 
     def execute_auth(self, request: Message) -> Headed:
-        """Change users and roles, or ask about them. Raises StatusError."""
-        answer = self.auth.execute(request)
-        answer.header = self._header()
-        return answer
+        """Executes a request that reads or changes users and roles. Raises StatusError."""
+        response = self.auth.execute(request)
+        response.header = self._header()
+        return response
 
     def revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse | None:
-        """Delete the lease's keys in one revision, in slices as `delete_range`.
+        """Revokes a lease and deletes its keys in one revision, in slices like `delete_range`.
 
         Raises StatusError for an unknown lease.
         """
         lease = self.leases.find(request.ID)
         if not self._revoking:
+            # A heap yields the keys in order without sorting them all in the first slice.
             self._revoking = list(lease.keys)
             heapify(self._revoking)
         keys: list[bytes] = []
@@ -270,12 +288,12 @@ class MvccStore:
             return None
         self.counters.revoked += 1
         self.leases.end(lease)
-        self.revisions.rows.set_metadata(f"{_LEASE_PREFIX}{lease.id}", None)
+        self.revisions.rows.set_metadata(_lease_name(lease), None)
         response = pb.LeaseRevokeResponse(header=self._header())
         self.changes = self.revisions.commit()
         return response
 
-    # Within a write.
+    # These methods run inside a write and do not commit it.
 
     def _header(self) -> pb.ResponseHeader:
         return pb.ResponseHeader(revision=self.revisions.current)
@@ -287,11 +305,12 @@ class MvccStore:
         self.counters.puts += 1
         revisions = self.revisions
         item = revisions.get_live(request.key)
-        value, lease = request.value, request.lease
+        value = request.value
+        lease = request.lease
         response = pb.PutResponse()
         if item is not None and request.prev_kv:
             pending.defer(response, "prev_kv", DeferredValues((item.last,)))
-        # A key to be kept is missing here only if the same transaction has just deleted it.
+        # With ignore_value, the key is missing only if the same transaction has just deleted it.
         if item is not None and request.ignore_value:
             value = fields_of(revisions.newest(item)).value
         old_lease = 0 if item is None else item.lease
@@ -306,6 +325,7 @@ class MvccStore:
     def _delete_range(
         self, request: pb.DeleteRangeRequest, pending: PendingResponse
     ) -> pb.DeleteRangeResponse:
+        """Executes a DeleteRange of a transaction. MAX_KEYS bounds it, so it needs no slices."""
         self.counters.deletes += 1
         items = self.revisions.live_in_range(request.key, request.range_end)
         response = pb.DeleteRangeResponse(deleted=len(items))
@@ -321,25 +341,31 @@ class MvccStore:
                 self.leases.move(item.key, item.lease, 0)
         self.revisions.delete(items)
 
-    def _execute_branch(self, chosen: ChosenBranch, pending: PendingResponse) -> pb.TxnResponse:
-        """Carry out what was chosen; each operation sees those before it."""
+    def _execute_branch(self, branch: ChosenBranch, pending: PendingResponse) -> pb.TxnResponse:
+        """Executes a branch's operations in order. Each sees the effects of those before it."""
+        revisions = self.revisions
         responses = []
-        for number, operation in enumerate(chosen.operations):
+        for index, operation in enumerate(branch.operations):
             if operation.request_put is not None:
                 response = pb.ResponseOp(response_put=self._put(operation.request_put, pending))
             elif operation.request_range is not None:
                 self.counters.ranges += 1
-                revisions = self.revisions
-                answer = pending.add_range(
-                    operation.request_range, revisions.end, revisions.current
-                )
-                response = pb.ResponseOp(response_range=answer)
+                read = pending.add_range(operation.request_range, revisions.end, revisions.current)
+                response = pb.ResponseOp(response_range=read)
             elif operation.request_delete_range is not None:
                 deleted = self._delete_range(operation.request_delete_range, pending)
                 response = pb.ResponseOp(response_delete_range=deleted)
             else:
-                inner = self._execute_branch(chosen.nested[number], pending)
-                inner.header = pb.ResponseHeader()
-                response = pb.ResponseOp(response_txn=inner)
+                nested = self._execute_branch(branch.nested[index], pending)
+                nested.header = pb.ResponseHeader()
+                response = pb.ResponseOp(response_txn=nested)
             responses.append(response)
-        return pb.TxnResponse(succeeded=chosen.succeeded, responses=responses)
+        return pb.TxnResponse(succeeded=branch.succeeded, responses=responses)
+
+
+def _lease_name(lease: Lease) -> str:
+    return f"{_LEASE_PREFIX}{lease.id}"
+
+
+def _encode_ttl(lease: Lease) -> bytes:
+    return lease.ttl.to_bytes(_TTL_BYTES, "big")

@@ -1,11 +1,11 @@
-"""Which operations a transaction is to carry out, and whether they can be (contract 3.6).
+"""This module evaluates a Txn's comparisons and checks the chosen branch (v3 contract 3.6).
 
-All comparisons, also those of transactions within, look at the state before the outermost one.
+All comparisons, including those of nested transactions, see the state before the outermost one.
 
-All members do nothing else while they carry out a transaction. So its ranges have MAX_KEYS keys at
-most, all together; etcd has no such limit. What is larger can be read or deleted by itself. The
-values that it compares, or copies for `ignore_value`, have MAX_VALUE_BYTES at most. No other value
-is read while it is applied.
+A member does nothing else while it applies a transaction, so there are two limits that etcd does
+not have. Its ranges may cover at most MAX_KEYS keys in total; a larger range can be read or deleted
+outside a transaction. The values that it compares, or copies for `ignore_value`, may total at most
+MAX_VALUE_BYTES. No other value is read while it is applied.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -32,6 +32,7 @@ MAX_KEYS: Final = 100_000
 MAX_VALUE_BYTES: Final = 64 << 20
 
 _MISSING: Final = Item(b"")
+"""A missing key is compared as this item, whose numbers are all zero."""
 
 _NUMERIC_TARGETS: Final[dict[int, tuple[Callable[[Item], int], str]]] = {
     pb.CompareTarget.VERSION: (attrgetter("version"), "version"),
@@ -39,7 +40,7 @@ _NUMERIC_TARGETS: Final[dict[int, tuple[Callable[[Item], int], str]]] = {
     pb.CompareTarget.MOD: (mod_revision_of, "mod_revision"),
     pb.CompareTarget.LEASE: (attrgetter("lease"), "lease"),
 }
-"""By target: what is compared of a key, and with which field of the Compare."""
+"""This maps a target to the getter of the key's number and to the Compare field of the operand."""
 
 _OPERATORS: Final[dict[int, Callable[[Any, Any], bool]]] = {
     pb.CompareResult.EQUAL: eq,
@@ -50,97 +51,108 @@ _OPERATORS: Final[dict[int, Callable[[Any, Any], bool]]] = {
 
 
 class ChosenBranch(msgspec.Struct, gc=False):
-    """The branch that is to run; `within` has what is chosen of each operation that is a txn."""
+    """Holds the branch to execute. `nested` maps the index of each nested Txn to its branch."""
 
     succeeded: bool
     operations: Sequence[pb.RequestOp]
     nested: "dict[int, ChosenBranch]"
 
 
-def check_ranges(revisions: Revisions, request: pb.TxnRequest, left: int) -> int:
-    """Raises StatusError if there are more than `left` keys to look at; how many are still left.
+def check_ranges(revisions: Revisions, request: pb.TxnRequest, budget: int) -> int:
+    """Subtracts the keys in a Txn's ranges from `budget` and returns the rest.
 
-    Other things wait meanwhile. Only living keys count, of which all members have the same.
+    Raises StatusError if the budget is exceeded. Only live keys count, because their number is the
+    same on all members however far each has swept.
     """
     ranges: list[pb.Compare | pb.RangeRequest | pb.DeleteRangeRequest | None] = [*request.compare]
     for operation in (*request.success, *request.failure):
         if operation.request_txn is not None:
-            left = check_ranges(revisions, operation.request_txn, left)
+            budget = check_ranges(revisions, operation.request_txn, budget)
         else:
             ranges.append(operation.request_range or operation.request_delete_range)
-    for ranged in ranges:
-        if ranged is not None and ranged.range_end:
-            left -= revisions.count(ranged.key, ranged.range_end)
-            if left < 0:
+    for key_range in ranges:
+        if key_range is not None and key_range.range_end:
+            budget -= revisions.count(key_range.key, key_range.range_end)
+            if budget < 0:
                 raise TOO_MANY_KEYS.error()
-    return left
+    return budget
 
 
 def value_ranges(request: pb.TxnRequest) -> Iterator[tuple[bytes, bytes]]:
-    """Yield key and range end of all whose values may be read while a transaction is applied."""
-    waiting = [request]
-    while waiting:
-        txn = waiting.pop()
+    """Yields the key and range end of each range whose values applying the Txn may read."""
+    stack = [request]
+    while stack:
+        txn = stack.pop()
         for compare in txn.compare:
             if compare.target == pb.CompareTarget.VALUE:
                 yield compare.key, compare.range_end
         for operation in (*txn.success, *txn.failure):
             if operation.request_txn is not None:
-                waiting.append(operation.request_txn)
+                stack.append(operation.request_txn)
             elif operation.request_put is not None and operation.request_put.ignore_value:
                 yield operation.request_put.key, b""
 
 
 def check_values(revisions: Revisions, request: pb.TxnRequest) -> None:
-    """Raises StatusError if those values are too many bytes; the index tells, alike everywhere."""
-    left = MAX_VALUE_BYTES
+    """Raises StatusError if the values in `value_ranges` exceed MAX_VALUE_BYTES.
+
+    The sizes come from the index, so no row is read and all members decide alike.
+    """
+    budget = MAX_VALUE_BYTES
     for key, range_end in value_ranges(request):
-        left -= sum(size_of(item.last) for item in revisions.live_in_range(key, range_end))
-        if left < 0:
+        budget -= sum(size_of(item.last) for item in revisions.live_in_range(key, range_end))
+        if budget < 0:
             raise TOO_MANY_VALUES.error()
 
 
 def choose_branch(revisions: Revisions, request: pb.TxnRequest) -> ChosenBranch:
-    """Evaluate the comparisons."""
+    """Evaluates the comparisons of a Txn and of the Txns nested in its chosen branch."""
     succeeded = all(compare_holds(revisions, compare) for compare in request.compare)
     operations = request.success if succeeded else request.failure
-    within = {
-        number: choose_branch(revisions, operation.request_txn)
-        for number, operation in enumerate(operations)
+    nested = {
+        index: choose_branch(revisions, operation.request_txn)
+        for index, operation in enumerate(operations)
         if operation.request_txn is not None
     }
-    return ChosenBranch(succeeded, operations, within)
+    return ChosenBranch(succeeded, operations, nested)
 
 
-def check_branch(revisions: Revisions, leases: Leases, chosen: ChosenBranch) -> None:
-    """Raises StatusError if an operation cannot be: then none is carried out."""
-    operations = list(_flatten(chosen)) if chosen.nested else chosen.operations
+def check_branch(revisions: Revisions, leases: Leases, branch: ChosenBranch) -> None:
+    """Raises StatusError if any operation would fail, so that the Txn can be rejected whole."""
+    operations = list(_flatten(branch)) if branch.nested else branch.operations
+    # The error of a Put takes precedence over that of a Range.
     for operation in operations:
-        if (put := operation.request_put) is not None:
+        put = operation.request_put
+        if put is not None:
             if (put.ignore_value or put.ignore_lease) and revisions.get_live(put.key) is None:
                 raise KEY_NOT_FOUND.error()
             if put.lease:
                 leases.find(put.lease)
     for operation in operations:
-        if (read := operation.request_range) is not None and read.revision:
+        read = operation.request_range
+        if read is not None and read.revision:
             if read.revision > revisions.revision:
                 raise FUTURE_REVISION.error()
             if read.revision < revisions.compacted:
                 raise COMPACTED.error()
 
 
-def _flatten(chosen: ChosenBranch) -> Iterator[pb.RequestOp]:
-    for number, operation in enumerate(chosen.operations):
-        if number in chosen.nested:
-            yield from _flatten(chosen.nested[number])
+def _flatten(branch: ChosenBranch) -> Iterator[pb.RequestOp]:
+    for index, operation in enumerate(branch.operations):
+        if index in branch.nested:
+            yield from _flatten(branch.nested[index])
         else:
             yield operation
 
 
 def compare_holds(revisions: Revisions, compare: pb.Compare) -> bool:
-    """Whether every key in the range compares so; a range without keys counts as one of zeros."""
+    """Returns whether the comparison holds for every key in its range.
+
+    An empty range counts as one key whose numbers are zero. A comparison of its value always fails.
+    """
     items = revisions.live_in_range(compare.key, compare.range_end)
     if len(items) == 1:
+        # This is the common case, and it saves creating a generator.
         return _compare_item(revisions, items[0], compare)
     if items:
         return all(_compare_item(revisions, item, compare) for item in items)
@@ -148,12 +160,17 @@ def compare_holds(revisions: Revisions, compare: pb.Compare) -> bool:
 
 
 def _compare_item(revisions: Revisions, item: Item, compare: pb.Compare) -> bool:
-    """An operand that is not given is zero; unknown targets are equal, unknown results hold."""
-    ours: Any = 0
-    theirs: Any = 0
+    """Evaluates a comparison for one key.
+
+    A missing operand is zero, an unknown target compares as equal, and an unknown operator holds.
+    """
+    actual: Any = 0
+    operand: Any = 0
     if compare.target in _NUMERIC_TARGETS:
-        of_key, operand = _NUMERIC_TARGETS[compare.target]
-        ours, theirs = of_key(item), getattr(compare, operand) or 0
+        get_number, operand_field = _NUMERIC_TARGETS[compare.target]
+        actual = get_number(item)
+        operand = getattr(compare, operand_field) or 0
     elif compare.target == pb.CompareTarget.VALUE:
-        ours, theirs = fields_of(revisions.newest(item)).value, compare.value or b""
-    return compare.result not in _OPERATORS or _OPERATORS[compare.result](ours, theirs)
+        actual = fields_of(revisions.newest(item)).value
+        operand = compare.value or b""
+    return compare.result not in _OPERATORS or _OPERATORS[compare.result](actual, operand)

@@ -1,4 +1,8 @@
-"""What a request must be before it is proposed, or read (contract 2.3, 3.3 to 3.6)."""
+"""This module validates v3 requests before they are proposed or served (v3 contract 2.3, 3.3-3.6).
+
+The checks depend only on the request, not on the store. Each `check_` function raises StatusError
+with the error that etcd returns.
+"""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
@@ -8,10 +12,14 @@ from vard_http.v3.mvcc import errors
 from vard_http.v3.pb import messages as pb
 
 MAX_TXN_OPERATIONS: Final = 128
-"""etcd's default of --max-txn-ops."""
+"""This is etcd's default of --max-txn-ops."""
 
 MAX_NESTED_OPERATIONS: Final = 16_384
-"""Operations of a transaction and of all within it; etcd has no such limit but its time."""
+"""This limits the operations of a Txn including nested ones. etcd has no such limit."""
+
+# etcd's quota charges these fixed sizes for a Put and for a lease.
+_PUT_OVERHEAD_BYTES: Final = 256
+_LEASE_OVERHEAD_BYTES: Final = 64
 
 
 def check_range(request: pb.RangeRequest) -> None:
@@ -36,21 +44,21 @@ def check_delete(request: pb.DeleteRangeRequest) -> None:
 
 
 def check_grant(request: pb.LeaseGrantRequest) -> None:
-    """Of a request whose missing ID and TTL have been filled in."""
+    """Checks a LeaseGrant after the service has filled in a missing ID and the minimum TTL."""
     if not request.ID or request.TTL <= 0:
         raise errors.LEASE_NOT_FOUND.error()
 
 
 def added_bytes(request: object) -> int:
-    """What a request may add to the store, as etcd reckons it before it looks at its fields."""
+    """Returns etcd's estimate of how much a request grows the store, before any validation."""
     if type(request) is pb.PutRequest:
-        return 256 + len(request.key) + len(request.value)
+        return _PUT_OVERHEAD_BYTES + len(request.key) + len(request.value)
     if type(request) is pb.TxnRequest:
         return max(
             sum(map(_operation_added_bytes, request.success)),
             sum(map(_operation_added_bytes, request.failure)),
         )
-    return 64 if type(request) is pb.LeaseGrantRequest else 0
+    return _LEASE_OVERHEAD_BYTES if type(request) is pb.LeaseGrantRequest else 0
 
 
 def _operation_added_bytes(operation: pb.RequestOp) -> int:
@@ -58,19 +66,20 @@ def _operation_added_bytes(operation: pb.RequestOp) -> int:
 
 
 def check_txn(request: pb.TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> None:
-    """`limit` is that of compares, and of operations in each branch."""
+    """Checks a Txn. `limit` applies to its comparisons and to each branch separately."""
     if _check_fields(request, limit) > MAX_NESTED_OPERATIONS:
         raise errors.TOO_MANY_OPERATIONS.error()
     for branch in (request.success, request.failure):
+        # A single operation cannot conflict with itself, unless it is a nested Txn.
         if len(branch) > 1 or (branch and branch[0].request_txn is not None):
             _collect_writes(branch)
 
 
 def _check_fields(request: pb.TxnRequest, limit: int) -> int:
-    """Returns how many operations there are, with those of transactions within."""
+    """Checks each comparison and operation. Returns the operation count, including nested ones."""
     count = len(request.success) + len(request.failure)
-    most = max(len(request.compare), len(request.success), len(request.failure))
-    if most > limit:
+    longest = max(len(request.compare), len(request.success), len(request.failure))
+    if longest > limit:
         raise errors.TOO_MANY_OPERATIONS.error()
     for compare in request.compare:
         if not compare.key:
@@ -83,14 +92,15 @@ def _check_fields(request: pb.TxnRequest, limit: int) -> int:
         elif operation.request_delete_range is not None:
             check_delete(operation.request_delete_range)
         elif operation.request_txn is not None:
-            count += _check_fields(operation.request_txn, limit - most)
+            count += _check_fields(operation.request_txn, limit - longest)
         else:
+            # etcd returns this error for an operation without a request.
             raise errors.KEY_NOT_FOUND.error()
     return count
 
 
 class _Deletions:
-    """Ranges that are deleted, merged where they overlap."""
+    """Holds the union of deleted key ranges as sorted, disjoint intervals."""
 
     def __init__(self) -> None:
         self._starts: list[bytes] = []
@@ -99,17 +109,18 @@ class _Deletions:
     def add(self, start: bytes, end: bytes) -> None:
         if start >= end:
             return
-        begin = bisect_left(self._ends, start)
+        first = bisect_left(self._ends, start)
         stop = bisect_right(self._starts, end)
-        if begin < stop:
-            start = min(start, self._starts[begin])
+        if first < stop:
+            start = min(start, self._starts[first])
             end = max(end, self._ends[stop - 1])
-        self._starts[begin:stop] = [start]
-        self._ends[begin:stop] = [end]
+        self._starts[first:stop] = [start]
+        self._ends[first:stop] = [end]
 
     def add_all(self, others: "_Deletions") -> None:
+        """Adds all intervals of `others`, which must not be used afterwards."""
         if len(self._starts) < len(others._starts):
-            # What comes up from far within is not copied at each level.
+            # Merge the smaller into the larger, so that deep nesting does not copy at each level.
             self._starts, others._starts = others._starts, self._starts
             self._ends, others._ends = others._ends, self._ends
         for start, end in zip(others._starts, others._ends, strict=True):
@@ -119,30 +130,32 @@ class _Deletions:
         return bool(self._starts)
 
     def __contains__(self, key: bytes) -> bool:
-        at = bisect_right(self._starts, key)
-        return at > 0 and key < self._ends[at - 1]
+        index = bisect_right(self._starts, key)
+        return index > 0 and key < self._ends[index - 1]
 
 
 def _collect_writes(branch: Sequence[pb.RequestOp]) -> tuple[set[bytes], _Deletions]:
-    """The keys that a branch puts, and the ranges that it deletes.
+    """Returns the keys that a branch puts and the ranges that it deletes.
 
-    Raises DUPLICATE_KEY where they meet. As in etcd, a range_end of one zero byte is a key like any
-    other here, and what a transaction within the branch puts is compared with the branch's own
-    deletions and with those of the transactions before it only.
+    Raises DUPLICATE_KEY if a key is put twice, or both put and deleted. Two quirks follow etcd: a
+    range_end of one zero byte is treated as an ordinary key, and the puts of a nested Txn are
+    compared only with the branch's own deletions and with those of earlier nested Txns.
     """
     deletions = _Deletions()
     for operation in branch:
-        if (delete := operation.request_delete_range) is not None:
+        delete = operation.request_delete_range
+        if delete is not None:
             deletions.add(delete.key, delete.range_end or delete.key + b"\0")
     puts: set[bytes] = set()
     for operation in branch:
         if operation.request_txn is None:
             continue
-        then, then_deletions = _collect_writes(operation.request_txn.success)
-        otherwise, other_deletions = _collect_writes(operation.request_txn.failure)
-        puts = _add_puts(puts, _union(then, otherwise), deletions)
-        deletions.add_all(then_deletions)
-        deletions.add_all(other_deletions)
+        success_puts, success_deletions = _collect_writes(operation.request_txn.success)
+        failure_puts, failure_deletions = _collect_writes(operation.request_txn.failure)
+        # Only one branch of the nested Txn runs, so both may put the same key.
+        puts = _add_puts(puts, _union(success_puts, failure_puts), deletions)
+        deletions.add_all(success_deletions)
+        deletions.add_all(failure_deletions)
     for operation in branch:
         if operation.request_put is not None:
             puts = _add_puts(puts, {operation.request_put.key}, deletions)
@@ -150,14 +163,15 @@ def _collect_writes(branch: Sequence[pb.RequestOp]) -> tuple[set[bytes], _Deleti
 
 
 def _add_puts(puts: set[bytes], more: set[bytes], deletions: _Deletions) -> set[bytes]:
+    """Returns the union of two key sets. Raises DUPLICATE_KEY if `more` conflicts."""
     if not puts.isdisjoint(more) or (deletions and any(key in deletions for key in more)):
         raise errors.DUPLICATE_KEY.error()
     return _union(puts, more)
 
 
-def _union(one: set[bytes], other: set[bytes]) -> set[bytes]:
-    """The larger set with what is in the other one, too."""
-    if len(one) < len(other):
-        one, other = other, one
-    one |= other
-    return one
+def _union(first: set[bytes], second: set[bytes]) -> set[bytes]:
+    """Adds the smaller set to the larger one in place, and returns the larger one."""
+    if len(first) < len(second):
+        first, second = second, first
+    first |= second
+    return first

@@ -1,4 +1,4 @@
-"""Who watches a key: found without asking every watcher."""
+"""This module finds the watchers of a changed key without testing every watcher."""
 
 from collections.abc import Iterator
 from typing import Generic, TypeVar
@@ -9,20 +9,26 @@ W = TypeVar("W")
 
 
 def is_key_or_prefix(key: bytes, range_end: bytes) -> bool:
-    """Whether a range is one key, or all keys with a prefix."""
-    return not range_end or (key[-1] < 0xFF and range_end == key[:-1] + bytes((key[-1] + 1,)))
+    """Returns whether a range is a single key, or all keys that start with `key`."""
+    if not range_end:
+        return True
+    # The range of a prefix ends at the prefix with its last byte incremented.
+    last_byte = key[-1]
+    return last_byte < 0xFF and range_end == key[:-1] + bytes((last_byte + 1,))
 
 
 class WatcherIndex(Generic[W]):
-    """Watchers by the range that each of them watches (contract 3.2).
+    """Indexes watchers by the key range that they watch (v3 contract 3.2).
 
-    Most watch one key or all keys with a prefix: these are found by looking up the changed key, and
-    its beginnings of the lengths in use. Only other ranges are compared one by one.
+    Most watchers watch one key or one prefix. They are found by looking up the changed key, and its
+    prefix of each length that is watched. Only the other ranges are compared one by one.
+
+    Dicts whose values are None serve as ordered sets.
     """
 
     def __init__(self) -> None:
         self._prefixes: dict[int, dict[bytes, dict[W, None]]] = {}
-        """By length of a prefix, and the prefix."""
+        """This is keyed by the length of the prefix, then by the prefix."""
         self._keys: dict[bytes, dict[W, None]] = {}
         self._ranges: dict[W, tuple[bytes, bytes | None]] = {}
         self._all: dict[W, None] = {}
@@ -35,36 +41,41 @@ class WatcherIndex(Generic[W]):
 
     def add(self, watcher: W, key: bytes, range_end: bytes) -> None:
         self._all[watcher] = None
-        if (places := self._table_for(key, range_end)) is None:
+        table = self._table_for(key, range_end)
+        if table is None:
             self._ranges[watcher] = bounds(key, range_end)
         else:
-            places.setdefault(key, {})[watcher] = None
+            table.setdefault(key, {})[watcher] = None
 
     def remove(self, watcher: W, key: bytes, range_end: bytes) -> None:
-        """Forget a watcher that was added with this range."""
+        """Removes a watcher that was added with this range."""
         del self._all[watcher]
-        if (places := self._table_for(key, range_end)) is None:
+        table = self._table_for(key, range_end)
+        if table is None:
             del self._ranges[watcher]
             return
-        del places[key][watcher]
-        if not places[key]:
-            del places[key]
-            if range_end and not places:
+        del table[key][watcher]
+        if not table[key]:
+            del table[key]
+            if range_end and not table:
+                # Every prefix length costs a lookup per change, so unused ones are removed.
                 del self._prefixes[len(key)]
 
     def watchers_of(self, key: bytes) -> Iterator[W]:
-        """Who watches `key`; nobody may come or go meanwhile."""
+        """Yields the watchers of `key`. The index must not change meanwhile."""
         if key in self._keys:
             yield from self._keys[key]
-        for length, places in self._prefixes.items():
-            if length <= len(key) and (found := places.get(key[:length])) is not None:
-                yield from found
+        for length, table in self._prefixes.items():
+            if length <= len(key) and (watchers := table.get(key[:length])) is not None:
+                yield from watchers
         for watcher, (first, end) in self._ranges.items():
             if first <= key and (end is None or key < end):
                 yield watcher
 
     def _table_for(self, key: bytes, range_end: bytes) -> dict[bytes, dict[W, None]] | None:
-        """Where a range is kept that is one key or a prefix."""
+        """Returns the lookup table for a single key or a prefix, or None for any other range."""
         if not range_end:
             return self._keys
-        return self._prefixes.setdefault(len(key), {}) if is_key_or_prefix(key, range_end) else None
+        if is_key_or_prefix(key, range_end):
+            return self._prefixes.setdefault(len(key), {})
+        return None

@@ -1,1 +1,5 @@
-"""etcd's v3 messages: declared once, as protobuf and as JSON."""
+"""This package declares the messages of etcd's v3 API and converts them to protobuf and JSON.
+
+`messages` and `administration` declare each message once, as a class. `protobuf` and `jsonpb` are
+the two general codecs. `tags` and `fast` support hand-written encodings on hot paths.
+"""

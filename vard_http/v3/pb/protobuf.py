@@ -1,20 +1,21 @@
-"""Protocol Buffers' wire format for messages that are declared as classes.
+"""This module encodes and decodes the protobuf wire format for messages declared as classes.
 
-    class Member(Message):
+    class Person(Message):
         name: Annotated[str, 1] = ""
         age: Annotated[int, 2] = 0
-        parents: Annotated[Sequence[Member], 3] = ()
+        parents: Annotated[Sequence[Person], 3] = ()
 
-The number is the field's. An int is an int64 unless the annotation also has UINT64, UINT32 or an
-enum, whose unknown numbers pass. A field of type `Member | None` tells absent from empty. Bytes
-with `Encoded(Member)` hold a message as it travels: what is stored encoded is sent as it is.
+The number in the annotation is the field number. An int is an int64 unless the annotation also
+names UINT64, UINT32 or an enum; unknown enum values are accepted. A field of type `Person | None`
+distinguishes an absent message from an empty one. A bytes field annotated with `Encoded(Person)`
+holds an already encoded message, so data that is stored encoded is sent without re-encoding.
 
-An embedded message that arrives in several parts is merged. A class with a oneof names its members
-in `ONEOF`; the last one that arrives replaces all before it. That includes earlier parts of the
-same member, as in etcd, although the protobuf specification merges those.
+An embedded message that occurs several times in the input is merged. A class with a oneof lists
+its members in `ONEOF`, and the last member in the input replaces all earlier ones. As in etcd, that
+includes earlier occurrences of the same member, although the protobuf specification merges those.
 
-Decoding is linear in the size of the input. Its errors have the texts of the code that etcd
-generates, since clients see them.
+Decoding takes time linear in the size of the input. Clients see the decoding errors, so their texts
+match those of etcd's generated code.
 """
 
 import enum
@@ -30,41 +31,56 @@ UINT64: Final = "uint64"
 UINT32: Final = "uint32"
 
 MAX_DEPTH: Final = 300
-"""Messages within messages. etcd takes 127 transactions within each other, of two messages each."""
+"""Messages may nest this deep. etcd accepts 127 nested transactions of two messages each."""
 
 MAX_FIELDS: Final = 200_000
-"""Of a message and all within it, which take a byte or two each, but a microsecond to read."""
+"""A message may have this many fields, including nested ones.
 
+A field can be as small as two bytes but takes a microsecond to decode, so a limit on the size of
+the input does not bound the decoding time well enough.
+"""
+
+_MIN_FIELD_BYTES: Final = 2
+
+# Wire types. They are the low three bits of a tag; the field number is in the bits above them.
 _VARINT: Final = 0
+_FIXED64: Final = 1
 _LENGTH_DELIMITED: Final = 2
 _START_GROUP: Final = 3
 _END_GROUP: Final = 4
-_FIXED_SIZES: Final = {1: 8, 5: 4}
+_FIXED32: Final = 5
+
+_WIRE_TYPE_BITS: Final = 3
+_WIRE_TYPE_MASK: Final = 0b111
+_FIXED_SIZES: Final = {_FIXED64: 8, _FIXED32: 4}
 
 _INT64_MAX: Final = (1 << 63) - 1
+_MASK32: Final = (1 << 32) - 1
 _MASK64: Final = (1 << 64) - 1
 
 
 class DecodeError(ValueError):
-    """Bytes that are not the message they should be."""
+    """The bytes are not a valid encoding of the expected message."""
 
 
 class Message(msgspec.Struct, gc=False, kw_only=True):
-    """A message; what is not given has the default of its type."""
+    """This is the base class of all messages. Omitted fields have the default of their type."""
 
     ONEOF: ClassVar[frozenset[str]] = frozenset()
 
 
 class Encoded:
-    """Says that a field of bytes holds an encoded message of `kind`."""
+    """Marks a bytes field as holding an encoded message of class `kind`."""
 
     def __init__(self, kind: type[Message]) -> None:
         self.kind = kind
 
 
 class Field(NamedTuple):
-    """A field as declared; `kind` is bytes, str, int, bool, UINT64, UINT32, an enum, a class of
-    messages, or Encoded."""
+    """Describes a declared field.
+
+    `kind` is bytes, str, int, bool, UINT64, UINT32, an enum, a message class, or an Encoded.
+    """
 
     name: str
     number: int
@@ -74,25 +90,30 @@ class Field(NamedTuple):
 
     @property
     def is_number(self) -> bool:
-        """Whether its values are numbers, which travel as varints."""
+        """Returns whether the values are numbers, which are encoded as varints."""
         kind = self.kind
         return not (kind in (bytes, str) or isinstance(kind, Encoded) or is_message(kind))
 
     @property
     def wire_type(self) -> int:
-        """How it travels; repeated numbers do so together, behind their length."""
+        """Returns the wire type. Repeated numbers are packed into one length-delimited value."""
         return _VARINT if self.is_number and not self.repeated else _LENGTH_DELIMITED
+
+    @property
+    def tag(self) -> int:
+        """Returns the number that precedes the field on the wire."""
+        return self.number << _WIRE_TYPE_BITS | self.wire_type
 
 
 def is_message(kind: object) -> bool:
-    """Whether a field's kind is a class of messages."""
+    """Returns whether a field's kind is a message class."""
     return isinstance(kind, type) and issubclass(kind, Message)
 
 
 @functools.cache
 def fields(message: type[Message]) -> tuple[Field, ...]:
-    """The fields of a class of messages in their declared order."""
-    found = []
+    """Returns the fields of a message class in declaration order."""
+    declared = []
     for name, hint in typing.get_type_hints(message, include_extras=True).items():
         if get_origin(hint) is not Annotated:
             continue
@@ -101,79 +122,119 @@ def fields(message: type[Message]) -> tuple[Field, ...]:
         optional = get_origin(kind) in (Union, types.UnionType)
         if repeated or optional:
             kind = get_args(kind)[0]
-        found.append(Field(name, number, details[0] if details else kind, repeated, optional))
-    return tuple(found)
+        declared.append(Field(name, number, details[0] if details else kind, repeated, optional))
+    return tuple(declared)
+
+
+# A varint stores seven bits per byte (mask 0x7F), least significant first. The high bit (0x80) is
+# set in every byte but the last.
 
 
 @functools.lru_cache(maxsize=4096)
 def varint(number: int) -> bytes:
-    """A whole number, 0 <= number < 2**64, seven bits a byte.
+    """Encodes 0 <= number < 2**64 as a varint.
 
-    Remembered, as most are lengths, ids of members, and revisions that are told more than once.
+    Results are cached, because most numbers are lengths, member IDs and revisions, which recur.
     """
     if number < 0x80:
         return number.to_bytes()
     return (number & 0x7F | 0x80).to_bytes() + varint(number >> 7)
 
 
+def read_varint(data: bytes, position: int) -> tuple[int, int]:
+    """Returns the varint that starts at `position`, and the position after it."""
+    number = shift = 0
+    while True:
+        byte = data[position]
+        position += 1
+        number |= (byte & 0x7F) << shift
+        if byte < 0x80:
+            return number & _MASK64, position
+        shift += 7
+        if shift >= 64:
+            raise DecodeError("proto: integer overflow")
+
+
+# Encoding.
+
+
 def encode(message: Message) -> bytes:
-    """The message as it travels; fields with default values are left out."""
+    """Encodes a message. Fields with default values are omitted."""
     return _encoder(type(message))(message)
 
 
 @functools.cache
 def _encoder(message: type[Message]) -> Callable[[Message], bytes]:
-    """A function that encodes messages of one class, with two lines for each field, such as
+    """Generates and compiles the encoder of one message class.
 
-    if message.key:
-        value = message.key; out += (b"\\n", varint(len(value)), value)
+    Generated code avoids a loop over the field descriptions for every message. For a field `key`
+    of type bytes it reads:
+
+        if message.key:
+            value = message.key
+            out += (TAG, varint(len(value)), value)
     """
     lines = ["def encoder(message):", "    out = []"]
     for field in fields(message):
-        tag = varint(field.number << 3 | field.wire_type)
-        write = f"out += ({tag!r}, varint(len(value)), value)"
-        if field.wire_type == _VARINT:
-            write = f"out += ({tag!r}, varint(value & {_MASK64}))"
-        elif field.is_number:
-            write = f"value = b''.join([varint(one & {_MASK64}) for one in value]); {write}"
-        elif is_message(field.kind):
-            write = f"value = of(type(value))(value); {write}"
-        elif field.kind is str:
-            write = f"value = value.encode('utf-8', 'surrogateescape'); {write}"
-        each = field.repeated and not field.is_number
-        lines += (
-            f"    if message.{field.name}{' is not None' if field.optional else ''}:",
-            f"        {'for value in' if each else 'value ='} message.{field.name}"
-            f"{':' if each else ';'} {write}",
-        )
-    namespace: dict[str, Any] = {"of": _encoder, "varint": varint}
-    exec("\n".join((*lines, "    return b''.join(out)")), namespace)
+        attribute = f"message.{field.name}"
+        is_set = f"{attribute} is not None" if field.optional else attribute
+        lines.append(f"    if {is_set}:")
+        if field.repeated and not field.is_number:
+            lines.append(f"        for value in {attribute}:")
+            indent = " " * 12
+        else:
+            lines.append(f"        value = {attribute}")
+            indent = " " * 8
+        lines += (indent + statement for statement in _encoding_statements(field))
+    lines.append("    return b''.join(out)")
+    namespace: dict[str, Any] = {"encoder_of": _encoder, "varint": varint}
+    exec("\n".join(lines), namespace)
     encoder: Callable[[Message], bytes] = namespace["encoder"]
     return encoder
 
+
+def _encoding_statements(field: Field) -> list[str]:
+    """Returns the source lines that append the variable `value` of a field to the list `out`."""
+    tag = varint(field.tag)
+    # The mask turns a negative number into its 64-bit two's complement.
+    if field.wire_type == _VARINT:
+        return [f"out += ({tag!r}, varint(value & {_MASK64}))"]
+    statements = []
+    if field.is_number:
+        statements.append(f"value = b''.join([varint(item & {_MASK64}) for item in value])")
+    elif is_message(field.kind):
+        statements.append("value = encoder_of(type(value))(value)")
+    elif field.kind is str:
+        statements.append("value = value.encode('utf-8', 'surrogateescape')")
+    statements.append(f"out += ({tag!r}, varint(len(value)), value)")
+    return statements
+
+
+# Decoding.
 
 M = TypeVar("M", bound=Message)
 
 
 def decode(message: type[M], data: bytes) -> M:
-    """The message in `data`; fields it does not know are passed over. Raises DecodeError."""
-    room = None if len(data) <= 2 * MAX_FIELDS else _FieldBudget()
+    """Decodes `data` and skips unknown fields. Raises DecodeError."""
+    # Short input cannot exceed the limit, so its fields need not be counted.
+    budget = None if len(data) <= _MIN_FIELD_BYTES * MAX_FIELDS else _FieldBudget()
     try:
-        return _decode(message, data, 0, len(data), MAX_DEPTH, room)
+        return _decode(message, data, 0, len(data), MAX_DEPTH, budget)
     except IndexError:
         raise DecodeError("unexpected EOF") from None
 
 
 class _FieldBudget:
-    """How many fields may still follow, in data that could hold too many."""
+    """Counts decoded fields to enforce MAX_FIELDS."""
 
     def __init__(self) -> None:
-        self._fields = MAX_FIELDS
+        self._remaining = MAX_FIELDS
 
     def take(self) -> None:
-        """One more has come. Raises DecodeError."""
-        self._fields -= 1
-        if self._fields < 0:
+        """Counts one field. Raises DecodeError if there are too many."""
+        self._remaining -= 1
+        if self._remaining < 0:
             raise DecodeError("proto: too many fields")
 
 
@@ -183,13 +244,13 @@ def _decode(
     position: int,
     end: int,
     depth: int,
-    room: _FieldBudget | None,
+    budget: _FieldBudget | None,
     earlier: M | None = None,
 ) -> M:
-    """The message in data[position:end], with at most `depth` of them within each other.
+    """Decodes the message in data[position:end], which may nest `depth` levels deep.
 
-    It is merged with `earlier`, whose lists it takes over. An IndexError means that `data` ended
-    too early.
+    The result is merged with `earlier` and takes ownership of its lists. An IndexError means that
+    `data` ended too early.
     """
     if not depth:
         raise DecodeError("proto: too many messages within each other")
@@ -197,8 +258,9 @@ def _decode(
     values: dict[str, Any] = {} if earlier is None else _values_of(earlier)
     encoded_parts: dict[str, list[bytes]] | None = None
     while position < end:
-        if room is not None:
-            room.take()
+        if budget is not None:
+            budget.take()
+        # Most varints have one byte. They are read inline, to save a call.
         tag = data[position]
         position += 1
         if tag > 0x7F:
@@ -207,18 +269,21 @@ def _decode(
         if reader is None:
             position = _read_irregular_field(message, tag, data, position, values)
             continue
-        name, read, repeated, others, merges = reader
-        if others and values:
-            for other in others:
-                values.pop(other, None)
+        name, read, repeated, oneof_members, merges = reader
+        if oneof_members and values:
+            for member in oneof_members:
+                values.pop(member, None)
+        # This is the value of a varint field, or the length of any other.
         number = data[position]
         position += 1
         if number > 0x7F:
             number, position = read_varint(data, position - 1)
-        if tag & 7 == _VARINT:
-            values[name] = (
-                number if number < 0x80 and read is not bool else _as_number(read, number)
-            )
+        if tag & _WIRE_TYPE_MASK == _VARINT:
+            if number < 0x80 and read is not bool:
+                # A small number is the same in every integer type.
+                values[name] = number
+            else:
+                values[name] = _as_number(read, number)
             continue
         stop = position + number
         if stop > end:
@@ -227,19 +292,21 @@ def _decode(
         if merges and name in values:
             value = values[name]
             if read is bytes:
-                # They are joined once, at the end: appending to bytes would be quadratic.
+                # Encoded messages merge by concatenation. The parts are joined once, at the end,
+                # because appending to bytes would be quadratic.
                 encoded_parts = encoded_parts or {}
                 encoded_parts.setdefault(name, [value]).append(data[position:stop])
             else:
-                value = read(data, position, stop, depth - 1, room, value)
+                value = read(data, position, stop, depth - 1, budget, value)
         elif read is bytes:
             value = data[position:stop]
         else:
-            value = read(data, position, stop, depth - 1, room)
+            value = read(data, position, stop, depth - 1, budget)
         position = stop
         if not repeated:
             values[name] = value
         elif type(value) is list:
+            # These are packed numbers.
             values.setdefault(name, []).extend(value)
         else:
             values.setdefault(name, []).append(value)
@@ -251,22 +318,21 @@ def _decode(
 
 
 def _values_of(message: Message) -> dict[str, Any]:
-    """The fields of a decoded message, without absent messages and empty repeated fields."""
+    """Returns a decoded message's fields, without absent messages and empty repeated fields."""
     values = msgspec.structs.asdict(message)
     return {name: value for name, value in values.items() if value is not None and value != ()}
 
 
 @functools.cache
 def _readers(message: type[Message]) -> dict[int, tuple[str, Any, bool, Collection[str], bool]]:
-    """By a field's usual tag: its name, how its value is read, whether there may be many, which
-    fields it takes the place of, and whether a second value is merged with the first.
+    """Maps the tag of each field to what `_decode` needs to know about the field.
 
-    A number is read by its kind, bytes as they are, all else by a function of the data, where the
-    value begins and ends, how deep it may go, and the room that is left for more.
+    That is its name, its reader (see `_reader`), whether it is repeated, the oneof members that it
+    replaces, and whether a second occurrence is merged into the first.
     """
     oneof = message.ONEOF
     return {
-        field.number << 3 | field.wire_type: (
+        field.tag: (
             field.name,
             _reader(field),
             field.repeated,
@@ -278,6 +344,11 @@ def _readers(message: type[Message]) -> dict[int, tuple[str, Any, bool, Collecti
 
 
 def _reader(field: Field) -> Any:
+    """Returns how to read a field's value.
+
+    For a number this is its kind, and for bytes it is `bytes`. For anything else it is a function
+    of the data, the value's start and end, the remaining depth and the field budget.
+    """
     kind = field.kind
     if field.wire_type == _VARINT:
         return kind
@@ -295,7 +366,7 @@ def _read_string(data: bytes, position: int, stop: int, *_: object) -> str:
 
 
 def _read_packed(kind: Any, data: bytes, position: int, stop: int, *_: object) -> list[int]:
-    """Numbers that travel together."""
+    """Reads a packed repeated field of numbers."""
     numbers = []
     while position < stop:
         number, position = read_varint(data, position)
@@ -305,36 +376,29 @@ def _read_packed(kind: Any, data: bytes, position: int, stop: int, *_: object) -
     return numbers
 
 
-def read_varint(data: bytes, position: int) -> tuple[int, int]:
-    """The number that begins at `position`, and the position behind it."""
-    number = shift = 0
-    while True:
-        byte = data[position]
-        position += 1
-        number |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return number & _MASK64, position
-        shift += 7
-        if shift >= 64:
-            raise DecodeError("proto: integer overflow")
-
-
 def _as_number(kind: Any, number: int) -> int:
+    """Converts an unsigned 64-bit varint to the declared type of its field."""
     if kind is int:
         return number if number <= _INT64_MAX else number - (1 << 64)
     if kind is bool:
         return number != 0
     if kind == UINT64:
         return number
-    number &= 0xFFFFFFFF
+    # What remains is a uint32, or an enum, which is an int32.
+    number &= _MASK32
     return number if kind == UINT32 or number < 1 << 31 else number - (1 << 32)
 
 
 def _read_irregular_field(
     message: type[Message], tag: int, data: bytes, position: int, values: dict[str, Any]
 ) -> int:
-    """Take in one of a repeated number, or pass over an unknown field; the position behind it."""
-    number, wire_type = tag >> 3, tag & 7
+    """Handles a tag that `_readers` does not list, and returns the position after the field.
+
+    It reads an unpacked element of a repeated enum, skips an unknown field, and rejects a known
+    field that has the wrong wire type.
+    """
+    number = tag >> _WIRE_TYPE_BITS
+    wire_type = tag & _WIRE_TYPE_MASK
     if wire_type == _END_GROUP:
         raise DecodeError(f"proto: {message.__name__}: wiretype end group for non-group")
     if not number:
@@ -346,14 +410,14 @@ def _read_irregular_field(
             value, position = read_varint(data, position)
             values.setdefault(field.name, []).append(_as_number(field.kind, value))
             return position
-        name = "".join(part[:1].upper() + part[1:] for part in field.name.split("_"))
-        raise DecodeError(f"proto: wrong wireType = {wire_type} for field {name}")
+        go_name = "".join(part[:1].upper() + part[1:] for part in field.name.split("_"))
+        raise DecodeError(f"proto: wrong wireType = {wire_type} for field {go_name}")
     return _skip(wire_type, data, position)
 
 
 def _skip(wire_type: int, data: bytes, position: int) -> int:
-    """The position behind a value, and behind all of a group."""
-    groups = 0
+    """Returns the position after a value, or after a whole group if one starts here."""
+    open_groups = 0
     while True:
         if wire_type == _VARINT:
             _, position = read_varint(data, position)
@@ -363,14 +427,14 @@ def _skip(wire_type: int, data: bytes, position: int) -> int:
             size, position = read_varint(data, position)
             position += size
         elif wire_type == _START_GROUP:
-            groups += 1
+            open_groups += 1
         elif wire_type == _END_GROUP:
-            groups -= 1
+            open_groups -= 1
         else:
             raise DecodeError(f"proto: illegal wireType {wire_type}")
         if position > len(data):
             raise DecodeError("unexpected EOF")
-        if groups <= 0:
+        if open_groups <= 0:
             return position
         tag, position = read_varint(data, position)
-        wire_type = tag & 7
+        wire_type = tag & _WIRE_TYPE_MASK

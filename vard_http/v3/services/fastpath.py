@@ -18,7 +18,7 @@ from vard_http.raft import NOBODY
 from vard_http.replica import DiskFull, ReplicaError, ServerReplica
 from vard_http.replica.proposals import Callback, run_callback
 from vard_http.statemachine import ApplierCommand
-from vard_http.v3.mvcc import commands, errors
+from vard_http.v3.mvcc import commands, errors, put_batches
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.mvcc.keyvalue import fields_of
 from vard_http.v3.mvcc.revisions import Put
@@ -236,10 +236,11 @@ class FastPath:
         if size > self._most or not self._is_open() or self._part.store.size + size > self._quota:
             return False
         if swap:
-            request, condition = commands.parse_swap(request) or (b"", None)
-        if (found := commands.parse_simple_put(request)) is None or self._node.quota.rejects(size):
+            request, condition = put_batches.parse_swap(request) or (b"", None)
+        found = put_batches.parse_simple_put(request)
+        if found is None or self._node.quota.rejects(size):
             return False
-        if not entries or len(entries[-1][0]) == commands.MAX_PUTS_PER_ENTRY:
+        if not entries or len(entries[-1][0]) == put_batches.MAX_PUTS_PER_ENTRY:
             entries.append(([], {}, []))
             self._node.schedule()
         puts, conditions, waiting = entries[-1]
@@ -257,7 +258,7 @@ class FastPath:
                 self._tell(waiting, errors.NOT_CAPABLE.error())
                 continue
             kind = commands.KIND_SWAPS if conditions else commands.KIND_PUTS
-            body = commands.encode_puts(puts, self._node.clock.time_ns(), conditions)
+            body = put_batches.encode_puts(puts, self._node.clock.time_ns(), conditions)
             yield ApplierCommand(kind, body), partial(self._tell, waiting)
 
     def _tell(self, waiting: list[Callback], outcome: Any) -> None:

@@ -16,7 +16,7 @@ from vard_http.v3.mvcc.pending import PendingResponse
 from vard_http.v3.mvcc.readers import Pause
 from vard_http.v3.mvcc.rows import Busy
 from vard_http.v3.mvcc.store import MvccStore
-from vard_http.v3.mvcc.watches import WatchStream
+from vard_http.v3.mvcc.watch_stream import WatchStream
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.messages import WatchRequest, WatchResponse
 from vard_http.v3.pb.protobuf import Message

@@ -23,7 +23,8 @@ from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
 from vard_http.v3.mvcc import commands
 from vard_http.v3.mvcc.errors import StatusError
-from vard_http.v3.mvcc.leases import Deadlines, Lease, LeaseClock
+from vard_http.v3.mvcc.lease_expiry import Deadlines, LeaseClock
+from vard_http.v3.mvcc.leases import Lease
 from vard_http.v3.mvcc.retention import Retention
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message
@@ -247,7 +248,7 @@ class Lessor:
         """Return None unless this member leads and has applied the entries of earlier terms."""
         node, term = self._node, self._term
         if term is not None and not (node.is_leader and node.term == term.number):
-            node.v3.store.leases.drop_callbacks()
+            node.v3.store.leases.clear_listeners()
             self._term = None
         if self._term is None and node.is_ready_leader:
             self._term = self._begin_term()
@@ -258,8 +259,10 @@ class Lessor:
         clock = LeaseClock(self._monotonic_ns(), int(MAX_CLOCK_STEP_SECONDS * 1e9))
         # Clients get an election timeout more to find the new leader, as in etcd.
         deadlines = Deadlines(leases, 0, int(node.settings.election_timeout * 1e9))
-        leases.on_grant = lambda lease: deadlines.renew(lease, clock.read(self._monotonic_ns()))
-        leases.on_end = deadlines.forget
+        leases.set_listeners(
+            on_grant=lambda lease: deadlines.renew(lease, clock.read(self._monotonic_ns())),
+            on_end=deadlines.forget,
+        )
         return _Term(node.term, clock, deadlines, UnappliedLeaseChanges(node))
 
     def _monotonic_ns(self) -> int:

@@ -19,7 +19,7 @@ from vard_http.v3.mvcc.rows import Busy
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.mvcc.transactions import value_ranges
 from vard_http.v3.mvcc.validation import added_bytes
-from vard_http.v3.mvcc.watches import WatchHub
+from vard_http.v3.mvcc.watch_hub import WatchHub
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message, encode
 from vard_http.v3.rpc.calls import Call
@@ -84,7 +84,7 @@ class MemberHost:
         self.slices = SliceScheduler(node.when_free, node.clock.monotonic)
         self._working = False
         self._compactor = Compactor(node, self.part)
-        self.part.on_work = self._on_work
+        self.part.set_work_listener(self._on_work)
         self._look()
 
     def close(self) -> None:
@@ -274,7 +274,7 @@ class MemberHost:
             if self._node.presence.published.done():
                 tokens.add(self.store.auth, user, token)
 
-        self.store.auth.on_session = begun
+        self.part.set_login_listener(begun)
 
     def _look(self) -> None:
         """Resume compaction, freeze new index chunks, and raise NOSPACE beyond the quota."""

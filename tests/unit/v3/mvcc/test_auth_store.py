@@ -174,9 +174,9 @@ def test_users_are_kept_with_the_rows_and_travel_in_snapshots(member: Member) ->
 def test_commands_about_users_are_refused_as_those_of_older_versions() -> None:
     body = encode_command(pb.AuthEnableRequest(), 1, "me")
     check_command(encode_user_command("", body), KIND_ACCESS)
-    with pytest.raises(ValueError, match="another kind"):
+    with pytest.raises(ValueError, match="not allowed in this kind of command"):
         check_command(body)
-    with pytest.raises(ValueError, match="without its user"):
+    with pytest.raises(ValueError, match="user name is truncated"):
         check_command(b"\0\0\1\0", KIND_ACCESS)
 
 

@@ -14,15 +14,13 @@ from vard_http.v3.mvcc.commands import (
     KIND_ACCESS,
     KIND_PUTS,
     KIND_V3,
-    MAX_PUTS_PER_ENTRY,
     encode_command,
-    encode_puts,
     encode_user_command,
-    parse_simple_put,
 )
 from vard_http.v3.mvcc.errors import NO_SPACE
+from vard_http.v3.mvcc.put_batches import MAX_PUTS_PER_ENTRY, encode_puts, parse_simple_put
 from vard_http.v3.mvcc.revisions import Put
-from vard_http.v3.mvcc.watches import WatchStream
+from vard_http.v3.mvcc.watch_stream import WatchStream
 from vard_http.v3.pb.messages import AlarmAction, AlarmRequest, AlarmType, PutRequest
 from vard_http.v3.pb.messages import LeaseGrantRequest as Grant
 from vard_http.v3.pb.protobuf import encode

@@ -9,9 +9,9 @@ from tests.simulation.nodes.oracle import batch_response
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.mvcc.test_watches import Client, create
-from vard_http.v3.mvcc import commands
+from vard_http.v3.mvcc import commands, put_batches
 from vard_http.v3.mvcc.apply import V3Applier
-from vard_http.v3.mvcc.watches import WatchStream
+from vard_http.v3.mvcc.watch_stream import WatchStream
 from vard_http.v3.pb import messages as pb
 from vard_http.v3.pb.protobuf import Message, decode, encode
 
@@ -51,11 +51,11 @@ def test_answers_rows_and_events_are_those_of_transactions(seed: int) -> None:
             conditions[place] = compare, bool(request.failure)
             # Only the logs of 0.4 and 0.5 have swaps that compare a value.
             found = None if compare.target == pb.CompareTarget.VALUE else (put, conditions[place])
-            assert commands.parse_swap(encode(request)) == found
-        puts.append((f"{place}", *(commands.parse_simple_put(put) or pytest.fail("no Put"))))
+            assert put_batches.parse_swap(encode(request)) == found
+        puts.append((f"{place}", *(put_batches.parse_simple_put(put) or pytest.fail("no Put"))))
         body = commands.encode_command(request, 1, f"{place}")
         expected.append(finished(alone.apply(place + 1, commands.KIND_V3, body)))
-    shared = commands.encode_puts(puts, 1, conditions)
+    shared = put_batches.encode_puts(puts, 1, conditions)
     together.check(commands.KIND_SWAPS, shared)
     outcomes = finished(together.apply(1, commands.KIND_SWAPS, shared))
     assert isinstance(outcomes, list)
@@ -82,7 +82,7 @@ OTHERS = {
 
 @pytest.mark.parametrize("other", OTHERS.values(), ids=list(OTHERS))
 def test_other_transactions_are_no_swaps(other: pb.TxnRequest) -> None:
-    assert commands.parse_swap(encode(other)) is None
+    assert put_batches.parse_swap(encode(other)) is None
 
 
 def test_whatever_is_taken_for_a_swap_is_that_swap_to_the_decoder() -> None:
@@ -90,7 +90,7 @@ def test_whatever_is_taken_for_a_swap_is_that_swap_to_the_decoder() -> None:
     places = range(len(whole))
     changed = [b"%b%c%b" % (whole[:at], to, whole[at + 1 :]) for at in places for to in range(256)]
     for data in (*changed, *(whole[:at] for at in places)):
-        if (found := commands.parse_swap(data)) and commands.parse_simple_put(found[0]):
+        if (found := put_batches.parse_swap(data)) and put_batches.parse_simple_put(found[0]):
             put, taken = decode(pb.PutRequest, found[0]), taken + 1
             assert encode(decode(pb.TxnRequest, data)) == encode(
                 swap(put.key, put.value, *found[1])
@@ -101,6 +101,6 @@ def test_whatever_is_taken_for_a_swap_is_that_swap_to_the_decoder() -> None:
 @pytest.mark.parametrize(("kind", "end"), [(commands.KIND_PUTS, b""), (commands.KIND_SWAPS, b"\0")])
 def test_a_condition_that_no_member_proposes_is_refused(kind: str, end: bytes) -> None:
     condition = pb.Compare(key=b"k", range_end=end), False
-    body = commands.encode_puts([("me", b"k", b"*\x011")], 1, {0: condition})
-    with pytest.raises(ValueError, match="a condition of another kind"):
+    body = put_batches.encode_puts([("me", b"k", b"*\x011")], 1, {0: condition})
+    with pytest.raises(ValueError, match="a condition that is not allowed"):
         V3Applier(MemoryRows()).check(kind, body)

@@ -10,12 +10,13 @@ import pytest
 
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
-from vard_http.v3.mvcc import watches
+from vard_http.v3.mvcc import watch_hub, watch_stream
 from vard_http.v3.mvcc.key_index import bounds
 from vard_http.v3.mvcc.keyvalue import key_of
 from vard_http.v3.mvcc.store import MvccStore
+from vard_http.v3.mvcc.watch_hub import WATCHERS_PER_SLICE, WatchHub
+from vard_http.v3.mvcc.watch_stream import WatchStream
 from vard_http.v3.mvcc.watcher_index import WatcherIndex
-from vard_http.v3.mvcc.watches import WATCHERS_PER_SLICE, WatchHub, WatchStream
 from vard_http.v3.pb.messages import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -290,7 +291,7 @@ def test_watchers_of_one_stream_that_get_the_same_are_told_together() -> None:
 def test_more_watches_than_there_is_memory_for_are_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(watches, "MAX_WATCHER_MEMORY_BYTES", 100 << 10)
+    monkeypatch.setattr(watch_stream, "MAX_WATCHER_MEMORY_BYTES", 100 << 10)
     hub = WatchHub(MvccStore(MemoryRows()).revisions)
     client = Client()
     stream = WatchStream(hub, client, 1 << 20)
@@ -337,7 +338,7 @@ def test_no_progress_makes_a_watch_resume_before_its_start():
     ]
 
 
-@pytest.mark.parametrize("limit", ["MAX_ROWS", "MAX_BYTES"])
+@pytest.mark.parametrize("limit", ["MAX_BUFFERED_ROWS", "MAX_BUFFERED_BYTES"])
 @pytest.mark.parametrize(
     "options", [{}, {"prev_kv": True}, {"prev_kv": True, "fragment": True}, {"filters": [0]}]
 )
@@ -361,7 +362,7 @@ def test_a_large_revision_gives_the_events_of_a_small_one(limit, options, monkey
         return [event for response in found for event in response.events]
 
     expected = responses()
-    monkeypatch.setattr(watches, limit, 100)
+    monkeypatch.setattr(watch_hub, limit, 100)
     found = responses()
     assert events(found) == events(expected)
     assert sum(not one.fragment for one in found) == sum(not one.fragment for one in expected)
