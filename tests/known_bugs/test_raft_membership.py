@@ -8,7 +8,7 @@ import pytest
 
 from tests.known_bugs.cores import Cores
 from tests.verification.mutation.faults.membership import change_at_any_time
-from vard_http.raft import NORMAL, Change, ChangeRefused, Configuration, Proposal, Settings
+from vard_http.raft import NORMAL, Change, ChangeRejected, Configuration, Proposal, Settings
 
 FOUR = Configuration((1, 2, 3, 4))
 SETTINGS = Settings(initial_election_advance=False, pre_vote=False)
@@ -16,7 +16,7 @@ SETTINGS = Settings(initial_election_advance=False, pre_vote=False)
 
 def change(cores: Cores, leader: int, wanted: Change) -> None:
     """Have a leader try to change the members; it may refuse."""
-    with contextlib.suppress(ChangeRefused):
+    with contextlib.suppress(ChangeRejected):
         cores[leader].propose_change(wanted)
 
 

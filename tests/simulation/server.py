@@ -11,7 +11,7 @@ from tests.simulation.machine import Machine
 from vard_http.raft import (
     AnyMessage,
     Change,
-    ChangeRefused,
+    ChangeRejected,
     Entry,
     InstallSnapshot,
     Proposal,
@@ -138,7 +138,7 @@ class Server:
             self._environment.observe(self)
             try:
                 self.raft.propose_change(change)
-            except ChangeRefused:
+            except ChangeRejected:
                 return
             self._wake()
 
@@ -294,7 +294,7 @@ class Server:
     def _fill_chunk(self, target: int, m: InstallSnapshot) -> InstallSnapshot:
         assert self.raft is not None
         chunks = self.disk.snapshots[m.meta.index].chunks
-        return self.raft.filled(target, m, chunks[m.chunk], m.chunk == len(chunks) - 1)
+        return self.raft.fill_chunk(target, m, chunks[m.chunk], m.chunk == len(chunks) - 1)
 
     def _set_timer(self) -> None:
         raft = self.raft

@@ -1,1 +1,4 @@
-"""`vard-http dev`: a whole cluster on this machine in one terminal, to try and to break."""
+"""This package implements `vard-http dev`, which runs a local cluster and injects faults into it.
+
+The command calls its members "nodes" (node1, node2, ...), and so does this package.
+"""

@@ -1,4 +1,4 @@
-"""What is typed, and which nodes it is about. Pure."""
+"""This module parses the commands that a user types into `vard-http dev`. It performs no I/O."""
 
 import re
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ NODE_COMMANDS: Final = (
     "heal",
 )
 _COMMANDS: Final = (*NODE_COMMANDS[:-1], "help", "heal", "logs", "status", "quit", "write")
-"""A letter alone is the first of them that begins with it."""
+"""A single letter selects the first of these commands that starts with it."""
 
 _LETTERS: Final = {word[0]: word for word in reversed(_COMMANDS)} | {"x": "partition", "?": "help"}
 _SYNONYMS: Final = {
@@ -32,43 +32,47 @@ _SYNONYMS: Final = {
 }
 _NODE: Final = re.compile(r"(?:node)?([1-9])")
 
-HINT: Final = "Type `help` to see how to break it. Ctrl-C or `quit` ends all."
+HINT: Final = "Type `help` to list the fault commands. Ctrl-C or `quit` stops the cluster."
 HELP: Final = """\
-kill N...        end nodes at once (SIGKILL)        terminate N...  in good order (SIGTERM)
-pause N...       stop nodes (SIGSTOP)               continue N...   let them go on (SIGCONT)
-restart N...     end nodes, if they run, and start them again on their data
+kill N...        kill nodes (SIGKILL)               terminate N...  stop them gracefully (SIGTERM)
+pause N...       pause nodes (SIGSTOP)              continue N...   resume them (SIGCONT)
+restart N...     stop nodes if they are running, and start them on the same data
 partition N...   cut these nodes off from the others
-cut A B          let nothing that A says reach B
-heal [N...]      make the links of these nodes, or of all, whole
-logs info|warnings|none   which lines of the nodes to show
-write on|off     write all the time, and report gaps between acknowledgements
-status           what is known of the cluster       quit            end all
-N is a node's number, `leader` or `all`. The first letter of a word will do, x for partition."""
+cut A B          drop everything that A sends to B
+heal [N...]      restore the links of these nodes, or all links
+logs info|warnings|none   choose which log lines to show
+write on|off     write continuously, and report gaps between acknowledgements
+status           show the state of the cluster      quit            stop all nodes
+N is a node's number, `leader` or `all`. A command's first letter is enough; x means partition."""
 
 
 class CommandError(Exception):
-    """Says what is wrong with what was typed."""
+    """The typed command is invalid. The message is shown to the user."""
 
 
 def parse_command(line: str) -> list[str]:
-    """What was typed in small letters, the first word written out."""
-    first, *rest = line.lower().replace(",", " ").split() or [""]
-    return [(_LETTERS | _SYNONYMS).get(first, first), *rest] if first else []
+    """Splits a line into lowercase words, and expands an abbreviation or synonym in the first."""
+    words = line.lower().replace(",", " ").split()
+    if words:
+        words[0] = (_LETTERS | _SYNONYMS).get(words[0], words[0])
+    return words
 
 
 def select_nodes(
     word: str, names: Sequence[str], nodes: Sequence[int], leader: int | None
 ) -> list[int]:
-    """The nodes that a word of OF_NODES is about. Raises NotUnderstood.
+    """Returns the numbers of the nodes that `names` select for a command in NODE_COMMANDS.
 
-    `nodes` are the numbers there are, `leader` is who leads now.
+    `nodes` lists all node numbers, and `leader` is the current leader's. Raises CommandError.
     """
-    found = dict.fromkeys(number for name in names for number in _resolve_name(name, nodes, leader))
-    if not found and word != "heal":
+    selected = dict.fromkeys(
+        number for name in names for number in _resolve_name(name, nodes, leader)
+    )
+    if not selected and word != "heal":
         raise CommandError(f"{word} which node?")
-    if word == "cut" and len(found) != 2:
-        raise CommandError("cut needs two nodes: who is not heard, and by whom")
-    return list(found)
+    if word == "cut" and len(selected) != 2:
+        raise CommandError("cut needs two nodes: the sender and the receiver")
+    return list(selected)
 
 
 def _resolve_name(name: str, nodes: Sequence[int], leader: int | None) -> Sequence[int]:
@@ -78,7 +82,7 @@ def _resolve_name(name: str, nodes: Sequence[int], leader: int | None) -> Sequen
         if leader is None:
             raise CommandError("there is no leader now")
         return [leader]
-    found = _NODE.fullmatch(name)
-    if found is None or int(found[1]) not in nodes:
+    match = _NODE.fullmatch(name)
+    if match is None or int(match[1]) not in nodes:
         raise CommandError(f"no node {name!r}: there are {', '.join(map(str, nodes))}")
-    return [int(found[1])]
+    return [int(match[1])]

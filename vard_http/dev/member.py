@@ -1,4 +1,4 @@
-"""A node as a child process that can be paused, ended, and started again on its data."""
+"""This module runs one member as a child process that can be paused, stopped and restarted."""
 
 import asyncio
 import contextlib
@@ -15,10 +15,10 @@ from vard_http.dev.plan import Endpoint, environment
 from vard_http.dev.view import NodeView, Process
 
 TERMINATE_TIMEOUT_SECONDS: Final = 5.0
-"""How long a node that was asked to end may take before it is killed."""
+"""A member is killed if it has not exited this long after SIGTERM."""
 
 TERMINATE: Final = (signal.SIGTERM, signal.SIGCONT)
-"""What ends a process in good order; a paused one has to go on for it."""
+"""These signals stop a process gracefully. A paused process needs SIGCONT to handle SIGTERM."""
 
 _PR_SET_PDEATHSIG: Final = 1
 _LIBC: Final = ctypes.CDLL(None)
@@ -27,8 +27,11 @@ _MAX_LINE_BYTES: Final = 1 << 24
 
 @dataclass(kw_only=True)
 class MemberProcess(NodeView):
-    """`on_line` gets each line of its log, `on_change` is called when the process has begun,
-    paused, gone on or ended. It dies with the thread that started it, even while it is paused.
+    """Controls the process of one member.
+
+    `on_line` receives each line that the member logs. `on_change` is called when the process
+    starts, pauses, resumes or exits. The process dies with the thread that started it, even while
+    it is paused.
     """
 
     endpoint: Endpoint
@@ -38,14 +41,14 @@ class MemberProcess(NodeView):
     on_change: "Callable[[MemberProcess], None]"
     pid: int = 0
     status: int = 0
-    """How the last process ended: its exit status, or minus the signal."""
+    """This is the last process's exit status, or its negated signal number."""
     stop_requested: bool = False
-    """Whether the end of the process was asked for."""
+    """This is true if the process was signalled to exit, so that its exit is expected."""
     _monitor_task: asyncio.Task[None] | None = None
     _restarting: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def start(self) -> None:
-        """Start the process, which must not run. Raises OSError."""
+        """Starts the process, which must not be running. Raises OSError."""
         log = self.log.open("ab", buffering=0)
         child = await asyncio.create_subprocess_exec(
             *self.command,
@@ -54,15 +57,16 @@ class MemberProcess(NodeView):
             stderr=asyncio.subprocess.STDOUT,
             limit=_MAX_LINE_BYTES,
             env=environment(os.environ),
-            start_new_session=True,  # or Ctrl-C would reach it before us
+            start_new_session=True,  # otherwise Ctrl-C would reach the child directly
             preexec_fn=partial(_die_with, os.getpid()),
         )
-        self.pid, self.stop_requested = child.pid, False
+        self.pid = child.pid
+        self.stop_requested = False
         self.set_process(Process.RUNNING)
         self._monitor_task = asyncio.create_task(self._monitor(child, log))
 
     def send_signals(self, *numbers: signal.Signals) -> None:
-        """Send signals to the process if there is one; a paused one takes SIGTERM with SIGCONT."""
+        """Sends the signals if the process exists, and records their expected effect."""
         if self.process is Process.DOWN:
             return
         with contextlib.suppress(ProcessLookupError):
@@ -76,7 +80,7 @@ class MemberProcess(NodeView):
             self.stop_requested = True
 
     async def stop(self) -> None:
-        """Terminate the process if there is one, kill it if that takes long, and see its end."""
+        """Terminates the process, kills it after a timeout, and waits until it has exited."""
         if self._monitor_task is not None:
             self.send_signals(*TERMINATE)
             await asyncio.wait([self._monitor_task], timeout=TERMINATE_TIMEOUT_SECONDS)
@@ -84,21 +88,22 @@ class MemberProcess(NodeView):
             await asyncio.wait([self._monitor_task])
 
     async def restart(self) -> None:
-        """End the process if there is one, and start it again on its data. Raises OSError."""
+        """Stops the process if it is running, then starts it on the same data. Raises OSError."""
         async with self._restarting:
             await self.stop()
             await self.start()
 
     def set_process(self, process: Process) -> None:
+        """Records the new process state and calls `on_change`."""
         super().set_process(process)
         self.on_change(self)
 
     async def _monitor(self, child: asyncio.subprocess.Process, log: BinaryIO) -> None:
-        """Keep what it writes, pass it on line by line, and see its end."""
+        """Copies the process's output to the log file and to `on_line`, then records its exit."""
         assert child.stdout is not None
         with log:
             async for line in child.stdout:
-                with contextlib.suppress(OSError):  # a full disk; the lines are still shown
+                with contextlib.suppress(OSError):  # with a full disk, lines are still shown
                     log.write(line)
                 self.on_line(self, line.decode(errors="replace").removesuffix("\n"))
         self.status = await child.wait()
@@ -106,7 +111,8 @@ class MemberProcess(NodeView):
 
 
 def _die_with(parent: int) -> None:
-    """Have the kernel kill this process when `parent` dies: a paused node cannot see to that."""
+    """Makes the kernel kill this process when `parent` dies, even while it is paused."""
     _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != parent:
+        # The parent died before prctl took effect.
         os._exit(1)

@@ -1,7 +1,7 @@
-"""Names, ports and command lines of the nodes.
+"""This module assigns names, ports and command lines to the nodes of a local cluster.
 
-The members of a cluster know each other by their peer URLs, which are in their data: a cluster
-whose data is kept has to have the same ports the next time. They are noted beside it.
+Members store each other's peer URLs in their data directories, so a cluster that is restarted on
+the same data needs the same ports. They are saved next to the data, in dev.json.
 """
 
 import socket
@@ -15,7 +15,7 @@ import msgspec
 from vard_http.config.identity import format_id, member_id
 
 MAX_NODES: Final = 9
-"""One digit chooses a node."""
+"""Commands select a node by a single digit."""
 
 PORTS_PER_NODE: Final = 4
 _LAST_PORT: Final = 65535
@@ -23,13 +23,14 @@ _MIN_PORTS_BETWEEN_CLUSTERS: Final = 100
 
 
 class PlanError(Exception):
-    """What was asked for makes no cluster; the message says why."""
+    """The requested cluster cannot be set up. The message gives the reason."""
 
 
 class Endpoint(msgspec.Struct, frozen=True):
-    """One node and its ports.
+    """Holds the number and the ports of one node.
 
-    Its peers know the peer port, where the proxy of links listens; itself it has the private one.
+    Peers connect to `peer_port`, where the link proxy listens. The node itself listens on
+    `private_port`.
     """
 
     number: int
@@ -40,46 +41,54 @@ class Endpoint(msgspec.Struct, frozen=True):
 
     @property
     def name(self) -> str:
+        """Returns the node's member name."""
         return f"node{self.number}"
 
     @property
     def member_id(self) -> str:
-        """As it is printed, in a cluster whose token is the default one."""
+        """Returns the node's member ID in hexadecimal, assuming the default cluster token."""
         return format_id(member_id([self.peer_url], "etcd-cluster"))
 
     @property
     def client_url(self) -> str:
+        """Returns the URL at which the node serves clients."""
         return f"http://127.0.0.1:{self.client_port}"
 
     @property
     def peer_url(self) -> str:
+        """Returns the peer URL that the node advertises."""
         return f"http://127.0.0.1:{self.peer_port}"
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """A cluster: the first node has its ports from `base_port` on, and each next `step` later."""
+    """Describes a cluster. Ports start at `base_port`, and advance by `step` for each node."""
 
     nodes: int = 3
     base_port: int = 12379
     step: int = 10
 
     def __post_init__(self) -> None:
-        """Raises PlanError."""
+        """Raises PlanError if the last port is out of range."""
         last = self.base_port + (self.nodes - 1) * self.step + PORTS_PER_NODE - 1
         if last > _LAST_PORT:
             raise PlanError(f"ports {self.base_port} to {last}: 1 to {_LAST_PORT} are possible")
 
     @property
     def endpoints(self) -> tuple[Endpoint, ...]:
-        firsts = (self.base_port + n * self.step for n in range(self.nodes))
+        """Returns the endpoints of all nodes, in order."""
+        first_ports = (self.base_port + n * self.step for n in range(self.nodes))
         return tuple(
             Endpoint(number, *range(first, first + PORTS_PER_NODE))
-            for number, first in enumerate(firsts, 1)
+            for number, first in enumerate(first_ports, 1)
         )
 
     def command(self, endpoint: Endpoint, data_dir: Path, flags: Sequence[str]) -> list[str]:
-        """What starts this node; `flags` are further ones of `vard-http`, ours count after them."""
-        own = {
+        """Returns the command line that starts a node.
+
+        `flags` are extra `vard-http` flags. They come first, so that the plan's own flags override
+        them.
+        """
+        own_flags = {
             "name": endpoint.name,
             "data-dir": str(data_dir / endpoint.name),
             "listen-client-urls": endpoint.client_url,
@@ -87,14 +96,14 @@ class Plan(msgspec.Struct, frozen=True):
             "listen-peer-urls": f"http://127.0.0.1:{endpoint.private_port}",
             "initial-advertise-peer-urls": endpoint.peer_url,
             "listen-vard-urls": f"tcp://127.0.0.1:{endpoint.vard_port}",
-            "initial-cluster": ",".join(f"{each.name}={each.peer_url}" for each in self.endpoints),
+            "initial-cluster": ",".join(f"{peer.name}={peer.peer_url}" for peer in self.endpoints),
         }
-        options = [part for flag, value in own.items() for part in (f"--{flag}", value)]
+        options = [part for flag, value in own_flags.items() for part in (f"--{flag}", value)]
         return [sys.executable, "-m", "vard_http", *flags, *options]
 
 
 def environment(environ: Mapping[str, str]) -> dict[str, str]:
-    """`environ` for a node, without what would set it up in another way than its flags say."""
+    """Returns `environ` without the variables that would configure a node."""
     return {
         name: value
         for name, value in environ.items()
@@ -103,17 +112,16 @@ def environment(environ: Mapping[str, str]) -> dict[str, str]:
 
 
 def reserve(requested: Mapping[str, int], data_dir: Path) -> tuple[Plan, list[socket.socket]]:
-    """The plan, and a listening socket for each node's peer port, in the order of the nodes.
+    """Returns the plan and a listening socket for each node's peer port, in node order.
 
-    `requested` are fields of Plan. What they leave open is as it was the last time in
-    `data_dir`; in a
-    new one the ports are the first that are free. Raises PlanError if ports are taken, or if the
-    cluster in `data_dir` is another one.
+    `requested` maps fields of Plan to values. The other fields come from the plan saved in
+    `data_dir`; a new cluster gets the first free ports. Raises PlanError if ports are in use, or if
+    `requested` conflicts with the saved plan.
     """
-    noted = data_dir / "dev.json"
-    if noted.exists():
-        plan = msgspec.json.decode(noted.read_bytes(), type=Plan)
-        if any(getattr(plan, field) != wish for field, wish in requested.items()):
+    plan_file = data_dir / "dev.json"
+    if plan_file.exists():
+        plan = msgspec.json.decode(plan_file.read_bytes(), type=Plan)
+        if any(getattr(plan, field) != value for field, value in requested.items()):
             raise PlanError(
                 f"the cluster in {data_dir} was made with --nodes {plan.nodes} --base-port"
                 f" {plan.base_port} --port-step {plan.step}: leave these out, or give another"
@@ -128,17 +136,20 @@ def reserve(requested: Mapping[str, int], data_dir: Path) -> tuple[Plan, list[so
         except PlanError:
             if "base_port" in requested:
                 raise
-            following = plan.base_port + max(_MIN_PORTS_BETWEEN_CLUSTERS, plan.nodes * plan.step)
-            plan = Plan(plan.nodes, following, plan.step)
-    noted.write_bytes(msgspec.json.encode(plan))
+            next_base_port = plan.base_port + max(
+                _MIN_PORTS_BETWEEN_CLUSTERS, plan.nodes * plan.step
+            )
+            plan = Plan(plan.nodes, next_base_port, plan.step)
+    plan_file.write_bytes(msgspec.json.encode(plan))
     return plan, sockets
 
 
 def _bind_peer_ports(plan: Plan) -> list[socket.socket]:
-    """Sockets that listen on the peer ports. The nodes themselves take the other ports.
+    """Checks that all ports are free and returns sockets that listen on the peer ports.
 
-    Two commands that look for ports at the same time cannot both get these, and so neither the
-    other ports beside them. Raises PlanError if a port is taken.
+    The nodes bind the other ports themselves. Two commands that search concurrently cannot both get
+    the peer ports, so they cannot pick the same neighbouring ports either. Raises PlanError if a
+    port is in use.
     """
     listening: list[socket.socket] = []
     for endpoint in plan.endpoints:
@@ -146,8 +157,8 @@ def _bind_peer_ports(plan: Plan) -> list[socket.socket]:
             try:
                 bound = socket.create_server(("127.0.0.1", port))
             except OSError as error:
-                for each in listening:
-                    each.close()
+                for listener in listening:
+                    listener.close()
                 raise PlanError(f"port {port} on 127.0.0.1: {error.strerror}") from error
             if port == endpoint.peer_port:
                 listening.append(bound)

@@ -1,4 +1,9 @@
-"""The command `vard-http dev`: what happens is shown, what is typed is done."""
+"""This module runs an interactive `vard-http dev` session.
+
+A session starts the nodes, prints their logs and state changes, and executes the commands that it
+reads from stdin. Scripts wait for the printed lines (docs/dev.md), so their wording must stay
+stable.
+"""
 
 import asyncio
 import contextlib
@@ -38,7 +43,7 @@ COLOURS: Final = (
     *("cyan", "magenta", "yellow", "green", "blue"),
     *("bright_cyan", "bright_magenta", "bright_yellow", "bright_green"),
 )
-"""Of node 1, node 2, ...; red is for what is wrong."""
+"""These colour the names of node 1, node 2 and so on. Red is reserved for problems."""
 
 _LOG_TAIL_LINES: Final = 5
 _POLL_INTERVAL_SECONDS: Final = 0.2
@@ -54,20 +59,20 @@ _SIGNALS: Final = {
 
 
 def on_signals(act: Callable[[], None]) -> None:
-    """Call `act` for each signal that asks for the end. To be called inside the event loop."""
+    """Calls `act` on SIGINT, SIGTERM and SIGHUP. It needs a running event loop."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         asyncio.get_running_loop().add_signal_handler(number, act)
 
 
 class _StopRequested(Exception):
-    """Somebody wants all to end."""
+    """This exception cancels the session's task group on shutdown."""
 
 
 class Session:
-    """A cluster, made inside the event loop and run once.
+    """Runs one cluster, once. It must be created inside the event loop.
 
-    `level` is one of words.LEVELS; `flags` are further ones for each node; all ends when `stop` is
-    set. `plain` is the option of that name.
+    `level` is one of commands.LEVELS, and `flags` are passed to every node. The session ends when
+    `stop` is set. `plain` corresponds to the `--plain` option.
     """
 
     def __init__(
@@ -86,31 +91,31 @@ class Session:
         self._plain = plain
         self._paused: set[str] = set()
         self._members = {
-            one.number: MemberProcess(
-                one.member_id,
-                endpoint=one,
-                command=plan.command(one, data_dir, flags),
-                log=data_dir / f"{one.name}.log",
+            endpoint.number: MemberProcess(
+                endpoint.member_id,
+                endpoint=endpoint,
+                command=plan.command(endpoint, data_dir, flags),
+                log=data_dir / f"{endpoint.name}.log",
                 on_line=self._on_log_line,
                 on_change=self._on_process_change,
             )
-            for one in plan.endpoints
+            for endpoint in plan.endpoints
         }
         self._view = ClusterView(self._members)
         self._links = Links(self._view.matrix)
-        self._names = {each.member_id: each.name for each in plan.endpoints}
+        self._names = {endpoint.member_id: endpoint.name for endpoint in plan.endpoints}
         self._leadership = view.Leadership()
         self._ready = False
         self._was_ready = False
-        """Whether the cluster has been ready at any time."""
+        """This is true once the cluster has been ready for the first time."""
         self._tasks = asyncio.TaskGroup()
         self._writing: tuple[Writer, asyncio.Task[None]] | None = None
         self._failed = False
 
     async def run(self, sockets: Sequence[socket.socket]) -> int:
-        """Until somebody ends it; returns the exit status. Raises OSError if nothing starts.
+        """Runs the cluster until it is stopped, and returns the exit status.
 
-        `sockets` are those of `plan.reserve`.
+        `sockets` come from `plan.reserve`. Raises OSError if a process cannot be started.
         """
         on_signals(self.request_stop)
         nodes = "1 node" if self._plan.nodes == 1 else f"{self._plan.nodes} nodes"
@@ -123,15 +128,16 @@ class Session:
             async with self._tasks:
                 for member in members:
                     self._tasks.create_task(self._poll_status(member))
-                signal.signal(signal.SIGTTIN, signal.SIG_IGN)  # the terminal may be somebody else's
-                reading = (asyncio.get_running_loop(), self._on_input)
-                threading.Thread(target=_read_stdin, args=reading, daemon=True).start()
+                # A background job must not be suspended for reading from the terminal.
+                signal.signal(signal.SIGTTIN, signal.SIG_IGN)
+                reader_args = (asyncio.get_running_loop(), self._on_input)
+                threading.Thread(target=_read_stdin, args=reader_args, daemon=True).start()
                 await self._stop.wait()
                 raise _StopRequested
         except BaseExceptionGroup as group:
-            _, trouble = group.split(_StopRequested)
-            if trouble is not None:
-                raise trouble.exceptions[0] from None
+            _, errors = group.split(_StopRequested)
+            if errors is not None:
+                raise errors.exceptions[0] from None
         finally:
             self._stop.set()
             self._report("Ending all nodes.")
@@ -139,17 +145,18 @@ class Session:
         return 1 if self._failed else 0
 
     def request_stop(self) -> None:
-        """End all nodes in good order; a second call kills them."""
+        """Starts a graceful shutdown. A second call kills all nodes."""
         if self._stop.is_set():
             self.kill()
         self._stop.set()
 
     def kill(self) -> None:
+        """Sends SIGKILL to all nodes."""
         for member in self._members.values():
             member.send_signals(signal.SIGKILL)
 
     async def _poll_status(self, member: MemberProcess) -> None:
-        """Ask a node for its Raft state until cancelled, more eagerly while nobody leads."""
+        """Polls a node's Raft status until cancelled, more often while there is no leader."""
         async with AsyncClient(member.endpoint.client_url, timeout=_POLL_TIMEOUT_SECONDS) as client:
             while True:
                 pid = member.pid
@@ -158,7 +165,7 @@ class Session:
                         raft = RaftStatus.parse((await client.request("GET", "/debug/vars")).body)
                     except (ClientError, ValueError):
                         raft = None
-                    # The answer of a process that is gone or being ended is out of date.
+                    # A response is stale if its process has since exited or is being stopped.
                     if (
                         member.process is Process.RUNNING
                         and member.pid == pid
@@ -166,12 +173,12 @@ class Session:
                     ):
                         member.raft = raft
                         self._report_changes()
-                in_doubt = self._view.leader is None
+                leaderless = self._view.leader is None
                 await asyncio.sleep(
-                    _LEADERLESS_POLL_INTERVAL_SECONDS if in_doubt else _POLL_INTERVAL_SECONDS
+                    _LEADERLESS_POLL_INTERVAL_SECONDS if leaderless else _POLL_INTERVAL_SECONDS
                 )
 
-    # What happens
+    # Reporting events
 
     def _report(self, text: str, colour: str | None = None) -> None:
         self._print(Styled(text, colour, bold=True))
@@ -179,7 +186,7 @@ class Session:
     def _print(self, *parts: Styled) -> None:
         try:
             write(*parts)
-        except OSError:  # whoever read this, or the terminal, has gone
+        except OSError:  # the reader or the terminal is gone
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
             self._stop.set()
 
@@ -190,7 +197,7 @@ class Session:
             self._print(name, Styled(text, "red" if serious else None))
 
     def _on_process_change(self, member: MemberProcess) -> None:
-        """A process has begun, paused, gone on or ended."""
+        """Reports that a process has started, paused, resumed or exited."""
         if self._stop.is_set():
             return
         name = member.endpoint.name
@@ -206,6 +213,7 @@ class Session:
                 ended = "ended" if member.stop_requested else "ended by itself,"
                 self._report(f"{name} {ended} {how}", None if member.stop_requested else "red")
                 if not (member.stop_requested or self._was_ready):
+                    # The node failed during startup: show why, and stop the cluster.
                     for line in member.log.read_text(errors="replace").splitlines()[
                         -_LOG_TAIL_LINES:
                     ]:
@@ -220,12 +228,13 @@ class Session:
         self._report_changes()
 
     def _report_changes(self) -> None:
-        """Tell what has changed since the last call."""
+        """Reports a new leader, or that the cluster has become ready."""
         leader = self._view.leader
         if change := self._leadership.update(time.monotonic(), leader):
             self._report(change, "green" if leader else "red")
-        before, self._ready = self._ready, self._view.ready
-        if before or not self._ready:
+        previously_ready = self._ready
+        self._ready = self._view.ready
+        if previously_ready or not self._ready:
             return
         if self._was_ready:
             self._report(f"all nodes are healthy; {view.summary(self._view)}", "green")
@@ -235,7 +244,7 @@ class Session:
         for line in (*view.welcome(self._plan, processes), HINT):
             self._report(line)
 
-    # What is typed
+    # Executing commands
 
     def _on_input(self, line: str) -> None:
         if self._stop.is_set():
@@ -246,7 +255,7 @@ class Session:
             self._report(str(error), "red")
 
     def _execute(self, words: Sequence[str]) -> None:
-        """Raises NotUnderstood."""
+        """Executes one parsed command. Raises CommandError."""
         match words:
             case []:
                 pass
@@ -279,29 +288,33 @@ class Session:
                 raise CommandError(f"no command {' '.join(words)!r}; `help` lists them")
 
     def _switch_writer(self, *, on: bool) -> None:
-        """Start the writer, or stop it."""
+        """Starts or stops the background writer."""
         if on and self._writing is None:
-            writer = Writer([one.client_url for one in self._plan.endpoints], self._report)
+            writer = Writer(
+                [endpoint.client_url for endpoint in self._plan.endpoints], self._report
+            )
             self._writing = writer, self._tasks.create_task(writer.run())
             self._report(f"writing to {KEY}, {WRITES_PER_SECOND} times a second")
         elif not on and self._writing is not None:
-            (writer, task), self._writing = self._writing, None
+            writer, task = self._writing
+            self._writing = None
             task.cancel()
             self._report(f"no more writes; {writer.summary()}")
 
     def _execute_node_command(self, word: str, nodes: Sequence[int]) -> None:
-        """Do something to nodes; what becomes of their processes `_on_process_change` tells."""
-        matrix, told = self._view.matrix, view.names(nodes)
+        """Executes a command in NODE_COMMANDS. `_on_process_change` reports process changes."""
+        matrix = self._view.matrix
+        node_names = view.names(nodes)
         if word == "partition":
             others = [number for number in self._members if number not in nodes]
             matrix.partition(nodes)
-            self._report(f"{told} cut off from {view.names(others) or 'nobody'}")
+            self._report(f"{node_names} cut off from {view.names(others) or 'nobody'}")
         elif word == "cut":
             matrix.cut(*nodes)
             self._report("node{1} does not hear node{0} any more".format(*nodes))
         elif word == "heal":
             matrix.heal(nodes or self._members)
-            self._report(f"the links of {told or 'all'} are whole")
+            self._report(f"the links of {node_names or 'all'} are whole")
         for member in (self._members[number] for number in nodes):
             if word == "restart":
                 self._tasks.create_task(member.restart())
@@ -312,21 +325,24 @@ class Session:
         self._links.follow()
 
 
-def _read_stdin(loop: asyncio.AbstractEventLoop, typed: Callable[[str], None]) -> None:
-    """Pass on its lines until it ends, in a thread: no event loop can wait for every kind of it."""
+def _read_stdin(loop: asyncio.AbstractEventLoop, on_line: Callable[[str], None]) -> None:
+    """Passes each line of stdin to `on_line` on the event loop, until stdin ends.
+
+    It runs in a thread because an event loop cannot poll every kind of stdin.
+    """
     with (
-        contextlib.suppress(OSError, RuntimeError),  # there is none to read, or all has ended
+        contextlib.suppress(OSError, RuntimeError),  # no stdin, or the event loop has closed
         open(0, "rb", buffering=0, closefd=False) as stdin,
     ):
         for line in stdin:
-            loop.call_soon_threadsafe(typed, line.decode(errors="replace"))
+            loop.call_soon_threadsafe(on_line, line.decode(errors="replace"))
 
 
 @click.command(
     context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
-    epilog="Ctrl-C, SIGTERM, SIGHUP and `quit` end all nodes. docs/dev.md tells more.",
+    epilog="Ctrl-C, SIGTERM, SIGHUP and `quit` stop all nodes. See docs/dev.md.",
 )
-@click.option("--nodes", type=click.IntRange(1, MAX_NODES), help="How many nodes (default: 3).")
+@click.option("--nodes", type=click.IntRange(1, MAX_NODES), help="Number of nodes (default: 3).")
 @click.option(
     "--base-port",
     type=click.IntRange(1, 65535),
@@ -337,19 +353,19 @@ def _read_stdin(loop: asyncio.AbstractEventLoop, typed: Callable[[str], None]) -
     *("--port-step", "step"),
     type=click.IntRange(PORTS_PER_NODE, 30000),
     metavar="N",
-    help="The ports of each node are so many after those of the one before (default: 10).",
+    help="Offset between the ports of consecutive nodes (default: 10).",
 )
 @click.option(
     "--data-dir",
     type=click.Path(file_okay=False, path_type=Path),
     metavar="DIR",
-    help="Keep data and logs there, and go on with what is there (default: a directory that is"
-    " removed at the end).",
+    help="Store data and logs in DIR, and reuse an existing cluster there (default: a temporary"
+    " directory).",
 )
 @click.option(
     "--plain",
     is_flag=True,
-    help="Report a node that continues or restarts in the words of release 0.1, for its scripts.",
+    help="Report resumed and restarted nodes with the messages of release 0.1, for old scripts.",
 )
 @click.option(
     "--logs",
@@ -360,16 +376,20 @@ def _read_stdin(loop: asyncio.AbstractEventLoop, typed: Callable[[str], None]) -
 )
 @click.argument("flags", nargs=-1, type=click.UNPROCESSED, metavar="[-- FLAGS]...")
 def _dev(
-    data_dir: Path | None, logs: str, plain: bool, flags: tuple[str, ...], **wishes: int | None
+    data_dir: Path | None,
+    logs: str,
+    plain: bool,
+    flags: tuple[str, ...],
+    **port_options: int | None,
 ) -> int:
-    """Run a cluster on this machine, to try it and to break it.
+    """Run a local cluster to experiment with and to inject faults into.
 
-    Each node is a process of its own that listens on 127.0.0.1. Words on stdin (`help` lists them)
-    kill, pause, restart and partition nodes. FLAGS go to each node, such as
-    -- --election-timeout 500.
+    Each node is a separate process that listens on 127.0.0.1. Commands on stdin (`help` lists them)
+    kill, pause, restart and partition nodes. FLAGS are passed to each node, for example --
+    --election-timeout 500.
     """
-    given = {field: wish for field, wish in wishes.items() if wish is not None}
-    return asyncio.run(_run(given, data_dir, logs, flags, plain))
+    requested = {field: value for field, value in port_options.items() if value is not None}
+    return asyncio.run(_run(requested, data_dir, logs, flags, plain))
 
 
 async def _run(
@@ -381,19 +401,20 @@ async def _run(
 ) -> int:
     stop = asyncio.Event()
     on_signals(stop.set)
-    with contextlib.ExitStack() as end:
+    with contextlib.ExitStack() as cleanup:
         if data_dir is None:
-            made = tempfile.TemporaryDirectory(prefix="vard-http-dev-")
-            data_dir = Path(end.enter_context(made))
+            temporary = tempfile.TemporaryDirectory(prefix="vard-http-dev-")
+            data_dir = Path(cleanup.enter_context(temporary))
         data_dir.mkdir(parents=True, exist_ok=True)
         plan, sockets = reserve(requested, data_dir)
         return await Session(plan, data_dir, level, flags, stop, plain).run(sockets)
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run the command, whose name is the first of `argv`; returns the exit status.
+    """Runs the command, whose name is `argv[0]`, and returns the exit status.
 
-    That is 0 if somebody ended the cluster, 1 if a node did not start, 2 for wrong arguments.
+    The status is 0 after a requested stop, 1 if a node failed to start, and 2 for invalid
+    arguments.
     """
     name = "vard-http dev"
     try:

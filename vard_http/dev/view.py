@@ -1,7 +1,7 @@
-"""What is known of the nodes and the links between them, what follows from it, and how it is told:
-who leads, and whether all is well. Pure.
+"""This module derives the leader and the health of a dev cluster, and formats them for display.
 
-A node that was killed, paused or cut off from the majority leads nobody, whatever it said last.
+It performs no I/O. A node that is down, paused or cut off from the majority does not count as the
+leader, whatever status it reported last.
 """
 
 import re
@@ -20,43 +20,49 @@ _ID: Final = re.compile(r"=([0-9a-f]{8,16})\b")
 _ROUTINE_LEVELS: Final = frozenset({"T", "D", "I", "N", "debug", "info"})
 
 Link = tuple[int, int]
-"""Source and target, by number; what the source says to the target."""
+"""A link is a pair of node numbers: the source and the target."""
 
 
 class LinkMatrix:
-    """The directed links between nodes 1 to `nodes`, all whole at first."""
+    """Records which directed links between the nodes 1 to `nodes` are cut. Initially none is."""
 
     def __init__(self, nodes: int) -> None:
         self.nodes = range(1, nodes + 1)
         self._cut: set[Link] = set()
 
     def partition(self, group: Collection[int]) -> None:
-        """Cut `group` off from the others, in both directions."""
+        """Cuts `group` off from the other nodes, in both directions."""
         others = [node for node in self.nodes if node not in group]
         self._cut |= {*product(group, others), *product(others, group)}
 
     def cut(self, source: int, target: int) -> None:
-        """Cut this one direction."""
+        """Cuts the link from `source` to `target`, but not the reverse link."""
         self._cut.add((source, target))
 
     def heal(self, nodes: Collection[int]) -> None:
-        """Make all links of `nodes` whole."""
+        """Restores all links to and from `nodes`."""
         self._cut = {link for link in self._cut if not set(link) & set(nodes)}
 
+    def cut_links(self) -> list[Link]:
+        """Returns all links that are cut."""
+        return sorted(self._cut)
+
     def is_cut(self, source: int, target: int) -> bool:
-        """Whether nothing that `source` says reaches `target`."""
+        """Returns whether the link from `source` to `target` is cut."""
         return (source, target) in self._cut
 
     def cut_from(self, node: int) -> list[int]:
-        """The nodes to which `node` has no link that works both ways."""
+        """Returns the nodes whose link with `node` is cut in at least one direction."""
         return [n for n in self.nodes if self.is_cut(node, n) or self.is_cut(n, node)]
 
     def has_majority(self, node: int, working: Collection[int]) -> bool:
-        """Whether `node` and the `working` nodes it exchanges messages with are a majority."""
+        """Returns whether `node` and the `working` nodes connected to it form a majority."""
         return 2 * len({node, *working} - set(self.cut_from(node))) > len(self.nodes)
 
 
 class Process(Enum):
+    """Lists the states of a node's process."""
+
     RUNNING = "running"
     PAUSED = "paused"
     DOWN = "down"
@@ -64,36 +70,39 @@ class Process(Enum):
 
 @dataclass
 class NodeView:
-    """What is known of one node; `raft` is its last answer since `process` changed."""
+    """Holds the known state of one node. `raft` is its latest status since `process` changed."""
 
     id: str
     process: Process = Process.DOWN
     raft: RaftStatus | None = None
 
     def set_process(self, process: Process) -> None:
-        """Note the new state of its process, which makes its last answer out of date."""
-        self.process, self.raft = process, None
+        """Records a new process state and discards the Raft status, which is now stale."""
+        self.process = process
+        self.raft = None
 
 
 class ClusterView:
-    """All nodes by number, and the links between them."""
+    """Holds the known state of all nodes, by number, and of the links between them."""
 
     def __init__(self, nodes: Mapping[int, NodeView]) -> None:
         self.nodes = nodes
         self.matrix = LinkMatrix(len(nodes))
 
     def nodes_in_state(self, process: Process) -> list[int]:
+        """Returns the nodes whose process is in this state."""
         return [number for number, node in self.nodes.items() if node.process is process]
 
     def partitioned(self) -> list[int]:
-        """The nodes on whose side of all cuts there is no majority."""
+        """Returns the nodes that cannot reach a majority because of cut links."""
         return [n for n in self.nodes if not self.matrix.has_majority(n, self.nodes)]
 
     def healthy(self) -> list[int]:
-        """The nodes that follow the leader, and can."""
+        """Returns the nodes that follow the current leader and are not partitioned."""
         if self.leader is None:
             return []
-        cut_off, leader = self.partitioned(), self.nodes[self.leader[0]].id
+        cut_off = self.partitioned()
+        leader = self.nodes[self.leader[0]].id
         return [
             number
             for number, node in self.nodes.items()
@@ -102,7 +111,9 @@ class ClusterView:
 
     @property
     def leader(self) -> tuple[int, int] | None:
-        """Who leads a majority, and its term; of several, the newest."""
+        """Returns (node, term) of the leader that reaches a majority, or None. The latest term
+        wins.
+        """
         running = self.nodes_in_state(Process.RUNNING)
         claims = [
             (node.raft.term, number)
@@ -111,93 +122,103 @@ class ClusterView:
             and node.raft.leader == node.id
             and self.matrix.has_majority(number, running)
         ]
-        return max(claims)[::-1] if claims else None
+        if not claims:
+            return None
+        term, number = max(claims)
+        return number, term
 
     @property
     def commit_index(self) -> int:
-        """The highest that a node has told."""
+        """Returns the highest commit index that any node has reported."""
         return max((node.raft.commit for node in self.nodes.values() if node.raft), default=0)
 
     @property
     def ready(self) -> bool:
-        """A leader is elected, and all follow it."""
+        """Returns whether there is a leader and all nodes follow it."""
         return len(self.healthy()) == len(self.nodes)
 
 
 def log_line(written: str, members: Mapping[str, str]) -> tuple[str, bool]:
-    """A line of a node's log without the day and the microseconds, ids as the names in `members`.
+    """Returns a shortened log line and whether it is serious.
 
-    Also whether it is serious: a warning or worse, or none of the logger's, as a traceback.
+    The date and the microseconds are removed, and member IDs are replaced by their names in
+    `members`. A line is serious if it is a warning or worse, or if it does not come from the
+    logger, like a traceback.
     """
-    line = _ID.sub(lambda found: "=" + members.get(found[1], found[1]), written)
-    if found := _CAPNSLOG.fullmatch(line):
-        moment, level, text = found.groups()
-        return f"{moment} {level} {text}", level not in _ROUTINE_LEVELS
+    line = _ID.sub(lambda match: "=" + members.get(match[1], match[1]), written)
+    if match := _CAPNSLOG.fullmatch(line):
+        time_of_day, level, text = match.groups()
+        return f"{time_of_day} {level} {text}", level not in _ROUTINE_LEVELS
     zap = _ZAP.match(line)
     return line, zap is None or zap[1] not in _ROUTINE_LEVELS
 
 
 def names(numbers: Iterable[int]) -> str:
-    """`node1, node3`."""
+    """Formats node numbers as `node1, node3`."""
     return ", ".join(f"node{number}" for number in numbers)
 
 
 def summary(view: ClusterView) -> str:
-    """Whether the cluster is ready, who leads, and what is wrong with whom."""
+    """Returns one line with the cluster's readiness, its leader and its unhealthy nodes."""
     if view.leader is None:
         parts = ["NO LEADER"]
     else:
         number, term = view.leader
         state = "ready" if view.ready else f"{len(view.healthy())} of {len(view.nodes)} healthy"
         parts = [state, f"leader node{number}, term {term}, commit index {view.commit_index}"]
-    troubled = {state.value: view.nodes_in_state(state) for state in (Process.DOWN, Process.PAUSED)}
-    troubled["partitioned"] = view.partitioned()
-    parts += [f"{what}: {names(which)}" for what, which in troubled.items() if which]
+    problems = {state.value: view.nodes_in_state(state) for state in (Process.DOWN, Process.PAUSED)}
+    problems["partitioned"] = view.partitioned()
+    parts += [f"{what}: {names(which)}" for what, which in problems.items() if which]
     return "; ".join(parts)
 
 
 def row(view: ClusterView, endpoint: Endpoint) -> str:
-    """What is known of one node, in columns."""
-    node, note = view.nodes[endpoint.number], ""
+    """Returns one node's row of the `status` table."""
+    node = view.nodes[endpoint.number]
+    note = ""
     if node.process is not Process.RUNNING:
         role = node.process.value
     else:
         role = "starting" if node.raft is None else "follower"
         role = "leader" if node.raft and node.raft.leader == node.id else role
         note = "healthy" if endpoint.number in view.healthy() else "not healthy"
-    where = f"term {node.raft.term:<4} commit {node.raft.commit:<8}" if node.raft else ""
+    position = f"term {node.raft.term:<4} commit {node.raft.commit:<8}" if node.raft else ""
     if cut := view.matrix.cut_from(endpoint.number):
         note = "cut from " + " ".join(map(str, cut))
-    return f"{endpoint.name} {role:<8} {where:<25} {note:<12} {endpoint.client_url}"
+    return f"{endpoint.name} {role:<8} {position:<25} {note:<12} {endpoint.client_url}"
 
 
 class Leadership:
-    """Follows who leads through time."""
+    """Tracks leader changes and measures how long the cluster had no leader."""
 
     def __init__(self) -> None:
         self._leader: tuple[int, int] | None = None
-        self._last = 0
-        self._since = 0.0
+        self._last_leader_number = 0
+        self._last_had_leader_at = 0.0
 
     def update(self, now: float, leader: tuple[int, int] | None) -> str:
-        """What has changed at `now`, in seconds; empty if nothing has."""
-        before, self._leader = self._leader, leader
+        """Records the (node, term) that leads at `now` seconds. Returns the change, or ""."""
+        previous = self._leader
+        self._leader = leader
         if leader is None:
-            if before is None:
+            if previous is None:
                 return ""
-            self._since = now
-            return "no leader: node{} leads no more (term {})".format(*before)
-        since, self._since = self._since, now
-        if leader == before:
+            self._last_had_leader_at = now
+            return "no leader: node{} leads no more (term {})".format(*previous)
+        gap = now - self._last_had_leader_at
+        self._last_had_leader_at = now
+        if leader == previous:
             return ""
-        (number, term), old, self._last = leader, self._last, leader[0]
-        if not old:
+        number, term = leader
+        old_number = self._last_leader_number
+        self._last_leader_number = number
+        if not old_number:
             return f"leader node{number}, term {term}"
-        return f"leader node{old} -> node{number}, term {term}, {now - since:.2f} s without one"
+        return f"leader node{old_number} -> node{number}, term {term}, {gap:.2f} s without one"
 
 
 def welcome(plan: Plan, processes: Sequence[int]) -> list[str]:
-    """That the cluster is ready, and what to copy. `processes` are the ids of the processes."""
+    """Returns the lines that announce a ready cluster. `processes` lists the process IDs."""
     endpoints = plan.endpoints
     urls = [endpoint.client_url for endpoint in endpoints]
     hosts = [url.removeprefix("http://") for url in urls]

@@ -1,4 +1,4 @@
-"""Writes at a steady rate, whatever the responses, to show how long a fault stops the cluster."""
+"""This module writes at a fixed rate, to measure how long a fault makes the cluster unavailable."""
 
 import asyncio
 import itertools
@@ -13,7 +13,7 @@ WRITES_PER_SECOND: Final = 50
 
 _TIMEOUT_SECONDS: Final = 3.0
 _MIN_REPORTED_GAP_SECONDS: Final = 0.25
-"""A longer time between two acknowledgements is reported."""
+"""A gap between two acknowledgements is reported if it lasts at least this long."""
 
 
 class Writer:
@@ -29,13 +29,13 @@ class Writer:
         self._last_acknowledgement = time.monotonic()
 
     async def run(self) -> None:
-        """Write until cancelled."""
+        """Starts writes at a fixed rate until cancelled, without waiting for the responses."""
         client = AsyncClient(self._urls, timeout=_TIMEOUT_SECONDS)
         async with client, asyncio.TaskGroup() as in_flight:
             due = time.monotonic()
             for number in itertools.count(1):
                 in_flight.create_task(self._write(client, number))
-                # After a stall, at most one second of writes is made up for.
+                # After a stall, catch up on at most one second of writes.
                 due = max(due + 1 / WRITES_PER_SECOND, time.monotonic() - 1)
                 await asyncio.sleep(due - time.monotonic())
 
@@ -46,10 +46,12 @@ class Writer:
             self._failed += 1
             return
         now = time.monotonic()
-        gap, failed = now - self._last_acknowledgement, self._failed - self._failed_before_gap
+        gap = now - self._last_acknowledgement
+        failed = self._failed - self._failed_before_gap
         self._acknowledged += 1
         self._longest_gap = max(self._longest_gap, gap)
-        self._last_acknowledgement, self._failed_before_gap = now, self._failed
+        self._last_acknowledgement = now
+        self._failed_before_gap = self._failed
         if gap >= _MIN_REPORTED_GAP_SECONDS:
             self._report(
                 f"writes are acknowledged again, after a gap of {gap * 1000:.0f} ms"
@@ -57,6 +59,7 @@ class Writer:
             )
 
     def summary(self) -> str:
+        """Returns a line with the write counts and the longest gap."""
         return (
             f"writer: {self._acknowledged} acknowledged, {self._failed} failed,"
             f" longest gap {self._longest_gap * 1000:.0f} ms"

@@ -1,7 +1,13 @@
-"""Consensus: Raft after Verdi's Raft.v, pure. docs/raft.md lists where it departs and why."""
+"""This package implements the Raft consensus algorithm without any I/O.
+
+`Raft` in core.py is the entry point. The handlers follow Raft.v, the formally verified Raft of the
+Verdi project, and cite its definitions by name. "Thesis" refers to Diego Ongaro's dissertation,
+"Consensus: Bridging Theory and Practice" (2014). As in both sources, a "server" or "node" is a
+member of the cluster. docs/raft.md lists the departures from Raft.v and their reasons.
+"""
 
 from vard_http.raft.configuration import Change as Change
-from vard_http.raft.configuration import ChangeRefused as ChangeRefused
+from vard_http.raft.configuration import ChangeRejected as ChangeRejected
 from vard_http.raft.configuration import ConfigurationData as ConfigurationData
 from vard_http.raft.configuration import Operation as Operation
 from vard_http.raft.configuration import changed as changed
@@ -27,7 +33,11 @@ from vard_http.raft.messages import Propose as Propose
 from vard_http.raft.messages import ReadState as ReadState
 from vard_http.raft.messages import Ready as Ready
 from vard_http.raft.messages import SnapshotMeta as SnapshotMeta
-from vard_http.raft.state import Chance as Chance
+from vard_http.raft.state import RandomSource as RandomSource
 from vard_http.raft.state import Recovered as Recovered
 from vard_http.raft.state import Role as Role
 from vard_http.raft.state import Settings as Settings
+
+# These are the earlier public names of the two classes.
+Chance = RandomSource
+ChangeRefused = ChangeRejected

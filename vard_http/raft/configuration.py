@@ -1,4 +1,4 @@
-"""Cluster membership: quorums, and changes of one server at a time (thesis chapter 4)."""
+"""This module computes quorums and single-server membership changes (thesis chapter 4)."""
 
 from collections.abc import Iterable, Mapping
 from typing import Literal
@@ -10,15 +10,19 @@ from vard_http.raft.messages import Configuration, Node
 Operation = Literal["add", "learn", "remove", "update"]
 
 
-class ChangeRefused(Exception):
-    """This change cannot be made now, or not at all; the argument says why."""
+class ChangeRejected(Exception):
+    """The membership change is invalid or not allowed yet. The message gives the reason."""
 
 
 class Change(msgspec.Struct, array_like=True, frozen=True):
-    """One step of membership change.
+    """Describes a membership change of one server.
 
-    `add` makes `node` a voter (promoting a learner), `learn` a non-voting learner, `remove` takes
-    it out, `update` changes only what `context` says of it. `context` is the application's.
+    - `add` makes `node` a voter, and promotes it if it is a learner.
+    - `learn` adds `node` as a non-voting learner.
+    - `remove` removes `node`.
+    - `update` leaves the configuration as it is and only carries a new `context`.
+
+    Raft does not interpret `context`; it belongs to the application.
     """
 
     operation: Operation
@@ -27,8 +31,11 @@ class Change(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ConfigurationData(msgspec.Struct, array_like=True, frozen=True):
-    """The data of a CONFIGURATION entry: the whole new configuration, so that the latest one in a
-    log is in force and cutting the log back restores the one before."""
+    """Holds the payload of a CONFIGURATION entry.
+
+    It contains the complete new configuration. The latest such entry in a log is therefore in
+    effect by itself, and truncating the log restores the previous configuration.
+    """
 
     configuration: Configuration
     change: Change
@@ -40,33 +47,42 @@ decode_data = msgspec.msgpack.Decoder(ConfigurationData).decode
 
 
 def changed(configuration: Configuration, change: Change) -> Configuration:
-    """The configuration after `change`; at most one voter differs, so that quorums overlap.
+    """Returns the configuration that results from applying `change`.
 
-    Raises ChangeRefused if nobody would be left to vote, or if `learn` names a voter.
+    At most one voter differs, so old and new quorums overlap. Raises ChangeRejected if no voter
+    would remain, or if `learn` names a voter.
     """
-    voters, learners = set(configuration.voters), set(configuration.learners)
+    voters = set(configuration.voters)
+    learners = set(configuration.learners)
     match change.operation:
         case "add":
             voters.add(change.node)
             learners.discard(change.node)
         case "learn":
             if change.node in voters:
-                raise ChangeRefused("a voter cannot become a learner")
+                raise ChangeRejected("a voter cannot become a learner")
             learners.add(change.node)
         case "remove":
             voters.discard(change.node)
             learners.discard(change.node)
     if not voters:
-        raise ChangeRefused("the last voter cannot be removed")
+        raise ChangeRejected("the last voter cannot be removed")
     return Configuration(tuple(sorted(voters)), tuple(sorted(learners)))
 
 
 def is_quorum(configuration: Configuration, nodes: Iterable[int]) -> bool:
-    """Whether `nodes` hold a majority (Raft.v `wonElection`); learners never count."""
+    """Returns whether `nodes` include a majority of the voters (Raft.v `wonElection`).
+
+    Learners never count.
+    """
     return 2 * len(set(configuration.voters).intersection(nodes)) > len(configuration.voters)
 
 
 def quorum_value(configuration: Configuration, values: Mapping[int, int]) -> int:
-    """The largest value that a majority of the voters has reached; absent ones stand at 0."""
+    """Returns the largest value that a majority of the voters has reached.
+
+    A voter that is missing from `values` counts as 0.
+    """
     reached = sorted([values.get(node, 0) for node in configuration.voters])
+    # The lower median: this voter and all voters after it form a majority.
     return reached[(len(reached) - 1) // 2]

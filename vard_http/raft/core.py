@@ -1,13 +1,17 @@
-"""The Raft core: events in, `Ready` out. No I/O, no clock, no chance of its own.
+"""This module defines `Raft`, the state machine that one server runs for consensus.
 
-The caller drives it in turns: `tick`, any number of `step`, `propose`, `read_index`, then `ready`
-until that returns None or one without `more`, each followed by `persisted` and by nothing else.
+The core performs no I/O and has no clock or random source of its own. The caller feeds it inputs
+and receives the resulting work as `Ready` objects. One Ready cycle looks like this:
+
+1. Call `tick`, then `step`, `propose` and `read_index` any number of times.
+2. Call `ready`, persist what it returns, and call `persisted`. Feed no input in between.
+3. Repeat step 2 until `ready` returns None or a Ready whose `more` is false.
 """
 
 from collections.abc import Sequence
 
 from vard_http.raft import messages as msg
-from vard_http.raft.configuration import Change, ChangeRefused, decode_change
+from vard_http.raft.configuration import Change, ChangeRejected, decode_change
 from vard_http.raft.dispatch import handle_message
 from vard_http.raft.election import handle_timeout
 from vard_http.raft.log import batches
@@ -22,75 +26,83 @@ from vard_http.raft.messages import CONFIGURATION, NOBODY, AnyMessage, Entry, Pr
 from vard_http.raft.read_index import handle_read_index
 from vard_http.raft.replication import advance_commit_index, do_leader
 from vard_http.raft.snapshots import receive_queued_chunk, record_chunk_size, snapshot_taken
-from vard_http.raft.state import Chance, Recovered, Settings, State
+from vard_http.raft.state import RandomSource, Recovered, Settings, State
 
 MAX_COMMITTED_ENTRIES_PER_READY = 4096
 MAX_COMMIT_LAG_ENTRIES = 1000
-"""Entries by which the stored commit index may lag: it only saves a start some replay."""
+"""The stored commit index may lag this far behind, because it only shortens replay at startup."""
 
 
 class Raft:
-    """One server. `state` is for reading only."""
+    """Runs the Raft algorithm for one server. Callers may read `state` but must not change it."""
 
     __slots__ = ("_ready_outstanding", "state")
 
     def __init__(
-        self, me: int, recovered: Recovered, settings: Settings, chance: Chance, now: int
+        self, me: int, recovered: Recovered, settings: Settings, chance: RandomSource, now: int
     ) -> None:
-        """A follower with what it had made durable; `now` is monotonic milliseconds."""
+        """Starts as a follower with the durable state in `recovered`.
+
+        `me` is this server's ID. `chance` randomizes election timeouts. `now` is a monotonic time
+        in milliseconds.
+        """
         self.state = State(me, recovered, settings, chance, now)
         self._ready_outstanding = False
 
     @property
     def term(self) -> int:
+        """Returns the current term."""
         return self.state.current_term
 
     @property
     def leader_id(self) -> int:
-        """The leader this server knows of, or NOBODY."""
+        """Returns the ID of the known leader, or NOBODY."""
         return self.state.leader_id
 
     @property
     def is_leader(self) -> bool:
+        """Returns whether this server is the leader."""
         return self.state.is_leader
 
     @property
     def commit_index(self) -> int:
+        """Returns the highest index that is known to be committed."""
         return self.state.commit_index
 
     @property
     def last_applied(self) -> int:
-        """The last entry handed out to be applied."""
+        """Returns the index of the last entry that was given to the caller to apply."""
         return self.state.last_applied
 
     @property
     def snapshot_index(self) -> int:
-        """The index at which the latest durable snapshot ends."""
+        """Returns the last index that the latest durable snapshot covers."""
         return self.state.snapshot.index
 
     @property
     def configuration(self) -> msg.Configuration:
+        """Returns the latest configuration in the log, whether or not it is committed."""
         return self.state.log.configuration
 
     @property
     def accepts_proposals(self) -> bool:
-        """Whether `propose` would put an entry into the log, or send it to who may."""
+        """Returns whether `propose` would append entries or forward them to the leader."""
         return self.state.leader_id != NOBODY and self.state.transferee == NOBODY
 
     @property
     def change_pending(self) -> bool:
-        """Whether the configuration in force is not applied yet."""
+        """Returns whether the latest configuration entry has not been applied yet."""
         return self.state.log.configuration_index > self.state.last_applied
 
     def deadline(self) -> int:
-        """When `tick` has something to do next, in milliseconds."""
+        """Returns the time, in milliseconds, at which `tick` next has work to do."""
         state = self.state
         if state.is_leader:
             return min(state.heartbeat_deadline, state.flush_deadline)
         return state.election_deadline
 
     def tick(self, now: int) -> None:
-        """Time has come to `now`."""
+        """Advances the clock to `now` and handles the timers that have expired."""
         state = self.state
         state.now = max(state.now, now)
         if state.is_leader:
@@ -101,10 +113,11 @@ class Raft:
             handle_timeout(state)
 
     def propose(self, proposals: Sequence[msg.Proposal]) -> bool:
-        """Raft.v `handleClientRequest`: append as leader, or pass on to the leader.
+        """Appends proposals as leader, or forwards them to it (Raft.v `handleClientRequest`).
 
-        False: there is nobody to take them now; keep them and try again. True promises nothing but
-        that they are on their way. A change of configuration that must not be made now is dropped.
+        Returns False if there is no leader or leadership is being transferred; the caller should
+        retry later. True does not guarantee that the proposals will commit. A configuration change
+        that is not allowed now is dropped.
         """
         state = self.state
         if not self.accepts_proposals:
@@ -117,24 +130,25 @@ class Raft:
             if proposal.kind == CONFIGURATION:
                 try:
                     propose_change(state, decode_change(proposal.data))
-                except ChangeRefused:
+                except ChangeRejected:
                     continue
             else:
                 state.log.append_own(state.current_term, proposal.kind, proposal.data)
         return True
 
     def propose_change(self, change: Change) -> int:
-        """Append a change of configuration; returns its index. Raises ChangeRefused."""
+        """Appends a configuration change and returns its index. Raises ChangeRejected."""
         if not self.is_leader:
-            raise ChangeRefused("not the leader")
+            raise ChangeRejected("not the leader")
         return propose_change(self.state, change)
 
     def read_index(self, context: int) -> bool:
-        """Ask from which index on a read that came in now is linearizable.
+        """Requests the index at which a read that arrives now is linearizable.
 
-        A ReadState with this `context` follows, or nothing if messages are lost or leaders change:
-        then ask again. A later read needs another `context`, after a restart too: an answer to an
-        earlier one may still be on its way. False: there is no leader to ask.
+        A later Ready contains a ReadState with this `context`. If messages are lost or the leader
+        changes, none arrives and the caller must retry. A later read needs a new `context`, even
+        after a restart, because the reply to an earlier one may still be in flight. Returns False
+        if no leader is known.
         """
         state = self.state
         if state.is_leader:
@@ -144,16 +158,19 @@ class Raft:
         return state.leader_id != NOBODY
 
     def transfer_leadership(self, to: int | None = None) -> int:
-        """Hand over to `to`, or to the most advanced voter; returns whom, or NOBODY."""
+        """Starts a leadership transfer to `to`, or by default to the most up-to-date voter.
+
+        Returns the chosen server, or NOBODY if no server qualifies.
+        """
         return begin_transfer(self.state, to)
 
     def is_in_sync(self, node: int) -> bool:
-        """As leader: whether another server has nine tenths of the log, as etcd asks of voters."""
+        """Returns whether `node` has 90% of this leader's log, as etcd requires of new voters."""
         progress = self.state.progress.get(node)
         return progress is not None and 10 * progress.match_index >= 9 * self.state.log.last_index
 
     def applied_position(self) -> msg.SnapshotMeta:
-        """What a snapshot of the state after `last_applied` covers."""
+        """Returns the metadata for a snapshot of the state at `last_applied`."""
         state = self.state
         index = state.last_applied
         term = state.log.term_at(index)
@@ -161,85 +178,107 @@ class Raft:
         return msg.SnapshotMeta(index, term, state.log.configuration_at(index))
 
     def snapshot_taken(self, meta: msg.SnapshotMeta, keep: int) -> None:
-        """A snapshot of what was applied is durable; `keep` entries before it stay in memory."""
+        """Records a durable snapshot and compacts the log, except for `keep` entries before it."""
         snapshot_taken(self.state, meta, keep)
 
     def snapshots_in_use(self) -> set[int]:
-        """Indexes of the snapshots that are current or being sent: chunks may be asked for."""
+        """Returns the indexes of the snapshots that must stay readable: current or being sent."""
         sent = {p.snapshot.index for p in self.state.progress.values() if p.snapshot is not None}
         return sent | {self.state.snapshot.index}
 
-    def send_anew(self, to: int) -> None:
-        """A chunk can't be had any more: `to` gets the newest snapshot, from its first chunk on."""
+    def restart_snapshot_transfer(self, to: int) -> None:
+        """Sends `to` the newest snapshot from its first chunk.
+
+        The caller uses this when it can no longer read a chunk of the snapshot being sent.
+        """
         if (progress := self.state.progress.get(to)) is not None:
             progress.become_snapshot(self.state.snapshot)
 
-    def filled(
+    def fill_chunk(
         self, to: int, m: msg.InstallSnapshot, data: bytes, last: bool, transfer: int = 0
     ) -> msg.InstallSnapshot:
-        """The chunk that `m` asks for, as it leaves: how much is on its way to `to` is bounded."""
+        """Returns the InstallSnapshot message `m` with its chunk data filled in.
+
+        It also records the size of the chunk, so that the bytes in flight to `to` stay bounded.
+        """
         if (progress := self.state.progress.get(to)) is not None:
             record_chunk_size(progress, len(data), last)
         return msg.InstallSnapshot(m.term, m.meta, m.chunk, data, last, transfer)
 
+    # These are the earlier public names of the two methods above.
+    send_anew = restart_snapshot_transfer
+    filled = fill_chunk
+
     def step(self, source: int, message: AnyMessage) -> None:
-        """Raft.v `handleMessage`: a message from another server."""
+        """Handles a message from the server `source` (Raft.v `handleMessage`)."""
         assert not self._ready_outstanding
         if type(message) is Propose:
             self.propose(message.proposals)
             if (progress := self.state.progress.get(source)) is not None:
+                # That follower's clients wait for these entries, so their replication is urgent.
                 progress.awaited_index = self.state.log.last_index
         else:
             handle_message(self.state, source, message)
 
     def ready(self) -> Ready | None:
-        """All that is to be done now, or None (Raft.v `doLeader`, `doGenericServer`)."""
+        """Returns the outstanding work, or None (Raft.v `doLeader`, `doGenericServer`)."""
         assert not self._ready_outstanding
         state = self.state
         if state.queued_chunks:
             receive_queued_chunk(state)
         step_down_if_removed(state)
-        voted = (state.current_term, state.voted_for) == state.durable_term_vote
+        term_is_durable = (state.current_term, state.voted_for) == state.durable_term_vote
         appends: list[tuple[int, AnyMessage]] = []
         if state.is_leader:
-            # A leader may speak before its entries are durable, but never before its term is: the
-            # only voter, elected this very turn, could come back and lead the same term anew.
-            (appends if voted else state.messages).extend(do_leader(state))
+            # A leader may send entries before they are durable, but never before its term is.
+            # Otherwise a sole voter that was elected in this cycle could crash, restart, and lead
+            # the same term again with different entries.
+            outbox = appends if term_is_durable else state.messages
+            outbox.extend(do_leader(state))
         entries = state.log.unstable()
-        hard_state = self._hard_state(entries) if entries or not voted else None
+        hard_state = self._hard_state(entries) if entries or not term_is_durable else None
         committed = self._newly_committed() if state.commit_index > state.last_applied else []
-        messages, read_states, chunk = state.messages, state.read_states, state.chunk
+        messages = state.messages
+        read_states = state.read_states
+        chunk = state.chunk
         if not (appends or chunk or hard_state or entries or messages or committed or read_states):
             return None
+        # Persisting can create more work: it can advance the commit index, or make way for the next
+        # snapshot chunk.
         more = bool(chunk or hard_state or (state.is_leader and (entries or messages)))
         more = more or state.commit_index > state.last_applied
         ready = Ready(appends, chunk, hard_state, entries, messages, committed, read_states, more)
-        state.messages, state.read_states, state.chunk = [], [], None
+        state.messages = []
+        state.read_states = []
+        state.chunk = None
         self._ready_outstanding = True
         return ready
 
     def _hard_state(self, entries: Sequence[Entry]) -> msg.HardState | None:
-        """What must become durable of term and vote; the commit index only travels along.
+        """Returns the HardState to persist, or None if the stored one is still good enough.
 
-        It does so with every change of configuration: if that takes the quorum away, a server that
-        restarts meanwhile must know by itself what was committed before.
+        The term and the vote must be durable; the commit index is only written along with other
+        data. It is always written with a configuration change: if the change costs the cluster its
+        quorum, a server that restarts must know by itself what was committed before.
         """
         state = self.state
         commit = state.commit_index
         if state.chunk is not None and state.chunk.last:
-            # Storage may install before it appends, and then the log ends with the snapshot.
+            # Storage may install the snapshot before it appends the entries. In between, the log
+            # ends at the snapshot, and the commit index must not point beyond it.
             commit = state.snapshot.index
-        same = (state.current_term, state.voted_for) == state.durable_term_vote
-        may_lag = (
+        term_is_durable = (state.current_term, state.voted_for) == state.durable_term_vote
+        allowed_lag = (
             0
             if state.log.configuration_index >= state.log.unstable_from
             else MAX_COMMIT_LAG_ENTRIES
         )
-        if same and commit - state.durable_commit <= may_lag:
+        if term_is_durable and commit - state.durable_commit <= allowed_lag:
             return None
         return msg.HardState(state.current_term, state.voted_for, commit)
 
     def _newly_committed(self) -> list[Entry]:
+        """Returns the next committed entries to apply and advances `last_applied` past them."""
         state = self.state
         last = min(state.commit_index, state.last_applied + MAX_COMMITTED_ENTRIES_PER_READY)
         committed = state.log.slice(state.last_applied + 1, last + 1)
@@ -247,7 +286,7 @@ class Raft:
         return committed
 
     def persisted(self, ready: Ready) -> None:
-        """Step 2 of `ready` is durable."""
+        """Records that the chunk, entries and hard state of `ready` are durable."""
         self._ready_outstanding = False
         state = self.state
         if ready.hard_state is not None:

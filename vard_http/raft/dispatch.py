@@ -1,4 +1,4 @@
-"""A message from another server: whether its term counts, and who handles it."""
+"""This module checks the term of an incoming message and dispatches it to its handler."""
 
 from typing import Final
 
@@ -20,16 +20,20 @@ from vard_http.raft.snapshots import handle_install_snapshot, handle_install_sna
 from vard_http.raft.state import State
 
 MAX_TERMS_AHEAD = 1 << 28
-"""Elections that nobody can have missed: a word of a term beyond that is passed over, for no term
-could follow on the highest."""
+"""A message whose term is further ahead than this is ignored.
+
+No server can have missed that many elections, and adopting the highest possible term would make
+further elections impossible.
+"""
 
 
 _LEADER_MESSAGES: Final = (msg.AppendEntries, msg.CommitIndex, msg.InstallSnapshot, msg.TimeoutNow)
-"""Who says this leads the term."""
+"""Only the leader of a term sends these messages."""
 
 
 def handle_message(state: State, source: int, message: HandledMessage) -> None:
-    """Raft.v `handleMessage`, but for proposals."""
+    """Handles any message except a forwarded proposal (Raft.v `handleMessage`)."""
+    # The two ReadIndex messages carry no term.
     if type(message) is msg.ReadIndex:
         handle_read_index(state, source, message)
     elif type(message) is msg.ReadIndexReply:
@@ -43,10 +47,10 @@ def handle_message(state: State, source: int, message: HandledMessage) -> None:
 
 
 def should_adopt_term(state: State, message: HandledMessage) -> bool:
-    """Whether a higher term is a fact already and not just somebody's wish.
+    """Returns whether this server should move to the higher term in `message`.
 
-    A pre-vote asks about a term that nobody has reached. A vote request while we hear from a leader
-    comes from a server that should not be heard (thesis 4.2.3).
+    A pre-vote names a term that no server has reached yet. A vote request that arrives while the
+    leader's lease holds comes from a disruptive server (thesis 4.2.3).
     """
     if isinstance(message, msg.RequestVote):
         return not message.pre_vote and (message.transfer or not state.lease_holds())
@@ -56,7 +60,7 @@ def should_adopt_term(state: State, message: HandledMessage) -> bool:
 
 
 def _reject_stale_term(state: State, source: int, message: HandledMessage) -> None:
-    """Tell leaders and candidates of an old term the current one; pass over old answers."""
+    """Sends the current term to a stale leader or candidate. Ignores stale replies."""
     if isinstance(message, msg.AppendEntries | msg.CommitIndex | msg.InstallSnapshot):
         state.send(source, msg.AppendEntriesReply(state.current_term, False, 0))
     elif isinstance(message, msg.RequestVote):
@@ -64,10 +68,10 @@ def _reject_stale_term(state: State, source: int, message: HandledMessage) -> No
 
 
 def _dispatch(state: State, source: int, message: HandledMessage) -> None:
-    """Handle a message of this term; entries and snapshots come from its leader."""
+    """Calls the handler for a message, after recording its sender if that is the leader."""
     if type(message) in _LEADER_MESSAGES:
         if state.leader_id not in (NOBODY, source):
-            # A term has one leader: whoever says this lies.
+            # A term has only one leader, so this message is invalid.
             return
         if type(message) is not msg.TimeoutNow:
             if state.leader_id != source:

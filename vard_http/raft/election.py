@@ -1,4 +1,7 @@
-"""Leader election: Raft.v handleTimeout, handleRequestVote, handleRequestVoteReply; pre-vote."""
+"""This module implements leader election with pre-vote (thesis 3.4 and 9.6).
+
+It corresponds to `handleTimeout`, `handleRequestVote` and `handleRequestVoteReply` in Raft.v.
+"""
 
 from vard_http.raft.configuration import is_quorum
 from vard_http.raft.messages import NOBODY, RequestVote, RequestVoteReply, TimeoutNow
@@ -6,7 +9,7 @@ from vard_http.raft.state import Role, State
 
 
 def handle_timeout(state: State) -> None:
-    """The election timer fired (Raft.v `handleTimeout` on any server but the leader)."""
+    """Starts a campaign when the election timer fires (Raft.v `handleTimeout` on a non-leader)."""
     if not state.promotable:
         state.reset_election_deadline()
         return
@@ -14,7 +17,7 @@ def handle_timeout(state: State) -> None:
 
 
 def campaign(state: State, *, pre_vote: bool, transfer: bool = False) -> None:
-    """Ask all other voters for their votes, or whether they would give them."""
+    """Requests votes, or pre-votes, from all other voters."""
     if pre_vote:
         state.become_pre_candidate()
         term = state.current_term + 1
@@ -26,11 +29,12 @@ def campaign(state: State, *, pre_vote: bool, transfer: bool = False) -> None:
     for node in state.configuration.voters:
         if node != state.me:
             state.send(node, request)
+    # A sole voter wins with its own vote.
     count_votes(state)
 
 
 def handle_request_vote(state: State, candidate: int, m: RequestVote) -> None:
-    """Raft.v `handleRequestVote`; the caller has compared terms."""
+    """Grants or rejects a vote (Raft.v `handleRequestVote`). The caller has compared terms."""
     granted = (
         state.log.is_up_to_date(m.last_log_index, m.last_log_term)
         and m.term >= state.current_term
@@ -38,6 +42,7 @@ def handle_request_vote(state: State, candidate: int, m: RequestVote) -> None:
         and (m.transfer or not state.lease_holds())
     )
     if granted and m.pre_vote:
+        # A pre-vote is about a future term, and granting it changes no state.
         granted = m.term > state.current_term
     if granted and not m.pre_vote:
         state.voted_for = candidate
@@ -47,7 +52,7 @@ def handle_request_vote(state: State, candidate: int, m: RequestVote) -> None:
 
 
 def handle_request_vote_reply(state: State, voter: int, m: RequestVoteReply) -> None:
-    """Raft.v `handleRequestVoteReply`; replies to an earlier campaign are passed over."""
+    """Counts a vote (Raft.v `handleRequestVoteReply`). Ignores replies to earlier campaigns."""
     if m.pre_vote:
         relevant = state.role is Role.PRE_CANDIDATE and m.term == state.current_term + 1
     else:
@@ -58,7 +63,7 @@ def handle_request_vote_reply(state: State, voter: int, m: RequestVoteReply) -> 
 
 
 def count_votes(state: State) -> None:
-    """Raft.v `wonElection`: go on to the next step if a majority said yes."""
+    """Becomes candidate or leader once a majority has voted (Raft.v `wonElection`)."""
     if not is_quorum(state.configuration, state.votes_received):
         return
     if state.role is Role.PRE_CANDIDATE:
@@ -68,6 +73,6 @@ def count_votes(state: State) -> None:
 
 
 def handle_timeout_now(state: State, m: TimeoutNow) -> None:
-    """The leader hands over: stand at once, without asking first (thesis 3.10)."""
+    """Starts an election without a pre-vote, as the target of a transfer (thesis 3.10)."""
     if m.term == state.current_term and state.promotable and not state.is_leader:
         campaign(state, pre_vote=False, transfer=True)

@@ -1,4 +1,4 @@
-"""The replicated log in memory, from the end of the last compaction on."""
+"""This module holds the in-memory Raft log: all entries since the last compaction."""
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
@@ -9,7 +9,7 @@ from vard_http.raft.configuration import decode_data
 from vard_http.raft.messages import CONFIGURATION, Configuration, Entry, Proposal, SnapshotMeta
 
 ITEM_OVERHEAD_BYTES = 32
-"""What an entry or a proposal takes in a message beside its data, at most."""
+"""An entry or proposal needs at most this many bytes in a message, apart from its data."""
 
 Item = TypeVar("Item", Entry, Proposal)
 
@@ -18,12 +18,17 @@ _get_data = attrgetter("data")
 
 
 def data_bytes(items: Sequence[Item]) -> int:
+    """Returns the total size of the items' data."""
     return sum(map(len, map(_get_data, items)))
 
 
 def find_batch_end(items: Sequence[Item], start: int, max_bytes: int) -> int:
-    """Where a message that begins with item `start` ends: one too large for any goes alone."""
+    """Returns the exclusive end of the batch from `start` that fits into `max_bytes`.
+
+    A batch has at least one item, so an oversized item gets a batch of its own.
+    """
     count = len(items) - start
+    # Fast path: usually everything fits, and one sum is cheaper than the loop below.
     if count == 1 or (
         count < _MAX_ITEMS_TO_SUM
         and count * ITEM_OVERHEAD_BYTES + data_bytes(items[start:]) <= max_bytes
@@ -38,7 +43,7 @@ def find_batch_end(items: Sequence[Item], start: int, max_bytes: int) -> int:
 
 
 def batches(items: Sequence[Item], max_bytes: int) -> Iterator[Sequence[Item]]:
-    """All items in order, for messages of about `max_bytes`."""
+    """Yields all items in order, in batches of about `max_bytes`."""
     start = 0
     while start < len(items):
         stop = find_batch_end(items, start, max_bytes)
@@ -47,18 +52,18 @@ def batches(items: Sequence[Item], max_bytes: int) -> Iterator[Sequence[Item]]:
 
 
 class Log:
-    """Entries `offset + 1 .. last_index`; everything up to `offset` is only in a snapshot.
+    """Stores the entries `offset + 1 .. last_index`. Earlier entries exist only in a snapshot.
 
-    The configuration in force is that of the latest CONFIGURATION entry, committed or not
-    (thesis 4.1).
+    Entries from `unstable_from` on are not durable yet. The configuration in effect is that of the
+    latest CONFIGURATION entry, committed or not (thesis 4.1).
     """
 
     def __init__(self, snapshot: SnapshotMeta, entries: Sequence[Entry] = ()) -> None:
-        """A log whose `entries` are durable; they may begin before the snapshot's end."""
+        """Creates a log from durable `entries`, which may begin before the snapshot's end."""
         self.restore(snapshot)
         if entries and entries[0].index <= snapshot.index:
-            # The entry at the snapshot's end stays as the anchor; what lies before it was kept only
-            # for followers that are a little behind, and its first term is not known any more.
+            # Entries before the snapshot's end are retained for followers that lag a little. The
+            # term that precedes the first one is unknown, so that entry becomes the offset.
             self.offset = self.last_index = entries[0].index
             self.offset_term = entries[0].term
             entries = entries[1:]
@@ -66,7 +71,7 @@ class Log:
         self.unstable_from = self.last_index + 1
 
     def restore(self, snapshot: SnapshotMeta) -> None:
-        """Replace everything by a snapshot (thesis 5.3)."""
+        """Discards all entries and restarts the log at `snapshot` (thesis 5.3)."""
         self.offset = self.last_index = snapshot.index
         self.offset_term = snapshot.term
         self.unstable_from = snapshot.index + 1
@@ -75,47 +80,52 @@ class Log:
 
     @property
     def last_term(self) -> int:
+        """Returns the term of the last entry."""
         return self._entries[-1].term if self._entries else self.offset_term
 
     @property
     def durable_index(self) -> int:
-        """Where the durable part ends."""
+        """Returns the index of the last durable entry."""
         return self.unstable_from - 1
 
     @property
     def configuration(self) -> Configuration:
+        """Returns the configuration in effect."""
         return self._configurations[-1][1]
 
     @property
     def configuration_index(self) -> int:
-        """Where the configuration in force stands in the log."""
+        """Returns the index at which the current configuration took effect."""
         return self._configurations[-1][0]
 
     def configuration_at(self, index: int) -> Configuration:
-        """The configuration that was in force when the log ended at `index`."""
+        """Returns the configuration that was in effect when the log ended at `index`."""
         return next(c for i, c in reversed(self._configurations) if i <= index)
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`; None if it is compacted or not there yet."""
+        """Returns the term of the entry at `index`, or None if it is compacted or missing."""
         if self.offset < index <= self.last_index:
             return self._entries[index - self.offset - 1].term
         return self.offset_term if index == self.offset else None
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """Whether a log ending so is as complete as this one (Raft.v `moreUpToDate`)."""
+        """Returns whether a log with this last entry is at least as up to date as ours.
+
+        This is `moreUpToDate` in Raft.v.
+        """
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
     def slice(self, start: int, stop: int) -> list[Entry]:
-        """Entries `start .. stop - 1`."""
+        """Returns the entries `start .. stop - 1`."""
         return self._entries[start - self.offset - 1 : stop - self.offset - 1]
 
     def batch(self, start: int, max_bytes: int) -> list[Entry]:
-        """The entries from `start` on that a message of about `max_bytes` holds, at least one."""
+        """Returns the entries from `start` that fit into about `max_bytes`, and at least one."""
         first = start - self.offset - 1
         return self._entries[first : find_batch_end(self._entries, first, max_bytes)]
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Add entries that follow on the last one."""
+        """Appends entries that directly follow the last one."""
         self._entries.extend(entries)
         self.last_index += len(entries)
         for entry in entries:
@@ -124,15 +134,15 @@ class Log:
                 self._configurations.append((entry.index, configuration))
 
     def append_own(self, term: int, kind: int, data: bytes) -> None:
-        """Add one that is no configuration."""
+        """Appends one new entry as leader. It must not be a CONFIGURATION entry."""
         self.last_index = index = self.last_index + 1
         self._entries.append(Entry(index, term, kind, data))
 
     def merge(self, entries: Sequence[Entry]) -> None:
-        """Add a leader's entries, cutting off what conflicts with them and nothing else.
+        """Adds a leader's entries and truncates the log only where it conflicts with them.
 
-        Entries already there with the same term stay (Raft.v `haveNewEntries`, thesis 3.5), so that
-        an old message that arrives late removes nothing.
+        Existing entries with the same term stay (Raft.v `haveNewEntries`, thesis 3.5), so a delayed
+        old message removes nothing.
         """
         for position, entry in enumerate(entries):
             term = self.term_at(entry.index)
@@ -143,6 +153,7 @@ class Log:
                 return
 
     def _truncate(self, index: int) -> None:
+        """Removes the entries from `index` on, along with their configurations."""
         del self._entries[index - self.offset - 1 :]
         self.last_index = index - 1
         self.unstable_from = min(self.unstable_from, index)
@@ -150,31 +161,34 @@ class Log:
             self._configurations.pop()
 
     def unstable(self) -> list[Entry]:
-        """What is not durable yet."""
+        """Returns the entries that are not durable yet."""
         return self._entries[self.unstable_from - self.offset - 1 :]
 
     def conflict_hint(self, index: int, term: int) -> tuple[int, int]:
-        """The last position at or before `index` whose term is at most `term`, and its term.
+        """Returns the last index up to `index` whose term is at most `term`, and that term.
 
-        Nothing after it can agree with a log that has `term` at `index`: a whole conflicting term
-        is skipped with one message.
+        No later entry can match a log that has `term` at `index`. This lets the leader skip a whole
+        conflicting term with one message.
         """
         index = min(index, self.last_index)
-        if (own := self.term_at(index)) is None or own <= term:
-            return index, own or 0
+        own_term = self.term_at(index)
+        if own_term is None or own_term <= term:
+            return index, own_term or 0
         known = index - self.offset
         index = self.offset + bisect_right(self._entries, term, 0, known, key=lambda e: e.term)
         if index == self.offset and self.offset_term > term:
+            # Any match lies in the compacted part, whose terms are unknown.
             return index - 1, 0
         return index, self.term_at(index) or 0
 
     def compact(self, index: int) -> None:
-        """Forget the entries up to `index`, which must be committed and in a snapshot."""
+        """Discards the entries up to `index`, which must be committed and in a snapshot."""
         if index <= self.offset:
             return
         term = self.term_at(index)
         assert term is not None
         del self._entries[: index - self.offset]
-        self.offset, self.offset_term = index, term
+        self.offset = index
+        self.offset_term = term
         while len(self._configurations) > 1 and self._configurations[1][0] <= index:
             del self._configurations[0]

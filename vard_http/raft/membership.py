@@ -1,23 +1,25 @@
-"""Configuration entries and leadership hand-over (thesis 3.10 and chapter 4)."""
+"""This module handles membership changes, leadership transfer and the leader's quorum check.
+
+See thesis chapter 4 and sections 3.10 and 6.2.
+"""
 
 from vard_http.raft import configuration
-from vard_http.raft.configuration import Change, ChangeRefused, changed, quorum_value
+from vard_http.raft.configuration import Change, ChangeRejected, changed, quorum_value
 from vard_http.raft.messages import CONFIGURATION, NOBODY, TimeoutNow
 from vard_http.raft.state import State
 
 
 def propose_change(state: State, change: Change) -> int:
-    """Append a change of configuration as leader; returns its index.
+    """Appends a configuration change as leader and returns its index.
 
-    One at a time, and only after an entry of the leader's own term is committed: without the latter
-    two leaders could reach quorums that do not overlap (the single-server bug of 2015).
-
-    Raises ChangeRefused.
+    Raises ChangeRejected while another change is uncommitted, or until the leader has committed an
+    entry of its own term. Without the second rule, two leaders could reach quorums that do not
+    overlap (the single-server membership bug of 2015).
     """
     if state.log.configuration_index > state.commit_index:
-        raise ChangeRefused("another change is not committed yet")
+        raise ChangeRejected("another change is not committed yet")
     if state.log.term_at(state.commit_index) != state.current_term:
-        raise ChangeRefused("the leader has not committed an entry of its own term yet")
+        raise ChangeRejected("the leader has not committed an entry of its own term yet")
     data = configuration.ConfigurationData(changed(state.configuration, change), change)
     index = state.append_own(CONFIGURATION, configuration.encode_data(data))
     state.refresh_progress()
@@ -25,9 +27,10 @@ def propose_change(state: State, change: Change) -> int:
 
 
 def step_down_if_removed(state: State) -> None:
-    """A leader that is no voter any more leads until that is committed (thesis 4.2.2).
+    """Steps down once the leader's own removal is committed (thesis 4.2.2).
 
-    The most advanced voter is asked to stand at once, so that nobody has to wait for a timeout.
+    The most up-to-date voter gets a TimeoutNow, so the cluster need not wait for an election
+    timeout.
     """
     if not state.is_leader or state.promotable:
         return
@@ -39,16 +42,19 @@ def step_down_if_removed(state: State) -> None:
 
 
 def check_quorum(state: State) -> None:
-    """A leader that no quorum has answered for an election timeout steps down (thesis 6.2)."""
+    """Steps down if no quorum has responded for an election timeout (thesis 6.2)."""
     contacts = {node: progress.last_contact for node, progress in state.progress.items()}
     contacts[state.me] = state.now
-    heard = quorum_value(state.configuration, contacts)
-    if state.now - heard > state.settings.election_timeout:
+    quorum_contact = quorum_value(state.configuration, contacts)
+    if state.now - quorum_contact > state.settings.election_timeout:
         state.become_follower(state.current_term, NOBODY)
 
 
 def begin_transfer(state: State, target: int | None) -> int:
-    """Choose a voter to hand leadership to, the most advanced unless named; NOBODY if none."""
+    """Chooses the target of a leadership transfer and returns it, or NOBODY.
+
+    The target is a recently active voter: `target` if given, or else the most up-to-date one.
+    """
     candidates = [
         (progress.match_index, node)
         for node, progress in state.progress.items()
@@ -63,7 +69,7 @@ def begin_transfer(state: State, target: int | None) -> int:
 
 
 def continue_transfer(state: State) -> None:
-    """Tell the chosen server to stand as soon as it has the whole log."""
+    """Sends TimeoutNow once the transfer target has the whole log, or aborts a late transfer."""
     if state.transferee == NOBODY:
         return
     progress = state.progress.get(state.transferee)
@@ -71,7 +77,8 @@ def continue_transfer(state: State) -> None:
         state.transferee = NOBODY
     elif progress.match_index == state.log.last_index:
         state.send(state.transferee, TimeoutNow(state.current_term))
-        # Once is enough; the deadline lifts the stop on proposals if the message is lost.
+        # Proposals are blocked during a transfer. A shorter deadline unblocks them sooner if the
+        # message is lost.
         state.transfer_deadline = min(
             state.transfer_deadline, state.now + state.settings.election_timeout // 2
         )

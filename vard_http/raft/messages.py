@@ -1,17 +1,18 @@
-"""What servers store and say to one another: entries, hard state, and the messages of Raft.
+"""This module defines Raft's data types: log entries, hard state, messages and `Ready`.
 
-Node ids are unsigned 64-bit integers; 0 stands for "nobody". Terms and indexes count from 1; index
-0 is the empty log. The sender of a message is known from its connection and is handed to the core
-beside it, as Raft.v's `handleMessage src me msg` has it.
+Node IDs are unsigned 64-bit integers, and 0 (NOBODY) means no node. Terms and indexes start at 1;
+index 0 stands for the empty log. Messages do not name their sender. The connection identifies it,
+and the core receives it as a separate argument, as in Raft.v's `handleMessage src me msg`.
 
-Whatever is decoded has its numbers within these bounds, so that nothing grows out of the 64 bits
-that storage has for it.
+Decoding enforces the bounds on the numeric types below, so no value can outgrow the 64 bits that
+storage has for it. Field order and tags are part of the wire and storage formats.
 """
 
 from typing import Annotated, Final, final
 
 import msgspec
 
+# These are the kinds of log entries.
 NORMAL: Final = 0
 CONFIGURATION: Final = 1
 NOOP: Final = 2
@@ -19,21 +20,21 @@ NOOP: Final = 2
 NOBODY: Final = 0
 
 Number = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
-"""Terms, indexes, rounds, and the numbers of chunks."""
+"""This type bounds terms, indexes, read rounds and chunk numbers."""
 
 Node = Annotated[int, msgspec.Meta(ge=1)]
 Kind = Annotated[int, msgspec.Meta(ge=NORMAL, le=NOOP)]
 
 
 class Configuration(msgspec.Struct, array_like=True, frozen=True):
-    """The servers of a cluster; both tuples ascend and share no id (thesis 4.1, 4.2.1)."""
+    """Lists the cluster's servers. The tuples are sorted and disjoint (thesis 4.1, 4.2.1)."""
 
     voters: tuple[Node, ...]
     learners: tuple[Node, ...] = ()
 
 
 class Entry(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """One log entry (Raft.v `entry`): `data` is opaque here unless `kind` is CONFIGURATION."""
+    """Holds one log entry (Raft.v `entry`). Raft decodes `data` only for CONFIGURATION."""
 
     index: Number
     term: Number
@@ -42,9 +43,9 @@ class Entry(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class HardState(msgspec.Struct, array_like=True, frozen=True):
-    """What a server must remember across a crash beside its log.
+    """Holds the state, apart from the log, that must survive a crash.
 
-    `commit` may lag behind what the server knew: it is a hint that saves replay, not a promise.
+    `commit` may lag behind the real commit index. It is only a hint that shortens replay.
     """
 
     term: Number = 0
@@ -53,7 +54,7 @@ class HardState(msgspec.Struct, array_like=True, frozen=True):
 
 
 class SnapshotMeta(msgspec.Struct, array_like=True, frozen=True):
-    """The position a snapshot covers, and the configuration at that position (thesis 5.1)."""
+    """Identifies the last entry in a snapshot and the configuration at that entry (thesis 5.1)."""
 
     index: Number
     term: Number
@@ -61,14 +62,15 @@ class SnapshotMeta(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Message(msgspec.Struct, array_like=True, frozen=True, tag=True):
-    """Anything one server says to another."""
+    """This is the base class of all messages between servers."""
 
 
 class RequestVote(Message, frozen=True, tag="V"):
-    """Raft.v `RequestVote`; `pre_vote` asks only whether the vote would be given (thesis 9.6).
+    """Requests a vote (Raft.v `RequestVote`).
 
-    `transfer` says that the leader itself asked for this election (thesis 3.10): voters then do not
-    wait for its lease to run out.
+    With `pre_vote`, it only checks whether the vote would be granted (thesis 9.6). With `transfer`,
+    the leader itself requested the election (thesis 3.10), so voters do not wait for its lease to
+    expire.
     """
 
     term: Number
@@ -79,7 +81,10 @@ class RequestVote(Message, frozen=True, tag="V"):
 
 
 class RequestVoteReply(Message, frozen=True, tag="v"):
-    """Raft.v `RequestVoteReply`. `term` is that of the request if granted, else the voter's own."""
+    """Grants or rejects a vote (Raft.v `RequestVoteReply`).
+
+    `term` is the request's term if the vote is granted, and the voter's own term otherwise.
+    """
 
     term: Number
     vote_granted: bool
@@ -87,9 +92,10 @@ class RequestVoteReply(Message, frozen=True, tag="v"):
 
 
 class AppendEntries(Message, frozen=True, tag="A"):
-    """Raft.v `AppendEntries`, entries oldest first; without entries it is a heartbeat or a probe.
+    """Replicates entries, oldest first (Raft.v `AppendEntries`).
 
-    `read_round` numbers the leader's latest round of ReadIndex (thesis 6.4).
+    Without entries it is a heartbeat or a probe. `read_round` is the number of the leader's latest
+    ReadIndex round (thesis 6.4).
     """
 
     term: Number
@@ -101,11 +107,11 @@ class AppendEntries(Message, frozen=True, tag="A"):
 
 
 class AppendEntriesReply(Message, frozen=True, tag="a"):
-    """Raft.v `AppendEntriesReply` with positions in place of the echoed entries.
+    """Accepts or rejects entries (Raft.v `AppendEntriesReply`, which echoes them instead).
 
-    If `success`, the follower's log is durable and equal to the leader's up to `index`. If not,
-    `index` is the refused `prev_log_index`, and no entry after `hint_index`, whose term in the
-    follower's log is `hint_term`, can match (thesis 3.5, conflict hints).
+    If `success` is true, the follower's log is durable and equal to the leader's up to `index`.
+    Otherwise `index` is the rejected `prev_log_index`, and no entry after `hint_index` can match.
+    `hint_term` is the follower's term at `hint_index` (thesis 3.5).
     """
 
     term: Number
@@ -117,17 +123,18 @@ class AppendEntriesReply(Message, frozen=True, tag="a"):
 
 
 class CommitIndex(Message, frozen=True, tag="C"):
-    """The leader tells what is committed of what the follower is known to hold; no answer."""
+    """Announces the commit index, capped at the follower's match index. It gets no reply."""
 
     term: Number
     commit: Number
 
 
 class InstallSnapshot(Message, frozen=True, tag="S"):
-    """One chunk of a snapshot, numbered from 0 (thesis 5.3). The node fills in `data`.
+    """Carries one chunk of a snapshot (thesis 5.3). Chunks are numbered from 0.
 
-    A node may put other data into the chunks each time that it begins to send one snapshot. It then
-    gives each `transfer` another number. Members before version 0.6.0 send none, and ignore it.
+    The core leaves `data` empty and its caller fills it in. The caller may encode the same snapshot
+    differently each time it starts to send it, and then gives each `transfer` a different number.
+    Members before version 0.6.0 neither send nor read that field.
     """
 
     term: Number
@@ -139,7 +146,7 @@ class InstallSnapshot(Message, frozen=True, tag="S"):
 
 
 class InstallSnapshotReply(Message, frozen=True, tag="s"):
-    """The number of the chunk that the follower wants next of the snapshot at `index`."""
+    """Names the next chunk that the follower needs of the snapshot at `index`."""
 
     term: Number
     index: Number
@@ -147,13 +154,13 @@ class InstallSnapshotReply(Message, frozen=True, tag="s"):
 
 
 class TimeoutNow(Message, frozen=True, tag="T"):
-    """The leader asks this follower to start an election at once (thesis 3.10)."""
+    """Makes a follower start an election immediately, to transfer leadership (thesis 3.10)."""
 
     term: Number
 
 
 class Proposal(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """What a client wants in the log; for CONFIGURATION, `data` is an encoded `Change`."""
+    """Holds data to append to the log. For CONFIGURATION, `data` is an encoded `Change`."""
 
     kind: Kind
     data: bytes
@@ -161,20 +168,22 @@ class Proposal(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 @final
 class Propose(Message, frozen=True, tag="P"):
-    """A follower passes proposals on to the leader."""
+    """Forwards proposals from a follower to the leader."""
 
     proposals: tuple[Proposal, ...]
 
 
 @final
 class ReadIndex(Message, frozen=True, tag="R"):
-    """A follower asks from which index on a read is linearizable; `context` is its own number."""
+    """Requests a read index from the leader. The follower chooses `context` to match the reply."""
 
     context: int
 
 
 @final
 class ReadIndexReply(Message, frozen=True, tag="r"):
+    """Returns the index that the follower must apply before it serves the read `context`."""
+
     context: int
     index: Number
 
@@ -195,14 +204,14 @@ AnyMessage = HandledMessage | Propose
 
 
 class ReadState(msgspec.Struct, frozen=True):
-    """A local read with this `context` may be served once `index` is applied."""
+    """Allows the local read with this `context` to be served once `index` is applied."""
 
     context: int
     index: Number
 
 
 class Chunk(msgspec.Struct, frozen=True):
-    """A received piece of a snapshot, to be stored; with `last` the snapshot is whole."""
+    """Holds a received snapshot chunk to persist. The one with `last` completes the snapshot."""
 
     meta: SnapshotMeta
     number: int
@@ -211,14 +220,14 @@ class Chunk(msgspec.Struct, frozen=True):
 
 
 class Ready(msgspec.Struct):
-    """What the core wants done, in this order (thesis 10.2.1 for the first).
+    """Holds the outstanding work that the caller must perform, in this order.
 
-    1. send `appends`: a leader may replicate before its own write is durable;
-    2. make durable: `chunk` and, if it is the last of its snapshot, install that; then `entries`
-       (they replace all from the first one's index on) together with `hard_state`;
-    3. tell the core with `Raft.persisted`;
-    4. send `messages`, which promise what step 2 made durable;
-    5. apply `committed`, serve `reads`.
+    1. Send `appends`. A leader may replicate before its own write is durable (thesis 10.2.1).
+    2. Persist `chunk`, and install the snapshot if it is the last one. Then persist `entries`
+       together with `hard_state`. The entries replace the stored log from their first index on.
+    3. Call `Raft.persisted`.
+    4. Send `messages`, which depend on step 2 being durable.
+    5. Apply `committed` and serve `reads`.
     """
 
     appends: list[tuple[int, AnyMessage]]
@@ -229,4 +238,4 @@ class Ready(msgspec.Struct):
     committed: list[Entry]
     reads: list[ReadState]
     more: bool
-    """Whether the core may want something else once this is done, before anything comes in."""
+    """This is true if `Raft.ready` may return more work afterwards, even without new input."""

@@ -1,4 +1,8 @@
-"""Handlers of ReadIndex (thesis 6.4); the bookkeeping is in `reads`."""
+"""This module handles ReadIndex requests, which make reads linearizable (thesis 6.4).
+
+The leader notes its commit index, then confirms with one round of heartbeats that it was still the
+leader after the read arrived. No log entry is needed. read_queue.py holds the waiting reads.
+"""
 
 from vard_http.raft.configuration import quorum_value
 from vard_http.raft.messages import ReadIndex, ReadIndexReply, ReadState
@@ -7,11 +11,12 @@ from vard_http.raft.state import State
 
 
 def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
-    """A read wants an index: ours or a follower's. Only a leader can tell; others are silent."""
+    """Queues a read from this server or a follower. A non-leader ignores the request."""
     if not state.is_leader:
         return
     if state.log.term_at(state.commit_index) != state.current_term:
-        # Not knowing yet what earlier leaders committed, a new one must not answer.
+        # Until it commits an entry of its own term, a new leader does not know what earlier leaders
+        # committed.
         state.reads.postpone(node, m.context)
         return
     if (progress := state.progress.get(node)) is not None:
@@ -21,13 +26,13 @@ def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
 
 
 def release_postponed(state: State) -> None:
-    """The commit index is now this term's own."""
+    """Retries the reads that waited for the leader's first commit in its term."""
     for node, context in state.reads.take_postponed():
         handle_read_index(state, node, ReadIndex(context))
 
 
 def confirm_reads(state: State) -> None:
-    """Answer the reads whose round a quorum has acknowledged."""
+    """Responds to the reads whose round a quorum has acknowledged."""
     if not state.reads:
         return
     rounds = {node: p.read_round for node, p in state.progress.items()}
@@ -39,6 +44,7 @@ def confirm_reads(state: State) -> None:
 
 
 def respond_to_read(state: State, read: PendingRead) -> None:
+    """Delivers a confirmed read index, locally or to the follower that requested it."""
     if read.node == state.me:
         state.read_states.append(ReadState(read.context, read.commit))
     else:
@@ -46,5 +52,5 @@ def respond_to_read(state: State, read: PendingRead) -> None:
 
 
 def handle_read_index_reply(state: State, m: ReadIndexReply) -> None:
-    """The leader vouches for an index; it stays true whatever happened meanwhile."""
+    """Accepts a read index from a leader. It stays valid even if the term has changed since."""
     state.read_states.append(ReadState(m.context, m.index))

@@ -1,7 +1,7 @@
-"""ReadIndex: linearizable reads without log entries (thesis 6.4).
+"""This module queues the reads that wait for a leader to confirm its leadership (thesis 6.4).
 
-A leader notes its commit index, then makes sure by one round of heartbeats that it was still the
-leader after the read came in. All reads that wait when messages go out share one round.
+All reads that are waiting when heartbeats are sent share one confirmation round. The queue is part
+of `State`, and the handlers in read_index.py drive it.
 """
 
 from collections import deque
@@ -9,7 +9,10 @@ from typing import NamedTuple
 
 
 class PendingRead(NamedTuple):
-    """A read asked for by `node` under its own number `context`."""
+    """Describes a read that `node` requested with the ID `context`.
+
+    It may be served at the index `commit` once a quorum acknowledges the round `number`.
+    """
 
     number: int
     node: int
@@ -18,7 +21,7 @@ class PendingRead(NamedTuple):
 
 
 class ReadQueue:
-    """The reads that a leader has not confirmed yet, in order of their rounds."""
+    """Holds a leader's unconfirmed reads in the order of their rounds."""
 
     __slots__ = ("_pending", "_postponed", "_round_open", "round")
 
@@ -32,33 +35,35 @@ class ReadQueue:
         return bool(self._pending or self._postponed)
 
     def clear(self) -> None:
-        """Drop all: their askers ask again. Rounds are never reused within one run."""
+        """Drops all reads; their callers retry. Round numbers are not reused until a restart."""
         self._pending.clear()
         self._postponed.clear()
         self._round_open = False
 
     def postpone(self, node: int, context: int) -> None:
-        """Keep a read until the leader has committed an entry of its own term."""
+        """Holds a read until the leader has committed an entry of its own term."""
         self._postponed.append((node, context))
 
     def take_postponed(self) -> list[tuple[int, int]]:
-        postponed, self._postponed = self._postponed, []
+        """Removes and returns the postponed reads as (node, context) pairs."""
+        postponed = self._postponed
+        self._postponed = []
         return postponed
 
     def add(self, node: int, context: int, index: int) -> None:
-        """Ask for confirmation that `index` is recent enough for this read."""
+        """Adds a read at `index` to the open round, or opens a new round for it."""
         if not self._round_open:
             self.round += 1
             self._round_open = True
         self._pending.append(PendingRead(self.round, node, context, index))
 
     def close_round(self) -> None:
-        """The round's heartbeats leave now: later reads need another one."""
+        """Closes the round because its heartbeats are being sent. Later reads need a new one."""
         self._round_open = False
 
     def take_confirmed(self, round: int) -> list[PendingRead]:
-        """Take the reads of all rounds up to `round`."""
-        done = []
+        """Removes and returns the reads of all rounds up to `round`."""
+        confirmed = []
         while self._pending and self._pending[0].number <= round:
-            done.append(self._pending.popleft())
-        return done
+            confirmed.append(self._pending.popleft())
+        return confirmed

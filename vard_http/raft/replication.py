@@ -1,16 +1,19 @@
-"""Log replication: Raft.v handleAppendEntries, handleAppendEntriesReply, doLeader.
+"""This module replicates the log and advances the commit index.
 
-A leader needs a quorum for each entry and each round of reads, not everybody. So a follower gets
+It corresponds to `handleAppendEntries`, `handleAppendEntriesReply` and `doLeader` in Raft.v.
 
-| what | at once | else |
-| --- | --- | --- |
-| entries, a round of reads | if it was of the last quorum, or its clients wait | with the notice |
-| the commit index | if its clients wait | with the next entries, or the notice |
+A leader needs only a quorum for each entry and read round, so it defers the other messages:
 
-The notice sends all that was held back. It is due a millisecond after something was held back, but
-no sooner than `notice_delay` after the last notice: a quiet cluster hardly waits, and in a busy one
-the other followers write larger batches. If a follower of the last quorum stops answering, the
-cluster waits for one notice; the next quorum is without it. Raft is safe with any delay.
+- It sends entries and read rounds immediately to the followers of the last quorum, and to followers
+  whose clients are waiting. The others get them with the next flush.
+- It sends the commit index immediately to followers whose clients are waiting. The others get it
+  with the next entries or the next flush.
+
+A flush sends everything that was deferred. It is due one millisecond after the first deferral, but
+no sooner than `Settings.notice_delay` after the previous flush. An idle cluster thus hardly waits,
+and in a busy one the other followers write larger batches. If a follower of the last quorum stops
+responding, the cluster waits for one flush and forms the next quorum without it. Raft is safe with
+any delay.
 """
 
 from vard_http.raft import messages as msg
@@ -28,11 +31,15 @@ Appends = list[tuple[int, AnyMessage]]
 
 
 def handle_append_entries(state: State, leader: int, m: AppendEntries) -> None:
-    """Raft.v `handleAppendEntries`; the caller has compared terms and noted the leader."""
-    log, commit = state.log, state.commit_index
+    """Appends a leader's entries and replies (Raft.v `handleAppendEntries`).
+
+    The caller has compared terms and recorded the leader.
+    """
+    log = state.log
+    commit = state.commit_index
     index = m.prev_log_index + len(m.entries)
     if m.prev_log_index < commit:
-        # All up to commit_index is the leader's too, and some of it may be compacted here.
+        # Committed entries always match the leader's. Skip them, as some may be compacted.
         log.merge(m.entries[commit - m.prev_log_index :])
         index = max(index, commit)
     elif log.term_at(m.prev_log_index) == m.prev_log_term:
@@ -47,10 +54,13 @@ def handle_append_entries(state: State, leader: int, m: AppendEntries) -> None:
 
 
 def handle_append_entries_reply(state: State, follower: int, m: AppendEntriesReply) -> None:
-    """Raft.v `handleAppendEntriesReply`, on a leader, for its own term."""
+    """Updates a follower's progress (Raft.v `handleAppendEntriesReply`).
+
+    Only replies for the leader's current term reach this function.
+    """
     progress = state.progress.get(follower)
     if progress is None or m.index > state.log.last_index or m.read_round > state.reads.round:
-        # No follower can know of more than we have sent.
+        # The sender is not our follower, or it acknowledges something that was never sent.
         return
     progress.last_contact = state.now
     if m.read_round > progress.read_round:
@@ -63,17 +73,17 @@ def handle_append_entries_reply(state: State, follower: int, m: AppendEntriesRep
 
 
 def handle_append_accepted(state: State, progress: Progress, index: int) -> None:
-    """A follower's log is durable and ours up to `index`."""
+    """Records that a follower's log is durable and matches ours up to `index`."""
     snapshot = progress.snapshot
-    # An answer to a mere sign of life says less than the probe asks.
-    found = progress.mode == "probe" and index >= progress.next_index - 1
+    # The reply to a bare heartbeat has a lower index than the probe, and must not end probing.
+    probe_matched = progress.mode == "probe" and index >= progress.next_index - 1
     progress.record_match(index)
-    if found or (snapshot is not None and progress.match_index >= snapshot.index):
+    if probe_matched or (snapshot is not None and progress.match_index >= snapshot.index):
         progress.become_replicate()
 
 
 def handle_append_rejected(state: State, progress: Progress, m: AppendEntriesReply) -> None:
-    """Step back to where the logs can agree, unless the refusal is out of date."""
+    """Moves the probe back to where the logs can match, unless the rejection is stale."""
     if progress.mode == "snapshot" or m.index <= progress.match_index:
         return
     if progress.mode == "probe" and m.index != progress.next_index - 1:
@@ -83,7 +93,10 @@ def handle_append_rejected(state: State, progress: Progress, m: AppendEntriesRep
 
 
 def advance_commit_index(state: State) -> None:
-    """Raft.v `advanceCommitIndex`: a quorum holds an entry of the current term (thesis 3.6.2)."""
+    """Commits up to the last entry of the current term that a quorum holds.
+
+    See `advanceCommitIndex` in Raft.v and thesis 3.6.2.
+    """
     if state.commit_index == state.log.last_index:
         return
     matched = {node: p.match_index for node, p in state.progress.items()}
@@ -97,18 +110,26 @@ def advance_commit_index(state: State) -> None:
 
 
 def handle_commit_index(state: State, m: CommitIndex) -> None:
-    """Up to there our log is the leader's, for he has had our word for it in this term."""
+    """Advances a follower's commit index.
+
+    No consistency check is needed: the leader sends only an index that this follower has
+    acknowledged in the current term.
+    """
     state.commit_index = max(state.commit_index, min(m.commit, state.log.last_index))
 
 
 def do_leader(state: State) -> Appends:
-    """Raft.v `doLeader`: the AppendEntries that the leader owes, snapshots' chunks queued apart."""
+    """Returns the messages that the leader should send now (Raft.v `doLeader`).
+
+    Snapshot chunks are not returned; they are queued in `state.messages`.
+    """
     heartbeat = state.now >= state.heartbeat_deadline
     if heartbeat:
         state.heartbeat_deadline = state.now + state.settings.heartbeat_interval
     state.flush_due = state.now >= state.flush_deadline
     if state.flush_due:
-        state.flush_deadline, state.last_flush = NEVER, state.now
+        state.flush_deadline = NEVER
+        state.last_flush = state.now
     appends: Appends = []
     for node, progress in state.progress.items():
         replicate(state, node, progress, heartbeat, appends)
@@ -119,8 +140,9 @@ def do_leader(state: State) -> Appends:
 def replicate(
     state: State, node: int, progress: Progress, heartbeat: bool, appends: Appends
 ) -> None:
-    """Raft.v `replicaMessage`: all that `node` should get now."""
+    """Adds to `appends` everything that `node` should receive now (Raft.v `replicaMessage`)."""
     if progress.mode != "snapshot" and progress.next_index <= state.log.offset:
+        # The entries that this follower needs have been compacted.
         progress.become_snapshot(state.snapshot)
     if progress.mode == "snapshot":
         chunk = next_chunk(state, progress)
@@ -132,19 +154,21 @@ def replicate(
     commit = min(state.commit_index, progress.match_index)
     urgent = heartbeat or state.flush_due or progress.commit_sent < progress.awaited_index
     if not (urgent or progress.in_last_quorum or progress.mode == "probe"):
-        lacks = progress.next_index <= state.log.last_index or progress.commit_sent < commit
-        if lacks or progress.read_sent < state.reads.round:
+        # The leader does not need this follower for a quorum, so its messages can wait.
+        is_behind = progress.next_index <= state.log.last_index or progress.commit_sent < commit
+        if is_behind or progress.read_sent < state.reads.round:
             schedule_flush(state)
         return
     max_bytes = state.settings.max_inflight_bytes
     while progress.next_index <= state.log.last_index and not progress.is_paused(max_bytes):
         appends.append((node, build_append(state, progress)))
     if heartbeat:
-        # An answer may have been lost: the heartbeat repeats a probe, and shows a pipelined
-        # follower where the next entry belongs, so that it can refuse.
+        # A reply may have been lost. The heartbeat repeats a probe, and shows a pipelined follower
+        # where the next entry belongs so that it can reject a gap.
         progress.waiting = False
         if progress.inflight:
-            # That one comes after the entries on their way; a sign of life may overtake them.
+            # The regular heartbeat queues behind the entries in flight, but a bare one may overtake
+            # them.
             appends.append((node, build_bare_heartbeat(state, progress)))
     if heartbeat or progress.read_sent < state.reads.round:
         appends.append((node, build_append(state, progress, entries=False)))
@@ -156,15 +180,16 @@ def replicate(
 
 
 def schedule_flush(state: State) -> None:
-    """Something is held back: see that the notice comes."""
+    """Makes sure that a flush is scheduled, because a message was deferred."""
     delay = state.settings.notice_delay
     due = max(state.now + min(1, delay), state.last_flush + delay)
     state.flush_deadline = min(state.flush_deadline, due)
 
 
 def build_append(state: State, progress: Progress, *, entries: bool = True) -> AppendEntries:
-    """The next AppendEntries for a server whose previous entry is still in the log."""
-    log, previous = state.log, progress.next_index - 1
+    """Builds the next AppendEntries for a follower whose previous entry is still in the log."""
+    log = state.log
+    previous = progress.next_index - 1
     batch: tuple[msg.Entry, ...] = ()
     size = 0
     if entries:
@@ -179,20 +204,20 @@ def build_append(state: State, progress: Progress, *, entries: bool = True) -> A
     else:
         progress.waiting = True
         if size > MAX_PROBE_BYTES:
-            # It may be refused or repeated: what is large follows once the logs agree.
+            # A probe may be rejected or repeated, so large entries wait until the logs match.
             batch = ()
     return _finish_append(state, progress, previous, term, batch)
 
 
 def build_bare_heartbeat(state: State, progress: Progress) -> AppendEntries:
-    """A sign of life that may overtake entries and chunks: it agrees with the empty log."""
+    """Builds a heartbeat at index 0. It matches any log, so it may overtake entries and chunks."""
     return _finish_append(state, progress, 0, 0, ())
 
 
 def _finish_append(
     state: State, progress: Progress, previous: int, term: int, entries: tuple[msg.Entry, ...]
 ) -> AppendEntries:
-    """Add what every AppendEntries carries, and note that this server was told."""
+    """Builds an AppendEntries with the commit index and read round, and records both as sent."""
     commit = progress.commit_sent = state.commit_index
     read_round = progress.read_sent = state.reads.round
     return AppendEntries(state.current_term, previous, term, entries, commit, read_round)

@@ -1,4 +1,4 @@
-"""Snapshots: sending them chunk by chunk, receiving them, compaction (thesis chapter 5)."""
+"""This module sends and receives snapshots in chunks, and compacts the log (thesis chapter 5)."""
 
 from vard_http.raft import messages as msg
 from vard_http.raft.messages import AppendEntriesReply, InstallSnapshot, InstallSnapshotReply
@@ -7,16 +7,17 @@ from vard_http.raft.state import State
 
 
 def next_chunk(state: State, progress: Progress) -> InstallSnapshot | None:
-    """The chunk to send now; after half an election timeout without an answer, the first of those
-    on their way once more.
+    """Returns the next chunk message for a follower, or None if none should be sent now.
 
-    Its data is left for the node, which says with `record_chunk_size` how much that is.
+    After half an election timeout without a reply, it resends the first unacknowledged chunk. The
+    message has no data yet; the caller adds it with `Raft.fill_chunk`.
     """
     settings = state.settings
     if progress.inflight and state.now - progress.sent_at >= settings.election_timeout // 2:
         progress.resume_snapshot_at(progress.chunk)
         if not progress.chunk and progress.snapshot and progress.snapshot.index < state.log.offset:
-            progress.become_snapshot(state.snapshot)  # the log does not follow on the old one
+            # The log no longer continues from the old snapshot, and none of it has arrived.
+            progress.become_snapshot(state.snapshot)
     if (
         progress.snapshot is None
         or progress.last_chunk_sent
@@ -31,7 +32,7 @@ def next_chunk(state: State, progress: Progress) -> InstallSnapshot | None:
 
 
 def record_chunk_size(progress: Progress, size: int, last: bool) -> None:
-    """The latest chunk for this server has so many bytes."""
+    """Records the data size of the latest chunk for this follower, and whether it is the last."""
     sent = progress.inflight.pop()
     progress.record_sent(sent.number, size)
     progress.last_chunk_sent = last
@@ -39,9 +40,10 @@ def record_chunk_size(progress: Progress, size: int, last: bool) -> None:
 
 
 def handle_install_snapshot(state: State, leader: int, m: InstallSnapshot) -> None:
-    """Take the chunk that comes next; the caller has compared terms and noted the leader.
+    """Receives or queues a chunk. The caller has compared terms and recorded the leader.
 
-    One is made durable at a time: others wait in their order, each for a `Ready`.
+    Each Ready persists one chunk, so further chunks wait in order. A chunk is dropped if the queue
+    is full.
     """
     if state.chunk is None and not state.queued_chunks:
         receive_chunk(state, leader, m)
@@ -50,18 +52,20 @@ def handle_install_snapshot(state: State, leader: int, m: InstallSnapshot) -> No
 
 
 def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
+    """Accepts the expected chunk, or replies with the one that this follower needs instead."""
     term = state.current_term
     if m.meta.index <= state.commit_index:
+        # The snapshot contains nothing new.
         state.send(leader, AppendEntriesReply(term, True, state.commit_index))
         return
     if state.log.term_at(m.meta.index) == m.meta.term:
-        # The log already reaches there, so all that the snapshot says is that this is committed.
+        # The log already has the snapshot's last entry, so only the commit index changes.
         state.commit_index = m.meta.index
         state.send(leader, AppendEntriesReply(term, True, state.commit_index))
         return
     expected = 0
-    # Another leader, or another transfer, may have other chunks for the same snapshot: they must
-    # not mix. The first chunk starts over: its sender could not go on from those of another.
+    # Another leader or transfer may encode the same snapshot differently, so their chunks must not
+    # mix. Chunk 0 always starts over, because its sender cannot continue another transfer.
     receiving = state.receiving
     if m.chunk and receiving is not None and receiving[:3] == (term, m.meta, m.transfer):
         expected = receiving[3]
@@ -69,9 +73,9 @@ def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
         state.send(leader, InstallSnapshotReply(term, m.meta.index, expected))
         return
     if not m.chunk:
-        # What this turn was to say of the chunks before is not true any more.
+        # The transfer starts over, so queued replies about earlier chunks are no longer true.
         state.messages = [
-            each for each in state.messages if not isinstance(each[1], InstallSnapshotReply)
+            queued for queued in state.messages if not isinstance(queued[1], InstallSnapshotReply)
         ]
     state.receiving = (term, m.meta, m.transfer, expected + 1)
     state.chunk = msg.Chunk(m.meta, m.chunk, m.data, m.last)
@@ -84,7 +88,7 @@ def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
 
 
 def receive_queued_chunk(state: State) -> None:
-    """Go on with the chunks that came while another was made durable."""
+    """Processes the chunks that arrived while another one was being persisted."""
     while state.queued_chunks and state.chunk is None:
         leader, m = state.queued_chunks.popleft()
         if (leader, m.term) == (state.leader_id, state.current_term):
@@ -92,7 +96,7 @@ def receive_queued_chunk(state: State) -> None:
 
 
 def install(state: State, meta: msg.SnapshotMeta) -> None:
-    """The snapshot replaces log and state; what it covers counts as applied."""
+    """Replaces the log with the snapshot. The entries that it covers count as applied."""
     state.log.restore(meta)
     state.snapshot = meta
     state.commit_index = meta.index
@@ -100,10 +104,11 @@ def install(state: State, meta: msg.SnapshotMeta) -> None:
 
 
 def handle_install_snapshot_reply(state: State, follower: int, m: InstallSnapshotReply) -> None:
-    """The follower names the chunk it wants next.
+    """Continues the transfer at the chunk that the follower requests.
 
-    Only the answer to a chunk that was sent alone may lead back: others may have been overtaken.
-    That it has the last one, it says with an AppendEntriesReply.
+    Only the reply to a chunk that was sent alone may move the transfer back, because replies to
+    pipelined chunks may be reordered. The final chunk is acknowledged by an AppendEntriesReply
+    instead.
     """
     progress = state.progress.get(follower)
     if progress is None:
@@ -122,7 +127,7 @@ def handle_install_snapshot_reply(state: State, follower: int, m: InstallSnapsho
 
 
 def snapshot_taken(state: State, meta: msg.SnapshotMeta, keep: int) -> None:
-    """A snapshot of our own is durable: forget the log before it, but for `keep` entries."""
+    """Records a durable local snapshot and compacts the log, except for `keep` entries."""
     assert state.snapshot.index < meta.index <= state.last_applied
     state.snapshot = meta
     state.log.compact(meta.index - keep)

@@ -1,4 +1,7 @@
-"""A server's state and its role changes; the handlers in the neighbouring modules act on it."""
+"""This module defines a server's Raft state, its settings and its role changes.
+
+The handlers in the other modules of this package operate on `State`.
+"""
 
 from collections import deque
 from collections.abc import Sequence
@@ -14,11 +17,11 @@ from vard_http.raft.progress import Progress
 from vard_http.raft.read_queue import ReadQueue
 
 NEVER: Final = 1 << 62
-"""A deadline that does not come."""
+"""This deadline is never reached."""
 
 
 class Role(Enum):
-    """Raft.v `serverType`, and the pre-candidate of thesis 9.6."""
+    """Lists the roles: Raft.v's `serverType`, plus the pre-candidate of thesis 9.6."""
 
     FOLLOWER = "Follower"
     PRE_CANDIDATE = "PreCandidate"
@@ -26,16 +29,18 @@ class Role(Enum):
     LEADER = "Leader"
 
 
-class Chance(Protocol):
-    """A source of randomness, so that the core itself has none."""
+class RandomSource(Protocol):
+    """Supplies the core with random numbers. `random.Random` satisfies this protocol."""
 
-    def randrange(self, start: int, stop: int) -> int: ...
+    def randrange(self, start: int, stop: int) -> int:
+        """Returns a random integer from `start` up to, but not including, `stop`."""
 
 
 class Settings(msgspec.Struct, frozen=True):
-    """Times are milliseconds; bytes count entry data.
+    """Configures the core. Times are in milliseconds, and byte limits count entry data.
 
-    `notice_delay` is the longest that a leader holds a message back (see replication.py).
+    `notice_delay` is the longest time for which a leader defers a message (see replication.py).
+    `initial_election_advance` shortens the first election timeout after a start.
     """
 
     heartbeat_interval: int = 100
@@ -48,7 +53,7 @@ class Settings(msgspec.Struct, frozen=True):
 
 
 class Recovered(msgspec.Struct):
-    """What storage held at start: the durable part of a server."""
+    """Holds the durable state that storage recovered at startup."""
 
     hard_state: msg.HardState
     snapshot: SnapshotMeta
@@ -56,10 +61,10 @@ class Recovered(msgspec.Struct):
 
 
 class State:
-    """Raft.v `raft_data`, and what the departures listed in docs/raft.md add to it."""
+    """Holds Raft.v's `raft_data`, plus the fields needed by the departures in docs/raft.md."""
 
     def __init__(
-        self, me: int, recovered: Recovered, settings: Settings, rng: Chance, now: int
+        self, me: int, recovered: Recovered, settings: Settings, rng: RandomSource, now: int
     ) -> None:
         self.me = me
         self.settings = settings
@@ -81,12 +86,14 @@ class State:
         self.progress: dict[int, Progress] = {}
         self.reads = ReadQueue()
         self.receiving: tuple[int, SnapshotMeta, int, int] | None = None
-        """Term, snapshot and transfer of the chunks so far, and the number of the next one."""
+        """This is the (term, snapshot, transfer, next chunk number) of the incoming snapshot."""
         self.transferee = NOBODY
+        """This is the target of a leadership transfer in progress, or NOBODY."""
         self.transfer_deadline = 0
 
         self.durable_term_vote = (self.current_term, self.voted_for)
         self.durable_commit = self.commit_index
+        # These outputs accumulate until the next Ready.
         self.messages: list[tuple[int, AnyMessage]] = []
         self.read_states: list[msg.ReadState] = []
         self.chunk: msg.Chunk | None = None
@@ -102,14 +109,15 @@ class State:
 
     @property
     def configuration(self) -> Configuration:
+        """Returns the latest configuration in the log."""
         return self.log.configuration
 
     @property
     def promotable(self) -> bool:
-        """Whether this server may stand for election.
+        """Returns whether this server may start an election.
 
-        Until the entry that removes it is committed it may be the only one whose log is long enough
-        to lead; its own vote does not count then (thesis 4.2.2).
+        A removed server may do so until its removal is committed, because it may be the only one
+        whose log is long enough to lead. Its own vote does not count then (thesis 4.2.2).
         """
         log = self.log
         if self.me in log.configuration.voters:
@@ -121,20 +129,20 @@ class State:
         )
 
     def peers(self) -> list[int]:
-        """All other servers, learners included."""
-        both = self.configuration.voters + self.configuration.learners
-        return [node for node in both if node != self.me]
+        """Returns all other servers, including learners."""
+        members = self.configuration.voters + self.configuration.learners
+        return [node for node in members if node != self.me]
 
     def send(self, to: int, message: AnyMessage) -> None:
-        """Queue a message that may leave once everything before it is durable."""
+        """Queues a message to be sent once all earlier state changes are durable."""
         self.messages.append((to, message))
 
     def reset_election_deadline(self) -> None:
-        """Wait 1.1 to 1.7 election timeouts.
+        """Restarts the election timer with a random 1.1 to 1.7 election timeouts.
 
-        The lower end lies above the lease that voters grant their leader, so that the first
-        candidate is not refused for being a millisecond early; the upper end keeps the time without
-        a leader below two timeouts.
+        The lower bound exceeds the lease that voters grant their leader, so the first candidate is
+        not rejected for being a millisecond early. The upper bound keeps the time without a leader
+        below two timeouts.
         """
         timeout = self.settings.election_timeout
         self.randomized_timeout = self.rng.randrange(
@@ -143,13 +151,16 @@ class State:
         self.election_deadline = self.now + self.randomized_timeout
 
     def record_leader_contact(self) -> None:
-        """The leader that this server follows has said something: its silence begins anew."""
+        """Renews the leader's lease and restarts the election timer."""
         self.leader_contact = self.now
         self.election_deadline = self.now + self.randomized_timeout
 
     def advance_first_election(self) -> None:
-        """Do not wait a whole timeout after a start: a living leader shows within two heartbeats,
-        and pre-vote keeps us from disturbing one. Alone, there is nobody to wait for."""
+        """Shortens the first election timeout after a start.
+
+        A live leader makes contact within two heartbeats, and pre-vote keeps this server from
+        disrupting it. A sole voter does not wait at all.
+        """
         settings = self.settings
         if self.configuration.voters == (self.me,):
             self.election_deadline = self.now
@@ -158,14 +169,15 @@ class State:
             self.election_deadline -= max(0, advance)
 
     def retry_election_soon(self) -> None:
-        """A candidate that failed tries again after a quarter to half a timeout."""
+        """Schedules the next campaign after a quarter to half of an election timeout."""
         timeout = self.settings.election_timeout
         self.election_deadline = self.now + self.rng.randrange(timeout // 4, timeout // 2 + 1)
 
     def lease_holds(self) -> bool:
-        """Whether this server has heard from a leader within the minimum election timeout.
+        """Returns whether this server has heard from a leader within the minimum election timeout.
 
-        It then votes for nobody else (thesis 4.2.3; Raft.v refuses while `leaderId` is known).
+        If so, it rejects vote requests (thesis 4.2.3). Raft.v rejects them while `leaderId` is
+        known.
         """
         if self.is_leader:
             return True
@@ -177,16 +189,20 @@ class State:
         self.is_leader = role is Role.LEADER
 
     def become_follower(self, term: int, leader: int) -> None:
-        """Raft.v `advanceCurrentTerm` if the term is new; the vote stands within a term."""
+        """Becomes a follower of `leader`, which may be NOBODY.
+
+        The vote is cleared only if the term is new (Raft.v `advanceCurrentTerm`).
+        """
         if term > self.current_term:
             self.current_term = term
             self.voted_for = NOBODY
-        # Only a leader's word or a change of role restarts the clock: other traffic must not keep a
-        # follower from noticing that its leader is gone.
+        # Only a leader's message or a role change restarts the election timer. Other traffic must
+        # not keep a follower from noticing that its leader is gone.
         if leader != NOBODY or self.role is Role.LEADER:
             self.reset_election_deadline()
         elif self.role is not Role.FOLLOWER:
-            # Outbid, perhaps by one who cannot win: it must not always be a term ahead of us.
+            # A higher term ended our campaign. Its candidate may be unable to win, so retry soon
+            # rather than let it stay one term ahead forever.
             self.retry_election_soon()
         self._set_role(Role.FOLLOWER)
         self.leader_id = leader
@@ -196,13 +212,14 @@ class State:
         self.reads.clear()
 
     def become_pre_candidate(self) -> None:
+        """Starts a pre-vote, without changing the term or the vote (thesis 9.6)."""
         self._set_role(Role.PRE_CANDIDATE)
         self.leader_id = NOBODY
         self.votes_received = {self.me}
         self.retry_election_soon()
 
     def become_candidate(self) -> None:
-        """Raft.v `tryToBecomeLeader`."""
+        """Starts a new term and votes for this server (Raft.v `tryToBecomeLeader`)."""
         self._set_role(Role.CANDIDATE)
         self.current_term += 1
         self.voted_for = self.me
@@ -211,11 +228,12 @@ class State:
         if self.settings.pre_vote:
             self.retry_election_soon()
         else:
-            # Nobody was asked whether we can win, and each attempt ends those of the others.
+            # Without a pre-vote we may be unable to win, and each attempt ends the campaigns of the
+            # others. Wait a full timeout.
             self.reset_election_deadline()
 
     def become_leader(self) -> None:
-        """Start a leader's term with a no-op, so that earlier entries can commit (thesis 6.4)."""
+        """Becomes leader and appends a no-op, so that earlier entries can commit (thesis 6.4)."""
         self._set_role(Role.LEADER)
         self.leader_id = self.me
         self.votes_received = set()
@@ -228,13 +246,13 @@ class State:
         self.flush_deadline = NEVER
 
     def append_own(self, kind: int, data: bytes) -> int:
-        """Append an entry as leader; returns its index."""
+        """Appends a new entry as leader and returns its index."""
         index = self.log.last_index + 1
         self.log.append((Entry(index, self.current_term, kind, data),))
         return index
 
     def refresh_progress(self) -> None:
-        """Follow a change of configuration: new servers start as probes, removed ones go."""
+        """Starts probing servers that joined the configuration and drops those that left."""
         peers = self.peers()
         for node in peers:
             if node not in self.progress:

@@ -1,6 +1,7 @@
-"""A server whose disk is full: it cannot make a `Ready` durable, and is not stepped until it can.
+"""This module suspends a server whose disk is full.
 
-To the others it is a server that is down. Both functions may be called while a `Ready` is out.
+Such a server cannot persist its `Ready`, and receives no input until it can. To its peers it
+appears to be down. These functions may be called while a `Ready` is outstanding.
 """
 
 from vard_http.raft.messages import NOBODY, AnyMessage, Entry, TimeoutNow
@@ -8,17 +9,17 @@ from vard_http.raft.state import State
 
 
 def leads_alone(state: State) -> bool:
-    """Whether this server leads and is the only voter, by a configuration that is durable."""
+    """Returns whether this server is the leader and the only voter of a durable configuration."""
     log = state.log
     alone = log.configuration.voters == (state.me,)
     return state.is_leader and alone and log.configuration_index <= log.durable_index
 
 
 def commit_alone(state: State) -> list[Entry]:
-    """Commit the durable log without an entry of the current term; return what is to be applied.
+    """Commits the durable log without an entry of the current term; returns the entries to apply.
 
-    That entry protects older ones from being replaced by another leader (thesis 3.6.2). With one
-    voter no other leader can be elected.
+    Such an entry normally protects older ones from being overwritten by another leader (thesis
+    3.6.2). With a single voter, no other leader can be elected.
     """
     assert leads_alone(state)
     state.commit_index = max(state.commit_index, state.log.durable_index)
@@ -28,10 +29,10 @@ def commit_alone(state: State) -> list[Entry]:
 
 
 def withdraw(state: State) -> list[tuple[int, AnyMessage]]:
-    """Become a follower that knows no leader; return the messages to send at once.
+    """Becomes a follower without a leader and returns the messages to send immediately.
 
-    A leader asks the most advanced voter to stand, so that nobody waits for an election timeout.
-    That promises nothing about this server's disk.
+    A leader sends TimeoutNow to the most up-to-date voter, so the cluster need not wait for an
+    election timeout. That message does not depend on anything being durable here.
     """
     voters = [node for node in state.progress if node in state.configuration.voters]
     messages: list[tuple[int, AnyMessage]] = []

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.raft import Change, ChangeRefused, Configuration
+from vard_http.raft import Change, ChangeRejected, Configuration
 from vard_http.raft.configuration import Operation, changed, is_quorum, quorum_value
 
 FIVE = Configuration((1, 2, 3, 4, 5), (6,))
@@ -75,5 +75,5 @@ def test_changed(operation: Operation, node: int, after: Configuration) -> None:
     ],
 )
 def test_refused_changes(before: Configuration, change: Change) -> None:
-    with pytest.raises(ChangeRefused):
+    with pytest.raises(ChangeRejected):
         changed(before, change)

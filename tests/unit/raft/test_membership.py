@@ -19,7 +19,7 @@ from vard_http.raft import (
     CONFIGURATION,
     NOBODY,
     Change,
-    ChangeRefused,
+    ChangeRejected,
     Configuration,
     Proposal,
     Raft,
@@ -71,14 +71,14 @@ def test_a_new_server_is_probed() -> None:
 def test_one_change_at_a_time() -> None:
     raft = ready_to_change()
     raft.propose_change(Change("add", 4))
-    with pytest.raises(ChangeRefused, match="not committed yet"):
+    with pytest.raises(ChangeRejected, match="not committed yet"):
         raft.propose_change(Change("add", 5))
 
 
 def test_no_change_before_an_entry_of_the_own_term_is_committed() -> None:
     """The bug of 2015 in single-server changes: see the next test for what it would do."""
     raft = leader(configuration=Configuration((1, 2, 3, 4)))
-    with pytest.raises(ChangeRefused, match="own term"):
+    with pytest.raises(ChangeRejected, match="own term"):
         raft.propose_change(Change("remove", 4))
 
 
@@ -90,14 +90,14 @@ def test_quorums_of_two_leaders_overlap_although_their_changes_differ() -> None:
         accept(first, voter)
     first.propose_change(Change("add", 5))
     second = leader(2, four, term=1, commit=1, log=entries(1))
-    with pytest.raises(ChangeRefused):
+    with pytest.raises(ChangeRejected):
         # With it, {2, 3} would be a quorum of the new voters {2, 3, 4}, and {1, 4, 5} one of
         # {1, 2, 3, 4, 5}: two decisions that no server has seen both of.
         second.propose_change(Change("remove", 1))
 
 
 def test_only_the_leader_changes_membership() -> None:
-    with pytest.raises(ChangeRefused, match="not the leader"):
+    with pytest.raises(ChangeRejected, match="not the leader"):
         server().propose_change(Change("add", 4))
 
 

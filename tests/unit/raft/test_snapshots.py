@@ -159,7 +159,7 @@ def next_chunks(raft: Raft, size: int = 1, whole: int = 100) -> list[int]:
         raft.persisted(ready)
         for to, m in ready.messages:
             if isinstance(m, InstallSnapshot):
-                raft.filled(to, m, b"x" * size, m.chunk == whole - 1)
+                raft.fill_chunk(to, m, b"x" * size, m.chunk == whole - 1)
                 numbers.append(m.chunk)
     return numbers
 

@@ -43,13 +43,13 @@ CLOCK = {
     "heartbeat_deadline",
     "transfer_deadline",
     "leader_contact",
-    "patience",
-    "noticed",
+    "randomized_timeout",
+    "last_flush",
 }
 """Variables of `State` that say only when something happens."""
 
-CONSTANT = {"settings", "chance"}
-TRANSIENT = {"notice_due"}
+CONSTANT = {"settings", "rng"}
+TRANSIENT = {"flush_due"}
 """Set anew before each use."""
 
 packed = msgspec.msgpack.Encoder().encode

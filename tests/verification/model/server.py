@@ -27,7 +27,7 @@ from vard_http.raft import (
     NOBODY,
     AnyMessage,
     Change,
-    ChangeRefused,
+    ChangeRejected,
     Configuration,
     Entry,
     HardState,
@@ -195,7 +195,7 @@ class ServerModel:
         content = _encode(disk.content(m.meta.index))
         size = -(-len(content) // self._chunks)
         pieces = [content[start : start + size] for start in range(0, len(content), size)]
-        return raft.filled(to, m, pieces[m.chunk], m.chunk == len(pieces) - 1)
+        return raft.fill_chunk(to, m, pieces[m.chunk], m.chunk == len(pieces) - 1)
 
 
 class _Crashed(Exception):
@@ -284,7 +284,7 @@ class _Step:
     def _change(self, change: Change) -> None:
         try:
             self.raft.propose_change(change)
-        except ChangeRefused:
+        except ChangeRejected:
             return
 
     def _snapshot(self) -> None:

@@ -130,7 +130,7 @@ def test_the_form_of_a_server_leaves_out_no_variable(kind: type, seen: int) -> N
     state = script.space.server(script.world, 1).raft.state
     held: object = {State: state, Log: state.log, Progress: state.progress[2]}[kind]
     assert len(attributes(held)) == seen
-    assert set(Raft.__slots__) == {"_handing_out", "state"}
+    assert set(Raft.__slots__) == {"_ready_outstanding", "state"}
 
 
 def test_bounds_are_given_by_name() -> None:

@@ -8,7 +8,7 @@ from vard_http.raft import NOBODY, Configuration, Raft, core, dispatch, membersh
 from vard_http.raft import log as raft_log
 from vard_http.raft.configuration import (
     Change,
-    ChangeRefused,
+    ChangeRejected,
     ConfigurationData,
     changed,
     encode_data,
@@ -45,7 +45,7 @@ def change_before_own_commit(patch: pytest.MonkeyPatch) -> None:
 
     def propose_change(state: State, change: Change) -> int:
         if state.log.configuration_index > state.commit_index:
-            raise ChangeRefused("another change is not committed yet")
+            raise ChangeRejected("another change is not committed yet")
         data = ConfigurationData(changed(state.configuration, change), change)
         index = state.append_own(CONFIGURATION, encode_data(data))
         state.refresh_progress()
