@@ -15,11 +15,11 @@ from typing import Final
 from tests.faults import holders, v3
 from tests.faults.damage import damage
 from tests.faults.http import Connection, NoResponse, NotSent, parsed, send_request
-from tests.faults.links import Link, Rule
 from tests.faults.members import Member
 from tests.faults.shim import Policy
 from tests.faults.testbed import RecoveryFailed, Testbed, member_request, state_of
 from tests.harness.v3 import encoded
+from vard_http.dev.links import Cut, Link, Rule
 
 REPLACE_SECONDS: Final = 60.0
 FILL_SECONDS: Final = 20.0
@@ -82,7 +82,8 @@ class FallBehind(MemberFault):
 
     async def inject_into_target(self, field: Testbed) -> str:
         field.kill(self.target)
-        megabytes, written = field.rng.choice([5, 40, 150]), 0
+        megabytes = field.rng.choice([5, 40, 150])
+        written = 0
         deadline = time.monotonic() + FILL_SECONDS
         while written < megabytes and field.up() and time.monotonic() < deadline:
             connection = Connection(field.rng.choice(field.up()).port)
@@ -160,7 +161,8 @@ class CompactAndRestart(MemberFault):
     """Keys with many revisions are deleted and compacted away, and a member restarts right then."""
 
     async def inject_into_target(self, field: Testbed) -> str:
-        prefix, port = f"/compacted/{field.rng.getrandbits(32):x}/", self.target.port
+        prefix = f"/compacted/{field.rng.getrandbits(32):x}/"
+        port = self.target.port
         puts = [
             {"request_put": {"key": encoded(f"{prefix}{number}"), "value": encoded("x" * 2000)}}
             for number in range(100)
@@ -293,7 +295,8 @@ class PowerCut(ShimFault):
     may_be_fatal = True
 
     def settings(self, field: Testbed) -> tuple[str, Mapping[str, int]]:
-        after, policy = field.rng.randint(1, 60), field.rng.choice(list(Policy))
+        after = field.rng.randint(1, 60)
+        policy = field.rng.choice(list(Policy))
         seed = field.rng.getrandbits(31)
         what = f"power cut ({policy.name.lower()}) after {after} operations on files"
         return what, {"cut_policy": policy, "cut_seed": seed, "cut_after": after}
@@ -330,7 +333,8 @@ class Corrupt(MemberFault):
 async def replace(field: Testbed, member: Member) -> None:
     """Remove a member whose data is lost and add an empty one in its place. Raises Trouble."""
     deadline = time.monotonic() + REPLACE_SECONDS
-    url, removed = member.endpoint.peer_url, None
+    url = member.endpoint.peer_url
+    removed = None
     while True:
         try:
             through = field.rng.choice([each for each in field.up() if each is not member])
@@ -370,8 +374,9 @@ class Partition(LinkFault):
         names = [member.name for member in field.members]
         field.rng.shuffle(names)
         cut = field.rng.randint(1, len(names) - 1)
-        side, silent = set(names[:cut]), field.rng.random() < 0.5
-        field.links.cut(_between(field, side), silent=silent)
+        side = set(names[:cut])
+        silent = field.rng.random() < 0.5
+        field.links.cut(_between(field, side), Cut.STALL if silent else Cut.RESET)
         others = "+".join(sorted(set(names) - side))
         return f"partition {'+'.join(sorted(side))} from {others}{_how(silent)}"
 
@@ -383,7 +388,7 @@ class OneWay(LinkFault):
         links = field.all_links()
         chosen = field.rng.sample(links, field.rng.randint(1, len(links) // 2))
         silent = field.rng.random() < 0.5
-        field.links.cut(chosen, silent=silent)
+        field.links.cut(chosen, Cut.STALL if silent else Cut.RESET)
         return f"cut {', '.join(f'{a}>{b}' for a, b in sorted(chosen))}{_how(silent)}"
 
 
@@ -397,21 +402,21 @@ class IsolateLeader(LinkFault):
         way = field.rng.choice(["both ways", "from others", "to others"])
         if way != "both ways":
             links = [link for link in links if link[way == "from others"] == leader.name]
-        field.links.cut(links, silent=silent)
+        field.links.cut(links, Cut.STALL if silent else Cut.RESET)
         return f"isolate the leader {leader.name} {way}{_how(silent)}"
 
 
 class Delay(LinkFault):
     async def inject(self, field: Testbed) -> str:
         delay = field.rng.choice([0.005, 0.05, 0.2])
-        field.links.degrade(field.all_links(), Rule(delay=delay, jitter=delay))
+        field.links.set_rule(field.all_links(), Rule(delay=delay, jitter=delay))
         return f"delay of {delay * 1000:g} to {delay * 2000:g} ms"
 
 
 class Loss(LinkFault):
     async def inject(self, field: Testbed) -> str:
         loss = field.rng.choice([0.02, 0.1, 0.3])
-        field.links.degrade(field.all_links(), Rule(loss=loss))
+        field.links.set_rule(field.all_links(), Rule(loss=loss))
         return f"loss of {loss:.0%}"
 
 

@@ -5,17 +5,18 @@ from __future__ import annotations
 import asyncio
 import json
 import random
+import socket
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from tests.faults.http import NoResponse, NotSent, parsed, send_request
-from tests.faults.links import Link, Links
 from tests.faults.members import FLAGS, Member, create_members
 from tests.harness.http1 import Response, ResponseParser
 from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import request_bytes
+from vard_http.dev.links import Link, LinkProxy
 
 START_SECONDS: Final = 60.0
 
@@ -32,7 +33,7 @@ class Testbed:
         self, size: int, library: Path | None, chance: random.Random, flags: Sequence[str] = FLAGS
     ) -> None:
         self.members = create_members(size, library, flags)
-        self.links = Links(chance)
+        self.links = LinkProxy(parse_frames=True, rng=chance)
         self.rng = chance
         self.down: set[str] = set()
         self.unexpected_exits: list[str] = []
@@ -44,8 +45,8 @@ class Testbed:
     async def start(self) -> None:
         """Open the links, start all members and wait until they serve."""
         for member in self.members:
-            end = member.endpoint
-            await self.links.open(member.name, end.public_port, end.private_port)
+            listener = socket.create_server(("127.0.0.1", member.endpoint.public_port))
+            await self.links.listen(member.name, listener, member.endpoint.private_port)
             if member.shim is not None:
                 member.shim.set(journal=1)
         for member in self.members:

@@ -1,88 +1,233 @@
-"""A TCP proxy in front of every node's peer port, so that each directed link can be cut.
+"""This module proxies the peer ports of a local cluster, so that links can be cut or degraded.
 
-All members of a cluster are told the same peer URLs, so a link has no address of its own. But a
-peer connection carries messages one way only and names its caller in the handshake: one listener
-for each node knows all links that end there.
+`vard-http dev` and the fault-injection tests both use it. All members are given the same peer
+URLs, so a link has no address of its own. However, a peer connection carries messages in one
+direction only and names its source in the handshake. One listener per member can therefore
+identify every directed link that ends at that member.
 
-A link that is cut tells nobody, as a broken network does: nothing arrives, not even the end of a
-connection. When it heals, connections that lost something are reset, and the nodes make new ones.
+Loss affects whole frames: TCP would retransmit packets, but Raft must tolerate messages that never
+arrive. The proxy never duplicates or reorders data within a connection. TCP guarantees that, and
+forwarded proposals rely on it.
 """
 
 import asyncio
 import contextlib
+import random
 import socket
-from collections.abc import Mapping
+from collections.abc import Coroutine, Iterable
+from enum import Enum, auto
 from functools import partial
 from typing import Final
 
-from vard_http.dev.plan import Endpoint
-from vard_http.dev.view import Link, LinkMatrix
+import msgspec
+
 from vard_http.peer.handshake import MAX_HEAD_BYTES, HandshakeRejected, parse_request
 
-_PIECE: Final = 1 << 16
-_STRANGER: Final = 0
-"""The source of a connection that is no peer's: somebody who asks for /members or /version."""
-_ENDS: Final = (OSError, EOFError, asyncio.LimitOverrunError, asyncio.CancelledError)
-"""What ends a connection quietly; asyncio would report a cancelled one as an error."""
+Link = tuple[str, str]
+"""A link is a pair of member names: the source and the target."""
+
+_READ_BYTES: Final = 1 << 16
+_FRAME_HEADER_BYTES: Final = 4
+"""A frame of the peer protocol starts with its length as a big-endian integer of this size."""
+_MAX_QUEUED_FRAMES: Final = 1000
+_END_OF_HTTP_HEAD: Final = b"\r\n\r\n"
+_NOT_A_PEER: Final = ""
+"""This is the source of any other connection, such as a request for /members or /version."""
+_CONNECTION_ERRORS: Final = (OSError, EOFError, asyncio.LimitOverrunError)
 
 
-class Links:
-    """All listeners and connections between the nodes, under one matrix of what is cut."""
+class Cut(Enum):
+    """Selects how a cut link treats its connections."""
 
-    def __init__(self, matrix: LinkMatrix) -> None:
-        self._matrix = matrix
-        self._numbers: dict[str, int] = {}
-        self._changed = asyncio.Event()
+    DROP = auto()
+    """Data is discarded silently. Connections that lost data are reset when the link heals."""
+    STALL = auto()
+    """Data is held silently, and delivered when the link heals."""
+    RESET = auto()
+    """Existing and new connections are reset immediately."""
 
-    async def open(self, sockets: Mapping[Endpoint, socket.socket]) -> None:
-        """Pass on what comes to each node's socket, for as long as the event loop runs."""
-        for endpoint, listening in sockets.items():
-            self._numbers[endpoint.peer_url] = endpoint.number
-            await asyncio.start_server(partial(self._serve, endpoint), sock=listening)
 
-    def follow(self) -> None:
-        self._changed.set()
-        self._changed = asyncio.Event()
+class Rule(msgspec.Struct, frozen=True):
+    """Describes the faults of one link. `delay` and `jitter` are seconds, `loss` a probability."""
+
+    cut: Cut | None = None
+    delay: float = 0.0
+    jitter: float = 0.0
+    loss: float = 0.0
+
+
+_HEALTHY: Final = Rule()
+
+
+class LinkProxy:
+    """Forwards peer connections and applies each link's Rule to them.
+
+    Delay and loss work only with `parse_frames`. `frames` and `lost` then count the frames that
+    were received and dropped.
+    """
+
+    def __init__(self, *, parse_frames: bool = False, rng: random.Random | None = None) -> None:
+        self.frames = 0
+        self.lost = 0
+        self._parse_frames = parse_frames
+        self._rng = rng or random.Random()
+        self._names_by_url: dict[str, str] = {}
+        self._servers: list[asyncio.Server] = []
+        self._rules: dict[Link, Rule] = {}
+        self._rules_changed = asyncio.Event()
+        self._writers: dict[Link, set[asyncio.StreamWriter]] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    async def listen(self, name: str, listener: socket.socket, private_port: int) -> None:
+        """Forwards connections from `listener`, which is `name`'s peer URL, to `private_port`."""
+        host, port = listener.getsockname()
+        self._names_by_url[f"http://{host}:{port}"] = name
+        accept = partial(self._accept, name, private_port)
+        self._servers.append(await asyncio.start_server(accept, sock=listener))
+
+    async def close(self) -> None:
+        """Closes all listeners and connections."""
+        for server in self._servers:
+            server.close()
+        tasks = list(self._tasks)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    def cut(self, links: Iterable[Link], how: Cut) -> None:
+        """Cuts these links, replacing their previous rules."""
+        self.set_rule(links, Rule(cut=how))
+
+    def set_rule(self, links: Iterable[Link], rule: Rule) -> None:
+        """Applies `rule` to the existing and future connections of these links."""
+        for link in links:
+            self._rules[link] = rule
+            if rule.cut is Cut.RESET:
+                for writer in self._writers.get(link, ()):
+                    writer.transport.abort()
+        self._notify()
+
+    def heal(self) -> None:
+        """Removes the faults from all links."""
+        self._rules.clear()
+        self._notify()
+
+    def _notify(self) -> None:
+        self._rules_changed.set()
+        self._rules_changed = asyncio.Event()
+
+    def _rule(self, link: Link) -> Rule:
+        return self._rules.get(link, _HEALTHY)
+
+    async def _wait_while_cut(self, link: Link) -> bool:
+        """Waits out a silent cut, and returns whether the connection survives it."""
+        cut = self._rule(link).cut
+        if cut is Cut.RESET:
+            return False
+        while self._rule(link).cut is not None:
+            await self._rules_changed.wait()
+        return cut is not Cut.DROP
+
+    async def _accept(
+        self, target: str, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        task = asyncio.current_task()
+        assert task is not None
+        self._tasks.add(task)
+        try:
+            # asyncio would log a cancelled connection handler as an error.
+            with contextlib.suppress(*_CONNECTION_ERRORS, asyncio.CancelledError):
+                await self._serve(target, port, reader, writer)
+        finally:
+            self._tasks.discard(task)
+            writer.transport.abort()
 
     async def _serve(
-        self, endpoint: Endpoint, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self, target: str, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Until one side ends the connection, or it has lost something."""
-        with contextlib.suppress(*_ENDS), contextlib.ExitStack() as end:
-            end.callback(writer.transport.abort)
-            head = await reader.readuntil(b"\r\n\r\n")
-            if len(head) > MAX_HEAD_BYTES:
-                return
-            link = self._source(head), endpoint.number
-            if self._matrix.is_cut(*link):
-                await self._healed(link)
-                return
-            there, onward = await asyncio.open_connection("127.0.0.1", endpoint.private_port)
-            end.callback(onward.transport.abort)
-            onward.write(head)
-            ways = (self._carry(link, reader, onward), self._carry(link, there, writer))
-            tasks = [asyncio.create_task(way) for way in ways]
-            for task in tasks:
-                end.callback(task.cancel)
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        """Proxies one connection until either side closes it or a cut breaks it."""
+        head = await reader.readuntil(_END_OF_HTTP_HEAD)
+        if len(head) > MAX_HEAD_BYTES:
+            return
+        source = self._identify_source(head)
+        link = (source, target)
+        if not await self._wait_while_cut(link):
+            return
+        target_reader, target_writer = await asyncio.open_connection("127.0.0.1", port)
+        writers = self._writers.setdefault(link, set())
+        writers |= {writer, target_writer}
+        try:
+            target_writer.write(head)
+            if self._parse_frames and source != _NOT_A_PEER:
+                forward = self._copy_frames(link, reader, target_writer)
+            else:
+                forward = self._copy_bytes(link, reader, target_writer)
+            await _run_until_first_ends(forward, self._copy_bytes(link, target_reader, writer))
+            if self._rule(link).cut is Cut.DROP:
+                # On a broken network, not even the end of a connection arrives.
+                await self._wait_while_cut(link)
+        finally:
+            writers -= {writer, target_writer}
+            target_writer.transport.abort()
 
-    def _source(self, head: bytes) -> int:
+    def _identify_source(self, head: bytes) -> str:
+        """Returns the name of the member whose peer URL is in the handshake `head`."""
         try:
             urls = parse_request(head).urls
         except HandshakeRejected:
-            return _STRANGER
-        return self._numbers.get(urls[0], _STRANGER) if urls else _STRANGER
+            return _NOT_A_PEER
+        return self._names_by_url.get(urls[0], _NOT_A_PEER) if urls else _NOT_A_PEER
 
-    async def _healed(self, link: Link) -> None:
-        while self._matrix.is_cut(*link):
-            await self._changed.wait()
-
-    async def _carry(
+    async def _copy_bytes(
         self, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Pass bytes on until the connection ends, or some come over a link that is cut."""
-        with contextlib.suppress(OSError):
-            while (data := await reader.read(_PIECE)) and not self._matrix.is_cut(*link):
-                writer.write(data)
+        while data := await reader.read(_READ_BYTES):
+            if not await self._wait_while_cut(link):
+                return
+            writer.write(data)
+            await writer.drain()
+
+    async def _copy_frames(
+        self, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        """Copies whole frames, and delays or drops each one as the link's rule requires."""
+        queue: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_MAX_QUEUED_FRAMES)
+        now = asyncio.get_running_loop().time
+
+        async def receive() -> None:
+            while True:
+                header = await reader.readexactly(_FRAME_HEADER_BYTES)
+                frame = header + await reader.readexactly(int.from_bytes(header))
+                rule = self._rule(link)
+                self.frames += 1
+                if rule.loss and self._rng.random() < rule.loss:
+                    self.lost += 1
+                    continue
+                due = now() + rule.delay + self._rng.random() * rule.jitter
+                await queue.put((due, frame))
+
+        async def send() -> None:
+            while True:
+                due, frame = await queue.get()
+                if due > now():
+                    await asyncio.sleep(due - now())
+                if not await self._wait_while_cut(link):
+                    return
+                writer.write(frame)
                 await writer.drain()
-        await self._healed(link)
+
+        await _run_until_first_ends(receive(), send())
+
+
+async def _run_until_first_ends(*coroutines: Coroutine[None, None, None]) -> None:
+    """Runs the coroutines until one returns or loses its connection, then cancels the others."""
+    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        for task in done:
+            with contextlib.suppress(*_CONNECTION_ERRORS):
+                task.result()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

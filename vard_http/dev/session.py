@@ -31,7 +31,7 @@ from vard_http.dev.commands import (
     parse_command,
     select_nodes,
 )
-from vard_http.dev.links import Links
+from vard_http.dev.links import Cut, LinkProxy
 from vard_http.dev.member import TERMINATE, MemberProcess
 from vard_http.dev.plan import MAX_NODES, PORTS_PER_NODE, Plan, PlanError, reserve
 from vard_http.dev.view import ClusterView, Process
@@ -102,7 +102,7 @@ class Session:
             for endpoint in plan.endpoints
         }
         self._view = ClusterView(self._members)
-        self._links = Links(self._view.matrix)
+        self._links = LinkProxy()
         self._names = {endpoint.member_id: endpoint.name for endpoint in plan.endpoints}
         self._leadership = view.Leadership()
         self._ready = False
@@ -122,7 +122,8 @@ class Session:
         self._report(f"Starting {nodes}; data and logs: {self._data_dir}/")
         members = self._members.values()
         try:
-            await self._links.open(dict(zip(self._plan.endpoints, sockets, strict=True)))
+            for endpoint, listener in zip(self._plan.endpoints, sockets, strict=True):
+                await self._links.listen(endpoint.name, listener, endpoint.private_port)
             for member in members:
                 await member.start()
             async with self._tasks:
@@ -322,7 +323,15 @@ class Session:
                 if member.process is Process.DOWN:
                     self._report(f"{member.endpoint.name} is down")
                 member.send_signals(*_SIGNALS[word])
-        self._links.follow()
+        self._update_link_proxy()
+
+    def _update_link_proxy(self) -> None:
+        """Makes the proxy drop the traffic of exactly the links that the matrix has cut."""
+        names = {endpoint.number: endpoint.name for endpoint in self._plan.endpoints}
+        cut = [(names[source], names[target]) for source, target in self._view.matrix.cut_links()]
+        # No connection runs between these two calls, so a link that stays cut leaks nothing.
+        self._links.heal()
+        self._links.cut(cut, Cut.DROP)
 
 
 def _read_stdin(loop: asyncio.AbstractEventLoop, on_line: Callable[[str], None]) -> None:
