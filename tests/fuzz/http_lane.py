@@ -23,7 +23,7 @@ from vard_http.httpapi.app import Application
 from vard_http.httpapi.handler import ClientHandler
 from vard_http.httpapi.routes import KeysRoute
 from vard_http.net import BrokenBody, ConnectionLimiter, Http1Connection
-from vard_http.net.connection import State
+from vard_http.net.http1_writer import State
 from vard_http.v2.api import execution
 from vard_http.v2.api.keys import wants_form
 from vard_http.v2.api.request import Response

@@ -16,16 +16,11 @@ from vard_http.httpapi.diagnostics import read_level
 from vard_http.httpapi.routes import find_endpoint, redirect
 from vard_http.net.body import BodyReader
 from vard_http.net.http1 import BadRequest, find_head_end, parse_head
-from vard_http.net.urls import (
-    Form,
-    UrlError,
-    check_media_type,
-    clean_path,
-    split_target,
-    without_port,
-)
+from vard_http.net.media_types import check_media_type
+from vard_http.net.urls import UrlError, clean_path, split_target, without_port
 from vard_http.peer.handshake import HandshakeRejected
 from vard_http.peer.handshake import parse_request as parse_handshake
+from vard_http.v2.api.form import Form
 from vard_http.v2.api.keys import parse_keys_head, parse_operation
 from vard_http.v2.store import Event, Store, StoreError
 from vard_http.v2.store.auth_store import parse_basic_auth, parse_role, parse_user_change

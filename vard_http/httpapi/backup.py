@@ -4,8 +4,7 @@ from collections.abc import Iterator
 from itertools import chain
 
 from vard_http.backup.archive import VERSIONS, Header, write_archive
-from vard_http.httpapi.key_history import flush_history
-from vard_http.httpapi.scans import download_timeout_seconds, unless_replaced
+from vard_http.httpapi.scans import download_timeout_seconds, flush_history, unless_replaced
 from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.v2.api.admin_access import require_administrator
 from vard_http.v2.api.request import Request, Response, message_response, without_cors

@@ -4,8 +4,6 @@ import gc
 import resource
 import sys
 import time
-from datetime import datetime
-from decimal import Decimal
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +11,11 @@ import orjson
 import structlog
 
 from vard_http.config.identity import format_id
+from vard_http.gocompat.formatting import (
+    format_duration,
+    format_float,
+    format_local_time,
+)
 from vard_http.gocompat.gojson import decode_first_value, object_fields, string_or
 from vard_http.logs import Level, set_level
 from vard_http.net.urls import parse_parameters
@@ -39,7 +42,6 @@ _LEVELS: Final = (
 )
 
 _CONTENT_TYPE = (b"Content-Type", JSON + b"; charset=utf-8")
-_NANOSECONDS = 1_000_000_000
 
 
 async def version(service: Service, _: Request) -> Response:
@@ -190,36 +192,3 @@ def _follower_stats(latency: Latency) -> dict[str, object]:
 
 async def stats_store(service: Service, _: Request) -> Response:
     return Response(200, (CONTENT_JSON,), service.store.stats_json())
-
-
-def format_float(value: float) -> orjson.Fragment:
-    """The shortest digits that read back as `value`; an exponent below 1e-6 and from 1e21 on."""
-    form = "f" if not value or 1e-6 <= abs(value) < 1e21 else "e"
-    return orjson.Fragment(format(Decimal(repr(value)).normalize(), form))
-
-
-def format_local_time(nanoseconds: int) -> str:
-    """RFC 3339 in the local zone, the fraction without trailing zeros."""
-    seconds, fraction = divmod(nanoseconds, _NANOSECONDS)
-    moment = datetime.fromtimestamp(seconds).astimezone().isoformat().replace("+00:00", "Z")
-    return moment[:19] + _decimal(fraction, _NANOSECONDS).removeprefix("0") + moment[19:]
-
-
-def format_duration(nanoseconds: int) -> str:
-    """`512.5µs`, `5.128673ms`, `6.5s`, `1m2.5s`, `1h0m3s`."""
-    if nanoseconds < 1000:
-        return f"{nanoseconds}ns" if nanoseconds else "0s"
-    for unit, size in (("µs", 1000), ("ms", 1_000_000)):
-        if nanoseconds < size * 1000:
-            return _decimal(nanoseconds, size) + unit
-    minutes, rest = divmod(nanoseconds, 60 * _NANOSECONDS)
-    text = _decimal(rest, _NANOSECONDS) + "s"
-    if minutes >= 60:
-        return f"{minutes // 60}h{minutes % 60}m{text}"
-    return f"{minutes}m{text}" if minutes else text
-
-
-def _decimal(number: int, unit: int) -> str:
-    whole, fraction = divmod(number, unit)
-    digits = str(fraction).zfill(len(str(unit)) - 1).rstrip("0")
-    return f"{whole}.{digits}" if digits else str(whole)

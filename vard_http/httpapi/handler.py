@@ -10,8 +10,12 @@ from typing import Final
 import structlog
 
 from vard_http.httpapi.app import Application, Router, make_app
-from vard_http.httpapi.key_history import read_when_storage_idle
-from vard_http.httpapi.routes import EndpointRoute, KeysRoute, Route, route
+from vard_http.httpapi.routes import (
+    EndpointRoute,
+    KeysRoute,
+    route,
+)
+from vard_http.httpapi.scans import read_when_storage_idle
 from vard_http.net import (
     BadRequest,
     BrokenBody,
@@ -33,8 +37,6 @@ from vard_http.v2.api.request import (
     Request,
     Response,
     message_response,
-    not_found,
-    without_cors,
 )
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import Event, StoreError
@@ -53,14 +55,23 @@ MAX_UNSENT_BYTES: Final = 16 << 20
 MAX_UNSENT_BYTES_UNDER_PRESSURE: Final = 1 << 20
 """So much may wait for one client while too much waits for all together."""
 
-_MONITORING_PATHS: Final = (b"/metrics", b"/health")
-
 
 class ClientHandler(RequestHandler):
     """Answers for one node; `application` has to find the same as `route`."""
 
-    def __init__(self, service: Service, application: Application, route: Router = route) -> None:
-        super().__init__(service.cors, service.clock, client_cert_auth=service.client_cert_auth)
+    def __init__(
+        self,
+        service: Service,
+        application: Application,
+        route: Router = route,
+        http2_factory: Callable[[ConnectionLimiter], UpgradedProtocol] | None = None,
+    ) -> None:
+        super().__init__(
+            service.cors,
+            service.clock,
+            client_cert_auth=service.client_cert_auth,
+            http2_factory=http2_factory,
+        )
         self._service = service
         self._application = application
         self._route = route
@@ -244,29 +255,10 @@ async def serve_clients(
     The result closes the listeners and all connections at once, open watches too (contract 1.5).
     """
     application = await Application.start(make_app(service, route))
-    site = ClientHandler(service, application, route)
-    site.http2_factory = http2_factory
+    site = ClientHandler(service, application, route, http2_factory)
     serving = AsyncExitStack()
     serving.push_async_callback(application.close)
     serving.callback(limiter.close)
     for server in await serve(listening, partial(Http1Connection, site, limiter), security):
         serving.callback(server.close)
     return serving
-
-
-def monitoring_route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:
-    """The ports of --listen-metrics-urls: /metrics and /health, and nothing else.
-
-    As on the client port, but without CORS, for which OPTIONS is, and whatever the host is.
-    """
-    to = route(service, b"POST" if method == b"OPTIONS" else method, target, None)
-    if isinstance(to, Response) and to.status in (301, 400, 405):
-        return without_cors(to)
-    if not isinstance(to, EndpointRoute) or to.path not in _MONITORING_PATHS:
-        return without_cors(not_found())
-    handler = to.handler
-
-    async def answer(service: Service, request: Request) -> Response:
-        return without_cors(await handler(service, request))
-
-    return EndpointRoute(answer, to.path, to.query, to.max_body)

@@ -6,13 +6,14 @@ compaction takes them, and then kept, too.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import closing
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from vard_http.httpapi.scans import flush_history, read_when_storage_idle
 from vard_http.replica import ServerReplica, await_callback
 from vard_http.v2.api.request import CONTENT_JSON, Request, Response, message_response, not_found
 from vard_http.v2.api.service import Service
@@ -45,10 +46,8 @@ _COMPACTED_MEANWHILE: Final = "The keys were compacted while their history was r
 
 _UNLIMITED: Final = 1 << 62
 _NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
-_SETTLE_POLL_SECONDS: Final = 0.001
 
 _one_query_at_a_time = asyncio.Semaphore(1)
-T = TypeVar("T")
 
 
 class HistoryQuery(msgspec.Struct):
@@ -147,31 +146,6 @@ async def _check_read_permission(
     read = msgspec.structs.replace(request, path=b"/v3/kv/range", body=body, peer_names=())
     answer = await mounted[0](service, read)
     return None if answer.status == 200 else answer
-
-
-async def flush_history(node: ServerReplica) -> None:
-    """Wait until all changes that were made are on disk, unless the disk is full."""
-    while not (node.quota.disk_full or node.storage.request_history_flush()):
-        node.schedule()
-        if not node.storage.worker.is_busy_in_other_thread:
-            await asyncio.sleep(_SETTLE_POLL_SECONDS)  # the write may be postponed for want of room
-        await await_callback(node.when_free)
-
-
-async def read_when_storage_idle(node: ServerReplica, read: Callable[[], T]) -> T:
-    """What `read` returns, which is called at a moment when the storage is free for it."""
-
-    def attempt(done: Callable[[T | Exception], None]) -> None:
-        if node.storage.worker.is_busy_in_other_thread:
-            node.when_free(lambda _: attempt(done))
-            return
-        try:
-            done(read())
-        except Exception as error:
-            done(error)
-
-    result: T = await await_callback(attempt)
-    return result
 
 
 def _key_range(asked: HistoryQuery) -> tuple[bytes, bytes]:

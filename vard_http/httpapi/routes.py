@@ -12,20 +12,26 @@ from vard_http.httpapi import diagnostics
 from vard_http.httpapi.backup import backup
 from vard_http.httpapi.key_history import history
 from vard_http.httpapi.metrics import metrics
-from vard_http.net.urls import clean_path, escape_non_ascii, escape_path, split_target, without_port
+from vard_http.net.urls import (
+    clean_path,
+    escape_non_ascii,
+    escape_path,
+    split_target,
+    without_port,
+)
 from vard_http.v2.api.auth import enable, roles, users
 from vard_http.v2.api.keys import MAX_FORM_BYTES
 from vard_http.v2.api.keys import METHODS as KEYS_METHODS
 from vard_http.v2.api.members import machines, members
 from vard_http.v2.api.request import (
-    Handler,
+    Request,
     Response,
     method_not_allowed,
     not_found,
     plain_error,
     without_cors,
 )
-from vard_http.v2.api.service import Service
+from vard_http.v2.api.service import Handler, Service
 
 
 class KeysRoute(msgspec.Struct, frozen=True):
@@ -165,3 +171,24 @@ def find_endpoint(path: bytes, *, v2: bool) -> Endpoint | None:
     return found or next(
         (ENDPOINTS[above] for above in _SUBTREE_PATHS if path.startswith(above)), None
     )
+
+
+_MONITORING_PATHS: Final = (b"/metrics", b"/health")
+
+
+def monitoring_route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:
+    """The ports of --listen-metrics-urls: /metrics and /health, and nothing else.
+
+    As on the client port, but without CORS, for which OPTIONS is, and whatever the host is.
+    """
+    to = route(service, b"POST" if method == b"OPTIONS" else method, target, None)
+    if isinstance(to, Response) and to.status in (301, 400, 405):
+        return without_cors(to)
+    if not isinstance(to, EndpointRoute) or to.path not in _MONITORING_PATHS:
+        return without_cors(not_found())
+    handler = to.handler
+
+    async def answer(service: Service, request: Request) -> Response:
+        return without_cors(await handler(service, request))
+
+    return EndpointRoute(answer, to.path, to.query, to.max_body)

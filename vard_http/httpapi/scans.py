@@ -4,19 +4,20 @@ Snapshots, backups and hashes do that. A scan sees the moment at which it began,
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 from typing import Final, TypeVar
 
-from vard_http.httpapi.key_history import read_when_storage_idle
-from vard_http.replica import ServerReplica
+from vard_http.replica import ServerReplica, await_callback
 from vard_http.v3.mvcc.errors import UNAVAILABLE, Status
 from vard_http.v3.mvcc.store import MvccStore
 
 T = TypeVar("T")
 
 REPLACED: Final = Status(UNAVAILABLE, "the leader has replaced this member's data")
+
+_SETTLE_POLL_SECONDS: Final = 0.001
 
 DOWNLOAD_BASE_SECONDS: Final = 600.0
 DOWNLOAD_BYTES_PER_SECOND: Final = 1 << 20
@@ -62,3 +63,28 @@ async def scan(node: ServerReplica, slices: Iterator[T]) -> AsyncIterator[T]:
     while (found := await read_when_storage_idle(node, step)) is not None:
         yield found
         await asyncio.sleep(0)
+
+
+async def flush_history(node: ServerReplica) -> None:
+    """Wait until all changes that were made are on disk, unless the disk is full."""
+    while not (node.quota.disk_full or node.storage.request_history_flush()):
+        node.schedule()
+        if not node.storage.worker.is_busy_in_other_thread:
+            await asyncio.sleep(_SETTLE_POLL_SECONDS)  # the write may be postponed for want of room
+        await await_callback(node.when_free)
+
+
+async def read_when_storage_idle(node: ServerReplica, read: Callable[[], T]) -> T:
+    """What `read` returns, which is called at a moment when the storage is free for it."""
+
+    def attempt(done: Callable[[T | Exception], None]) -> None:
+        if node.storage.worker.is_busy_in_other_thread:
+            node.when_free(lambda _: attempt(done))
+            return
+        try:
+            done(read())
+        except Exception as error:
+            done(error)
+
+    result: T = await await_callback(attempt)
+    return result

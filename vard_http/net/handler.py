@@ -1,4 +1,7 @@
-"""What a connection and who answers on it know of each other."""
+"""Defines the interfaces between an HTTP connection and the code that handles its requests.
+
+A connection passes each request to a `RequestHandler`, which responds through a `ResponseWriter`.
+"""
 
 import asyncio
 from abc import ABC, abstractmethod
@@ -13,119 +16,132 @@ from vard_http.net.responses import Response
 
 HEAD_CACHE_ENTRIES: Final = 4096
 MAX_CACHED_HEAD_BYTES: Final = 1024
-"""Bytes: so that the cache of heads stays below some megabytes."""
+"""Longer heads are not cached, which limits the cache to a few megabytes."""
 
 WRITE_SLICE_BYTES: Final = 256 << 10
-"""Of a longer body only so much is written before others have the event loop."""
+"""A long body is written in slices of this size, and the event loop runs between them."""
+
+Http2Factory = Callable[[ConnectionLimiter], UpgradedProtocol]
+"""Creates the protocol that takes over an HTTP/2 connection, which the limiter already counts."""
 
 
 class ResponseWriter(Protocol):
-    """Where the answer to one request goes: all at once, or in parts between `begin` and `end`.
-
-    `address` is the client's IP address, `peer_names` those that his certificate proves. `slow`
-    says that he has not read what he was sent, `unsent` how many bytes of it there are, `lost` that
-    he is not there any more. `gone` may be set to what is to be called if he does not wait for the
-    end.
-    """
+    """Sends the response to one request: whole with `respond`, or with `begin`, `send`, `end`."""
 
     address: str
+    """The client's IP address."""
     peer_names: tuple[bytes, ...]
+    """The common names in the client's verified certificate."""
     write_paused: bool
+    """True while the client reads more slowly than the server writes."""
     on_disconnect: Callable[[], object] | None
+    """A handler may set this to be called if the client leaves before the response ends."""
 
     @property
-    def unsent_bytes(self) -> int: ...
+    def unsent_bytes(self) -> int:
+        """Counts the bytes that were written but are still buffered in this process."""
 
     @property
     def under_memory_pressure(self) -> bool:
-        """Whether many bytes wait for clients altogether."""
+        """True if all connections together buffer more than half of the memory budget."""
 
     @property
-    def disconnected(self) -> bool: ...
+    def disconnected(self) -> bool:
+        """True if the connection is closed or closing."""
 
     async def drained(self) -> None:
-        """Wait until the client has read most of what he was sent, or is gone."""
+        """Waits until the client has read most of the buffered bytes, or has disconnected."""
 
     def abort(self) -> None:
-        """End the connection in the middle of an answer that cannot be finished."""
+        """Closes the connection immediately, even in the middle of a response."""
 
-    def respond(self, response: Response) -> None: ...
+    def respond(self, response: Response) -> None:
+        """Sends a complete response."""
 
     def begin(self, block: bytes, *, cors: bool = True) -> None:
-        """Send the head of an answer that goes on, with the header lines `block`."""
+        """Starts a streamed response with status 200 and the header lines in `block`."""
 
-    def send(self, part: bytes) -> None: ...
+    def send(self, part: bytes) -> None:
+        """Sends the next chunk of a streamed response."""
 
-    def end(self, part: bytes = b"") -> None: ...
+    def end(self, part: bytes = b"") -> None:
+        """Ends a streamed response, with `part` as its last chunk unless it is empty."""
 
     def write(self, data: bytes | memoryview) -> None:
-        """Send what is a part of a response already, for who has one from elsewhere."""
+        """Sends bytes of a response that is already serialized, such as a proxied one."""
 
     def finish_response(self, *, keep_alive: bool) -> None:
-        """What was written is a whole response; the connection `keep_alive` for further
-        requests."""
+        """Completes a response sent with `write`. Closes the connection unless `keep_alive`."""
 
 
 class RequestHandler(ABC):
-    """Who answers. A place is what `find` gives for the site itself to know again.
+    """Routes and serves the requests of all connections to a port.
 
-    `by_certificate` says whether certificates prove who clients are. `http2` makes what takes over
-    a connection that speaks it, one of the crowd that it is given.
+    A route is any object that `find_route` returns. The connection passes it back to `body_limit`
+    and `serve`. With `client_cert_auth`, TLS client certificates identify users. Without an
+    `http2_factory`, the port does not speak HTTP/2.
     """
 
     def __init__(
-        self, cors: Cors, clock: DateClock | None = None, *, client_cert_auth: bool = False
+        self,
+        cors: Cors,
+        clock: DateClock | None = None,
+        *,
+        client_cert_auth: bool = False,
+        http2_factory: Http2Factory | None = None,
     ) -> None:
         self.cors = cors
         self.clock = clock or DateClock()
         self.client_cert_auth = client_cert_auth
-        self.http2_factory: Callable[[ConnectionLimiter], UpgradedProtocol] | None = None
+        self.http2_factory = http2_factory
         self.head_cache: dict[bool, dict[bytes, tuple[Head, Any]]] = {False: {}, True: {}}
-        """What `understand` made of usual heads, without TLS and with it: clients repeat them."""
+        """Caches the results of `parse_and_route`, because clients repeat the same heads. The
+        outer key says whether the connection uses TLS."""
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def parse_and_route(self, text: bytes, secure: bool) -> tuple[Head, Any]:
-        """The head in `text`, and where it leads. Raises BadRequest."""
-        head, known = parse_head(text), self.head_cache[secure]
+    def parse_and_route(self, raw: bytes, secure: bool) -> tuple[Head, Any]:
+        """Returns the parsed head and its route, and caches both. Raises BadRequest."""
+        head = parse_head(raw)
         if head.fields.expectation not in (b"", b"100-continue"):
             return head, Response(417, ((b"Connection", b"close"),), cors=False, close=True)
-        found = head, self.find_route(head, secure=secure)
-        if head.is_simple and len(text) <= MAX_CACHED_HEAD_BYTES:
-            if len(known) >= HEAD_CACHE_ENTRIES:
-                known.clear()
-            known[text] = found
-        return found
+        routed = (head, self.find_route(head, secure=secure))
+        if head.is_simple and len(raw) <= MAX_CACHED_HEAD_BYTES:
+            cache = self.head_cache[secure]
+            if len(cache) >= HEAD_CACHE_ENTRIES:
+                cache.clear()
+            cache[raw] = routed
+        return routed
 
     @abstractmethod
     def find_route(self, head: Head, *, secure: bool) -> Any:
-        """An Answer that is always the same for this head, or a place. Raises BadRequest."""
+        """Returns a route, or a Response if the head alone determines it. Raises BadRequest."""
 
     @abstractmethod
-    def body_limit(self, head: Head, place: Any) -> int:
-        """How many bytes of the body count; more than that are not kept."""
+    def body_limit(self, head: Head, route: Any, /) -> int:
+        """Returns how many bytes of the body are needed. The connection discards the rest."""
 
     @abstractmethod
     def serve(
-        self, head: Head, place: Any, body: bytes | BrokenBody, reply: ResponseWriter
+        self, head: Head, route: Any, body: bytes | BrokenBody, writer: ResponseWriter, /
     ) -> None:
-        """Answer a whole request, now or later."""
+        """Responds to a complete request, immediately or later."""
 
-    def spawn(self, answering: Coroutine[None, None, None], reply: ResponseWriter) -> None:
-        """Let a request be answered by a task, which ends if the client does not wait for it."""
-        task = asyncio.get_running_loop().create_task(answering)
+    def spawn(self, coroutine: Coroutine[None, None, None], writer: ResponseWriter) -> None:
+        """Runs `coroutine` in a task that is cancelled if the client disconnects."""
+        task = asyncio.get_running_loop().create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        reply.on_disconnect = task.cancel
+        writer.on_disconnect = task.cancel
 
 
 async def write_in_slices(
-    parts: Iterable[bytes | bytearray], reply: ResponseWriter, *, keep_alive: bool
+    parts: Iterable[bytes | bytearray], writer: ResponseWriter, *, keep_alive: bool
 ) -> None:
-    """Write a whole response piece by piece; the connection may stay if it `keep_alive`."""
+    """Writes a serialized response, yielding to the event loop after each slice."""
     for part in parts:
         rest = memoryview(part)
         while rest:
-            reply.write(rest[:WRITE_SLICE_BYTES])
+            writer.write(rest[:WRITE_SLICE_BYTES])
             rest = rest[WRITE_SLICE_BYTES:]
             await asyncio.sleep(0)
-    reply.finish_response(keep_alive=keep_alive)
+    writer.finish_response(keep_alive=keep_alive)

@@ -16,8 +16,9 @@ from vard_http.config import Config
 from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.config.urls import address_of, scheme_of
 from vard_http.httpapi import purge
-from vard_http.httpapi.handler import monitoring_route, serve_clients
+from vard_http.httpapi.handler import serve_clients
 from vard_http.httpapi.peers import PeerHandler
+from vard_http.httpapi.routes import monitoring_route
 from vard_http.net import ConnectionLimiter, Http1Connection, MemoryBudget, bind, serve
 from vard_http.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
 from vard_http.net.tls.server import MAX_HANDSHAKES

@@ -22,14 +22,13 @@ from vard_http.v2.api.keys import PREFIX as KEYS
 from vard_http.v2.api.members import PREFIX as MEMBERS
 from vard_http.v2.api.request import (
     TOO_LARGE,
-    Handler,
     Headers,
     Request,
     Response,
     message_response,
     not_found,
 )
-from vard_http.v2.api.service import Service
+from vard_http.v2.api.service import Handler, Service
 
 _TYPES: Final = {
     ".html": b"text/html; charset=utf-8",

@@ -3,7 +3,7 @@
 import orjson
 import pytest
 
-from vard_http.httpapi.diagnostics import format_float
+from vard_http.gocompat.formatting import format_float
 
 
 @pytest.mark.parametrize(

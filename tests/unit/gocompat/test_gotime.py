@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from vard_http.httpapi.diagnostics import format_duration, format_local_time
+from vard_http.gocompat.formatting import format_duration, format_local_time
 
 SECOND = 1_000_000_000
 

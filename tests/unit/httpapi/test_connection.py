@@ -319,7 +319,11 @@ HALF_BODY = request_bytes("PUT", KEY, {"Content-Type": FORM, "Content-Length": "
 async def test_who_stops_in_the_middle_of_a_request_is_left(
     site: ClientHandler, half: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for seconds in ("connection.HEAD_SECONDS", "connection.BODY_SECONDS", "memory.LOOK_SECONDS"):
+    for seconds in (
+        "connection.HEAD_TIMEOUT_SECONDS",
+        "connection.BODY_TIMEOUT_SECONDS",
+        "memory.CHECK_INTERVAL_SECONDS",
+    ):
         monkeypatch.setattr(f"vard_http.net.{seconds}", 0)
     idle, stuck = (Client(site) for _ in range(2))
     idle.send(GET)

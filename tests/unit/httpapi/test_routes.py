@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from vard_http.httpapi.routes import ENDPOINTS, EndpointRoute, KeysRoute, Route, route
 from vard_http.net.urls import UrlError, without_port
-from vard_http.v2.api.request import Handler, Request, Response
-from vard_http.v2.api.service import Service
+from vard_http.v2.api.request import Request, Response
+from vard_http.v2.api.service import Handler, Service
 
 METHODS = (b"HEAD", b"GET", b"PUT", b"POST", b"DELETE")
 
@@ -26,7 +26,7 @@ class Routed:
     def is_misdirected(self, host: bytes) -> bool:
         return bool(self._hosts) and without_port(host) not in self._hosts
 
-    def mounted(self, path: bytes) -> tuple[Handler, int, bool] | None:
+    def find_mount(self, path: bytes) -> tuple[Handler, int, bool] | None:
         return (mounted, 5, True) if path == b"/mounted" or path.startswith(b"/mounted/") else None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.net.urls import FORM_MEDIA_TYPE, check_media_type
+from vard_http.net.media_types import FORM_MEDIA_TYPE, check_media_type
 
 
 @pytest.mark.parametrize(

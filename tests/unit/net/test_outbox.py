@@ -2,7 +2,7 @@
 
 import asyncio
 
-from vard_http.net.limits import OUTBOX_RESPONSES, Outbox
+from vard_http.net.outbox import OUTBOX_RESPONSES, Outbox
 
 
 async def test_a_client_who_is_alone_waits_for_nobody() -> None:

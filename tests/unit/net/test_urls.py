@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 
 from vard_http.gocompat.govalues import quote
 from vard_http.net.urls import (
-    Form,
     UrlError,
     clean_path,
     escape_non_ascii,
@@ -18,6 +17,7 @@ from vard_http.net.urls import (
     split_target,
     unescape,
 )
+from vard_http.v2.api.form import Form
 
 
 @given(st.binary())

@@ -5,8 +5,8 @@ A `TlsContexts` is made of the `TlsSettings` of one side, the clients' or the pe
 
 from vard_http.config.model import TlsSettings as TlsSettings
 from vard_http.net.tls.contexts import TlsError as TlsError
+from vard_http.net.tls.names import peer_common_names as peer_common_names
 from vard_http.net.tls.security import TlsContexts as TlsContexts
-from vard_http.net.tls.security import client_settings as client_settings
-from vard_http.net.tls.security import peer_common_names as peer_common_names
-from vard_http.net.tls.security import peer_settings as peer_settings
 from vard_http.net.tls.server import TlsServer as TlsServer
+from vard_http.net.tls.settings import client_settings as client_settings
+from vard_http.net.tls.settings import peer_settings as peer_settings

@@ -10,7 +10,8 @@ import structlog
 
 from vard_http.gocompat.govalues import quote
 from vard_http.net.tls.contexts import HandshakeFailed
-from vard_http.net.tls.security import TlsContexts, certificate_matches_address
+from vard_http.net.tls.names import certificate_matches_address
+from vard_http.net.tls.security import TlsContexts
 
 log = structlog.get_logger("tls")
 

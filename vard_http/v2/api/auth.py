@@ -4,9 +4,9 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Final, TypeVar
 
-from vard_http.net.urls import Form
 from vard_http.replica import ReplicaError
 from vard_http.v2.api.admin_access import require_v2_root
+from vard_http.v2.api.form import Form
 from vard_http.v2.api.request import (
     CONTENT_JSON,
     Request,

@@ -6,8 +6,9 @@ from typing import Final, final
 import msgspec
 
 from vard_http.net import BrokenBody
-from vard_http.net.urls import FORM_MEDIA_TYPE, Form, check_media_type
+from vard_http.net.media_types import FORM_MEDIA_TYPE, check_media_type
 from vard_http.v2 import store
+from vard_http.v2.api.form import Form
 from vard_http.v2.store import Command, StoreError, errors
 
 PREFIX: Final = b"/v2/keys"

@@ -1,7 +1,7 @@
 """A request of an endpoint beside /v2/keys, read to its end, and answers given in many places."""
 
-from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Final
+from collections.abc import Mapping
+from typing import Final
 
 import msgspec
 
@@ -9,10 +9,6 @@ from vard_http.net.responses import Headers as Headers
 from vard_http.net.responses import Response as Response
 from vard_http.v2.api.authorizer import Credentials
 from vard_http.v2.store import json_string
-
-if TYPE_CHECKING:
-    from vard_http.v2.api.service import Service
-
 
 JSON: Final = b"application/json"
 TEXT: Final = b"text/plain; charset=utf-8"
@@ -66,9 +62,6 @@ class Request(msgspec.Struct, frozen=True):
 
     def __rich_repr__(self) -> list[tuple[str, object]]:
         return [("method", self.method), ("path", self.path)]
-
-
-Handler = Callable[["Service", Request], Awaitable[Response]]
 
 
 def message_response(status: int, text: str | bytes, *headers: tuple[bytes, bytes]) -> Response:

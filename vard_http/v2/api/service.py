@@ -1,22 +1,25 @@
 """What all endpoints of a member share."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
 from prometheus_client.core import Metric
 
 from vard_http.net import Cors, DateClock, Head, ResponseWriter
+from vard_http.net.responses import Response
 from vard_http.net.urls import without_port
 from vard_http.replica import ServerReplica
 from vard_http.v2.api.administration import AuthAdministration
 from vard_http.v2.api.backend import Backend
 from vard_http.v2.api.execution import ClientLimits, KeysService
 from vard_http.v2.api.keys import MAX_FORM_BYTES
-from vard_http.v2.api.request import Handler
+from vard_http.v2.api.request import Request
 from vard_http.v3.mvcc.auth_store import AuthStore
 
 NO_LIMITS: Final = ClientLimits()
+
+Handler = Callable[["Service", Request], Awaitable[Response]]
 
 FastPathHandler = Callable[[Head, bytes, ResponseWriter, Callable[[], None]], bool]
 """Gets a request before its handler, which it may still call for; whether it has seen to it."""

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from vard_http.gocompat.gojson import GoJsonError
-from vard_http.net.connection import MAX_UNCHECKED_CHUNK_BYTES
+from vard_http.net.http1_writer import MAX_UNCHECKED_CHUNK_BYTES
 from vard_http.net.memory import MemoryBudget
 from vard_http.net.responses import Response, header_block
 from vard_http.v2.store import json_string

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.net.tls.security import certificate_matches_address, common_name, is_valid_for
+from vard_http.net.tls.names import certificate_matches_address, common_name, is_valid_for
 
 
 def certificate(*names: str) -> dict[str, object]:

@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 
 from tests.unit.net.tls.support import CertificateFiles, handshake, issue, trusting_context
 from vard_http.net.tls import TlsContexts, TlsSettings
-from vard_http.net.tls.security import common_name
+from vard_http.net.tls.names import common_name
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from tests.conformance.vocabulary import BAD_BOOLS, BAD_INDEXES, BAD_TTLS
 from vard_http.net import BrokenBody
-from vard_http.net.urls import FORM_MEDIA_TYPE
+from vard_http.net.media_types import FORM_MEDIA_TYPE
 from vard_http.v2.api.keys import (
     MAX_FORM_BYTES,
     Get,

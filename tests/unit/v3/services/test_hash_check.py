@@ -18,7 +18,7 @@ from tests.unit.replica.support import (
 )
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.replicas import command_of, put, stored_replica, write
-from vard_http.httpapi.key_history import read_when_storage_idle
+from vard_http.httpapi.scans import read_when_storage_idle
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.commands import KIND_V3
 from vard_http.v3.mvcc.errors import StatusError

@@ -28,9 +28,9 @@ from tests.unit.v3.replicas import command_of, put, stored_replica, write
 from vard_http.backup.archive import ArchiveReader
 from vard_http.backup.etcd.bbolt import DatabaseReader
 from vard_http.httpapi import backup as backup_route
-from vard_http.httpapi.key_history import flush_history as history_settled
-from vard_http.httpapi.key_history import read_when_storage_idle
 from vard_http.httpapi.peers import PeerHandler
+from vard_http.httpapi.scans import flush_history as history_settled
+from vard_http.httpapi.scans import read_when_storage_idle
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.appliers import chunk_kind
 from vard_http.v3.mvcc.apply import V3Applier

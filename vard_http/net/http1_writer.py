@@ -1,0 +1,192 @@
+"""Writes responses to an HTTP/1 connection.
+
+`Http1Writer` is the output half of `Http1Connection` (connection.py), which adds the reading of
+requests. The halves are a base class and a subclass, not two objects, because delegation would
+add calls to every request.
+"""
+
+import asyncio
+import enum
+from abc import abstractmethod
+from collections.abc import Callable
+from typing import Final
+
+from vard_http.net.handler import WRITE_SLICE_BYTES, RequestHandler, ResponseWriter, write_in_slices
+from vard_http.net.http1 import Head
+from vard_http.net.limits import ConnectionLimiter
+from vard_http.net.render import LAST_CHUNK, chunk, render, render_stream, render_success
+from vard_http.net.responses import Response, SuccessResponse
+
+LARGE_WRITE_BYTES: Final = 64 << 10
+"""Larger writes are checked against the memory budget. A reading client takes smaller ones
+immediately."""
+
+MAX_UNCHECKED_CHUNK_BYTES: Final = 1 << 20
+"""A client that keeps up with a stream gets chunks of this size even under memory pressure."""
+
+
+class State(enum.Enum):
+    """Says how far a connection is with its current request. See the table in connection.py."""
+
+    HEAD = enum.auto()
+    BODY = enum.auto()
+    HANDLING = enum.auto()
+    STREAM = enum.auto()
+    CLOSING = enum.auto()
+
+
+_STREAM: Final = State.STREAM  # A global is faster than an attribute of an enum.
+
+
+class Http1Writer(ResponseWriter):
+    """Implements `ResponseWriter` for HTTP/1: framing, keep-alive and backpressure."""
+
+    def __init__(self, handler: RequestHandler, limiter: ConnectionLimiter) -> None:
+        self.address = ""
+        self.peer_names: tuple[bytes, ...] = ()
+        self.write_paused = False
+        self.on_disconnect: Callable[[], object] | None = None
+        self._handler = handler
+        self._limiter = limiter
+        self._transport: asyncio.Transport | None = None
+        self._state = State.HEAD
+        self._buffer = bytearray()
+        """Holds the bytes that were received but are not parsed yet."""
+        self._head: Head | None = None
+        """The head of the current request. It is None between requests."""
+        self._must_close = False
+        """True if the body was not read to its end, so that no further request can be found."""
+        self._drained: asyncio.Future[None] | None = None
+
+    @abstractmethod
+    def _finish(self) -> None:
+        """Moves on to the next request after a complete response."""
+
+    @abstractmethod
+    def _close_gracefully(self, data: bytes) -> None:
+        """Writes `data` and closes the connection once the client has had time to read it."""
+
+    @abstractmethod
+    def _update_reservation(self) -> None:
+        """Reports the bytes that this connection buffers to the memory budget."""
+
+    @property
+    def unsent_bytes(self) -> int:
+        return self._transport.get_write_buffer_size() if self._transport is not None else 0
+
+    @property
+    def under_memory_pressure(self) -> bool:
+        return self._limiter.memory.under_pressure
+
+    @property
+    def disconnected(self) -> bool:
+        return self._transport is None or self._transport.is_closing()
+
+    def abort(self) -> None:
+        if self._transport is not None:
+            self._transport.abort()
+
+    def respond(self, response: Response) -> None:
+        head = self._head
+        transport = self._transport
+        if transport is None or transport.is_closing() or head is None:
+            return
+        handler = self._handler
+        cors = handler.cors.header_lines(head.fields.origin)
+        date = handler.clock.date()
+        if (
+            type(response) is SuccessResponse
+            and head.is_simple
+            and not self._must_close
+            and len(response.body) < LARGE_WRITE_BYTES
+        ):
+            # Fast path. The write is not deferred if pipelined requests are waiting for it.
+            data = render_success(response, cors, date)
+            if self._buffer or not self._limiter.outbox.defer(id(self), self._write_success, data):
+                self._write_success(data)
+            return
+        keep_alive = head.fields.keep_alive and not self._must_close
+        parts, keep_alive = render(response, head, cors, date, keep_alive=keep_alive)
+        if len(parts[1]) > WRITE_SLICE_BYTES:
+            # Writing a long body in one call would block the event loop.
+            handler.spawn(write_in_slices(parts, self, keep_alive=keep_alive), self)
+            return
+        self.write(b"".join(parts))
+        self.finish_response(keep_alive=keep_alive)
+
+    def _write_success(self, data: bytes) -> None:
+        # The connection may have closed while the response was in the outbox.
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.write(data)
+            self._finish()
+
+    def begin(self, block: bytes, *, cors: bool = True) -> None:
+        head = self._head
+        transport = self._transport
+        if transport is None or head is None:
+            # The client disconnected before the handler had set `on_disconnect`.
+            self._cancel()
+            return
+        self._state = _STREAM
+        cors_lines = self._handler.cors.header_lines(head.fields.origin) if cors else b""
+        date = self._handler.clock.date()
+        keep_alive = head.fields.keep_alive and not self._must_close
+        transport.write(render_stream(head, block, cors_lines, date, keep_alive=keep_alive))
+
+    def send(self, part: bytes) -> None:
+        if self._head is None:
+            return
+        unchecked_bytes = LARGE_WRITE_BYTES if self.write_paused else MAX_UNCHECKED_CHUNK_BYTES
+        is_large = len(part) > unchecked_bytes
+        if is_large and not self._limiter.memory.can_reserve(len(part), low_priority=True):
+            # The remaining memory is for responses to requests, which rank above streams.
+            self.abort()
+            return
+        # HTTP/1.0 has no chunked encoding.
+        self.write(chunk(part) if self._head.minor else part)
+
+    def end(self, part: bytes = b"") -> None:
+        head = self._head
+        transport = self._transport
+        if transport is None or transport.is_closing() or head is None:
+            return
+        if head.minor:
+            part = chunk(part) + LAST_CHUNK if part else LAST_CHUNK
+        self.write(part)
+        # In HTTP/1.0, only closing the connection marks the end of the body.
+        self.finish_response(keep_alive=head.minor > 0 and head.fields.keep_alive)
+
+    def write(self, data: bytes | memoryview) -> None:
+        transport = self._transport
+        if transport is None or transport.is_closing():
+            return
+        if len(data) > LARGE_WRITE_BYTES and not self._limiter.memory.can_reserve(len(data)):
+            transport.abort()
+            return
+        transport.write(data)
+        if self.write_paused:
+            self._update_reservation()
+
+    def finish_response(self, *, keep_alive: bool) -> None:
+        if keep_alive and not self._must_close:
+            self._finish()
+        else:
+            self._close_gracefully(b"")
+
+    async def drained(self) -> None:
+        if self.write_paused and self._transport is not None:
+            self._drained = asyncio.get_running_loop().create_future()
+            await self._drained
+
+    def _notify_drained(self) -> None:
+        drained = self._drained
+        self._drained = None
+        if drained is not None and not drained.done():
+            drained.set_result(None)
+
+    def _cancel(self) -> None:
+        """Notifies the handler, at most once, that the client no longer waits for the response."""
+        callback = self.on_disconnect
+        self.on_disconnect = None
+        if callback is not None:
+            callback()
