@@ -3,22 +3,23 @@
 from __future__ import annotations
 
 import atexit
-import ctypes
 import functools
 import hashlib
 import os
-import resource
 import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Literal
 
+from tests.harness import fork_server
+from tests.harness.children import die_with_parent
+from tests.harness.fork_server import ForkedProcess
 from tests.harness.ports import PortLease, lease_port
 from tests.harness.readiness import is_ready
 from tests.harness.timeouts import PATIENCE
@@ -28,8 +29,6 @@ Kind = Literal["etcd", "vard"]
 
 TOKEN = "etcd-cluster"
 
-_PR_SET_PDEATHSIG = 1
-_LIBC = ctypes.CDLL(None, use_errno=True)
 _LIVE: set[Server] = set()
 
 
@@ -107,7 +106,7 @@ class Server:
         self.directory = Path(tempfile.mkdtemp(prefix=f"vard-http-test-{kind}-"))
         self._initial_cluster = initial_cluster or f"{self.endpoint.name}={self.endpoint.peer_url}"
         self._initial_cluster_state = initial_cluster_state
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: subprocess.Popen[bytes] | ForkedProcess | None = None
 
     def __enter__(self) -> Server:
         return self
@@ -172,16 +171,22 @@ class Server:
         """Starts the process and does not wait for it."""
         if self.alive:
             raise RuntimeError(f"{self.endpoint.name} is running already")
-        with (self.directory / "log").open("ab") as log:
-            self._process = subprocess.Popen(
-                self.command(),
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                cwd=Path(__file__).parents[2],
-                start_new_session=True,
-                preexec_fn=dies_with(os.getpid(), self.limits),
-            )
+        command = self.command()
+        log_path = self.directory / "log"
+        program_length = len(fork_server.COMMAND)
+        if command[:program_length] == fork_server.COMMAND:
+            self._process = ForkedProcess(command[program_length:], log_path, self.limits)
+        else:
+            with log_path.open("ab") as log:
+                self._process = subprocess.Popen(
+                    command,
+                    stdin=subprocess.DEVNULL,
+                    stdout=log,
+                    stderr=subprocess.STDOUT,
+                    cwd=fork_server.ROOT,
+                    start_new_session=True,
+                    preexec_fn=functools.partial(die_with_parent, os.getpid(), self.limits),
+                )
         _LIVE.add(self)
 
     def start(self, timeout: float = PATIENCE) -> None:
@@ -213,7 +218,10 @@ class Server:
     def pause(self) -> None:
         """SIGSTOP, and waits until all threads have stopped: it keeps its connections only."""
         self.signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, self.pid, os.WSTOPPED)
+        if isinstance(self._process, ForkedProcess):
+            self._process.wait_until_stopped()
+        else:
+            os.waitid(os.P_PID, self.pid, os.WSTOPPED)
 
     def resume(self) -> None:
         """SIGCONT."""
@@ -241,7 +249,7 @@ class Server:
         shutil.rmtree(self.directory, ignore_errors=True)
         self.endpoint.release()
 
-    def _running(self) -> subprocess.Popen[bytes]:
+    def _running(self) -> subprocess.Popen[bytes] | ForkedProcess:
         if self._process is None:
             raise RuntimeError(f"{self.endpoint.name} was never started")
         return self._process
@@ -293,19 +301,6 @@ def etcd_release() -> tuple[int, int]:
     told = subprocess.run([_etcd(), "--version"], capture_output=True, text=True, check=True)
     major, minor, *_ = told.stdout.partition("etcd Version: ")[2].split(".")
     return int(major), int(minor)
-
-
-def dies_with(parent: int, limits: Mapping[int, tuple[int, int]]) -> Callable[[], None]:
-    """Return a `preexec_fn` that sets `limits`, and has the child killed when `parent` ends."""
-
-    def in_child() -> None:
-        _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-        for which, limit in limits.items():
-            resource.setrlimit(which, limit)
-        if os.getppid() != parent:
-            os._exit(1)
-
-    return in_child
 
 
 def _close_all() -> None:

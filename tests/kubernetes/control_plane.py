@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import http.client
 import json
 import os
@@ -15,9 +16,10 @@ from pathlib import Path
 from typing import Any
 
 from tests.cluster.secure import Authority
+from tests.harness.children import die_with_parent
 from tests.harness.cluster import leader_name
 from tests.harness.ports import lease_port
-from tests.harness.processes import Endpoint, Kind, Server, dies_with
+from tests.harness.processes import Endpoint, Kind, Server
 from tests.kubernetes.loopback import foreign_addresses
 
 HOST = "127.0.0.1"
@@ -51,7 +53,7 @@ class Program:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                preexec_fn=dies_with(os.getpid(), {}),
+                preexec_fn=functools.partial(die_with_parent, os.getpid(), {}),
             )
 
     def check(self) -> None:
