@@ -1,4 +1,4 @@
-# make run | cluster | debug | test | lint | clean; all of them work in a virtual environment of their own.
+# `make help` lists the targets. They install Python packages only into the virtual environment.
 
 PYTHON ?= python3
 VENV := .venv
@@ -7,6 +7,8 @@ INSTALL := $(BIN)/pip install -q --constraint constraints.txt
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start many processes, each of which would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
+# etcd and promtool are unpacked into the virtual environment. An installed one takes precedence.
+export PATH := $(PATH):$(abspath $(BIN))
 
 # $(call debian,PACKAGES): install Debian packages as root or through sudo, or say what to run.
 define debian
@@ -17,37 +19,51 @@ define debian
 	|| { echo "Could not install it. Have root run: apt-get install $(1)" >&2; false; }
 endef
 
-.PHONY: help run cluster debug tools test unit test-simulation test-reckoning test-clusters test-conformance test-unit test-rest lint dist docs screenshots upgrade clean patroni kubernetes simulate campaign fuzz bench-vard bench-etcd bench-compare
+# $(call unpack,PROGRAM,PACKAGES): unless PROGRAM exists, copy the programs of Debian packages into
+# the virtual environment. Installing these packages would start their services.
+define unpack
+	command -v $(1) >/dev/null || { echo "Unpacking Debian's $(2) into $(BIN)"; \
+	    scripts/unpack-debian $(BIN) $(2); }
+endef
+
+.PHONY: help run cluster dev-cluster lint unit test test-slow test-all test-pythons coverage etcd \
+    system-deps dist docs screenshots patroni kubernetes simulate faults fuzz bench-vard \
+    bench-etcd bench-compare upgrade clean test-simulation test-verification test-clusters \
+    test-conformance test-e2e
+# The groups of tests must not overlap, even under `make -j`.
+.NOTPARALLEL:
 
 help:
-	@echo "make run      install, and serve on http://127.0.0.1:2379 (data: default.vard/);"
-	@echo "              PORT=12379 takes that port and the next"
-	@echo "make cluster  install, and run three nodes on this machine (data: cluster.vard/)"
-	@echo "make debug    install, and run a cluster to break in this terminal; FLAGS='--nodes 5'"
-	@echo "make test     install, check the code and run all tests"
-	@echo "make lint     install, and only check the code"
-	@echo "make unit     install, and only run the unit tests"
-	@echo "make dist     build sdist and wheel into dist/; install the wheel elsewhere, and use it"
-	@echo "make docs     build the documentation's site into site/"
-	@echo "make patroni  run PostgreSQL under Patroni on three members, and kill some of them;"
-	@echo "              by both APIs, or FLAGS=etcd3"
-	@echo "make kubernetes"
-	@echo "              run a real Kubernetes control plane on three members, and kill and pause them;"
-	@echo "              FLAGS='--objects 500 --secrets-mb 20 --store etcd'"
-	@echo "make simulate clusters in virtual time, fresh seeds or SEEDS=0:1000; FLAGS='--profile nodes-chaos'"
-	@echo "make campaign real members under kills, partitions, broken disks, power cuts, moved clocks;"
-	@echo "              FLAGS='--nodes 5 --seconds 60 --seed 1 --faults kill,partition'"
-	@echo "make fuzz     try hostile input for a minute a target; FLAGS='--seconds 600 --target http'"
+	@echo "make run           serve on http://127.0.0.1:2379 (data in default.vard/); PORT=12379"
+	@echo "make cluster       run three members on this machine (data in cluster.vard/)"
+	@echo "make dev-cluster   run a temporary cluster to inject faults into; FLAGS='--nodes 5'"
+	@echo
+	@echo "make test          lint, unit tests, golden records, short simulations, main paths"
+	@echo "make test-all      the same, then all other tests; PYTHONS='3.13 3.14' repeats it on those"
+	@echo "make test-pythons  run 'make test' on Python 3.13 and 3.14 (needs micromamba)"
+	@echo "make lint          check style, types and imports"
+	@echo "make unit          run only the unit tests"
+	@echo "make coverage      measure the line coverage of all tests"
+	@echo "make system-deps   install the Debian packages that 'make test-all' needs (root or sudo)"
+	@echo
+	@echo "make simulate      simulate clusters in virtual time; SEEDS=0:1000 FLAGS='--profile nodes-chaos'"
+	@echo "make faults        inject kills, partitions, disk faults and clock jumps into real members;"
+	@echo "                   FLAGS='--nodes 5 --seconds 60 --seed 1 --faults kill,partition'"
+	@echo "make fuzz          fuzz each parser for a minute; FLAGS='--seconds 600 --target http'"
+	@echo "make kubernetes    run a Kubernetes control plane on three members, and kill and pause them;"
+	@echo "                   FLAGS='--objects 500 --secrets-mb 20 --store etcd'"
+	@echo "make patroni       fail PostgreSQL over under Patroni; installs PostgreSQL; FLAGS=etcd3"
+	@echo "make bench-compare benchmark vard_http beside etcd; see docs/benchmarks.md"
 	@echo "make bench-vard, make bench-etcd"
-	@echo "              vard's own bench on three fresh nodes; FLAGS='--threads 8 --requests 100'"
-	@echo "make bench-compare"
-	@echo "              measure vard_http beside etcd; see docs/benchmarks.md"
-	@echo "make screenshots"
-	@echo "              make docs/images anew, from a real cluster in a real browser and terminal"
-	@echo "make upgrade  write the newest versions of all dependencies to constraints.txt; then test"
-	@echo "make clean    remove what these made, but no data"
+	@echo "                   run vard's own benchmark; FLAGS='--threads 8 --requests 100'"
+	@echo
+	@echo "make dist          build the sdist and the wheel into dist/, and try the wheel"
+	@echo "make docs          build the documentation site into site/"
+	@echo "make screenshots   regenerate docs/images"
+	@echo "make upgrade       write the newest versions of all dependencies to constraints.txt"
+	@echo "make clean         remove everything that these targets made, except data"
 
-# Clients are served on PORT, members on the next one.
+# Clients connect to PORT, and peers to the next port.
 PORT := 2379
 URL = http://127.0.0.1:$(PORT)
 PEER_URL = http://127.0.0.1:$$(($(PORT) + 1))
@@ -67,42 +83,80 @@ cluster: $(VENV)/.run
 	@$(BIN)/vard-http dev --logs none --data-dir cluster.vard \
 	    --base-port 12379 --port-step 10000
 
-# make debug of vard opened a terminal on a cluster, too.
-debug: $(VENV)/.run
+dev-cluster: $(VENV)/.run
 	@$(BIN)/vard-http dev $(FLAGS)
 
-# What tests need of Debian. Without it some are left out; CI insists on etcd, the judge of many.
-tools: $(VENV)/.dev
-	@lacking=; for program in chromium curl openssl strace tmux; do \
-	    command -v $$program >/dev/null || lacking="$$lacking $$program"; done; \
-	$(BIN)/playwright --version >/dev/null 2>&1 || lacking="$$lacking libatomic1"; \
-	test -z "$$lacking" || $(call debian,$$lacking) || true
-	@{ command -v etcd && command -v etcdctl; } >/dev/null || { $(call debian,etcd-server etcd-client) && { \
-	    test ! -d /run/systemd/system || $$sudo systemctl disable --now etcd; }; } || true
+# Many tests compare vard_http with etcd. CI fails without it; elsewhere those tests are left out.
+etcd: $(VENV)/.dev
+	@$(call unpack,etcd,etcd-server) || test -z "$(CI)"
+	@$(call unpack,etcdctl,etcd-client) || test -z "$(CI)"
 
-test: lint tools
-	@if command -v etcd >/dev/null; then $(ALL); \
-	elif test -n "$(CI)"; then echo "The tests need etcd." >&2; exit 1; \
-	else $(ALL) WHICH='-m "not etcd"' \
-	    && echo "Passed, but etcd is not installed: the tests that compare with it did not run."; fi
+# None of these packages runs a service. Tests that need a missing one are skipped.
+system-deps: $(VENV)/.dev
+	@missing=; for program in chromium curl openssl strace tmux; do \
+	    command -v $$program >/dev/null || missing="$$missing $$program"; done; \
+	command -v cc >/dev/null || missing="$$missing gcc libc6-dev"; \
+	$(BIN)/playwright --version >/dev/null 2>&1 || missing="$$missing libatomic1"; \
+	test -z "$$missing" || $(call debian,$$missing) || test -z "$(CI)"
+	@$(call unpack,promtool,prometheus) || test -z "$(CI)"
 
-# Most tests wait for real servers. Those that only reckon run beside them and give way to them.
-# Unit tests keep their priority: some have real timers. Four parts run at once, the others follow.
-PARTS := test-simulation test-reckoning test-clusters test-conformance test-unit
-test-simulation: PART := tests/simulation
-test-reckoning: PART := tests/verification
-test-clusters: PART := tests/faults tests/cluster tests/known_bugs
-test-conformance: PART := tests/conformance
-test-unit: PART := tests/unit
-test-simulation test-reckoning: GIVING_WAY := nice -n 19
-ALL := $(MAKE) --no-print-directory -j4 test-rest $(PARTS)
+# tests/conftest.py explains the markers. In-process tests get one worker a core. End-to-end tests
+# mostly wait for servers, so they get more; each file stays on one worker to share its servers.
+CORES := $(shell nproc)
+IN_PROCESS = $(BIN)/pytest $(FLAGS) -n $(CORES) --dist worksteal
+END_TO_END = $(BIN)/pytest $(FLAGS) -n $$((3 * $(CORES))) --dist loadfile --no-loadscope-reorder
+IF_ETCD = $$(command -v etcd >/dev/null || echo and not etcd)
 
-$(PARTS):
-	@$(GIVING_WAY) $(BIN)/pytest -p no:cacheprovider $(WHICH) $(PART) >$(VENV)/$@.log 2>&1; \
-	status=$$?; cat $(VENV)/$@.log; exit $$status
+test: lint etcd
+	@$(IN_PROCESS) -m "not slow and not e2e $(IF_ETCD)"
+	@$(END_TO_END) -m "not slow and e2e $(IF_ETCD)"
+	@command -v etcd >/dev/null || echo "etcd is missing: the tests that compare with it did not run."
 
-test-rest:
-	@$(BIN)/pytest $(WHICH) $(addprefix --ignore=tests/,simulation unit verification campaign cluster known_bugs conformance)
+test-slow: etcd system-deps
+	@$(IN_PROCESS) -m "slow and not e2e $(IF_ETCD)"
+	@$(END_TO_END) -m "slow and e2e $(IF_ETCD)"
+
+test-all: test test-slow
+	@$(call on_pythons,$(PYTHONS),test-all)
+
+test-pythons:
+	@$(call on_pythons,$(or $(PYTHONS),3.13 3.14),test)
+
+# $(call on_pythons,VERSIONS,TARGET): make TARGET with each of these Pythons from conda-forge.
+define on_pythons
+	for version in $(1); do \
+	    test -x build/python-$$version/bin/python \
+	    || micromamba create -qy -p "$$PWD/build/python-$$version" -c conda-forge python=$$version \
+	    && $(MAKE) $(2) PYTHONS= PYTHON=build/python-$$version/bin/python VENV=.venv-$$version \
+	    || exit; \
+	done
+endef
+
+coverage: $(VENV)/.dev
+	@$(BIN)/coverage erase
+	@$(MAKE) --no-print-directory test test-slow FLAGS='--cov --cov-append --cov-report='
+	@$(BIN)/coverage report
+
+test-simulation test-verification: $(VENV)/.dev
+	@$(IN_PROCESS) tests/$(@:test-%=%)
+
+test-clusters: etcd system-deps
+	@$(END_TO_END) tests/cluster tests/faults tests/known_bugs
+
+test-conformance: etcd
+	@$(END_TO_END) tests/conformance
+
+test-e2e: etcd system-deps
+	@$(END_TO_END) -m e2e
+
+# Earlier names of targets.
+.PHONY: debug campaign tools test-unit test-reckoning test-rest
+debug: dev-cluster
+campaign: faults
+tools: etcd system-deps
+test-unit: unit
+test-reckoning: test-verification
+test-rest: test-e2e
 
 screenshots: $(VENV)/.dev
 	@command -v chromium >/dev/null || $(call debian,chromium)
@@ -112,7 +166,7 @@ screenshots: $(VENV)/.dev
 	@$(BIN)/python -m loadtest.picture
 
 unit: $(VENV)/.dev
-	@$(BIN)/pytest tests/unit
+	@$(IN_PROCESS) tests/unit
 
 lint: $(VENV)/.dev
 	$(BIN)/ruff check
@@ -126,7 +180,7 @@ dist: $(VENV)/.dev
 	@$(BIN)/python -m tests.packaging
 
 docs: $(VENV)/.docs
-	@$(BIN)/python -m tests.packaging.reference
+	@$(BIN)/python -m scripts.client_reference
 	@$(BIN)/zensical build --strict
 	@echo "The site is in site/; begin with site/index.html"
 
@@ -140,7 +194,7 @@ kubernetes: $(VENV)/.dev
 simulate: $(VENV)/.dev
 	@$(BIN)/python -m tests.simulation $(if $(SEEDS),--seeds $(SEEDS)) $(FLAGS)
 
-campaign: $(VENV)/.dev
+faults: $(VENV)/.dev
 	@$(BIN)/python -m tests.faults $(FLAGS)
 
 fuzz: $(VENV)/.dev
@@ -150,13 +204,13 @@ bench-vard: $(VENV)/.run
 	@$(BIN)/python -m loadtest bench --service vard $(FLAGS)
 
 bench-etcd: $(VENV)/.run
-	@command -v etcd >/dev/null || $(call debian,etcd-server)
+	@$(call unpack,etcd,etcd-server)
 	@$(BIN)/python -m loadtest bench --service etcd $(FLAGS)
 
-# Interrupted, it still writes its report; FLAGS='--rows all --resume' goes on.
+# It writes its report even if it is interrupted; FLAGS='--rows all --resume' continues.
 bench-compare: $(VENV)/.loadtest
 	@command -v wrk >/dev/null || $(call debian,wrk)
-	@command -v etcd >/dev/null || $(call debian,etcd-server)
+	@$(call unpack,etcd,etcd-server)
 	@command -v h2load >/dev/null || $(call debian,nghttp2-client)
 	@test -d /usr/share/gocode/src/go.etcd.io/etcd || $(call debian,golang-go golang-etcd-server-dev)
 	@$(BIN)/python -m loadtest compare --out docs/benchmarks --page docs/benchmarks.md \
@@ -169,16 +223,16 @@ upgrade:
 	@build/upgrade/bin/pip list --format=freeze --exclude-editable --exclude pip >constraints.txt
 
 clean:
-	rm -rf $(VENV) build dist site docs/reference.md *.egg-info .cache .mypy_cache .ruff_cache .pytest_cache .hypothesis \
+	rm -rf $(VENV) .venv-* .coverage* build dist site docs/reference.md *.egg-info .cache .mypy_cache .ruff_cache .pytest_cache .hypothesis \
 	    .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
-# Made anew when PYTHON is not what made it, or was upgraded since: then its packages are elsewhere.
+# The environment is recreated if another Python made it, as its packages would not be found.
 # Debian has ensurepip, and so pip, in a package of its own.
 $(VENV)/pyvenv.cfg: FORCE
 	@which='import sys; print(sys.version, sys.base_prefix)'; \
 	test "$$($(PYTHON) -c "$$which")" = "$$($(BIN)/python -c "import pip; $$which" 2>&1)" || { \
-	    test ! -e $@ || echo "Making $(VENV) anew, for $$($(PYTHON) --version)"; \
+	    test ! -e $@ || echo "Recreating $(VENV) for $$($(PYTHON) --version)"; \
 	    $(PYTHON) -c 'import ensurepip' 2>/dev/null || $(call debian,python3-venv); \
 	    $(PYTHON) -m venv --clear $(VENV); }
 

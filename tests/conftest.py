@@ -1,9 +1,41 @@
-"""What holds for all tests, however the run was started."""
+"""This module sorts the tests into tiers, and gives them the same environment however they start.
 
-from __future__ import annotations
+Two markers, both assigned here by folder, make four groups that run one after another:
 
+- `e2e` tests run real servers in real time. The others compute, and would starve them of CPU.
+- `slow` tests are left out of `make test`. A test that is marked `smoke` is never slow.
+"""
+
+import os
 import signal
+import sys
+from pathlib import Path
 
-if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
-    # So a shell starts its background jobs, and what tests start and interrupt would inherit it.
-    signal.signal(signal.SIGINT, signal.default_int_handler)
+import pytest
+
+TESTS = Path(__file__).parent
+
+IN_PROCESS_FOLDERS = {"fuzz", "simulation", "unit", "verification"}
+"""Tests in any other folder are marked `e2e`."""
+
+FAST_FOLDERS = {"harness", "surface", "unit"}
+"""Tests in any other folder are marked `slow`, unless they are marked `smoke`."""
+
+
+def pytest_configure():
+    # `make` puts etcd and promtool beside Python, and the virtual environment need not be active.
+    os.environ["PATH"] += os.pathsep + str(Path(sys.executable).parent)
+    # A shell starts background jobs with SIGINT ignored. Child processes would inherit that, and
+    # the tests could not interrupt them.
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.hookimpl(tryfirst=True)  # before `-m` deselects tests
+def pytest_collection_modifyitems(items):
+    for item in items:
+        folder = item.path.relative_to(TESTS).parts[0]
+        if folder not in IN_PROCESS_FOLDERS:
+            item.add_marker("e2e")
+        if folder not in FAST_FOLDERS and item.get_closest_marker("smoke") is None:
+            item.add_marker("slow")

@@ -40,7 +40,7 @@ def test_the_wheel_holds_the_package_with_its_data_and_nothing_else(
 
 def test_the_sdist_holds_the_whole_project(built: tuple[Path, Path]) -> None:
     top = {"LICENSE", "README.md", "CHANGELOG.md", "CONTRIBUTING.md", "Makefile", "pyproject.toml"}
-    wanted = top | source_files("vard_http", "tests", "docs", "config", "loadtest")
+    wanted = top | source_files("vard_http", "tests", "docs", "config", "loadtest", "scripts")
     assert wanted - names(built[0]) == set()
 
 

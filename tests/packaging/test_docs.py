@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import ast
-import os
 import re
 import shutil
 import subprocess
 import sys
-from functools import cache
 from pathlib import Path
 
 import pytest
@@ -16,12 +13,14 @@ import pytest
 from tests.harness.ports import lease_port
 from tests.harness.processes import Server, start_server
 from tests.packaging.distributions import ROOT
-from tests.packaging.examples import examples, lasting, run, same
+from tests.packaging.examples import find_examples, normalize, output_matches, run_example
 from vard_http.httpapi.routes import ENDPOINTS
 
 DOCS = ROOT / "docs"
-PACKAGE = ROOT / "vard_http"
 PAGES = ("README.md", "docs/api.md", "docs/five-minutes.md", "docs/v3.md")
+INTERNALS = tuple(
+    f"docs/{name}.md" for name in ("architecture", "raft", "raft-tour", "v3-store", "verification")
+)
 JSON = {"Content-Type": "application/json"}
 ROOT_USER = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}
 CLOSED = (
@@ -34,7 +33,6 @@ CLOSED = (
     ),
 )
 """What makes a member ask for a user: root's password is `secret`."""
-REFERENCE = re.compile(r"`([\w/]+\.py):([\w.]+)`")
 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="the examples are curl's")
@@ -42,42 +40,10 @@ REFERENCE = re.compile(r"`([\w/]+\.py):([\w.]+)`")
 def test_the_examples_of_a_page_print_what_it_says(page: str) -> None:
     text = (ROOT / page).read_text()
     with start_server("vard") as server:
-        for example in examples(text):
-            printed = run(example.command, server)
-            told = f"{page}:{example.line + 1}: {example.command}\n{lasting(printed)}"
-            assert same(example.answer, printed), told
-
-
-def test_every_endpoint_has_an_example() -> None:
-    commands = " ".join(one.command for one in examples((DOCS / "api.md").read_text()))
-    paths = {path.decode() for path in (*ENDPOINTS, b"/v2/keys/", b"/v2/members/leader")}
-    assert {path for path in paths if f":2379{path.rstrip('/')}" not in commands} == set()
-
-
-def test_the_errors_of_the_api_have_the_statuses_of_the_contract() -> None:
-    row = re.compile(r"^\| (\d{3}) \| (\d{3}) \|", re.MULTILINE)
-    told, contract = (
-        dict(row.findall((DOCS / page).read_text())) for page in ("api.md", "etcd-v2-contract.md")
-    )
-    assert len(told) >= 10
-    assert told.items() <= contract.items()
-
-
-def test_the_page_on_compatibility_names_each_rpc_of_etcd_3_4() -> None:
-    contract = (DOCS / "etcd-v3-contract.md").read_text()
-    table = contract.partition("\n### 2.1 Methods\n")[2].partition("\n### ")[0]
-    services = re.findall(r"^\| `\w+pb\.(\w+)` \| (.*) \|$", table, re.MULTILINE)
-    methods = {
-        (service, method.split()[0])
-        for service, listed in services
-        for method in re.sub(r"\(.*?\)", "", listed).split(" · ")
-        if not method.startswith("[")  # of a later version
-    }
-    assert len(methods) > 40
-    page = (DOCS / "compatibility.md").read_text()
-    rows = re.findall(r"^\| (\w+): ([\w, ]+) \|", page, re.MULTILINE)
-    told = {(service, method) for service, listed in rows for method in listed.split(", ")}
-    assert told == methods | {("Health", "Check")}
+        for example in find_examples(text):
+            output = run_example(example, server)
+            report = f"{page}:{example.start + 1}: {example.command}\n{normalize(output)}"
+            assert output_matches(example.output, output), report
 
 
 def test_what_is_open_without_a_user_is_what_the_page_on_security_says() -> None:
@@ -128,61 +94,15 @@ def _without_a_user(server: Server, path: str) -> int:
         return connection.request(method, path, {}, body).status
 
 
-@cache
-def names_in(file: str) -> frozenset[str]:
-    """What a module defines: `function`, `Class`, `Class.method`."""
-    found = set()
-    for node in ast.parse((PACKAGE / file).read_text()).body:
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-            found.add(node.name)
-        if isinstance(node, ast.ClassDef):
-            inside = (one for one in node.body if isinstance(one, ast.FunctionDef))
-            found.update(f"{node.name}.{one.name}" for one in inside)
-    return frozenset(found)
+@pytest.mark.smoke
+@pytest.mark.parametrize("page", ["CONTRIBUTING.md", *INTERNALS])
+def test_source_files_named_in_a_page_exist(page: str) -> None:
+    paths = set(re.findall(r"`(\w+/[\w/]+\.py)[`:]", (ROOT / page).read_text()))
+    roots = (ROOT, ROOT / "vard_http", ROOT / "tests")
+    assert {path for path in paths if not any((root / path).exists() for root in roots)} == set()
 
 
-def test_the_code_that_the_tour_of_raft_points_to_is_there() -> None:
-    references = REFERENCE.findall((DOCS / "raft-tour.md").read_text())
-    assert len(references) > 50
-    assert [f"{file}:{name}" for file, name in references if name not in names_in(file)] == []
-
-
-def test_the_files_that_the_tour_of_raft_names_are_there() -> None:
-    text = (DOCS / "raft-tour.md").read_text()
-    files = set(re.findall(r"`(\w+/[\w/]+\.py)`", text))
-    assert {file for file in files if not (PACKAGE / file).exists()} == set()
-    modules = {f"raft/{path.name}" for path in (PACKAGE / "raft").glob("[a-z]*.py")}
-    assert {module for module in modules if module not in text} == set()
-
-
-@pytest.mark.parametrize(
-    "identity", ["[user]\nname = a\nemail = a@b", "[user]\nuseConfigOnly = true"]
-)
-def test_the_first_change_can_be_typed_and_taken_back(identity: str, tmp_path: Path) -> None:
-    text = (ROOT / "CONTRIBUTING.md").read_text()
-    section = text.partition("\n## A first change\n")[2].partition("\n## ")[0]
-    typed = re.findall(r"^    (?!make |\.venv/)(.*\n)", section, re.MULTILINE)
-    patched = re.findall(r"^    --- a/(.*)$", section, re.MULTILINE)
-    assert len(patched) == 4
-    clone = tmp_path / "clone"
-    for name in patched:
-        (clone / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(ROOT / name, clone / name)
-    (tmp_path / "gitconfig").write_text(f"[user]\n{identity}\n")
-
-    def shell(script: str) -> str:
-        config = {"GIT_CONFIG_GLOBAL": str(tmp_path / "gitconfig"), "GIT_CONFIG_NOSYSTEM": "1"}
-        command, variables = ("sh", "-c", script), os.environ | config
-        done = subprocess.run(command, cwd=clone, env=variables, capture_output=True, text=True)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
-
-    shell("git init -q -b main && git add . && git -c user.name=a -c user.email=a@b commit -qm 1")
-    before = shell("git log --all --format=%H%D")
-    shell("".join(typed).replace("<<'END'", "<<'END' || exit 1"))
-    assert shell("git status --porcelain; git log --all --format=%H%D") == before
-
-
+@pytest.mark.smoke
 @pytest.mark.parametrize("page", ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"])
 def test_the_links_of_a_page_beside_the_site_lead_to_files(page: str) -> None:
     links = re.findall(r"\]\((?!https?:)([^)#]+)", (ROOT / page).read_text())

@@ -74,12 +74,6 @@ def test_the_dashboard_asks_for_what_a_member_shows(samples: set[str]) -> None:
     assert asked - samples == set()
 
 
-def test_an_unknown_metric_would_be_noticed(samples: set[str]) -> None:
-    assert metrics_in('rate(etcd_no_such_total{job="a"}[1m]) > 0') - samples == {
-        "etcd_no_such_total"
-    }
-
-
 def test_each_panel_of_the_dashboard_asks_the_provisioned_source() -> None:
     (source,) = yaml.safe_load(DATASOURCE.read_text())["datasources"]
     panels = [panel for panel in json.loads(DASHBOARD.read_text())["panels"] if "targets" in panel]

@@ -1,0 +1,1 @@
+"""These scripts generate files of the documentation; they are not part of the installed package."""
