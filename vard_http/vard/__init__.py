@@ -1,3 +1,6 @@
-"""vard's own wire protocol, for its clients and its benchmark (docs/vard-protocol.md)."""
+"""This package serves the wire protocol of vard, Verdi's key-value store, on the v2 keys.
+
+It lets vard's own clients and benchmark run against this server (docs/vard-protocol.md).
+"""
 
 from vard_http.vard.session import VardServer as VardServer

@@ -1,7 +1,8 @@
-"""vard's frames and what is in them, without any I/O (Shim.ml and VarDSerialization.ml).
+"""This module parses and encodes the frames of vard's protocol, without any I/O.
 
-A frame is its length, 4 bytes in little-endian order, and a text. A client's first frame is its id,
-each later one a request; the server sends nothing but answers.
+It follows vard's Shim.ml and VarDSerialization.ml. A frame is a 4-byte little-endian length
+followed by ASCII text. A client's first frame is its ID, and each later one is a request such as `1
+PUT key value -`. The server sends only responses.
 """
 
 import re
@@ -12,21 +13,23 @@ import msgspec
 from vard_http.statemachine.vard_sessions import MAX_VALUE_BYTES, Operation, Output, Rejection
 
 MAX_FRAME_BYTES: Final = MAX_VALUE_BYTES
-"""Bytes of a client's frame; vard passes a request on in one datagram, which holds no more."""
+"""vard forwards a request in a single datagram, which cannot be larger than this."""
 
 MAX_REQUEST_NUMBER: Final = 2**62 - 1
-"""OCaml's max_int; vard itself ends at a greater number."""
+"""This is OCaml's max_int. vard itself exits on a larger number."""
 
 LENGTH_PREFIX_BYTES: Final = 4
-_CLIENT: Final = re.compile(rb"[0-9a-f]{12}4[0-9a-f]{3}[89ab][0-9a-f]{15}")
+_CLIENT_ID: Final = re.compile(rb"[0-9a-f]{12}4[0-9a-f]{3}[89ab][0-9a-f]{15}")
+"""Matches the hex digits of a version 4 UUID."""
 _WORD: Final = rb"([/A-Za-z0-9]+|-)"
 _REQUEST: Final = re.compile(
     rb"0*([0-9]{1,19}) (GET|PUT|DEL|CAS|CAD) +%b +%b +%b[^/A-Za-z0-9]*" % (_WORD, _WORD, _WORD)
 )
-_BLANKS: Final = b" \t\n\f\r"
-_NONE: Final = b"-"
+"""Matches the request number, the operation, the key and two arguments."""
+_WHITESPACE: Final = b" \t\n\f\r"
+_NO_VALUE: Final = b"-"
 
-_REASONS: Final = {
+_REJECTION_REASONS: Final = {
     Rejection.DIRECTORY: b"it is a directory",
     Rejection.BELOW_A_KEY: b"a part of its path is a key",
     Rejection.FOREIGN_VALUE: b"its value has characters that this protocol does not know",
@@ -34,13 +37,14 @@ _REASONS: Final = {
 
 
 class FrameError(ValueError):
-    """What a client sent is not of vard's protocol; there is no way to go on with it."""
+    """Raised for input that violates the protocol. The connection cannot continue."""
 
 
 class Request(msgspec.Struct, frozen=True):
-    """VarD.v's `input` and its number; `expected` of CAS is None if there is to be no key.
+    """A Request is VarD.v's `input` together with its request number.
 
-    The fields are the last ones of a ClientRequest.
+    For a CAS, an `expected` of None means that the key must not exist. The fields are the last
+    fields of a ClientRequest, in the same order.
     """
 
     number: int
@@ -51,15 +55,15 @@ class Request(msgspec.Struct, frozen=True):
 
 
 def take_frame(buffer: bytearray) -> bytes | None:
-    """Take the next frame out of what has come; None if it is not complete.
+    """Removes the next frame from `buffer` and returns it, or None if it is incomplete.
 
-    Raises FrameError for one too large.
+    Raises FrameError if the frame is too large.
     """
     if len(buffer) < LENGTH_PREFIX_BYTES:
         return None
     end = LENGTH_PREFIX_BYTES + int.from_bytes(buffer[:LENGTH_PREFIX_BYTES], "little")
     if end > LENGTH_PREFIX_BYTES + MAX_FRAME_BYTES:
-        raise FrameError(f"a frame of {end - LENGTH_PREFIX_BYTES} bytes is announced")
+        raise FrameError(f"a frame of {end - LENGTH_PREFIX_BYTES} bytes is too large")
     if len(buffer) < end:
         return None
     frame = bytes(buffer[LENGTH_PREFIX_BYTES:end])
@@ -68,52 +72,53 @@ def take_frame(buffer: bytearray) -> bytes | None:
 
 
 def parse_client_id(frame: bytes) -> bytes:
-    """The 16 bytes of a client's id, the hex digits of a random UUID. Raises FrameError."""
-    if not _CLIENT.fullmatch(frame):
-        raise FrameError("the id of the client is not a UUID of version 4")
+    """Returns the 16 bytes of the client ID in a first frame. Raises FrameError."""
+    if not _CLIENT_ID.fullmatch(frame):
+        raise FrameError("the client ID is not a version 4 UUID")
     return bytes.fromhex(frame.decode())
 
 
 def parse_request(frame: bytes) -> Request:
-    """The request in `frame`. Raises FrameError.
+    """Parses a request. Raises FrameError.
 
-    vard reads as far as it understands and passes over the rest, so that CAS would write a part of
-    a value; here all of it has to be understood.
+    vard ignores the rest of a request that it cannot parse, so a CAS could write a truncated value.
+    This function rejects such a request.
     """
-    match = _REQUEST.fullmatch(frame.strip(_BLANKS))
+    match = _REQUEST.fullmatch(frame.strip(_WHITESPACE))
     if match is None:
         raise FrameError("not a request")
     digits, name, key, first, second = match.groups()
     number = int(digits)
     if number > MAX_REQUEST_NUMBER:
-        raise FrameError("the number of the request is too large")
+        raise FrameError("the request number is too large")
     operation = cast(Operation, name.decode().lower())
     if operation == "put":
         return Request(number, operation, key, first)
     if operation == "cas":
-        return Request(number, operation, key, second, None if first == _NONE else first)
+        return Request(number, operation, key, second, None if first == _NO_VALUE else first)
     if operation == "cad":
         return Request(number, operation, key, expected=first)
     return Request(number, operation, key)
 
 
 def encode_response(number: int, output: Output) -> bytes:
-    """The frame that answers a request that was carried out, or refused by the store."""
+    """Returns the frame for a request that was applied, or that the store rejected."""
     if output.rejection is not Rejection.NONE:
-        return encode_error(number, output.key, _REASONS[output.rejection])
-    value, old = (_NONE if word is None else word for word in (output.value, output.old))
+        return encode_error(number, output.key, _REJECTION_REASONS[output.rejection])
+    value = _NO_VALUE if output.value is None else output.value
+    old = _NO_VALUE if output.old is None else output.old
     return _frame(b"Response %d %b %b %b" % (number, output.key, value, old))
 
 
 def encode_not_leader(number: int) -> bytes:
-    """The frame that says that somebody else leads, and that the request came to nothing."""
+    """Returns the frame that says that this member is not the leader and nothing was applied."""
     return _frame(b"NotLeader %d" % number)
 
 
 def encode_error(number: int, key: bytes, reason: bytes) -> bytes:
-    """The frame that says why a request came to nothing.
+    """Returns a frame that says why a request was rejected.
 
-    vard has none such; its clients say that they cannot parse it, show it, and raise an exception.
+    vard has no such frame. Its clients fail to parse it, print it and raise an exception.
     """
     return _frame(b"Error %d %b: %b" % (number, key, reason))
 

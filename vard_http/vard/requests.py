@@ -1,4 +1,8 @@
-"""What becomes of a request: the leader has it applied once, others say that they do not lead."""
+"""This module proposes the requests of vard's clients to Raft and reports their outcomes.
+
+Only the leader accepts requests. The state machine caches each client's last output, so a request
+that is retried is applied only once.
+"""
 
 import functools
 from collections.abc import Callable, Iterable
@@ -12,11 +16,14 @@ from vard_http.v2.store.auth_store import GUEST, Accounts, allows
 from vard_http.vard.codec import Request, encode_error, encode_not_leader, encode_response
 
 Reply = Callable[[bytes | None], None]
-"""Takes the answer's frame; empty: there is none; None: what became of the request is unknown."""
+"""Receives the response frame.
+
+It is empty if no response is due, and None if the outcome is unknown.
+"""
 
 
 class PendingRequest(msgspec.Struct, eq=False):
-    """A request that is on its way through the log."""
+    """A PendingRequest has been proposed and has no outcome yet."""
 
     client: bytes
     number: int
@@ -24,69 +31,77 @@ class PendingRequest(msgspec.Struct, eq=False):
 
 
 class RequestProposer:
-    """Carries out what clients ask of `node`."""
+    """A RequestProposer checks and proposes the requests of all vard connections of a member."""
 
-    def __init__(self, node: ServerReplica) -> None:
-        self._node = node
-        self._accounts = Accounts(node.store)
-        self._waiting: set[PendingRequest] = set()
-        node.leadership.observers.append(self._leader_changed)
+    def __init__(self, replica: ServerReplica) -> None:
+        self._replica = replica
+        self._accounts = Accounts(replica.store)
+        self._pending: set[PendingRequest] = set()
+        replica.leadership.observers.append(self._leader_changed)
 
     def submit(self, client: bytes, request: Request, reply: Reply) -> None:
-        """Call `reply` once, at once or later."""
-        node = self._node
-        if not node.is_leader:
+        """Submits a request.
+
+        `reply` is called exactly once, possibly before this method returns.
+        """
+        replica = self._replica
+        if not replica.is_leader:
             reply(encode_not_leader(request.number))
             return
-        asked = msgspec.structs.astuple(request)
-        command = ClientRequest(node.clock.time_ns(), client, *asked)
-        if node.store.auth_enabled():
-            guest, key = self._accounts.role(GUEST), command.path[2:] or b"/"
+        fields = msgspec.structs.astuple(request)
+        command = ClientRequest(replica.clock.time_ns(), client, *fields)
+        if replica.store.auth_enabled():
+            # The protocol has no credentials, so every client has the guest role.
+            guest = self._accounts.role(GUEST)
+            key = command.path[len(b"/1") :] or b"/"
             write = request.operation != "get"
             if guest is None or not allows(guest, key, write=write, recursive=False):
                 reply(encode_error(request.number, request.key, b"it requires user authentication"))
                 return
-        if node.quota.rejects(command.added_bytes):
+        if replica.quota.rejects(command.added_bytes):
             reply(encode_error(request.number, request.key, b"there is no space left"))
             return
-        waiting = PendingRequest(client, request.number, reply)
-        self._waiting.add(waiting)
-        node.propose_as_leader(command, functools.partial(self._done, waiting))
+        pending = PendingRequest(client, request.number, reply)
+        self._pending.add(pending)
+        replica.propose_as_leader(command, functools.partial(self._on_outcome, pending))
 
-    def _done(self, waiting: PendingRequest, outcome: object) -> None:
+    def _on_outcome(self, pending: PendingRequest, outcome: object) -> None:
         if isinstance(outcome, NotLeader):
-            self._settle(waiting, encode_not_leader(waiting.number))
+            self._finish(pending, encode_not_leader(pending.number))
         elif isinstance(outcome, ReplicaError):
-            self._settle(waiting, None)
+            self._finish(pending, None)
         else:
-            self._settle_from_cache(waiting)
+            self._finish_from_cache(pending)
 
-    def _settle_from_cache(self, waiting: PendingRequest) -> None:
-        """Answer with what the replicated cache says; a request that is not there was lost."""
-        last = self._node.machine.clients.last(waiting.client)
-        if last is None or last.number < waiting.number:
-            self._settle(waiting, encode_not_leader(waiting.number))
-        elif last.number == waiting.number:
-            self._settle(waiting, encode_response(last.number, last.output))
+    def _finish_from_cache(self, pending: PendingRequest) -> None:
+        """Responds from the replicated output cache. A request that is missing there was lost."""
+        last = self._replica.machine.clients.last(pending.client)
+        if last is None or last.number < pending.number:
+            self._finish(pending, encode_not_leader(pending.number))
+        elif last.number == pending.number:
+            self._finish(pending, encode_response(last.number, last.output))
         else:
-            self._settle(waiting, b"")
+            # The client has since sent a newer request, and vard does not respond to older ones.
+            self._finish(pending, b"")
 
-    def _settle(self, waiting: PendingRequest, frame: bytes | None) -> None:
-        if waiting in self._waiting:
-            self._waiting.remove(waiting)
-            waiting.reply(frame)
+    def _finish(self, pending: PendingRequest, frame: bytes | None) -> None:
+        if pending in self._pending:
+            self._pending.remove(pending)
+            pending.reply(frame)
 
     def _leader_changed(self) -> None:
-        """Find out which of the requests in this node's log were lost with its leadership.
+        """Resolves the pending requests after another member has become the leader.
 
-        Once a linearizable read is possible, all entries of earlier terms that still are in the log
-        are applied, and those that are not there never will be.
+        Once a linearizable read succeeds, every entry of an earlier term has either been applied or
+        been discarded for good.
         """
-        node = self._node
-        if node.leader not in (NOBODY, node.me) and self._waiting:
-            node.read(functools.partial(self._overtaken, list(self._waiting)))
+        replica = self._replica
+        if replica.leader not in (NOBODY, replica.me) and self._pending:
+            replica.read(functools.partial(self._on_caught_up, list(self._pending)))
 
-    def _overtaken(self, waiting: Iterable[PendingRequest], failure: ReplicaError | None) -> None:
+    def _on_caught_up(
+        self, pending: Iterable[PendingRequest], failure: ReplicaError | None
+    ) -> None:
         if failure is None:
-            for each in waiting:
-                self._settle_from_cache(each)
+            for request in pending:
+                self._finish_from_cache(request)

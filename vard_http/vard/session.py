@@ -1,4 +1,4 @@
-"""The clients that are connected by vard's protocol, one session for each."""
+"""This module handles the connections of vard's clients, with timeouts and backpressure."""
 
 import asyncio
 import contextlib
@@ -10,6 +10,7 @@ import structlog
 from vard_http.net import ConnectionLimiter
 from vard_http.replica import ServerReplica
 from vard_http.vard.codec import (
+    LENGTH_PREFIX_BYTES,
     MAX_FRAME_BYTES,
     FrameError,
     parse_client_id,
@@ -21,93 +22,93 @@ from vard_http.vard.requests import RequestProposer
 log = structlog.get_logger("vard")
 
 MAX_PENDING_REQUESTS: Final = 64
-"""Requests of one connection that are on their way at a time."""
+"""Limits the requests that one connection may have in flight."""
 
 MAX_FRAMES_PER_BATCH: Final = 64
-"""Requests of one connection that are taken in before others get their turn."""
+"""After this many frames, a connection yields to the event loop."""
 
-MAX_BUFFERED_BYTES: Final = 4 + MAX_FRAME_BYTES
-"""Bytes that may wait; a whole frame is among more of them."""
+MAX_BUFFERED_BYTES: Final = LENGTH_PREFIX_BYTES + MAX_FRAME_BYTES
+"""Reading pauses above this size, at which the buffer must contain a complete frame."""
 
 CLIENT_TIMEOUT_SECONDS: Final = 10.0
-"""Seconds in which a client has to say its id, to finish a frame, and to read what it is sent."""
+"""A client has this long to send its ID, to complete a frame, or to read its responses."""
 
 
 class VardServer:
-    """Serves vard's clients, who are in a `crowd`; `named` has the sessions by client."""
+    """A VardServer holds the state that all sessions share. `sessions` is keyed by client ID."""
 
     def __init__(
         self,
-        node: ServerReplica,
+        replica: ServerReplica,
         limiter: ConnectionLimiter,
         timeout: float = CLIENT_TIMEOUT_SECONDS,
     ) -> None:
-        self.requests = RequestProposer(node)
+        self.requests = RequestProposer(replica)
         self.limiter = limiter
         self.timeout = timeout
         self.sessions: dict[bytes, Session] = {}
 
     def make_session(self) -> "Session":
-        """A protocol for a connection that comes in."""
+        """Returns the asyncio protocol for a new connection."""
         return Session(self)
 
 
 class Session(asyncio.Protocol):
-    """Reads requests and writes answers.
+    """A Session reads the requests of one connection and writes the responses.
 
-    As in vard it ends at anything that is not understood, and when the client sends no more.
+    As in vard, it closes the connection on invalid input and when the client stops sending.
     """
 
-    def __init__(self, clients: VardServer) -> None:
-        self._clients = clients
-        self._client: bytes | None = None
-        self._went_on = False
-        """Whether the client has finished a frame, or read, since the crowd last heard of it."""
+    def __init__(self, server: VardServer) -> None:
+        self._server = server
+        self._client_id: bytes | None = None
+        self._made_progress = False
+        """Is true if the client has completed a frame or read since `_update_reservation`."""
         self._buffer = bytearray()
         self._transport: asyncio.Transport | None = None
-        self._waiting = 0
-        self._paused = False
-        self._working = False
+        self._pending = 0
+        self._writing_paused = False
+        self._processing = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self._note_held()
-        if not self._clients.limiter.admit(self):
+        self._update_reservation()
+        if not self._server.limiter.admit(self):
             self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
-        clients = self._clients
-        clients.limiter.remove(self)
-        clients.limiter.memory.release(self)
-        if self._client is not None and clients.sessions.get(self._client) is self:
-            del clients.sessions[self._client]
+        server = self._server
+        server.limiter.remove(self)
+        server.limiter.memory.release(self)
+        if self._client_id is not None and server.sessions.get(self._client_id) is self:
+            del server.sessions[self._client_id]
 
     def pause_writing(self) -> None:
-        self._paused = True
-        self._note_held()
+        self._writing_paused = True
+        self._update_reservation()
 
     def resume_writing(self) -> None:
-        self._paused = False
-        self._went_on = True
-        self._work()
+        self._writing_paused = False
+        self._made_progress = True
+        self._process_frames()
 
     def data_received(self, data: bytes) -> None:
         self._buffer += data
-        self._work()
-        if self._buffer and self._has_room:
-            self._acknowledge()
+        self._process_frames()
+        if self._buffer and self._accepts_requests:
+            self._send_quick_ack()
 
     def abort(self) -> None:
-        """Close at once, whatever is under way."""
+        """Closes the connection immediately, even if requests are pending."""
         if self._transport is not None:
             self._transport.abort()
 
-    def _acknowledge(self) -> None:
-        """Have the kernel confirm the part of a frame that is here.
+    def _send_quick_ack(self) -> None:
+        """Makes the kernel acknowledge a partial frame immediately.
 
-        vard's own client sends the length and then the text, which its kernel holds back until the
-        length is confirmed; ours would take 40 ms for that.
+        vard's client writes the length and the text separately. Nagle's algorithm holds back the
+        text until the length is acknowledged, and a delayed ACK would take 40 ms.
         """
         transport = self._transport
         sock = transport.get_extra_info("socket") if transport is not None else None
@@ -115,69 +116,77 @@ class Session(asyncio.Protocol):
             with contextlib.suppress(OSError):
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
-    def _work(self) -> None:
-        """Take in the frames that are here, as far as there is room for their requests."""
-        if self._working:
+    def _process_frames(self) -> None:
+        """Handles the buffered frames, as far as the limits on this connection allow."""
+        # `_reply` can call this method from within `_handle_frame`.
+        if self._processing:
             return
-        self._working = True
+        self._processing = True
         try:
             for _ in range(MAX_FRAMES_PER_BATCH):
-                if not self._has_room or (frame := take_frame(self._buffer)) is None:
+                if not self._accepts_requests or (frame := take_frame(self._buffer)) is None:
                     break
-                self._take(frame)
+                self._handle_frame(frame)
             else:
-                asyncio.get_running_loop().call_soon(self._work)
+                asyncio.get_running_loop().call_soon(self._process_frames)
         except FrameError as error:
-            log.debug("a client is disconnected", reason=str(error))
+            log.debug("closing a vard connection after invalid input", reason=str(error))
             self.abort()
         except Exception:
             log.exception("a request failed")
             self.abort()
         finally:
-            self._working = False
+            self._processing = False
         if self._transport is not None:
             if len(self._buffer) <= MAX_BUFFERED_BYTES:
                 self._transport.resume_reading()
             else:
                 self._transport.pause_reading()
-            self._note_held()
+            self._update_reservation()
 
     @property
-    def _has_room(self) -> bool:
+    def _accepts_requests(self) -> bool:
         is_open = self._transport is not None and not self._transport.is_closing()
-        return is_open and self._waiting < MAX_PENDING_REQUESTS and not self._paused
+        return is_open and self._pending < MAX_PENDING_REQUESTS and not self._writing_paused
 
-    def _take(self, frame: bytes) -> None:
-        self._went_on = True
-        clients = self._clients
-        if self._client is None:
-            self._client = parse_client_id(frame)
-            before = clients.sessions.get(self._client)
-            clients.sessions[self._client] = self
-            if before is not None:
-                before.abort()
+    def _handle_frame(self, frame: bytes) -> None:
+        self._made_progress = True
+        server = self._server
+        if self._client_id is None:
+            self._client_id = parse_client_id(frame)
+            previous = server.sessions.get(self._client_id)
+            server.sessions[self._client_id] = self
+            # As in vard, a client's new connection replaces its old one.
+            if previous is not None:
+                previous.abort()
         else:
             request = parse_request(frame)
-            self._waiting += 1
-            clients.requests.submit(self._client, request, self._reply)
+            self._pending += 1
+            server.requests.submit(self._client_id, request, self._reply)
 
     def _reply(self, frame: bytes | None) -> None:
-        self._waiting -= 1
+        self._pending -= 1
         if self._transport is None:
             return
         if frame is None:
+            # The protocol has no response for an unknown outcome.
             self.abort()
             return
         if frame:
             self._transport.write(frame)
         if self._buffer:
-            self._work()
+            self._process_frames()
 
-    def _note_held(self) -> None:
-        """Tell the crowd what is kept for the client, and until when it has to go on, if it has."""
-        transport, size = self._transport, len(self._buffer)
-        owes = self._paused or self._client is None or (size > 0 and self._has_room)
+    def _update_reservation(self) -> None:
+        """Reserves the buffered bytes, with a timeout if the connection waits for the client."""
+        transport = self._transport
+        size = len(self._buffer)
+        awaits_client = (
+            self._writing_paused or self._client_id is None or (size > 0 and self._accepts_requests)
+        )
         size += transport.get_write_buffer_size() if transport is not None else 0
-        patience = self._clients.timeout if owes else None
-        self._clients.limiter.memory.reserve(self, size, patience, restart_timeout=self._went_on)
-        self._went_on = False
+        timeout = self._server.timeout if awaits_client else None
+        self._server.limiter.memory.reserve(
+            self, size, timeout, restart_timeout=self._made_progress
+        )
+        self._made_progress = False

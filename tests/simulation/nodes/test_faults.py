@@ -123,7 +123,7 @@ def carry_out_what_was_answered(patch: pytest.MonkeyPatch) -> None:
 
 def _answer_the_latest(requests: RequestProposer, waiting: PendingRequest) -> None:
     last = requests._node.machine.clients._last[waiting.client]
-    requests._settle(waiting, encode_response(last.number, last.output))
+    requests._finish(waiting, encode_response(last.number, last.output))
 
 
 def restore_without_the_clients(patch: pytest.MonkeyPatch) -> None:
@@ -133,7 +133,7 @@ def restore_without_the_clients(patch: pytest.MonkeyPatch) -> None:
 def deny_what_may_come_about(patch: pytest.MonkeyPatch) -> None:
     def leader_changed(requests: RequestProposer) -> None:
         for waiting in list(requests._waiting):
-            requests._settle(waiting, encode_not_leader(waiting.number))
+            requests._finish(waiting, encode_not_leader(waiting.number))
 
     patch.setattr(RequestProposer, "_leader_changed", leader_changed)
 

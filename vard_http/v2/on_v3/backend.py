@@ -1,4 +1,8 @@
-"""An etcd's v3 store as the backend of the v2 API."""
+"""This module implements the v2 API's Backend interface on top of an upstream v3 store.
+
+A read is served from the mirror. A write is planned against the mirror and sent as a v3
+transaction; if a concurrent write makes its compares fail, it is planned again.
+"""
 
 import asyncio
 import contextlib
@@ -15,7 +19,7 @@ from vard_http.raft import NOBODY
 from vard_http.replica import MemberConflict, ReplicaError
 from vard_http.statemachine import Cluster, Member
 from vard_http.v2.api.backend import HEALTH_TIMEOUT_SECONDS, Outcome, OutcomeCallback
-from vard_http.v2.on_v3.layout import KEYS_ROOT, lease_id
+from vard_http.v2.on_v3.layout import KEYS_ROOT, lease_id, subtree_end
 from vard_http.v2.on_v3.planning import PlannedWrite
 from vard_http.v2.on_v3.upstream import UpstreamWatcher
 from vard_http.v2.store import Command, Create, Directory, Event, Store, StoreError, Sync, apply
@@ -24,30 +28,34 @@ from vard_http.v2.store.errors import UNAUTHORIZED
 from vard_http.v3.mvcc.permissions import RangeAccess, UserPermissions
 
 WRITE_TIMEOUT_SECONDS: Final = 7.0
-"""A write that others get ahead of again and again is given up after so long."""
+"""A write that keeps conflicting with other writes fails after this long."""
 
 EXPIRY_INTERVAL_SECONDS: Final = 0.5
 
 _NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 _MAX_LEASE_TTL_SECONDS: Final = 9_000_000_000
+_LEASE_IDS_PER_MILLISECOND: Final = 32
 
 
 class UpstreamAccounts(Accounts):
-    """Whether the etcd behind has users; the mirror has none."""
+    """Reports auth as enabled if the upstream requires it. The mirror itself has no users."""
 
-    def __init__(self, following: UpstreamWatcher) -> None:
-        super().__init__(following.mirror)
-        self._following = following
+    def __init__(self, upstream: UpstreamWatcher) -> None:
+        super().__init__(upstream.mirror)
+        self._upstream = upstream
 
     @property
     def enabled(self) -> bool:
-        return self._following.requires_auth()
+        return self._upstream.requires_auth()
 
     enabled_uncounted = enabled
 
 
 class GatewayBackend:
-    """Backend. Its members are the gateways, so that clients find their way to nobody else."""
+    """A GatewayBackend executes v2 requests on the upstream's keys.
+
+    It lists the gateways as the cluster's members, so that clients never discover the upstream.
+    """
 
     def __init__(self, upstream: UpstreamWatcher, cluster: Cluster, claimed_version: str) -> None:
         self.upstream = upstream
@@ -56,40 +64,48 @@ class GatewayBackend:
         self.claimed_version = claimed_version
         self.store: Store = mirror
         self.accounts: Accounts = UpstreamAccounts(upstream)
-        self.get, self.hold, self.watch = mirror.get, mirror.pin_reads, mirror.watch
-        self._rights: UserPermissions | None = None
-        self._numbers = count(secrets.randbits(5))
+        self.get = mirror.get
+        self.hold = mirror.pin_reads
+        self.watch = mirror.watch
+        self._permissions: UserPermissions | None = None
+        self._lease_numbers = count(secrets.randbelow(_LEASE_IDS_PER_MILLISECOND))
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def restricted_to(self, rights: UserPermissions) -> Self:
-        """The same for a user with these rights; `watch` does not ask for them."""
-        mine = copy(self)
-        mine._rights, mine.get = rights, mine._get
-        return mine
+    def restricted_to(self, permissions: UserPermissions) -> Self:
+        """Returns a copy that enforces a user's permissions.
+
+        The caller must check watches itself.
+        """
+        restricted = copy(self)
+        restricted._permissions = permissions
+        restricted.get = restricted._checked_get
+        return restricted
 
     def check_access(self, path: bytes, *, write: bool = False, recursive: bool = False) -> None:
-        """Raises StoreError (110) if the user may not touch `path`, or all in it if `recursive`.
+        """Raises StoreError 110 unless the user may access `path` and, if `recursive`, its subtree.
 
-        A directory is all that is in it. Where there is nothing yet there may be either.
+        A directory needs permission for its whole subtree. For a missing path, permission for
+        either the key or the subtree is enough.
         """
-        key, found = path.removeprefix(KEYS_ROOT), self._mirror.peek(path)
-        below = self._allows(key + b"/", key + b"0", write)
+        key = path.removeprefix(KEYS_ROOT)
+        found = self._mirror.peek(path)
+        subtree_allowed = self._allows(key + b"/", subtree_end(key), write)
         if isinstance(found, Directory):
-            allowed = below
+            allowed = subtree_allowed
         else:
-            allowed = self._allows(key, b"", write) or (found is None and below)
-        if not allowed or (recursive and not below):
+            allowed = self._allows(key, b"", write) or (found is None and subtree_allowed)
+        if not allowed or (recursive and not subtree_allowed):
             raise unauthorized_error()
 
     def _allows(self, key: bytes, end: bytes, write: bool) -> bool:
-        """v2 tells who writes what was there before: that takes the right to read, too."""
-        if self._rights is None:
+        """Checks one range. A write needs read permission too, because v2 returns the old value."""
+        if self._permissions is None:
             return True
         prefix = self.upstream.prefix
         needs = [RangeAccess(kind, prefix + key, end and prefix + end) for kind in {False, write}]
-        return all(map(self._rights.allows, needs))
+        return all(map(self._permissions.allows, needs))
 
-    def _get(
+    def _checked_get(
         self, path: bytes, recursive: bool = False, sorted: bool = False, *, now: int
     ) -> Event:
         self.check_access(path)
@@ -99,46 +115,51 @@ class GatewayBackend:
     def cluster_id(self) -> int:
         return int(self.upstream.header.get("cluster_id", 0))
 
-    def do(self, command: Command, done: OutcomeCallback, by: str = "") -> None:
+    def do(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
+        """Executes a command in the background and passes its outcome to the callback."""
+
         async def work() -> None:
             try:
                 async with asyncio.timeout(WRITE_TIMEOUT_SECONDS):
                     outcome = await self._write(command)
             except (ClientError, StoreError, TimeoutError) as error:
                 outcome = to_v2_error(error)
-            done(outcome)
+            callback(outcome)
 
         self.spawn(work())
 
-    def confirm(self, done: Callable[[ReplicaError | None], None]) -> None:
+    def confirm(self, callback: Callable[[ReplicaError | None], None]) -> None:
+        """Calls the callback once a read of the mirror is linearizable, or with an error."""
+
         async def work() -> None:
             try:
                 await self.caught_up()
             except ReplicaError as error:
-                done(error)
+                callback(error)
             else:
-                done(None)
+                callback(None)
 
         self.spawn(work())
 
     async def caught_up(self) -> None:
+        """Waits until the mirror has every acknowledged write. Raises ReplicaError."""
         try:
             await self.upstream.catch_up()
         except ClientError as error:
             raise ReplicaError(b"etcdserver: request timed out") from error
 
     def raft_position(self) -> tuple[int, int]:
-        """Backend.position; v3 tells no index of Raft's, so that is the revision."""
+        """Returns the revision and the Raft term. v3 headers do not carry the Raft index."""
         return self._mirror.index, int(self.upstream.header.get("raft_term", 0))
 
     @property
     def leader(self) -> int:
-        """Backend.leader: the first gateway."""
+        """Returns the first gateway, which is presented as the leader."""
         return next(iter(self.cluster.members), NOBODY)
 
     async def add_member(self, *_: object) -> Member:
-        """Backend.add_member: the members of the etcd behind are its own business."""
-        raise MemberConflict("a gateway has no members to change; the etcd behind it has")
+        """Rejects the change, because members are managed through the upstream."""
+        raise MemberConflict("a gateway cannot change members; use the upstream etcd")
 
     async def remove_member(self, *_: object) -> None:
         await self.add_member()
@@ -146,7 +167,10 @@ class GatewayBackend:
     update_member = remove_member
 
     async def is_healthy(self, *, check_space: bool) -> bool:
-        """Backend.is_well; what is full shows in a write only."""
+        """Returns whether the mirror catches up in time.
+
+        Only a write would reveal a full upstream.
+        """
         try:
             await asyncio.wait_for(self.caught_up(), HEALTH_TIMEOUT_SECONDS)
         except (ReplicaError, TimeoutError):
@@ -154,9 +178,9 @@ class GatewayBackend:
         return True
 
     async def run_expiry(self) -> None:
-        """Remove, until cancelled, what has expired; one gateway gets there first.
+        """Deletes expired nodes until cancelled. If several gateways try, one of them succeeds.
 
-        Files would go by their leases, too, but those last two seconds at least.
+        Leases would delete files too, but a lease lasts at least two seconds.
         """
         while True:
             await asyncio.sleep(EXPIRY_INTERVAL_SECONDS)
@@ -166,7 +190,10 @@ class GatewayBackend:
             self._mirror.sweep()
 
     async def _write(self, command: Command) -> Outcome:
-        """Plan, try, and plan again while others get ahead. Raises StoreError, ClientError."""
+        """Plans and commits a command, and retries after conflicts.
+
+        Raises StoreError, ClientError.
+        """
         assert not isinstance(command, Sync)
         self.check_access(command.path, write=True)
         is_current = False
@@ -174,6 +201,7 @@ class GatewayBackend:
             try:
                 planned = apply(self._mirror, command)
             except StoreError:
+                # The error may come from a stale mirror, so catch up once before reporting it.
                 if is_current:
                     raise
                 await self.upstream.catch_up()
@@ -181,46 +209,49 @@ class GatewayBackend:
                 continue
             assert isinstance(planned, PlannedWrite)
             key = planned.path.removeprefix(KEYS_ROOT)
+            # Writes to ancestors and to the bookkeeping keys need no permission.
             for begin, end in planned.transaction.written:
                 if begin.startswith(key) and not self._allows(begin, end, True):
                     raise unauthorized_error()
             if isinstance(command, Create) and command.in_order:
                 self._mirror.name_in_order(planned)
             if planned.leased_put is not None:
-                planned.leased_put["lease"] = await self._lease(planned.expires)
+                planned.leased_put["lease"] = await self._grant_lease(planned.expires)
             revision, event = await self.upstream.write(planned.transaction.message())
             if revision:
                 return event or ReplicaError(b"etcdserver: request timed out")
             is_current = True
 
-    async def _lease(self, expires: int) -> int:
-        """A new lease that ends then; etcd gives it two seconds at least."""
-        left = -((time.time_ns() - expires) // _NANOSECONDS_PER_SECOND)
-        seconds = min(max(left, 1), _MAX_LEASE_TTL_SECONDS)
-        number = next(self._numbers) % 32
+    async def _grant_lease(self, expires: int) -> int:
+        """Grants a lease that ends at `expires` and returns its ID. etcd grants at least 2 seconds."""
+        remaining = -((time.time_ns() - expires) // _NANOSECONDS_PER_SECOND)
+        seconds = min(max(remaining, 1), _MAX_LEASE_TTL_SECONDS)
+        number = next(self._lease_numbers) % _LEASE_IDS_PER_MILLISECOND
         while True:
             lease = lease_id(expires, number)
             try:
                 await self.upstream.call("lease/grant", repeatable=False, ID=lease, TTL=seconds)
                 return lease
-            except Refused as refusal:
-                if not refusal.lease_exists:
+            except Refused as error:
+                if not error.lease_exists:
                     raise
-                number += 33
+                # The ID is taken. Try the next number in a neighbouring millisecond.
+                number += _LEASE_IDS_PER_MILLISECOND + 1
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        """Runs a coroutine in the background, and holds a reference to it until it is done."""
         task = asyncio.ensure_future(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
 
 def unauthorized_error() -> StoreError:
-    """For who may not do what they ask for."""
+    """Returns the error for a client that lacks a permission."""
     return StoreError(UNAUTHORIZED, b"Insufficient credentials", 0)
 
 
 def to_v2_error(error: Exception) -> StoreError | ReplicaError:
-    """What a v2 client hears of an error."""
+    """Converts an error of the upstream to the error that a v2 client receives."""
     if isinstance(error, StoreError):
         return error
     if not isinstance(error, Refused):

@@ -1,14 +1,14 @@
-"""How v2's tree lies in a v3 store, below a prefix such as `/legacy`.
+"""This module defines how the v2 tree is stored in v3 keys below a prefix such as `/legacy`.
 
-| key | is |
+| key | meaning |
 | --- | --- |
-| `/legacy/a/b` | the file `/a/b`, with its value as it is; its lease ends with its TTL |
-| `/legacy/a/` | a directory that stays when it is empty, or has a TTL; others are implied |
-| `/legacy//last` | which action a transaction was, where its changes do not say it |
-| `/legacy//name` | the newest name of a key that was created in order |
-| `/legacy//sync` | written to find out how far a watch has come |
+| `/legacy/a/b` | the file `/a/b` with its plain value; a TTL is a lease |
+| `/legacy/a/` | a directory that is empty or has a TTL; other directories are implicit |
+| `/legacy//last` | the v2 action of a transaction, if its changes alone do not show it |
+| `/legacy//name` | the highest name of a key that was created in order |
+| `/legacy//sync` | a key that is written to find out how far the watch has got |
 
-Where a file stands in the way, what is below it is not shown.
+If a key is both a file and a prefix of other keys, v2 shows the file and hides the others.
 """
 
 import re
@@ -23,30 +23,32 @@ IN_ORDER_NAME_KEY: Final = b"//name"
 SYNC_KEY: Final = b"//sync"
 
 KEYS_ROOT: Final = b"/1"
-"""What clients call the root, in the store's paths."""
+"""The v2 store has the clients' keys below this internal path."""
 
 REMOVAL_ACTIONS: Final = frozenset({event.DELETE, event.COMPARE_AND_DELETE, event.EXPIRE})
 _ACTIONS: Final = REMOVAL_ACTIONS | {event.SET, event.CREATE, event.UPDATE, event.COMPARE_AND_SWAP}
-_DIRECTORY: Final = re.compile(rb"(\d{1,19})(?: (\d{1,19}))?")
-_KEY: Final = re.compile(rb"(?:/(?!\.{1,2}(?:/|\Z))[^/]+)+/?")
+_DIRECTORY_VALUE: Final = re.compile(rb"(\d{1,19})(?: (\d{1,19}))?")
+"""Matches a directory's createdIndex, optionally followed by its expiry time."""
+_V2_KEY: Final = re.compile(rb"(?:/(?!\.{1,2}(?:/|\Z))[^/]+)+/?")
+"""Matches a path without empty, `.` or `..` segments. A final slash marks a directory."""
 
-_OURS: Final = 0b1010110011010110
-"""The upper 16 bits of leases whose ids tell when they end.
+_LEASE_ID_MARKER: Final = 0b1010110011010110
+"""A lease ID that encodes its expiry has these upper 16 bits, then the time, then a number.
 
-Ids that etcd makes are never taken for such: their 16th bit is of the time, and 1 until 2039.
+etcd's own IDs never match: their 16th bit is part of a timestamp and is 1 until 2039.
 """
-_MOMENT_BITS: Final = 42
+_EXPIRY_BITS: Final = 42
 _NUMBER_BITS: Final = 5
-_MILLISECOND: Final = 1_000_000
+_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 
 MAX_COMPARED_BYTES: Final = 1 << 20
-"""Bytes of keys: a new file is compared with each directory above it, so many names add up."""
+"""Limits the keys in a transaction's compares. A new file needs one for each ancestor."""
 
 Message: TypeAlias = dict[str, Any]
 
 
 class ActionRecord(NamedTuple):
-    """What was done to the node at `path`, which is the store's."""
+    """An ActionRecord is the value of `//last`: the v2 action on the internal `path`."""
 
     action: str
     path: bytes
@@ -54,57 +56,66 @@ class ActionRecord(NamedTuple):
 
 
 def is_v2_key(key: bytes) -> bool:
-    """Whether v2 has a path for a key, given without the prefix."""
-    return key.count(b"/") <= MAX_KEY_SEGMENTS and _KEY.fullmatch(key) is not None
+    """Returns whether a key, given without the prefix, corresponds to a v2 path."""
+    return key.count(b"/") <= MAX_KEY_SEGMENTS and _V2_KEY.fullmatch(key) is not None
 
 
 def encode_record(record: ActionRecord) -> bytes:
-    """`create /a/b`, or `update refresh /a/b`."""
-    how = b" refresh" if record.refresh else b""
-    return b"%b%b %b" % (record.action.encode(), how, record.path.removeprefix(KEYS_ROOT))
+    """Encodes a record, for example as `create /a/b` or `update refresh /a/b`."""
+    flag = b" refresh" if record.refresh else b""
+    return b"%b%b %b" % (record.action.encode(), flag, record.path.removeprefix(KEYS_ROOT))
 
 
 def decode_record(value: bytes) -> ActionRecord | None:
-    """None for what this program has not written."""
-    how, _, path = value.partition(b" /")
-    action, _, refresh = how.decode("latin-1").partition(" ")
+    """Decodes a record. Returns None if the value was not written by this program."""
+    words, _, path = value.partition(b" /")
+    action, _, refresh = words.decode("latin-1").partition(" ")
     return (
         ActionRecord(action, KEYS_ROOT + b"/" + path, bool(refresh)) if action in _ACTIONS else None
     )
 
 
 def encode_directory(created: int, expires: int) -> bytes:
-    """A directory's createdIndex, if it is older than its key, and when it expires."""
-    return b"%d %d" % (created, expires) if expires else b"%d" % created if created else b""
+    """Returns the value of a directory key. `created` is 0 unless the directory predates it."""
+    if expires:
+        return b"%d %d" % (created, expires)
+    return b"%d" % created if created else b""
 
 
 def decode_directory(kv: KeyValue) -> tuple[int, int]:
-    """createdIndex and expiry; whatever else is in the value counts as nothing."""
-    found = _DIRECTORY.fullmatch(kv.value)
-    return (int(found[1]) or kv.created, int(found[2] or 0)) if found else (kv.created, 0)
+    """Returns a directory's createdIndex and expiry time. A malformed value is ignored."""
+    match = _DIRECTORY_VALUE.fullmatch(kv.value)
+    if not match:
+        return kv.created, 0
+    return int(match[1]) or kv.created, int(match[2] or 0)
 
 
 def lease_id(expires: int, number: int) -> int:
-    """A lease of keys that expire at this time, in nanoseconds since 1970.
+    """Returns a lease ID that encodes `expires`, which is in nanoseconds since 1970.
 
-    32 have the same millisecond; those with greater numbers are of the next ones beside it.
+    `number` distinguishes 32 IDs within one millisecond. Higher numbers use nearby milliseconds.
     """
-    moment = min(max(expires // _MILLISECOND, 0), (1 << _MOMENT_BITS) - 1)
-    beside, number = divmod(number, 1 << _NUMBER_BITS)
-    return (_OURS << _MOMENT_BITS | abs(moment - beside)) << _NUMBER_BITS | number
+    milliseconds = min(max(expires // _NANOSECONDS_PER_MILLISECOND, 0), (1 << _EXPIRY_BITS) - 1)
+    offset, number = divmod(number, 1 << _NUMBER_BITS)
+    return (_LEASE_ID_MARKER << _EXPIRY_BITS | abs(milliseconds - offset)) << _NUMBER_BITS | number
 
 
 def lease_expiry(lease: int) -> int:
-    """When a lease ends, in nanoseconds since 1970; 0 if its id does not tell."""
-    if lease >> _MOMENT_BITS + _NUMBER_BITS != _OURS:
+    """Returns the expiry in a lease ID, in nanoseconds since 1970, or 0 if it encodes none."""
+    if lease >> (_EXPIRY_BITS + _NUMBER_BITS) != _LEASE_ID_MARKER:
         return 0
-    return (lease >> _NUMBER_BITS) % (1 << _MOMENT_BITS) * _MILLISECOND
+    return (lease >> _NUMBER_BITS) % (1 << _EXPIRY_BITS) * _NANOSECONDS_PER_MILLISECOND
+
+
+def subtree_end(path: bytes) -> bytes:
+    """Returns the range end for the keys that start with `path` and a slash."""
+    return path + b"0"  # "0" is the byte after "/"
 
 
 class Transaction:
-    """A v3 transaction on keys that are given without `prefix`.
+    """A Transaction builds a v3 Txn request from keys that are given without `prefix`.
 
-    Its conditions raise StoreError (209) when their keys have more than MAX_COMPARED bytes.
+    Adding a compare raises StoreError 209 once the compared keys exceed MAX_COMPARED_BYTES.
     """
 
     def __init__(self, prefix: bytes) -> None:
@@ -113,50 +124,53 @@ class Transaction:
         self._compared = 0
         self.success: list[Message] = []
         self.written: list[tuple[bytes, bytes]] = []
-        """Key and end of each range that is changed; that of a directory is all that is in it."""
+        """Lists the changed ranges as (key, end). A directory's range covers its whole subtree."""
 
     def message(self) -> Message:
-        """For `kv/txn`."""
+        """Returns the JSON body for `kv/txn`."""
         return {"compare": self.compare, "success": self.success}
 
     def if_exists(self, key: bytes, revision: int = 0) -> None:
-        """Only if `key` exists, and if its last change was at `revision`, if that is given."""
+        """Requires that `key` exists and, if `revision` is given, was last modified at it."""
         if revision:
             self._compare(key, target="MOD", mod_revision=revision)
         else:
             self._compare(key, target="CREATE", result="GREATER", create_revision=0)
 
     def if_absent(self, key: bytes, end: bytes = b"") -> None:
-        """Only if there is no such key, nor one from there to before `end`."""
+        """Requires that `key`, or every key in the range up to `end`, does not exist."""
         self._compare(key, end, target="CREATE", create_revision=0)
 
     def if_no_directory(self, path: bytes) -> None:
-        """Only if there is nothing below `path`, not even the directory's own key."""
-        self.if_absent(path + b"/", path + b"0")
+        """Requires that no key exists below `path`, not even the directory's own key."""
+        self.if_absent(path + b"/", subtree_end(path))
 
     def if_name_is_new(self, name: bytes, newest: int) -> None:
-        """Only if the newest name that was given in order is older; 0 says that there is none."""
+        """Requires that `name` is above every in-order name so far.
+
+        `newest` is 0 if there is none.
+        """
         if newest:
             self._compare(IN_ORDER_NAME_KEY, target="VALUE", result="LESS", value=to_base64(name))
         else:
             self.if_absent(IN_ORDER_NAME_KEY)
 
     def put(self, key: bytes, value: bytes) -> Message:
-        """The request, which may get more fields."""
+        """Adds a put and returns its request, to which the caller may add fields."""
         put = self._range(key) | {"value": to_base64(value)}
         self.success.append({"request_put": put})
-        self.written.append((key, key[:-1] + b"0" if key.endswith(b"/") else b""))
+        self.written.append((key, subtree_end(key[:-1]) if key.endswith(b"/") else b""))
         return put
 
     def delete(self, key: bytes) -> None:
-        """Remove one key; with a slash at its end also all that is below it."""
-        end = key[:-1] + b"0" if key.endswith(b"/") else b""
+        """Adds a delete of `key`. If it ends with a slash, the keys below it are deleted too."""
+        end = subtree_end(key[:-1]) if key.endswith(b"/") else b""
         self.success.append({"request_delete_range": self._range(key, end)})
         self.written.append((key, end))
 
     def _range(self, key: bytes, end: bytes = b"") -> Message:
-        ends = {"key": key, "range_end": end}
-        return {name: to_base64(self._prefix + each) for name, each in ends.items() if each}
+        bounds = {"key": key, "range_end": end}
+        return {name: to_base64(self._prefix + bound) for name, bound in bounds.items() if bound}
 
     def _compare(self, key: bytes, end: bytes = b"", **fields: Any) -> None:
         self._compared += len(key)

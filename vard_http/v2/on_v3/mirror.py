@@ -1,6 +1,6 @@
-"""What a v3 store has below a prefix, as v2's tree: its index is the revision.
+"""This module mirrors the v3 keys below a prefix as a v2 tree, whose index is the v3 revision.
 
-The tree is a function of the keys alone, whatever led to them, so that all gateways show the same.
+The tree depends only on the current keys and not on their history, so all gateways agree.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -19,88 +19,102 @@ _NO_RECORD: Final = layout.ActionRecord("", b"", False)
 
 
 class ReloadRequired(Exception):
-    """What a file hides has changed: the keys have to be read again."""
+    """Raised when a change affects keys that a file hides. All keys must then be read again."""
 
 
 class KeyChange(NamedTuple):
-    """A key, without the prefix, that was put or `deleted`."""
+    """A KeyChange is a put or a delete of one key, given without the prefix."""
 
     kv: KeyValue
     deleted: bool
 
 
 class MirrorContent(NamedTuple):
-    """All keys at one revision, as a tree; `covering` are the files with keys below them."""
+    """A MirrorContent is the tree built from all keys at one revision.
+
+    `directory_keys` and `newest_name` are as in PlanningStore. `shadowing_files` has the paths of
+    the files that hide other keys.
+    """
 
     store: DecodedStoreSnapshot
-    marked: dict[bytes, int]
-    covering: set[bytes]
+    directory_keys: dict[bytes, int]
+    shadowing_files: set[bytes]
     newest_name: int
 
 
 class TreeMirror(PlanningStore):
-    """The tree, which follows the changes of the keys. It has the methods of `PlanningStore`."""
+    """A TreeMirror applies v3 changes to the tree and turns them into v2 events.
+
+    PlanningStore overrides the mutating methods so that they only plan. This class therefore calls
+    Store's versions explicitly when it really changes the tree.
+    """
 
     def __init__(self, prefix: bytes) -> None:
         super().__init__(prefix)
-        self._covering: set[bytes] = set()
+        self._shadowing_files: set[bytes] = set()
 
     def load(self, content: MirrorContent) -> None:
-        """Show `content` from now on. Who waits for what may have happened before it is told so."""
+        """Replaces the tree with `content`, and drops the watchers that may have missed events."""
         store = content.store
         store.stats = self.stats
         self.adopt(store)
-        self.directory_keys, self._covering = content.marked, content.covering
+        self.directory_keys = content.directory_keys
+        self._shadowing_files = content.shadowing_files
         self.newest_name = content.newest_name
-        # Nothing was before revision 2.
+        # The first write has revision 2, so a mirror at revision 1 has missed nothing.
         self.history.start_index = store.index + 1 if store.index > 1 else 1
         self._hub.drop_watchers_with_gap(before=self.history.start_index)
 
     def apply_revision(self, revision: int, changes: Sequence[KeyChange], now: int) -> Event | None:
-        """Take over all changes of one revision; the last event that they were to v2.
+        """Applies all changes of one revision and returns the last v2 event, if any.
 
-        A change without a record is what a v3 client would do: a put is a `set`, and a removal a
-        `delete`, or the end of a TTL. Raises FileInTheWay, and then may have done only a part.
+        A change without an action record comes from a v3 client. Such a put is a `set`, and such a
+        delete is a `delete`, or an `expire` if the file had a TTL. Raises ReloadRequired, in which
+        case the revision may be applied only in part.
         """
-        told: Event | None = None
+        event: Event | None = None
         record = _NO_RECORD
         for kv, deleted in changes:
             if kv.key == layout.LAST_ACTION_KEY and not deleted:
                 record = layout.decode_record(kv.value) or _NO_RECORD
             elif kv.key == layout.IN_ORDER_NAME_KEY and not deleted:
-                self.newest_name = _number(kv.value)
+                self.newest_name = _parse_name(kv.value)
         emptied: set[bytes] = set()
         is_removal = record.action in layout.REMOVAL_ACTIONS and _is_removed(record.path, changes)
         if is_removal and self.peek(record.path) is not None:
+            # Store increments the index, which must result in `revision` for every event.
             self.index = revision - 1
-            told = Store._remove(self, record.action, record.path, now)
-            changes = [*self._beside(record.path, changes)]
+            event = Store._remove(self, record.action, record.path, now)
+            changes = [*self._changes_outside(record.path, changes)]
             emptied.add(record.path.rpartition(b"/")[0])
         for kv, deleted in changes:
             if not layout.is_v2_key(kv.key):
                 continue
             self.index = revision - 1
             path = layout.KEYS_ROOT + kv.key.rstrip(b"/")
-            named = record.path == path
-            action = record if named else layout.ActionRecord(SET, path, False)
+            is_recorded = record.path == path
+            action = record if is_recorded else layout.ActionRecord(SET, path, False)
             if kv.key.endswith(b"/"):
-                told = self._follow_directory(action, kv, now, deleted, named) or told
+                event = self._apply_directory_change(action, kv, now, deleted, is_recorded) or event
             elif not deleted:
-                told = self._follow_file(action, kv, now) or told
-            elif path in self._covering:
+                event = self._apply_file_change(action, kv, now) or event
+            elif path in self._shadowing_files:
                 raise ReloadRequired
-            elif isinstance(found := self.peek(path), Node) and not named:
-                told = Store._remove(self, EXPIRE if found.expires else DELETE, path, now)
+            elif isinstance(found := self.peek(path), Node) and not is_recorded:
+                event = Store._remove(self, EXPIRE if found.expires else DELETE, path, now)
             if deleted:
                 emptied.add(layout.KEYS_ROOT + kv.key.rpartition(b"/")[0])
         for path in emptied:
-            self._drop_empty(split(path), revision)
+            self._prune_implicit_directories(split(path), revision)
         self.index = revision
-        self.stats.expire_count += told is not None and told.action == EXPIRE
-        return told
+        self.stats.expire_count += event is not None and event.action == EXPIRE
+        return event
 
     def plan_expiries(self, now: int) -> Iterator[PlannedWrite]:
-        """The removals of what should have expired. What is still there then will be due again."""
+        """Yields a planned delete for each expired node. It stops at one that was not deleted.
+
+        That node is put back into the TTL index, so the next call tries it again.
+        """
         while (path := self._ttl.pop_due(now)) is not None:
             expires = expiry(self._tree.root, path)
             if not expires:
@@ -108,13 +122,14 @@ class TreeMirror(PlanningStore):
             try:
                 yield self._remove(EXPIRE, path, now)
             finally:
-                if is_left := expires == expiry(self._tree.root, path):
+                still_exists = expires == expiry(self._tree.root, path)
+                if still_exists:
                     self._ttl.set(path, expires)
-            if is_left:
+            if still_exists:
                 return
 
-    def _beside(self, removed: bytes, changes: Iterable[KeyChange]) -> Iterator[KeyChange]:
-        """Without the keys that have gone with the directory `removed`. Raises FileInTheWay."""
+    def _changes_outside(self, removed: bytes, changes: Iterable[KeyChange]) -> Iterator[KeyChange]:
+        """Yields the changes other than the deletes below `removed`. Raises ReloadRequired."""
         below = removed.removeprefix(layout.KEYS_ROOT) + b"/"
         for change in changes:
             key = change.kv.key
@@ -122,34 +137,41 @@ class TreeMirror(PlanningStore):
                 yield change
             elif key.endswith(b"/"):
                 self.directory_keys.pop(layout.KEYS_ROOT + key[:-1], None)
-            elif self._covering and layout.KEYS_ROOT + key in self._covering:
+            elif self._shadowing_files and layout.KEYS_ROOT + key in self._shadowing_files:
                 raise ReloadRequired
 
-    def _follow_file(self, record: layout.ActionRecord, kv: KeyValue, now: int) -> Event | None:
+    def _apply_file_change(
+        self, record: layout.ActionRecord, kv: KeyValue, now: int
+    ) -> Event | None:
+        """Applies a put of a file's key. Returns None if a file above it hides the key."""
         action, path, refresh = record
-        names, expires = split(path), layout.lease_expiry(kv.lease)
+        names = split(path)
+        expires = layout.lease_expiry(kv.lease)
         found, depth = locate(self._tree.root, names)
         if depth == len(names):
             if isinstance(found, Directory):
                 raise ReloadRequired
             return Store._update_file(self, action, path, found, kv.value, expires, refresh, now)
         if not isinstance(found, Directory):
-            self._covering.add(join(names[:depth]))
+            self._shadowing_files.add(join(names[:depth]))
             return None
         return Store._put_node(self, action, path, names, kv.value, False, expires, None, now)
 
-    def _follow_directory(
-        self, record: layout.ActionRecord, kv: KeyValue, now: int, deleted: bool, named: bool
+    def _apply_directory_change(
+        self, record: layout.ActionRecord, kv: KeyValue, now: int, deleted: bool, is_recorded: bool
     ) -> Event | None:
-        """Only what is `named` by a transaction's record may replace a file."""
+        """Applies a put or delete of a directory's key, and returns the event if there is one.
+
+        The directory may replace a file only if the transaction's action record names its path.
+        """
         action, path, refresh = record
         names = split(path)
         found, depth = locate(self._tree.root, names)
         missing = depth < len(names)
         if deleted:
             self.directory_keys.pop(path, None)
-        elif not isinstance(found, Directory) and (missing or not named):
-            self._covering.add(join(names[:depth]))
+        elif not isinstance(found, Directory) and (missing or not is_recorded):
+            self._shadowing_files.add(join(names[:depth]))
             return None
         else:
             self.directory_keys[path] = kv.revision
@@ -162,12 +184,13 @@ class TreeMirror(PlanningStore):
         if missing or not isinstance(found, Directory):
             return None
         expires = 0 if deleted else layout.decode_directory(kv)[1]
-        if expires == found.node.expires and not (named and action == UPDATE):
+        # Creating or deleting the key of an existing directory is invisible unless the TTL changes.
+        if expires == found.node.expires and not (is_recorded and action == UPDATE):
             return None
         return Store._update_directory_ttl(self, path, found.node, expires, now, refresh)
 
-    def _drop_empty(self, names: list[bytes], revision: int) -> None:
-        """Take out the directories that were only implied by what has gone."""
+    def _prune_implicit_directories(self, names: list[bytes], revision: int) -> None:
+        """Removes the directory at `names` and its ancestors while they are empty and have no key."""
         while len(names) > 1 and (path := join(names)) not in self.directory_keys:
             found = self.peek(path)
             if not isinstance(found, Directory) or found.children:
@@ -178,34 +201,38 @@ class TreeMirror(PlanningStore):
 
 
 def build_content(revision: int, keys: Iterable[KeyValue]) -> MirrorContent:
-    """All keys at `revision`, given without the prefix. Takes its time, and may do so in a thread.
+    """Builds the tree from all keys at `revision`, which are given without the prefix.
 
-    A directory that is only implied was created with the first of what is in it.
+    This is slow and may run in a thread. An implicit directory gets the createdIndex of its oldest
+    descendant.
     """
     newest_name = 0
     nodes: list[tuple[bytes, Node]] = []
-    marked: dict[bytes, int] = {}
+    directory_keys: dict[bytes, int] = {}
     files = set()
     for kv in keys:
         if kv.key == layout.IN_ORDER_NAME_KEY:
-            newest_name = _number(kv.value)
+            newest_name = _parse_name(kv.value)
         if not layout.is_v2_key(kv.key):
             continue
         path = layout.KEYS_ROOT + kv.key
         if path.endswith(b"/"):
             created, expires = layout.decode_directory(kv)
-            marked[path[:-1]] = kv.revision
+            directory_keys[path[:-1]] = kv.revision
             nodes.append((path[:-1], Node(None, created, created, expires)))
         else:
             files.add(path)
             expires = layout.lease_expiry(kv.lease)
             nodes.append((path, Node(kv.value, kv.revision, kv.created, expires)))
-    nodes.sort(key=lambda one: one[1].created)
-    tree, ttl, covering = Tree(new_root()), TTLIndex(), set()
+    nodes.sort(key=lambda entry: entry[1].created)
+    tree = Tree(new_root())
+    ttl = TTLIndex()
+    shadowing_files = set()
     for path, node in nodes:
-        if (above := _file_above(path, files)) or (node.value is None and path in files):
-            covering.add(above or path)
-            marked.pop(path, None)
+        above = _ancestor_file(path, files)
+        if above or (node.value is None and path in files):
+            shadowing_files.add(above or path)
+            directory_keys.pop(path, None)
             continue
         names = split(path)
         if node.value is None:
@@ -215,16 +242,17 @@ def build_content(revision: int, keys: Iterable[KeyValue]) -> MirrorContent:
         if node.expires:
             ttl.set(path, node.expires)
     content = DecodedStoreSnapshot(revision, Store().stats, [], tree.root, ttl=ttl)
-    return MirrorContent(content, marked, covering, newest_name)
+    return MirrorContent(content, directory_keys, shadowing_files, newest_name)
 
 
 def _is_removed(path: bytes, changes: Sequence[KeyChange]) -> bool:
-    """Whether something at `path` or below it was removed; anybody could write the record."""
+    """Returns whether a key at or below `path` was deleted. Any v3 client can forge a record."""
     key = path.removeprefix(layout.KEYS_ROOT) + b"/"
     return any(deleted and (kv.key + b"/").startswith(key) for kv, deleted in changes)
 
 
-def _file_above(path: bytes, files: set[bytes]) -> bytes | None:
+def _ancestor_file(path: bytes, files: set[bytes]) -> bytes | None:
+    """Returns the first proper prefix of `path` that is a file, or None."""
     end = path.find(b"/", len(layout.KEYS_ROOT) + 1)
     while end > 0:
         if path[:end] in files:
@@ -233,5 +261,6 @@ def _file_above(path: bytes, files: set[bytes]) -> bytes | None:
     return None
 
 
-def _number(value: bytes) -> int:
+def _parse_name(value: bytes) -> int:
+    """Parses an in-order name of up to 20 digits. Returns 0 for any other value."""
     return int(value) if len(value) <= 20 and value.isdigit() else 0

@@ -1,8 +1,8 @@
-"""From a v2 command to the v3 transaction that does the same, if nothing came between.
+"""This module translates a v2 command into an equivalent v3 transaction.
 
-The checks are those of the v2 store. Where it would change its tree a plan is made: the compares
-hold what the checks rested on, and no more, so that writers who do not disturb each other in v2 do
-not do so here.
+The v2 store's own checks run against the mirror. Where the store would change its tree, a
+transaction is built instead. Its compares cover exactly what the checks relied on, so writes that
+do not conflict in v2 do not conflict here either.
 """
 
 from vard_http.v2.on_v3 import layout
@@ -11,7 +11,10 @@ from vard_http.v2.store import Directory, Event, Node, Store, event
 
 
 class PlannedWrite(Event, kw_only=True, gc=False):
-    """What a command would do. `mortal` is the put that needs a lease, which ends at `expires`."""
+    """A PlannedWrite holds the transaction for a command.
+
+    `leased_put` is the put that still needs a lease, which must end at `expires`.
+    """
 
     transaction: Transaction
     leased_put: layout.Message | None = None
@@ -19,9 +22,10 @@ class PlannedWrite(Event, kw_only=True, gc=False):
 
 
 class PlanningStore(Store):
-    """A v2 store whose operations change nothing, but return what they would do as `PlannedWrite`.
+    """A PlanningStore is a v2 store whose writes change nothing and return a PlannedWrite.
 
-    `marked` are the directories that have a key, each with the revision of its last change.
+    `directory_keys` maps each directory that has its own v3 key to that key's mod revision.
+    `newest_name` is the highest in-order name that the upstream has recorded.
     """
 
     def __init__(self, prefix: bytes) -> None:
@@ -29,18 +33,18 @@ class PlanningStore(Store):
         self._prefix = prefix
         self.directory_keys: dict[bytes, int] = {}
         self.newest_name = 0
-        self._given_name = 0
+        self._last_planned_name = 0
 
     def name_in_order(self, planned: PlannedWrite) -> None:
-        """Have a key created in order only if its name is above all that were given before."""
+        """Makes an in-order create succeed only if its name is above all earlier ones."""
         name = planned.path.rpartition(b"/")[2]
         planned.transaction.if_name_is_new(name, self.newest_name)
         planned.transaction.put(layout.IN_ORDER_NAME_KEY, name)
 
     def next_in_order_name(self) -> int:
-        """Above all that this gateway knows, also above those it has tried to give."""
-        self._given_name = max(self.index, self.newest_name, self._given_name) + 1
-        return self._given_name
+        """Returns a name above all that this gateway has seen or has tried to use."""
+        self._last_planned_name = max(self.index, self.newest_name, self._last_planned_name) + 1
+        return self._last_planned_name
 
     def _put_node(
         self,
@@ -56,7 +60,9 @@ class PlanningStore(Store):
     ) -> PlannedWrite:
         if prev is not None and not directory:
             return self._update_file(action, path, prev, value, expires, refresh, now)
-        key, transaction = path.removeprefix(layout.KEYS_ROOT), Transaction(self._prefix)
+        key = path.removeprefix(layout.KEYS_ROOT)
+        transaction = Transaction(self._prefix)
+        # No ancestor may be a file. names[0] is KEYS_ROOT, which is not part of a v3 key.
         for end in range(2, len(names)):
             transaction.if_absent(b"/" + b"/".join(names[1:end]))
         transaction.if_no_directory(key)
@@ -68,7 +74,7 @@ class PlanningStore(Store):
         if directory:
             transaction.put(key + b"/", layout.encode_directory(0, expires or 0))
         put = None if directory else transaction.put(key, value)
-        return self._planned(
+        return self._finish_plan(
             ActionRecord(action, path, refresh), transaction, prev, now, expires, put
         )
 
@@ -82,52 +88,57 @@ class PlanningStore(Store):
         refresh: bool,
         now: int,
     ) -> PlannedWrite:
-        key, transaction = path.removeprefix(layout.KEYS_ROOT), Transaction(self._prefix)
+        key = path.removeprefix(layout.KEYS_ROOT)
+        transaction = Transaction(self._prefix)
         transaction.if_exists(key, prev.modified if action == event.COMPARE_AND_SWAP else 0)
         put = transaction.put(key, b"" if refresh else value)
         if refresh:
             put["ignore_value"] = True
-        return self._planned(
+        return self._finish_plan(
             ActionRecord(action, path, refresh), transaction, prev, now, expires, put
         )
 
     def _update_directory_ttl(
         self, path: bytes, prev: Node, expires: int, now: int, refresh: bool
     ) -> PlannedWrite:
-        key, transaction = path.removeprefix(layout.KEYS_ROOT), Transaction(self._prefix)
-        self._if_as_marked(transaction, path)
+        key = path.removeprefix(layout.KEYS_ROOT)
+        transaction = Transaction(self._prefix)
+        self._if_directory_unchanged(transaction, path)
         transaction.put(key + b"/", layout.encode_directory(prev.created, expires))
-        return self._planned(
+        return self._finish_plan(
             ActionRecord(event.UPDATE, path, refresh), transaction, prev, now, expires
         )
 
     def _remove(self, action: str, path: bytes, now: int) -> PlannedWrite:
-        key, transaction = path.removeprefix(layout.KEYS_ROOT), Transaction(self._prefix)
+        key = path.removeprefix(layout.KEYS_ROOT)
+        transaction = Transaction(self._prefix)
         found = self.peek(path)
         assert found is not None
         if not isinstance(found, Directory):
             transaction.if_exists(key, 0 if action == event.DELETE else found.modified)
             transaction.delete(key)
-            return self._planned(ActionRecord(action, path, False), transaction, found, now)
+            return self._finish_plan(ActionRecord(action, path, False), transaction, found, now)
         if action == event.EXPIRE:
-            self._if_as_marked(transaction, path)
+            self._if_directory_unchanged(transaction, path)
         elif found.children:
-            _if_filled(transaction, key, found)
+            _if_not_empty(transaction, key, found)
         else:
             transaction.if_exists(key + b"/")
-            transaction.if_absent(key + b"/\0", key + b"0")
+            # The directory must still be empty: this range starts just after its own key.
+            transaction.if_absent(key + b"/\0", layout.subtree_end(key))
         transaction.delete(key + b"/")
-        return self._planned(ActionRecord(action, path, False), transaction, found.node, now)
+        return self._finish_plan(ActionRecord(action, path, False), transaction, found.node, now)
 
-    def _if_as_marked(self, transaction: Transaction, path: bytes) -> None:
+    def _if_directory_unchanged(self, transaction: Transaction, path: bytes) -> None:
+        """Requires that the directory still exists and that its own key is as the mirror has it."""
         key = path.removeprefix(layout.KEYS_ROOT)
         if path in self.directory_keys:
             transaction.if_exists(key + b"/", self.directory_keys[path])
         else:
             transaction.if_absent(key + b"/")
-            _if_filled(transaction, key, self.peek(path))
+            _if_not_empty(transaction, key, self.peek(path))
 
-    def _planned(
+    def _finish_plan(
         self,
         record: ActionRecord,
         transaction: Transaction,
@@ -136,22 +147,25 @@ class PlanningStore(Store):
         expires: int | None = None,
         put: layout.Message | None = None,
     ) -> PlannedWrite:
-        """Add what all transactions have: the directory above stays, and the action is told."""
+        """Adds the steps that all writes share: preserving the parent and recording the action."""
         action, path, refresh = record
         was_file = prev is not None and prev.value is not None
+        # In v2 a directory outlives its last child, so it needs a key before a child can vanish.
         if expires or (put is None and (was_file or action in layout.REMOVAL_ACTIONS)):
-            self._keep(transaction, path.rpartition(b"/")[0])
+            self._make_directory_explicit(transaction, path.rpartition(b"/")[0])
         is_put = action == event.SET and put is not None
         is_removal = action == event.DELETE and was_file and not (prev and prev.expires)
+        # The mirror infers a plain set or delete from the change itself.
         if refresh or not (is_put or is_removal):
             transaction.put(layout.LAST_ACTION_KEY, layout.encode_record(record))
         planned = PlannedWrite(action, path, self.index, None, prev, now, transaction=transaction)
         if expires:
-            planned.leased_put, planned.expires = put, expires
+            planned.leased_put = put
+            planned.expires = expires
         return planned
 
-    def _keep(self, transaction: Transaction, path: bytes) -> None:
-        """Have the directory at `path` stay when what is in it has gone."""
+    def _make_directory_explicit(self, transaction: Transaction, path: bytes) -> None:
+        """Gives the directory at `path` its own key, so that it remains when it becomes empty."""
         if path == layout.KEYS_ROOT:
             return
         key = path.removeprefix(layout.KEYS_ROOT) + b"/"
@@ -159,14 +173,14 @@ class PlanningStore(Store):
             transaction.if_exists(key)
             return
         transaction.if_absent(key)
-        there = self.peek(path)
-        created = there.node.created if isinstance(there, Directory) else 0
+        directory = self.peek(path)
+        created = directory.node.created if isinstance(directory, Directory) else 0
         transaction.put(key, layout.encode_directory(created, 0))
 
 
-def _if_filled(transaction: Transaction, key: bytes, found: Node | Directory | None) -> None:
-    """Only if the newest of what is in a directory is there: a range would be looked at whole."""
+def _if_not_empty(transaction: Transaction, key: bytes, found: Node | Directory | None) -> None:
+    """Requires that the newest descendant exists. A range compare would scan the whole subtree."""
     while isinstance(found, Directory) and found.children:
         name, found = next(reversed(found.children.items()))
         key += b"/" + name
-    transaction.if_exists(key + b"/" * isinstance(found, Directory))
+    transaction.if_exists(key + b"/" if isinstance(found, Directory) else key)

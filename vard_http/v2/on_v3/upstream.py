@@ -1,4 +1,8 @@
-"""A connection to an etcd's v3 API that keeps a mirror of the keys below a prefix."""
+"""This module connects to the upstream v3 API and keeps the mirror up to date.
+
+It reads all keys below the prefix once and then watches them. It also sends the planned
+transactions, and waits until the mirror has applied them.
+"""
 
 import asyncio
 import math
@@ -15,7 +19,7 @@ from vard_http.client import ClientError
 from vard_http.client.requests import Call, Request, json_request
 from vard_http.client.v3 import messages as v3
 from vard_http.client.v3.keys import read_page
-from vard_http.v2.on_v3.layout import LAST_ACTION_KEY, SYNC_KEY
+from vard_http.v2.on_v3.layout import LAST_ACTION_KEY, SYNC_KEY, subtree_end
 from vard_http.v2.on_v3.mirror import KeyChange, ReloadRequired, TreeMirror, build_content
 from vard_http.v2.store import Event
 
@@ -24,39 +28,40 @@ T = TypeVar("T")
 log = structlog.get_logger("gateway")
 
 REPLAYED_REVISIONS: Final = 1000
-"""Revisions before the present that are read, too: who has seen them elsewhere can go on here."""
+"""The mirror starts this far in the past, so a client can resume a watch from another gateway."""
 
 SYNC_PUT_DELAY_SECONDS: Final = 0.02
-"""Seconds in which a change that has happened usually comes; after that it is asked for."""
+"""A change normally arrives within this time. After it, a put of SYNC_KEY forces an event."""
 
 CATCH_UP_TIMEOUT_SECONDS: Final = 5.0
 
 WATCH_SILENCE_SECONDS: Final = 1.0
-"""A member that should tell of changes and says nothing for so long may be cut off."""
+"""A member that sends nothing for this long while a change is due may be partitioned."""
 
 PROBE_INTERVAL_SECONDS: Final = 2.0
 RETRY_INTERVAL_SECONDS: Final = 0.3
 
+_MAX_EXTRA_SILENCE_SECONDS: Final = 60
 _CHANGES_PER_SLICE: Final = 2000
 _LARGE_RESPONSE_BYTES: Final = 1 << 17
-"""Bytes of an answer from which it is read beside the event loop."""
+"""A larger watch response is decoded in a thread and applied in slices."""
 
 
 class V3Client(Protocol):
-    """An etcd's v3 API, such as v3.AsyncClient, which sees to tokens."""
+    """A V3Client calls a v3 JSON API and manages auth tokens, as v3.AsyncClient does."""
 
     async def call(self, call: Call[T]) -> T:
-        """Make a call; raises what it raises."""
+        """Executes a call and returns its result, or raises its error."""
 
     def stream(self, request: Request) -> AsyncIterator[bytes]:
-        """What is answered, piece by piece. Raises ClientError, also when it ends too soon."""
+        """Yields the response body in pieces. Raises ClientError, also if it is truncated."""
 
 
 class Unavailable(ClientError):
-    """The mirror does not follow."""
+    """Raised when the mirror does not receive the upstream's changes."""
 
 
-class _Key(msgspec.Struct, gc=False):
+class _KeyValue(msgspec.Struct, gc=False):
     key: bytes
     mod_revision: int
     value: bytes = b""
@@ -64,241 +69,275 @@ class _Key(msgspec.Struct, gc=False):
     create_revision: int = 0
 
 
-class _Changed(msgspec.Struct, gc=False):
-    kv: _Key
+class _WatchEvent(msgspec.Struct, gc=False):
+    kv: _KeyValue
     type: str = ""
 
 
-class _Watched(msgspec.Struct):
-    events: Sequence[_Changed] = ()
+class _WatchResponse(msgspec.Struct):
+    events: Sequence[_WatchEvent] = ()
     canceled: bool = False
     compact_revision: int = 0
 
 
 class UpstreamWatcher:
-    """Asks and follows an etcd; `prefix` has no final slash."""
+    """An UpstreamWatcher owns the mirror and all calls to the upstream."""
 
     def __init__(self, client: V3Client, prefix: bytes, *, can_fail_over: bool = True) -> None:
-        """Unless the client `can_fail_over` to ask, a silent member is not left."""
-        self._has_others = can_fail_over
+        """`prefix` has no final slash.
+
+        With `can_fail_over`, a silent member is left for another.
+        """
+        self._can_fail_over = can_fail_over
         self.mirror = TreeMirror(prefix)
         self.ready = asyncio.Event()
         self.header: Mapping[str, str] = {}
-        self.requires_auth: Callable[[], bool] = lambda: self._has_users
+        self.requires_auth: Callable[[], bool] = lambda: self._auth_enabled
         """Whether the etcd has users, and tells nobody anything."""
-        self._has_users = False
+        self._auth_enabled = False
         self._client = client
         self.prefix = prefix
-        self._fresh = False
-        """Whether the mirror is to be filled with the keys of this moment."""
+        self._needs_reload = False
+        """Is true if the mirror must be reloaded from the current revision."""
         self._watch: asyncio.Task[None] | None = None
-        self._heard = 0.0
-        self._grace = 0.0
-        """Further seconds of silence, more for each member in a row: a large change takes long."""
-        self._asking = asyncio.Lock()
-        self._next: asyncio.Future[None] | None = None
-        self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
-        self._numbers = count()
-        self._asked: dict[int, int] = {}
-        """By the number of a write that is under way: the index at which it began."""
-        self._told: dict[int, Event] = {}
-        """By revision: the events since the oldest of them."""
+        self._last_received = 0.0
+        self._extra_silence = 0.0
+        """Extends the tolerated silence after each failover in a row, since a large change is slow.
+        """
+        self._revision_lock = asyncio.Lock()
+        self._next_catch_up: asyncio.Future[None] | None = None
+        self._revision_waiters: list[tuple[int, int, asyncio.Future[None]]] = []
+        self._ids = count()
+        self._writes_in_flight: dict[int, int] = {}
+        """Maps the ID of each pending write to the mirror's index when it began."""
+        self._events: dict[int, Event] = {}
+        """Holds the v2 event of each revision since the oldest pending write began."""
 
     async def call(
         self, path: str, token: str | None = None, /, *, repeatable: bool = True, **message: Any
     ) -> Mapping[str, Any]:
-        """The answer of a method to who has `token`, None: to the gateway. Raises ClientError."""
-        answer = await self._client.call(v3.rpc_call(path, message, token, repeatable=repeatable))
-        self.header = answer.get("header", self.header)
-        return answer
+        """Calls a v3 method with `token`, or as the gateway if it is None. Raises ClientError."""
+        response = await self._client.call(v3.rpc_call(path, message, token, repeatable=repeatable))
+        self.header = response.get("header", self.header)
+        return response
 
     async def write(self, message: Mapping[str, Any]) -> tuple[int, Event | None]:
-        """The revision of a transaction, 0 if it failed, and the event that it was, if known.
+        """Sends a transaction and returns its revision and, if known, its v2 event.
 
-        The mirror has then reached it, or what kept it from succeeding. Raises ClientError.
+        The revision is 0 if a compare failed. On return the mirror contains either the write or the
+        change that made it fail. Raises ClientError.
         """
-        number = next(self._numbers)
-        self._asked[number] = self.mirror.index
+        number = next(self._ids)
+        self._writes_in_flight[number] = self.mirror.index
         try:
-            answer = await self.call("kv/txn", repeatable=False, **message)
-            revision = int(answer["header"]["revision"])
-            if not answer.get("succeeded"):
+            response = await self.call("kv/txn", repeatable=False, **message)
+            revision = int(response["header"]["revision"])
+            if not response.get("succeeded"):
                 await self.wait_for_revision(revision)
                 return 0, None
-            await self._reached(revision, CATCH_UP_TIMEOUT_SECONDS)
-            return revision, self._told.get(revision)
+            await self._await_mirror(revision, CATCH_UP_TIMEOUT_SECONDS)
+            return revision, self._events.get(revision)
         finally:
-            del self._asked[number]
+            del self._writes_in_flight[number]
 
     async def catch_up(self) -> None:
-        """Have the mirror show all that was acknowledged anywhere. Raises ClientError.
+        """Waits until the mirror has every write acknowledged so far. Raises ClientError.
 
-        Who comes while etcd is asked shares the next question with all others who do.
+        Callers that arrive while a revision request is in flight share the next one.
         """
-        if self._next is None:
-            self._next = asyncio.ensure_future(self._ask_next())
-            # Who asked may have gone when it fails.
-            self._next.add_done_callback(lambda next: next.cancelled() or next.exception())
-        await asyncio.shield(self._next)
+        if self._next_catch_up is None:
+            self._next_catch_up = asyncio.ensure_future(self._catch_up_once())
+            # Retrieve the exception, because all callers may be cancelled before it is raised.
+            self._next_catch_up.add_done_callback(lambda task: task.cancelled() or task.exception())
+        await asyncio.shield(self._next_catch_up)
 
-    async def _ask_next(self) -> None:
-        async with self._asking:
-            self._next = None
+    async def _catch_up_once(self) -> None:
+        async with self._revision_lock:
+            self._next_catch_up = None
             newest = await self.current_revision()
         await self.wait_for_revision(newest)
 
     async def current_revision(self) -> int:
-        """The revision of this moment."""
-        answer = await self.call(
+        """Returns the upstream's current revision."""
+        response = await self.call(
             "kv/range", key=v3.to_base64(self.prefix + SYNC_KEY), count_only=True
         )
-        return int(answer["header"]["revision"])
+        return int(response["header"]["revision"])
 
     async def wait_for_revision(self, revision: int) -> None:
-        """Wait for a revision that may be of keys that are not followed. Raises ClientError."""
-        try:
-            await self._reached(revision, SYNC_PUT_DELAY_SECONDS)
-        except Unavailable:
-            answer = await self.call("kv/put", key=v3.to_base64(self.prefix + SYNC_KEY))
-            await self._reached(int(answer["header"]["revision"]), CATCH_UP_TIMEOUT_SECONDS)
+        """Waits until the mirror has reached `revision`. Raises ClientError.
 
-    async def _reached(self, revision: int, seconds: float) -> None:
+        A revision that changed only keys outside the prefix produces no event. If none arrives, a
+        put of SYNC_KEY creates a later one.
+        """
+        try:
+            await self._await_mirror(revision, SYNC_PUT_DELAY_SECONDS)
+        except Unavailable:
+            response = await self.call("kv/put", key=v3.to_base64(self.prefix + SYNC_KEY))
+            await self._await_mirror(int(response["header"]["revision"]), CATCH_UP_TIMEOUT_SECONDS)
+
+    async def _await_mirror(self, revision: int, seconds: float) -> None:
+        """Waits up to `seconds` for the watch to deliver `revision`. Raises Unavailable."""
         if self.mirror.index >= revision:
             return
         loop = asyncio.get_running_loop()
         reached = loop.create_future()
-        heappush(self._waiting, (revision, next(self._numbers), reached))
-        silent = loop.call_later(WATCH_SILENCE_SECONDS, self._watch_another, loop.time())
+        heappush(self._revision_waiters, (revision, next(self._ids), reached))
+        fail_over_timer = loop.call_later(
+            WATCH_SILENCE_SECONDS, self._fail_over_if_silent, loop.time()
+        )
         try:
             async with asyncio.timeout(seconds):
                 await reached
         except TimeoutError:
-            raise Unavailable("the changes of etcd do not come") from None
+            raise Unavailable("timed out waiting for changes from etcd") from None
         finally:
-            silent.cancel()
+            fail_over_timer.cancel()
 
-    def _watch_another(self, since: float) -> None:
-        """Go on at another member, unless this one has said something since then."""
-        if self._has_others and self._watch and self._heard + self._grace < since:
-            self._heard = since + WATCH_SILENCE_SECONDS
-            self._grace = min(2 * self._grace + WATCH_SILENCE_SECONDS, 60)
+    def _fail_over_if_silent(self, since: float) -> None:
+        """Restarts the watch on another member unless this one has sent something since `since`."""
+        if (
+            self._can_fail_over
+            and self._watch
+            and self._last_received + self._extra_silence < since
+        ):
+            self._last_received = since + WATCH_SILENCE_SECONDS
+            self._extra_silence = min(
+                2 * self._extra_silence + WATCH_SILENCE_SECONDS, _MAX_EXTRA_SILENCE_SECONDS
+            )
             self._watch.cancel()
 
     async def start(self) -> None:
-        """Wait until the mirror shows the present. `run` has to be at work."""
+        """Waits until the mirror is up to date. `run` must be running."""
         await self.ready.wait()
         while True:
-            if await self._look():
+            if await self._probe_once():
                 return
             await asyncio.sleep(RETRY_INTERVAL_SECONDS)
 
     async def run(self) -> None:
-        """Follow until cancelled."""
+        """Keeps the mirror up to date until cancelled, and reconnects after errors."""
         while True:
             try:
-                newest = await self.current_revision()  # without it a token could be old
-                # An etcd that was restored from a backup has gone back.
-                if not self.ready.is_set() or self._fresh or newest < self.mirror.index:
-                    await self._fill(newest)
-                self._watch = asyncio.create_task(self._follow())
+                # This call also renews an expired auth token before the watch uses it.
+                newest = await self.current_revision()
+                # The revision goes backward if the upstream was restored from a backup.
+                if not self.ready.is_set() or self._needs_reload or newest < self.mirror.index:
+                    await self._reload(newest)
+                self._watch = asyncio.create_task(self._watch_changes())
                 await asyncio.wait((self._watch,))
                 if not self._watch.cancelled():
                     self._watch.result()
             except ReloadRequired:
-                self._fresh = True
+                self._needs_reload = True
                 continue
             except (ClientError, KeyError, ValueError, msgspec.DecodeError) as error:
-                log.warning("following etcd failed, and is begun again", error=str(error))
+                log.warning("watching etcd failed; retrying", error=str(error))
             finally:
                 if self._watch is not None:
                     self._watch.cancel()
             await asyncio.sleep(RETRY_INTERVAL_SECONDS)
 
     async def probe(self) -> None:
-        """Notice, until cancelled, users and, in quiet times, too, a member that is cut off."""
+        """Checks periodically whether auth is enabled, and detects a partitioned member while idle."""
         while True:
             await asyncio.sleep(PROBE_INTERVAL_SECONDS)
-            await self._look()
+            await self._probe_once()
 
-    async def _look(self) -> bool:
-        """Find out if the etcd has users, and catch up; whether it has answered."""
+    async def _probe_once(self) -> bool:
+        """Checks whether auth is enabled and catches up. Returns whether the upstream responded."""
         try:
-            self._has_users = await self._refuses_strangers()
+            self._auth_enabled = await self._rejects_anonymous_clients()
             await self.catch_up()
         except ClientError as error:
-            log.warning("etcd is out of reach", error=str(error))
+            log.warning("etcd is unreachable", error=str(error))
             return False
         return True
 
-    async def _refuses_strangers(self) -> bool:
+    async def _rejects_anonymous_clients(self) -> bool:
         try:
             await self.call(
                 "kv/range", "", key=v3.to_base64(self.prefix + SYNC_KEY), serializable=True
             )
-        except v3.Refused as refusal:
-            if "user name is empty" not in str(refusal):
+        except v3.Refused as error:
+            if "user name is empty" not in str(error):
                 raise
             return True
         return False
 
-    async def _fill(self, now: int) -> None:
-        for revision in (now,) if self._fresh else (max(1, now - REPLAYED_REVISIONS), now):
+    async def _reload(self, current: int) -> None:
+        """Loads all keys, from an earlier revision if possible so that the watch fills the history."""
+        earlier = max(1, current - REPLAYED_REVISIONS)
+        candidates = (current,) if self._needs_reload else (earlier, current)
+        for revision in candidates:
             try:
                 keys = await self._all_keys(revision)
                 break
-            except v3.Refused as refusal:
-                if refusal.code != v3.COMPACTED or revision == now:
+            except v3.Refused as error:
+                if error.code != v3.COMPACTED or revision == current:
                     raise
         self.mirror.load(await asyncio.to_thread(build_content, revision, keys))
-        self._fresh = False
+        self._needs_reload = False
 
     async def _all_keys(self, revision: int) -> Sequence[v3.KeyValue]:
         first: bytes | None = self.prefix + b"/"
         keys: list[v3.KeyValue] = []
         while first is not None:
-            page = await self._client.call(read_page(first, self.prefix + b"0", revision))
+            page = await self._client.call(read_page(first, subtree_end(self.prefix), revision))
             keys += (kv._replace(key=kv.key[len(self.prefix) :]) for kv in page.keys)
             first = page.next
         return keys
 
-    async def _follow(self) -> None:
-        """Take over changes as they come. Raises ClientError, FileInTheWay."""
-        wanted = {
+    async def _watch_changes(self) -> None:
+        """Opens a watch and applies its changes. Raises ClientError, ReloadRequired."""
+        create_request = {
             "key": v3.to_base64(self.prefix + b"/"),
-            "range_end": v3.to_base64(self.prefix + b"0"),
+            "range_end": v3.to_base64(subtree_end(self.prefix)),
             "start_revision": self.mirror.index + 1,
         }
-        request = json_request("POST", "/v3/watch", {"create_request": wanted})
+        request = json_request("POST", "/v3/watch", {"create_request": create_request})
         lines = v3.LineSplitter()
         loop = asyncio.get_running_loop()
-        self._heard = min(self._heard, loop.time())
+        self._last_received = min(self._last_received, loop.time())
         async for piece in self._client.stream(request):
-            self._heard = loop.time()
+            self._last_received = loop.time()
             for line in lines.feed(piece):
                 if len(line) > _LARGE_RESPONSE_BYTES:
-                    await self._take_slowly(await asyncio.to_thread(self._read, line))
+                    await self._apply_in_slices(await asyncio.to_thread(self._decode_changes, line))
                 else:
-                    self._take(self._read(line))
+                    self._apply(self._decode_changes(line))
                 self.ready.set()
         raise Unavailable("the connection was closed")
 
-    def _read(self, line: bytes) -> Mapping[int, Sequence[KeyChange]]:
-        """By revision; its changes are never in two answers. Raises Unavailable."""
-        result = msgspec.json.decode(line, type=dict[str, _Watched], strict=False).get("result")
+    def _decode_changes(self, line: bytes) -> Mapping[int, Sequence[KeyChange]]:
+        """Decodes a watch response into changes by revision. Raises Unavailable.
+
+        The changes of one revision never span two responses.
+        """
+        result = msgspec.json.decode(line, type=dict[str, _WatchResponse], strict=False).get(
+            "result"
+        )
         if result is None or result.canceled:
-            self._fresh = bool(result and result.compact_revision)
+            self._needs_reload = bool(result and result.compact_revision)
             raise Unavailable(line.decode())
         changes: dict[int, list[KeyChange]] = {}
         for event in result.events:
-            kv, key = event.kv, event.kv.key[len(self.prefix) :]
-            found = v3.KeyValue(key, kv.value, kv.lease, kv.mod_revision, kv.create_revision)
-            changes.setdefault(found.revision, []).append(KeyChange(found, event.type == "DELETE"))
+            kv = event.kv
+            key = kv.key[len(self.prefix) :]
+            relative = v3.KeyValue(key, kv.value, kv.lease, kv.mod_revision, kv.create_revision)
+            changes.setdefault(relative.revision, []).append(
+                KeyChange(relative, event.type == "DELETE")
+            )
         return changes
 
-    async def _take_slowly(self, changes: Mapping[int, Sequence[KeyChange]]) -> None:
-        """With turns for others; also within a large change by v3, which is many events to v2."""
-        self._heard = math.inf  # to leave the member now would have events told twice
+    async def _apply_in_slices(self, changes: Mapping[int, Sequence[KeyChange]]) -> None:
+        """Applies changes and yields to the event loop, also within a large revision of a v3
+        client.
+        """
+        # Prevent a failover, which would deliver the events of a partial revision twice.
+        self._last_received = math.inf
         for revision, group in changes.items():
+            # A revision with an action record is a single v2 event and cannot be split.
             last = (
                 0
                 if group[-1].kv.key == LAST_ACTION_KEY
@@ -310,21 +349,22 @@ class UpstreamWatcher:
                 )
                 self.mirror.index = revision - 1
                 await asyncio.sleep(0)
-            self._take({revision: group[last:]})
+            self._apply({revision: group[last:]})
             await asyncio.sleep(0)
-        self._heard = asyncio.get_running_loop().time()
+        self._last_received = asyncio.get_running_loop().time()
 
-    def _take(self, changes: Mapping[int, Sequence[KeyChange]]) -> None:
+    def _apply(self, changes: Mapping[int, Sequence[KeyChange]]) -> None:
+        """Applies changes to the mirror and wakes the callers that wait for their revisions."""
         now = time.time_ns()
         for revision, group in changes.items():
-            self._grace = 0.0
-            told = self.mirror.apply_revision(revision, group, now)
-            if self._asked and told is not None:
-                self._told[revision] = told
-        oldest = next(iter(self._asked.values()), self.mirror.index)
-        while self._told and (first := next(iter(self._told))) <= oldest:
-            del self._told[first]
-        while self._waiting and self._waiting[0][0] <= self.mirror.index:
-            reached = heappop(self._waiting)[2]
+            self._extra_silence = 0.0
+            event = self.mirror.apply_revision(revision, group, now)
+            if self._writes_in_flight and event is not None:
+                self._events[revision] = event
+        oldest = next(iter(self._writes_in_flight.values()), self.mirror.index)
+        while self._events and (first := next(iter(self._events))) <= oldest:
+            del self._events[first]
+        while self._revision_waiters and self._revision_waiters[0][0] <= self.mirror.index:
+            reached = heappop(self._revision_waiters)[2]
             if not reached.done():
                 reached.set_result(None)

@@ -1,7 +1,7 @@
-"""v2's clients as users of the etcd behind, who may do by v2 what they may do by v3.
+"""This module authenticates v2 clients as users of the upstream, with their v3 permissions.
 
-A name and its password are proved there once. The token that comes for them is kept, the password
-is not. Who shows no name may do what the role `guest` allows, if there is one.
+A name and password are verified by the upstream once. The resulting token is cached, but the
+password is not. A client without credentials gets the role `guest`, if that exists.
 """
 
 import asyncio
@@ -33,72 +33,86 @@ from vard_http.v2.api.request import (
 )
 from vard_http.v2.api.service import Service
 from vard_http.v2.on_v3.backend import GatewayBackend, to_v2_error, unauthorized_error
+from vard_http.v2.on_v3.layout import subtree_end
 from vard_http.v2.on_v3.upstream import UpstreamWatcher
 from vard_http.v2.store import Store, StoreError, auth_store, errors
 from vard_http.v3.mvcc.permissions import RangeSet, UserPermissions
 from vard_http.v3.pb import administration as pb
 
 IDENTITY_CACHE_SECONDS: Final = 5.0
-"""So old may be what is known of a user's rights."""
+"""A user's cached permissions may be this old."""
 
 IDENTITY_CACHE_ENTRIES: Final = 4096
-"""Senders who are remembered, wrong passwords too."""
+"""Limits the cached identities, including the entries for wrong passwords."""
 
 
 class UpstreamIdentity(NamedTuple):
-    """Who sends a request; `name` is empty for role guest, `rights` are None if all is allowed."""
+    """An UpstreamIdentity describes an authenticated client.
+
+    `name` is empty for a guest. `rights` is None if everything is allowed.
+    """
 
     name: bytes
     roles: Sequence[str]
     rights: UserPermissions | None
     token: str | None = None
-    """None: who it is was proved by other means, and the gateway asks in its own name."""
+    """Is None if the client has no password; the gateway then calls in its own name."""
 
 
 class UpstreamAuthorizer(KeysAuthorizer):
-    """Knows senders by the users of the etcd behind."""
+    """An UpstreamAuthorizer looks up clients among the upstream's users."""
 
-    def __init__(self, following: UpstreamWatcher, accounts: auth_store.Accounts) -> None:
+    def __init__(self, upstream: UpstreamWatcher, accounts: auth_store.Accounts) -> None:
         super().__init__(accounts)
-        self._following = following
-        self._key = token_bytes(32)
-        self._known: dict[bytes, tuple[float, asyncio.Future[UpstreamIdentity | None]]] = {}
-        """By a keyed digest of what they show: until when it holds, and who they are."""
+        self._upstream = upstream
+        self._digest_key = token_bytes(32)
+        self._cache: dict[bytes, tuple[float, asyncio.Future[UpstreamIdentity | None]]] = {}
+        """Maps a keyed digest of the credentials to an expiry time and the lookup's future."""
 
     async def authenticate(self, credentials: Credentials) -> auth_store.User | None:
+        """Returns the client as a v2 user, or None for a guest or a wrong password."""
         try:
-            found = await self.identify(credentials)
+            identity = await self.identify(credentials)
         except ClientError as error:
             raise StoreError(errors.RAFT_INTERNAL, str(error).encode(), 0) from error
-        if found is None or not found.name:
+        if identity is None or not identity.name:
             return None
-        return auth_store.User(found.name, b"", tuple(role.encode() for role in found.roles))
+        return auth_store.User(identity.name, b"", tuple(role.encode() for role in identity.roles))
 
     async def identify(self, credentials: Credentials) -> UpstreamIdentity | None:
-        """The sender; None for a wrong password, or if there is no `guest`. Raises ClientError."""
-        shown = credentials.authorization or b"\0".join((b"", *credentials.peer_names))
-        digest, now = blake2b(shown, key=self._key).digest(), time.monotonic()
-        until, told = self._known.get(digest, (0.0, None))
-        if told is None or until < now:
-            before = told.result() if told and told.done() and not told.exception() else None
-            told = asyncio.ensure_future(self._ask(credentials, before))
+        """Returns the client's identity. Raises ClientError.
+
+        The result is None for a wrong password, and for an anonymous client if there is no guest
+        role.
+        """
+        # The leading NUL keeps certificate names distinct from any Authorization header.
+        presented = credentials.authorization or b"\0".join((b"", *credentials.peer_names))
+        digest = blake2b(presented, key=self._digest_key).digest()
+        now = time.monotonic()
+        until, lookup = self._cache.get(digest, (0.0, None))
+        if lookup is None or until < now:
+            previous = (
+                lookup.result() if lookup and lookup.done() and not lookup.exception() else None
+            )
+            lookup = asyncio.ensure_future(self._resolve(credentials, previous))
             put_bounded(
-                self._known, digest, (now + IDENTITY_CACHE_SECONDS, told), IDENTITY_CACHE_ENTRIES
+                self._cache, digest, (now + IDENTITY_CACHE_SECONDS, lookup), IDENTITY_CACHE_ENTRIES
             )
         try:
-            return await asyncio.shield(told)
+            return await asyncio.shield(lookup)
         except ClientError:
-            self._known.pop(digest, None)
+            self._cache.pop(digest, None)
             raise
 
-    async def _ask(
-        self, credentials: Credentials, before: UpstreamIdentity | None
+    async def _resolve(
+        self, credentials: Credentials, previous: UpstreamIdentity | None
     ) -> UpstreamIdentity | None:
+        """Identifies the client by its password, or else its certificate, or else as a guest."""
         if credentials.authorization:
-            return await self._proved(credentials, before)
+            return await self._verify_password(credentials, previous)
         for name in credentials.peer_names:
-            with suppress(Refused):  # there is no such user, or the gateway may not ask
-                return await self._with_rights(name, None)
+            with suppress(Refused):  # The user does not exist, or the gateway may not read it.
+                return await self._load_identity(name, None)
         with suppress(Refused):
             guest = auth_store.GUEST.decode()
             return UpstreamIdentity(
@@ -106,95 +120,113 @@ class UpstreamAuthorizer(KeysAuthorizer):
             )
         return None
 
-    async def _proved(
-        self, credentials: Credentials, before: UpstreamIdentity | None
+    async def _verify_password(
+        self, credentials: Credentials, previous: UpstreamIdentity | None
     ) -> UpstreamIdentity | None:
-        if before is not None:
-            with suppress(Refused):  # the token has ended, as by another password
-                return await self._with_rights(before.name, before.token)
+        if previous is not None:
+            with suppress(Refused):  # The token has expired, or the password has changed.
+                return await self._load_identity(previous.name, previous.token)
         try:
-            shown = auth_store.parse_basic_auth(credentials.authorization) or ()
-            name, password = (text.decode() for text in shown)
-            ask = self._following.call
-            token = (await ask("auth/authenticate", "", name=name, password=password))["token"]
+            basic = auth_store.parse_basic_auth(credentials.authorization) or ()
+            name, password = (text.decode() for text in basic)
+            call = self._upstream.call
+            token = (await call("auth/authenticate", "", name=name, password=password))["token"]
         except ValueError:
             return None
-        except Refused as refusal:
-            if refusal.code != INVALID_ARGUMENT:
+        except Refused as error:
+            if error.code != INVALID_ARGUMENT:
                 raise
             return None
-        return await self._with_rights(name.encode(), token)
+        return await self._load_identity(name.encode(), token)
 
-    async def _with_rights(self, name: bytes, token: str | None) -> UpstreamIdentity:
-        """Raises Refused if there is no such user."""
-        ask = self._following.call
-        roles = (await ask("auth/user/get", token, name=name.decode())).get("roles", ())
+    async def _load_identity(self, name: bytes, token: str | None) -> UpstreamIdentity:
+        """Loads a user's roles and permissions. Raises Refused if the user does not exist."""
+        call = self._upstream.call
+        roles = (await call("auth/user/get", token, name=name.decode())).get("roles", ())
         if auth_store.ROOT.decode() in roles:
             return UpstreamIdentity(name, roles, None, token)
-        found = [one for role in roles for one in await self.permissions(role, token)]
-        return UpstreamIdentity(name, roles, UserPermissions(found), token)
+        permissions = [
+            permission for role in roles for permission in await self.permissions(role, token)
+        ]
+        return UpstreamIdentity(name, roles, UserPermissions(permissions), token)
 
     async def permissions(self, role: str, token: str | None) -> list[pb.Permission]:
-        """What a role allows, in the name of who has `token`. Raises ClientError."""
-        answer: Mapping[str, Any] = await self._following.call("auth/role/get", token, role=role)
+        """Returns a role's permissions, read with `token`. Raises ClientError."""
+        response: Mapping[str, Any] = await self._upstream.call("auth/role/get", token, role=role)
         return [
             pb.Permission(
-                permType=pb.PermissionType[one.get("permType", "READ")],
-                key=b64decode(one.get("key", "")),
-                range_end=b64decode(one.get("range_end", "")),
+                permType=pb.PermissionType[permission.get("permType", "READ")],
+                key=b64decode(permission.get("key", "")),
+                range_end=b64decode(permission.get("range_end", "")),
             )
-            for one in answer.get("perm", ())
+            for permission in response.get("perm", ())
         ]
 
     async def accounts_for(self, credentials: Credentials) -> auth_store.Accounts:
-        """All users and roles as v2 would have them, for root. Raises ClientError."""
-        sender = await self.identify(credentials) if self.accounts.enabled else None
-        token, ask, store = sender and sender.token, self._following.call, Store()
-        roles = set((await ask("auth/role/list", token)).get("roles", ())) - {
-            auth_store.ROOT.decode()
-        }
-        for role in filter(_has_path, roles):
-            found, name = await self.permissions(role, token), role.encode()
-            read, write = (
-                tuple(filter(None, (self._pattern(one) for one in found if one.permType != other)))
-                for other in (pb.PermissionType.WRITE, pb.PermissionType.READ)
-            )
-            shown = auth_store.encode_role(
+        """Returns the upstream's users and roles in v2's form, for root. Raises ClientError."""
+        identity = await self.identify(credentials) if self.accounts.enabled else None
+        token = identity.token if identity else None
+        call = self._upstream.call
+        store = Store()
+        roles = set((await call("auth/role/list", token)).get("roles", ()))
+        roles.discard(auth_store.ROOT.decode())  # v2 has this role built in
+        for role in filter(_is_valid_v2_name, roles):
+            permissions = await self.permissions(role, token)
+            read = self._v2_patterns(permissions, excluded=pb.PermissionType.WRITE)
+            write = self._v2_patterns(permissions, excluded=pb.PermissionType.READ)
+            name = role.encode()
+            value = auth_store.encode_role(
                 auth_store.Role(name, auth_store.Permissions(read, write))
             )
-            store.set(b"%b/%b" % (auth_store.ROLES_PATH, name), shown, now=0)
-        for user in filter(_has_path, (await ask("auth/user/list", token)).get("users", ())):
-            roles = (await ask("auth/user/get", token, name=user)).get("roles", ())
+            store.set(b"%b/%b" % (auth_store.ROLES_PATH, name), value, now=0)
+        users = (await call("auth/user/list", token)).get("users", ())
+        for user in filter(_is_valid_v2_name, users):
+            granted = (await call("auth/user/get", token, name=user)).get("roles", ())
             name = user.encode()
-            shown = auth_store.encode_user(
-                auth_store.User(name, b"", tuple(role.encode() for role in roles))
-            )
-            store.set(b"%b/%b" % (auth_store.USERS_PATH, name), shown, now=0)
+            role_names = tuple(role.encode() for role in granted)
+            value = auth_store.encode_user(auth_store.User(name, b"", role_names))
+            store.set(b"%b/%b" % (auth_store.USERS_PATH, name), value, now=0)
         return auth_store.Accounts(store)
 
-    def _pattern(self, permission: pb.Permission) -> bytes | None:
-        """Of v2's keys; None where no pattern says the same."""
-        prefix, (key, end) = self._following.prefix, (permission.key, permission.range_end)
-        if RangeSet([(key, end)]).covers(prefix + b"/", prefix + b"0"):
+    def _v2_patterns(
+        self, permissions: Sequence[pb.Permission], *, excluded: pb.PermissionType
+    ) -> tuple[bytes, ...]:
+        """Returns the v2 patterns of the permissions whose type is not `excluded`."""
+        patterns = (self._v2_pattern(p) for p in permissions if p.permType != excluded)
+        return tuple(filter(None, patterns))
+
+    def _v2_pattern(self, permission: pb.Permission) -> bytes | None:
+        """Returns the v2 key pattern for a permission, or None if no pattern is equivalent."""
+        prefix = self._upstream.prefix
+        key = permission.key
+        end = permission.range_end
+        if RangeSet([(key, end)]).covers(prefix + b"/", subtree_end(prefix)):
             return b"/*"
+        # A prefix range ends at the key with its last byte incremented.
         is_prefix = bool(key and end) and end == key[:-1] + bytes([min(key[-1] + 1, 255)])
         if not key.startswith(prefix + b"/") or (end and not is_prefix):
             return None
-        return key[len(prefix) :] + b"*" * is_prefix
+        return key[len(prefix) :] + (b"*" if is_prefix else b"")
 
 
-def _has_path(name: str) -> bool:
-    """Whether v2, for which users and roles are files, can have one of this name."""
+def _is_valid_v2_name(name: str) -> bool:
+    """Returns whether v2, which stores users and roles as files, can represent this name."""
     return "/" not in name
 
 
 PREFIX: Final = b"/v2/auth"
 
-_ELSEWHERE: Final = "users and roles are those of the v3 API: change them there, as by etcdctl"
+_READ_ONLY_MESSAGE: Final = (
+    "users and roles belong to the v3 API: change them there, for example with etcdctl"
+)
 
 
 class GatewayService(Service):
-    """The v2 API on `keys`; `backend`, which has them too, and the rest are for Service."""
+    """A GatewayService is the v2 Service with the upstream's users and permissions.
+
+    `keys` provides the per-user views. `backend`, which serves the same keys, and the other
+    arguments are passed to Service.
+    """
 
     def __init__(
         self, keys: GatewayBackend, backend: Backend, replica: ServerReplica | None, **options: Any
@@ -202,7 +234,7 @@ class GatewayService(Service):
         super().__init__(backend, replica, **options)
         self._keys = keys
         self.authorizer = self.users = UpstreamAuthorizer(keys.upstream, keys.accounts)
-        self.mount(PREFIX, _answer)
+        self.mount(PREFIX, _handle_auth)
 
     def _authorize_and_execute(
         self,
@@ -214,12 +246,12 @@ class GatewayService(Service):
     ) -> None:
         async def work() -> None:
             try:
-                sender = await self.users.identify(credentials)
-                if sender is None:
+                identity = await self.users.identify(credentials)
+                if identity is None:
                     raise unauthorized_error()
                 allowed = copy(self)
-                if sender.rights is not None:
-                    allowed.backend = limited = self._keys.restricted_to(sender.rights)
+                if identity.rights is not None:
+                    allowed.backend = limited = self._keys.restricted_to(identity.rights)
                     if isinstance(operation, Watch):
                         limited.check_access(operation.path, recursive=operation.recursive)
                 by = self.authorizer.author(credentials)
@@ -230,13 +262,13 @@ class GatewayService(Service):
         self._keys.spawn(work())
 
 
-async def _answer(service: Service, request: Request) -> Response:
-    """GET /v2/auth/…: users and roles, as far as v2 has words for what they may do."""
+async def _handle_auth(service: Service, request: Request) -> Response:
+    """Handles /v2/auth. It shows the users and roles, as far as v2 can express them, read-only."""
     assert isinstance(service, GatewayService)
     if request.method == b"OPTIONS":
         return Response(200, ())
     if request.method in (b"PUT", b"DELETE"):
-        return message_response(403, _ELSEWHERE)
+        return message_response(403, _READ_ONLY_MESSAGE)
     if request.path == PREFIX + b"/enable":
         if request.method != b"GET":
             return method_not_allowed(b"GET,PUT,DELETE")
@@ -244,12 +276,12 @@ async def _answer(service: Service, request: Request) -> Response:
     kind = request.path[len(PREFIX) :].split(b"/")[1:2]
     if kind not in ([b"users"], [b"roles"]):
         return not_found()
-    if refused := await require_v2_root(service, request):
-        return refused
-    shown = copy(service)
-    shown.authorizer = copy(service.authorizer)
+    if rejection := await require_v2_root(service, request):
+        return rejection
+    view = copy(service)
+    view.authorizer = copy(service.authorizer)
     try:
-        shown.authorizer.accounts = await service.users.accounts_for(request.credentials)
+        view.authorizer.accounts = await service.users.accounts_for(request.credentials)
     except ClientError as error:
         return message_response(500, str(error))
-    return await (endpoints.users if kind == [b"users"] else endpoints.roles)(shown, request)
+    return await (endpoints.users if kind == [b"users"] else endpoints.roles)(view, request)

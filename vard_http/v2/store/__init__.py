@@ -1,4 +1,8 @@
-"""etcd's v2 store as a pure, replicated state machine."""
+"""This package implements etcd's v2 store as a deterministic state machine without I/O.
+
+`store.Store` is the entry point. `command` defines the entries of the Raft log that change it,
+`keyspace` implements the operations, and `snapshot` serializes the content.
+"""
 
 from vard_http.gocompat.encoding import json_string as json_string
 from vard_http.v2.store.command import Command as Command

@@ -1,4 +1,8 @@
-"""Replicated commands: what the log holds and how it is applied."""
+"""This module defines the v2 commands that the Raft log holds, and applies them to a Store.
+
+Commands are encoded as msgpack arrays, so their tags and the order of their fields are part of the
+log format.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Annotated, Final, TypeAlias, final
@@ -14,7 +18,7 @@ Index: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class CommandError(ValueError):
-    """Bytes that are not an encoded command."""
+    """Raised for bytes that are not a valid encoded command."""
 
 
 class _Timestamped(
@@ -26,7 +30,7 @@ class _Timestamped(
 
 
 class Set(_Timestamped, frozen=True, tag="set"):
-    """PUT without conditions (contract 5.1)."""
+    """Implements a PUT without conditions (v2 contract 5.1)."""
 
     path: Path
     value: bytes
@@ -36,7 +40,7 @@ class Set(_Timestamped, frozen=True, tag="set"):
 
 
 class Create(_Timestamped, frozen=True, tag="create"):
-    """PUT with prevExist=false, and POST (`in_order`)."""
+    """Implements a PUT with prevExist=false or, with `in_order`, a POST."""
 
     path: Path
     value: bytes
@@ -46,7 +50,7 @@ class Create(_Timestamped, frozen=True, tag="create"):
 
 
 class Update(_Timestamped, frozen=True, tag="update"):
-    """PUT with prevExist=true and no other condition."""
+    """Implements a PUT with prevExist=true and no other condition."""
 
     path: Path
     value: bytes
@@ -55,7 +59,7 @@ class Update(_Timestamped, frozen=True, tag="update"):
 
 
 class CompareAndSwap(_Timestamped, frozen=True, tag="cas"):
-    """PUT with prevValue or prevIndex."""
+    """Implements a PUT with prevValue or prevIndex."""
 
     path: Path
     value: bytes
@@ -66,7 +70,7 @@ class CompareAndSwap(_Timestamped, frozen=True, tag="cas"):
 
 
 class Delete(_Timestamped, frozen=True, tag="delete"):
-    """DELETE without conditions."""
+    """Implements a DELETE without conditions."""
 
     path: Path
     directory: bool = False
@@ -74,7 +78,7 @@ class Delete(_Timestamped, frozen=True, tag="delete"):
 
 
 class CompareAndDelete(_Timestamped, frozen=True, tag="cad"):
-    """DELETE with prevValue or prevIndex."""
+    """Implements a DELETE with prevValue or prevIndex."""
 
     path: Path
     prev_value: bytes | None = None
@@ -82,7 +86,10 @@ class CompareAndDelete(_Timestamped, frozen=True, tag="cad"):
 
 
 class QuorumGet(_Timestamped, frozen=True, tag="get"):
-    """GET with quorum=true: read where the log says, and counted on every member."""
+    """Implements a GET with quorum=true.
+
+    It reads at its position in the log, and every member counts it.
+    """
 
     path: Path
     recursive: bool = False
@@ -91,7 +98,7 @@ class QuorumGet(_Timestamped, frozen=True, tag="get"):
 
 @final
 class Sync(_Timestamped, frozen=True, tag="sync"):
-    """Expire everything that is due at `now`."""
+    """Deletes every node that has expired at `now`."""
 
 
 Command: TypeAlias = (
@@ -107,7 +114,7 @@ _OPERATIONS: Final[Mapping[type[Command], Callable[..., Event]]] = {
     CompareAndDelete: Store.compare_and_delete,
     QuorumGet: Store.get,
 }
-"""The methods of Store that carry them out; a command's fields are the arguments in order."""
+"""Maps each command to its Store method. The fields after `now` are the arguments, in order."""
 
 _COMMANDS_THAT_ADD = (Set, Create, Update, CompareAndSwap)
 
@@ -116,7 +123,7 @@ _decoder: msgspec.msgpack.Decoder[Command] = msgspec.msgpack.Decoder(Command)
 
 
 def decode(data: bytes) -> Command:
-    """The command that was encoded as `data`. Raises CommandError."""
+    """Decodes a command. Raises CommandError."""
     try:
         return require_absolute_path(_decoder.decode(data))
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -124,21 +131,24 @@ def decode(data: bytes) -> Command:
 
 
 def require_absolute_path(command: Command) -> Command:
-    """Raises CommandError for one whose path no store could follow."""
+    """Returns `command`, or raises CommandError if its path is not absolute."""
     if type(command) is not Sync and command.path[:1] != b"/":
-        raise CommandError("not a command: its path does not begin at the root")
+        raise CommandError("not a command: its path is not absolute")
     return command
 
 
 def added_bytes(command: Command) -> int:
-    """What `command` may add to Store.size. Deletes, reads and refreshes add nothing."""
+    """Returns how much `command` may add to Store.size.
+
+    Deletes, reads and refreshes add nothing.
+    """
     if not isinstance(command, _COMMANDS_THAT_ADD) or getattr(command, "refresh", False):
         return 0
     return len(command.path) + len(command.value) + NODE_BYTES
 
 
 def apply(store: Store, command: Command) -> Event | None:
-    """Carry out `command`; the event that answers it, if there is one. Raises StoreError."""
+    """Applies `command` and returns its event, or None for a Sync. Raises StoreError."""
     if type(command) is Sync:
         store.delete_expired(command.now)
         return None

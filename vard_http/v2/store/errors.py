@@ -1,4 +1,4 @@
-"""Errors of the key space: codes, HTTP statuses and bodies (contract 7.1)."""
+"""This module defines the v2 error codes and their HTTP responses (v2 contract 7.1)."""
 
 from typing import Final
 
@@ -41,14 +41,15 @@ _STATUS_AND_MESSAGE: Final[dict[int, tuple[int, str]]] = {
     RAFT_INTERNAL: (500, "Raft Internal Error"),
     EVENT_INDEX_CLEARED: (400, "The event in requested index is outdated and cleared"),
 }
-"""The HTTP status and the fixed text of each code that this server gives."""
+"""Maps each error code that this server returns to its HTTP status and etcd's message."""
 
 
 class StoreError(Exception):
-    """A refusal with an etcd error code.
+    """Raised when a v2 request fails with one of etcd's error codes.
 
-    `cause` is raw bytes with the store's own path in it (`/1/foo`); the body shows the user's
-    (`/foo`). `index` is the etcd index at that moment, 0 for errors found before the store.
+    `cause` holds raw bytes and may contain an internal path (`/1/foo`); the response body shows the
+    public one (`/foo`). `index` is the etcd index at the time of the error, or 0 if the request was
+    rejected before it reached the store.
     """
 
     def __init__(self, code: int, cause: bytes = b"", index: int = 0) -> None:
@@ -69,7 +70,7 @@ class StoreError(Exception):
         return _STATUS_AND_MESSAGE[self.code][0]
 
     def to_json(self) -> bytes:
-        """The exact body, newline included; an empty cause is left out."""
+        """Returns the response body with its trailing newline. An empty cause is omitted."""
         public = public_path(self.cause)
         cause = b'"cause":%b,' % json_string(public) if public else b""
         fields = self.code, self.message.encode(), cause, self.index

@@ -1,4 +1,7 @@
-"""Events and their JSON bodies (contract 6)."""
+"""This module defines the result of a v2 operation and renders it as JSON (v2 contract 6).
+
+The JSON is built from byte templates because it must match etcd's output exactly.
+"""
 
 from typing import Final
 
@@ -18,15 +21,16 @@ COMPARE_AND_DELETE: Final = "compareAndDelete"
 EXPIRE: Final = "expire"
 
 _BRIEF_ACTIONS: Final = frozenset({SET, CREATE, UPDATE, COMPARE_AND_SWAP})
+"""With noValueOnSuccess, the response to these actions contains only the action."""
 
 
 class Event(msgspec.Struct, gc=False):
-    """The outcome of one operation.
+    """An Event is the result of one operation. The client and all watchers receive the same object.
 
-    `path` is the store's own (`/1/foo`); `index` is the etcd index after the operation, the
-    X-Etcd-Index of its answer; `node` is None where the key is gone; `prev` is the state before;
-    `now` is the time of the operation in nanoseconds, from which the shown `ttl` is counted.
-    A refresh is told to nobody. `rendered` is the JSON body while it is kept.
+    `path` is the internal path (`/1/foo`). `index` is the etcd index after the operation, which the
+    response carries as X-Etcd-Index. `node` is the new state, or None if the key was removed, and
+    `prev` is the old state. `now` is the time of the operation in nanoseconds; the rendered `ttl`
+    is relative to it. Watchers are not notified of a `refresh`. `rendered` caches the JSON body.
     """
 
     action: str
@@ -40,32 +44,34 @@ class Event(msgspec.Struct, gc=False):
 
     @property
     def is_new(self) -> bool:
-        """Whether the answer is 201 Created."""
+        """Returns whether the response has the status 201 Created."""
         return self.action == CREATE or (self.action == SET and self.prev is None)
 
     @property
     def removes_directory(self) -> bool:
-        """Whether a directory, with all below it, is gone."""
+        """Returns whether the operation removed a directory and its descendants."""
         return self.node is None and self.prev is not None and self.prev.value is None
 
     def to_json(self) -> bytes:
-        """The exact body, newline included; rendered once and kept."""
+        """Returns the response body with its trailing newline, and caches it."""
         body = self.rendered
         if body is None:
             body = self.rendered = self._render()
         return body
 
     def to_brief_json(self) -> bytes:
-        """The body for noValueOnSuccess: actions that store something name just themselves."""
+        """Returns the response body for a request with noValueOnSuccess."""
         if self.action in _BRIEF_ACTIONS:
             return b'{"action":"%b"}\n' % self.action.encode()
         return self.to_json()
 
     def _render(self) -> bytes:
-        key, prev = escape(self.path.removeprefix(KEYS_PREFIX)), self.prev
+        key = escape(self.path.removeprefix(KEYS_PREFIX))
+        prev = self.prev
         if self.node is not None:
             node = render_node(key, self.node, self.now)
         else:
+            # A removed node is shown without its value and TTL.
             assert prev is not None
             fields = key, b'"dir":true,' if prev.value is None else b"", self.index, prev.created
             node = b'{"key":"%b",%b"modifiedIndex":%d,"createdIndex":%d}' % fields
@@ -77,7 +83,7 @@ class Event(msgspec.Struct, gc=False):
 
 
 def render_node(key: bytes, node: Node, now: int) -> bytes:
-    """One node without children as a JSON object; `key` is escaped already."""
+    """Renders one node without its children as a JSON object. `key` must already be escaped."""
     if node.value is None:
         return render_directory_start(key, node, now) + render_directory_end(node)
     return b'{"key":"%b","value":"%b"%b,"modifiedIndex":%d,"createdIndex":%d}' % (
@@ -90,20 +96,23 @@ def render_node(key: bytes, node: Node, now: int) -> bytes:
 
 
 def render_directory_start(key: bytes, node: Node, now: int) -> bytes:
-    """A directory's object up to where its `nodes` go; the root has no key."""
-    shown = b'"key":"%b",' % key if key else b""
-    return b'{%b"dir":true%b' % (shown, render_expiry(node.expires, now) if node.expires else b"")
+    """Renders the part of a directory's object that precedes `nodes`. The root has no key."""
+    key_field = b'"key":"%b",' % key if key else b""
+    return b'{%b"dir":true%b' % (
+        key_field,
+        render_expiry(node.expires, now) if node.expires else b"",
+    )
 
 
 def render_directory_end(node: Node) -> bytes:
-    """A directory's object after its `nodes`; indexes of 0 are left out."""
+    """Renders the part of a directory's object that follows `nodes`. An index of 0 is omitted."""
     modified = b',"modifiedIndex":%d' % node.modified if node.modified else b""
     created = b',"createdIndex":%d' % node.created if node.created else b""
     return b"%b%b}" % (modified, created)
 
 
 def render_expiry(expires: int, now: int) -> bytes:
-    """The members `expiration` and, unless it is 0, `ttl`."""
-    left = remaining_seconds(expires, now)
-    ttl = b',"ttl":%d' % left if left else b""
+    """Renders the field `expiration` and, unless it is 0, the field `ttl`."""
+    seconds = remaining_seconds(expires, now)
+    ttl = b',"ttl":%d' % seconds if seconds else b""
     return b',"expiration":"%b"%b' % (rfc3339(expires), ttl)

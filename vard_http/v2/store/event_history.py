@@ -1,4 +1,7 @@
-"""The last 1000 events (contract 10.3, 10.5), or fewer if they are large."""
+"""This module retains the latest events for watches with a waitIndex (v2 contract 10.3, 10.5).
+
+It retains 1000 events, as etcd does, or fewer if they are large.
+"""
 
 from bisect import bisect_left
 from collections import deque
@@ -13,18 +16,20 @@ from vard_http.v2.store.event import Event
 MAX_HISTORY_EVENTS: Final = 1000
 
 MAX_HISTORY_BYTES: Final = 32 << 20
-"""Bytes of paths and values in the events kept: etcd's 1000 if a value has 16 KB, before and after.
+"""Limits the paths and values in the history. It fits 1000 overwrites of 16 KB values.
 
-Which events stay follows from the events alone, so replicas agree, restored ones too.
+Which events are retained depends only on the events, so all members agree, even after a restore
+from a snapshot.
 """
 
 _EVENT_INDEX: Final = attrgetter("index")
 
 
 class EventHistory:
-    """The latest events in order of their index. The last one stays whatever its size.
+    """An EventHistory holds the latest events in index order.
 
-    `size` counts the bytes of paths and values. All that happened from `start_index` on is kept.
+    The newest event is retained regardless of its size. `size` counts the bytes of paths and
+    values. Every event from `start_index` on is present.
     """
 
     def __init__(self, events: Iterable[Event] = ()) -> None:
@@ -36,10 +41,12 @@ class EventHistory:
             self.add(event)
 
     def add(self, event: Event) -> None:
-        """Append the event that comes right after the last one."""
-        events, node, prev = self._events, event.node, event.prev
+        """Appends the next event, and evicts the oldest ones if a limit is exceeded."""
+        events = self._events
+        node = event.node
+        prev = event.prev
         if events:
-            # All who were to hear of it have: its body need not be kept beside it.
+            # The previous event has been delivered, so its cached body can be freed.
             events[-1].rendered = None
         else:
             self.start_index = self.start_index or event.index
@@ -59,18 +66,21 @@ class EventHistory:
         self.size = size
 
     def since(self, index: int) -> Iterator[Event]:
-        """The kept events from `index` on, to be read before the next one is added."""
+        """Returns the retained events from `index` on.
+
+        The iterator is invalid after the next `add`.
+        """
         events = self._events
         if not events or events[-1].index < index:
             return iter(())
         return islice(events, bisect_left(events, index, key=_EVENT_INDEX), None)
 
     def scan(self, path: bytes, recursive: bool, since: int, index: int) -> Event | None:
-        """The first event from `since` on that a watch of `path` wants, if it has happened.
+        """Returns the first event from index `since` on that matches a watch of `path`, or None.
 
-        Hidden names are not filtered here, and the removal of a directory matches every path that
-        merely begins with the directory's, as in etcd. `index` is the store's, for the error.
-        Raises StoreError 401 if `since` is older than the history.
+        As in etcd, hidden names are not filtered here, and the removal of a directory matches every
+        path that has the directory's path as a string prefix. Raises StoreError 401, with the
+        store's `index`, if `since` is older than the history.
         """
         if since < self.start_index:
             cause = b"the requested history has been cleared [%d/%d]" % (self.start_index, since)

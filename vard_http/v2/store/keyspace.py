@@ -1,6 +1,8 @@
-"""The operations of the v2 tree: what each checks, in which order, and what it does (contract 5).
+"""This module implements the operations on the v2 tree, with etcd's checks (v2 contract 5).
 
-Checks come first: an operation that raises StoreError has changed nothing but `stats`.
+The order of the checks decides which error a client gets. All checks precede the first change, so
+an operation that raises StoreError has changed nothing but the statistics. The numbers after
+"Raises" are the codes from `errors`, in the order in which they are checked.
 """
 
 from collections.abc import Callable, Sequence
@@ -30,39 +32,45 @@ _READ_ONLY_PATHS: Final = frozenset({b"/", b"/0", b"/1"})
 
 
 class Keyspace:
-    """The tree, the etcd index and the expiry times.
+    """A Keyspace holds the tree, the etcd index and the expiry times.
 
-    Paths are clean, absolute and the store's own: user keys are below `/1`, cluster bookkeeping
-    below `/0`, auth below `/2`. `now` and `expires` are nanoseconds since 1970; `expires` of None
-    or 0 means never. Writes carry the time of their command, so that replicas that apply the same
-    commands are the same.
+    Paths are clean, absolute and internal: client keys are below `/1`, cluster metadata is below
+    `/0`, and users and roles are below `/2`. `now` and `expires` are nanoseconds since 1970, and an
+    `expires` of None or 0 means never. Writes take the time from their command, so members that
+    apply the same commands reach the same state.
     """
 
     def __init__(self) -> None:
         self.index = 0
-        """The etcd index: the number of successful writes so far."""
+        """The etcd index counts the successful writes."""
         self.stats = Stats()
         self.recursive_gets = 0
         self.blocked_creates = 0
-        """Creates that met a file on their way; the statistics count them as failed sets, too."""
+        """Counts creates whose path led through a file.
+
+        The statistics count them as failed sets too.
+        """
         self._action = GET
-        """What is being done, for the counters of what is refused."""
+        """Names the current operation, so that `_reject` increments the right counter."""
         self._tree = Tree(new_root())
         self._ttl = TTLIndex()
         self._sweeper = DirectorySweeper(self._tree, self._ttl)
         self.author = ""
-        """Who asked for what is done now."""
+        """Identifies the client of the current operation for the key history."""
         self.recorder: Callable[[Event, Directory | None, str], None] | None = None
         """Is told of each write, with the directory that it removed, and who asked for it."""
 
     def _publish(self, event: Event, removed: Directory | None = None) -> Event:
-        """Tell of a write; `removed` is what went with a directory."""
+        """Announces a write and returns its event.
+
+        `removed` is the directory it deleted, if any.
+        """
         raise NotImplementedError
 
     def get(self, path: bytes, recursive: bool = False, sorted: bool = False, *, now: int) -> Event:
-        """Read a node (contract 5.7). Raises 100, 104.
+        """Reads a node (v2 contract 5.7). Raises 100, 104.
 
-        The event of a directory is a Listing, to be rendered before the next write.
+        For a directory the event is a Listing, which must be rendered before the next write.
         """
         self._action = GET
         self.recursive_gets += recursive
@@ -83,7 +91,7 @@ class Keyspace:
         *,
         now: int,
     ) -> Event:
-        """Create or replace a node; `refresh` keeps the value of a file that must exist.
+        """Creates or replaces a node. With `refresh` the file must exist and keeps its value.
 
         Raises 104, 100 (refresh only), 107, 102.
         """
@@ -105,9 +113,11 @@ class Keyspace:
         return self._put_node(SET, path, names, value, directory, expires, prev, now, refresh)
 
     def overwrite(self, path: bytes, value: bytes, now: int) -> Event:
-        """`set` of a value and no more, in few steps where a file without a TTL is there."""
-        tree, (above, _, name) = self._tree, path.rpartition(b"/")
-        parent = find(tree.root, above)
+        """Does the same as a plain `set`, with a fast path for an existing file without a TTL."""
+        tree = self._tree
+        parent_path, _, name = path.rpartition(b"/")
+        parent = find(tree.root, parent_path)
+        # A directory from an older epoch is shared with a snapshot, so `set` has to copy it.
         if type(parent) is Directory and parent.epoch == tree.epoch:
             prev = parent.children.get(name)
             if type(prev) is Node and not prev.expires:
@@ -128,9 +138,9 @@ class Keyspace:
         *,
         now: int,
     ) -> Event:
-        """Create a node that is not there, with `in_order` a child of `path` named by the index.
+        """Creates a node that does not exist yet. Raises 107, 104, 105.
 
-        Raises 107, 104, 105.
+        With `in_order` the node is a child of `path`, named after the new index in 20 digits.
         """
         self._action = event.CREATE
         if in_order:
@@ -146,7 +156,7 @@ class Keyspace:
         return self._put_node(event.CREATE, path, names, value, directory, expires, None, now)
 
     def next_in_order_name(self) -> int:
-        """The number by which a node that is created in order is called."""
+        """Returns the number that names the next node created in order."""
         return self.index + 1
 
     def update(
@@ -158,10 +168,10 @@ class Keyspace:
         *,
         now: int,
     ) -> Event:
-        """Change an existing node, which keeps its createdIndex; of a directory only the TTL.
+        """Changes an existing node, which keeps its createdIndex. Raises 107, 100, 104, 102.
 
-        The event of a directory shows the new modifiedIndex, but the directory keeps its old one.
-        Raises 107, 100, 104, 102.
+        Only the TTL of a directory can change. Its event shows the new modifiedIndex, but the
+        stored directory keeps the old one.
         """
         self._action = event.UPDATE
         self._reject_if_read_only(path)
@@ -184,9 +194,9 @@ class Keyspace:
         *,
         now: int,
     ) -> Event:
-        """Change a file that has this value and modifiedIndex; empty and 0 are not compared.
+        """Changes a file if it has this value and modifiedIndex. Raises 107, 100, 104, 102, 101.
 
-        Raises 107, 100, 104, 102, 101.
+        An empty `prev_value` and a `prev_index` of 0 are not compared.
         """
         self._action = event.COMPARE_AND_SWAP
         self._reject_if_read_only(path)
@@ -197,7 +207,7 @@ class Keyspace:
     def delete(
         self, path: bytes, directory: bool = False, recursive: bool = False, *, now: int
     ) -> Event:
-        """Remove a node; `recursive` implies `directory`. Raises 107, 100, 104, 102, 108."""
+        """Deletes a node; `recursive` implies `directory`. Raises 107, 100, 104, 102, 108."""
         self._action = event.DELETE
         self._reject_if_read_only(path)
         found = self._find(path)
@@ -212,23 +222,24 @@ class Keyspace:
     def compare_and_delete(
         self, path: bytes, prev_value: bytes | None = None, prev_index: int = 0, *, now: int
     ) -> Event:
-        """Remove a file that has this value and modifiedIndex. Raises 100, 104, 102, 101."""
+        """Deletes a file if it has this value and modifiedIndex. Raises 100, 104, 102, 101."""
         self._action = event.COMPARE_AND_DELETE
         self._compare_file(path, prev_value, prev_index)
         self.stats.compare_and_delete_success += 1
         return self._remove(event.COMPARE_AND_DELETE, path, now)
 
     def delete_expired(self, cutoff: int) -> list[Event]:
-        """Remove all that expires at or before `cutoff`, in order of expiry (contract 8)."""
+        """Deletes the nodes that expire at or before `cutoff`, earliest first (v2 contract 8)."""
         events = []
         while (path := self._ttl.pop_due(cutoff)) is not None:
+            # The index may still list a descendant of a deleted directory; see `sweeper`.
             if expiry(self._tree.root, path):
                 self.stats.expire_count += 1
                 events.append(self._remove(event.EXPIRE, path, cutoff))
         return events
 
     def _find(self, path: bytes) -> Node | Directory:
-        """The node at `path`. Raises 100, 104."""
+        """Returns the node at `path`. Raises 100, 104."""
         found = find(self._tree.root, path)
         if found is None:
             names = split(path)
@@ -236,7 +247,7 @@ class Keyspace:
         return found
 
     def _remove(self, action: str, path: bytes, now: int) -> Event:
-        """Remove a node with all below it."""
+        """Removes a node and its descendants."""
         names = split(path)
         index = self.index = self.index + 1
         found = self._tree.writable_directory(names[:-1], index).children.pop(names[-1])
@@ -261,7 +272,7 @@ class Keyspace:
         now: int,
         refresh: bool = False,
     ) -> Event:
-        """Put a new node at `path`, in place of the file `prev` if there is one."""
+        """Stores a new node at `path`, replacing the file `prev` if there is one."""
         index = self.index = self.index + 1
         expires = normalize_expiry(expires or 0)
         tree = self._tree
@@ -286,32 +297,33 @@ class Keyspace:
         refresh: bool,
         now: int,
     ) -> Event:
-        """Put new value and TTL into the file `prev`, which keeps its createdIndex."""
+        """Gives the file `prev` a new value and TTL, and preserves its createdIndex."""
         index = self.index = self.index + 1
-        names, before = split(path), prev.value or b""
-        node = Node(before if refresh else value, index, prev.created, expires or 0)
+        names = split(path)
+        old_value = prev.value or b""
+        node = Node(old_value if refresh else value, index, prev.created, expires or 0)
         self._tree.writable_directory(names[:-1], index).children[names[-1]] = node
-        self._tree.size += len(node.value or b"") - len(before)
+        self._tree.size += len(node.value or b"") - len(old_value)
         self._reschedule_expiry(path, node.expires, prev.expires)
         return self._publish(Event(action, path, index, node, prev, now, refresh))
 
     def _update_directory_ttl(
         self, path: bytes, prev: Node, expires: int, now: int, refresh: bool
     ) -> Event:
-        """Have the directory at `path` expire at another time."""
+        """Changes the expiry time of the directory at `path`."""
         index = self.index = self.index + 1
-        owned = self._tree.writable_directory(split(path), index)
-        owned.node = Node(None, prev.modified, prev.created, expires)
+        directory = self._tree.writable_directory(split(path), index)
+        directory.node = Node(None, prev.modified, prev.created, expires)
         self._reschedule_expiry(path, expires, prev.expires)
-        shown = Node(None, index, prev.created, expires)
-        return self._publish(Event(event.UPDATE, path, index, shown, prev, now, refresh))
+        event_node = Node(None, index, prev.created, expires)
+        return self._publish(Event(event.UPDATE, path, index, event_node, prev, now, refresh))
 
     def _reschedule_expiry(self, path: bytes, expires: int, before: int) -> None:
         if expires != before:
             self._ttl.set(path, expires)
 
     def _compare_file(self, path: bytes, prev_value: bytes | None, prev_index: int) -> Node:
-        """The file at `path` if value and modifiedIndex match; empty and 0 are not compared."""
+        """Returns the file at `path` if its value and modifiedIndex match. Raises otherwise."""
         found = self._find(path)
         if isinstance(found, Directory):
             self._reject(errors.NOT_A_FILE, path)
@@ -331,12 +343,13 @@ class Keyspace:
     def _reject_unreachable(
         self, names: Sequence[bytes], stop: Node | Directory, depth: int
     ) -> NoReturn:
-        """Refuse a path that `locate` could follow no further than `depth`."""
+        """Raises the error for a path that `locate` could follow only as far as `depth`."""
         if isinstance(stop, Directory):
             self._reject(errors.KEY_NOT_FOUND, join(names[: depth + 1]))
         self._reject(errors.NOT_A_DIRECTORY, join(names[:depth]))
 
     def _reject(self, code: int, cause: bytes) -> NoReturn:
+        """Counts the current operation as rejected and raises StoreError."""
         self.stats.count_rejected(self._action, code)
         self.blocked_creates += self._action == event.CREATE and code == errors.NOT_A_DIRECTORY
         raise StoreError(code, cause, self.index)

@@ -1,9 +1,9 @@
-"""A store's content as a sequence of chunks, and back.
+"""This module encodes the content of a v2 store as a sequence of chunks, and decodes it.
 
-A chunk is the CRC-32 of its body (4 bytes, big-endian) and a msgpack body: first a Head, then
-Events, Clients (none unless vard's protocol was used) and Nodes as many as needed, last an End. The
-tree is walked from the root downwards, each directory before its children and children in order of
-insertion.
+A chunk is the CRC-32 of its body (4 bytes, big-endian) followed by the msgpack body. The first
+chunk is a `head` and the last an `end`. Between them come as many `events`, `clients` and `nodes`
+chunks as needed; `clients` occurs only if vard's protocol was used. The tree is written depth
+first, each directory before its children, and the children in insertion order.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -21,21 +21,21 @@ from vard_http.v2.store.ttl import TTLIndex
 
 _FORMAT_VERSION: Final = 1
 _CHUNK_BYTES: Final = 64 * 1024
+_CHECKSUM_BYTES: Final = 4
 _ENTRY_OVERHEAD_BYTES: Final = 32
-"""About what an entry takes besides its name and value, in bytes."""
+"""Estimates the encoded size of an entry without its name and value."""
 
 
 class StoreSnapshotError(Exception):
-    """A dump is damaged or cut short, or not a dump."""
+    """Raised for chunks that are corrupt, truncated or not a snapshot of a v2 store."""
 
 
 class StoreSnapshot(msgspec.Struct):
-    """All that is dumped of a store.
+    """A StoreSnapshot is the content of a store at one moment.
 
-    `history` is in order of index. `clients` are those of vard (statemachine/vard_sessions.py),
-    for which the
-    format has a place and which mean nothing to a store: each has a `size` in bytes, and is a mere
-    list when it was read back.
+    `history` is in index order. `clients` holds the sessions of vard's protocol (see
+    statemachine/vard_sessions.py), which the format carries but the store does not interpret. For
+    encoding, each must have a `size` in bytes; after decoding, each is a plain list.
     """
 
     index: int
@@ -46,25 +46,27 @@ class StoreSnapshot(msgspec.Struct):
 
 
 class DecodedStoreSnapshot(StoreSnapshot, kw_only=True):
-    """An image that was read back, with the expiry times found in its tree."""
+    """A DecodedStoreSnapshot also has the TTL index that was rebuilt from its tree."""
 
     ttl: TTLIndex
 
 
 _NodeFields = tuple[bytes | None, int, int, int]
-"""value, modified, created, expires"""
+"""The fields are value, modified, created and expires."""
 
 _EventEntry = tuple[str, bytes, int, _NodeFields | None, _NodeFields | None, int, bool]
-"""action, path, index, node, prev, now, refresh"""
+"""The fields are action, path, index, node, prev, now and refresh."""
 
 _TreeEntry = tuple[int, bytes, bytes | None, int, int, int]
-"""depth, name, then as _NodeFields"""
+"""The fields are depth and name, followed by those of _NodeFields."""
 
 
 _Entry = TypeVar("_Entry")
 
 
 class _Body(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """Chunks are numbered from 0, so that a missing or reordered one is detected."""
+
     number: int
 
 
@@ -95,49 +97,49 @@ _Chunk: TypeAlias = _Head | _Events | _Clients | _Nodes | _End
 _decoder: msgspec.msgpack.Decoder[_Chunk] = msgspec.msgpack.Decoder(_Chunk)
 
 
-def encode_store_snapshot(image: StoreSnapshot) -> Iterator[bytes]:
-    """The chunks of `image`, each of about 64 KiB (more only for a single larger value)."""
+def encode_store_snapshot(snapshot: StoreSnapshot) -> Iterator[bytes]:
+    """Yields the chunks of a snapshot. Each has about 64 KiB, unless a single value is larger."""
     numbers = count()
 
-    def seal(body: _Body) -> bytes:
+    def encode_chunk(body: _Body) -> bytes:
         encoded = _encoder.encode(body)
-        return crc32(encoded).to_bytes(4, "big") + encoded
+        return crc32(encoded).to_bytes(_CHECKSUM_BYTES, "big") + encoded
 
-    yield seal(_Head(next(numbers), _FORMAT_VERSION, image.index, image.stats))
-    for events in _batches(_event_entries(image.history)):
-        yield seal(_Events(next(numbers), events))
-    for clients in _batches((entry.size, entry) for entry in image.clients):
-        yield seal(_Clients(next(numbers), clients))
-    for entries in _batches(_tree_entries(image.root)):
-        yield seal(_Nodes(next(numbers), entries))
-    yield seal(_End(next(numbers)))
+    yield encode_chunk(_Head(next(numbers), _FORMAT_VERSION, snapshot.index, snapshot.stats))
+    for events in _batches(_event_entries(snapshot.history)):
+        yield encode_chunk(_Events(next(numbers), events))
+    for clients in _batches((entry.size, entry) for entry in snapshot.clients):
+        yield encode_chunk(_Clients(next(numbers), clients))
+    for entries in _batches(_tree_entries(snapshot.root)):
+        yield encode_chunk(_Nodes(next(numbers), entries))
+    yield encode_chunk(_End(next(numbers)))
 
 
 def decode_store_snapshot(chunks: Iterable[bytes]) -> DecodedStoreSnapshot:
-    """The content that was written as `chunks`. Raises DumpError."""
-    bodies = _bodies(chunks)
+    """Decodes and validates the chunks of a snapshot. Raises StoreSnapshotError."""
+    bodies = _decode_chunks(chunks)
     head = next(bodies, None)
     if not isinstance(head, _Head) or head.version != _FORMAT_VERSION:
         raise StoreSnapshotError("the first chunk is not a head of this version")
     history: list[Event] = []
     clients: list[Any] = []
-    rest: list[_Body] = []
+    other_bodies: list[_Body] = []
 
-    def nodes() -> Iterator[list[_TreeEntry]]:
-        """Those of the tree, while what comes before them is kept."""
+    def tree_batches() -> Iterator[list[_TreeEntry]]:
+        """Yields the batches of tree entries, and collects the other chunks on the way."""
         for body in bodies:
             match body:
                 case _Events():
-                    history.extend(map(_read_event, body.entries))
+                    history.extend(map(_decode_event, body.entries))
                 case _Clients():
                     clients.extend(body.entries)
                 case _Nodes():
                     yield body.entries
                 case _:
-                    rest.append(body)
+                    other_bodies.append(body)
 
-    root, ttl = _read_tree(chain.from_iterable(nodes()))
-    if root is None or [type(body) for body in rest] != [_End]:
+    root, ttl = _build_tree(chain.from_iterable(tree_batches()))
+    if root is None or [type(body) for body in other_bodies] != [_End]:
         raise StoreSnapshotError("the dump is not complete, or something comes after its end")
     indexes = [event.index for event in history]
     first = head.index - len(indexes) + 1
@@ -146,17 +148,18 @@ def decode_store_snapshot(chunks: Iterable[bytes]) -> DecodedStoreSnapshot:
     return DecodedStoreSnapshot(head.index, head.stats, history, root, clients, ttl=ttl)
 
 
-def _bodies(chunks: Iterable[bytes]) -> Iterator[_Chunk]:
+def _decode_chunks(chunks: Iterable[bytes]) -> Iterator[_Chunk]:
+    """Yields the body of each chunk after verifying its checksum and number."""
     for number, chunk in enumerate(chunks):
-        encoded = memoryview(chunk)[4:]
-        if int.from_bytes(chunk[:4], "big") != crc32(encoded):
+        encoded = memoryview(chunk)[_CHECKSUM_BYTES:]
+        if int.from_bytes(chunk[:_CHECKSUM_BYTES], "big") != crc32(encoded):
             raise StoreSnapshotError(f"chunk {number} is damaged: its checksum does not match")
         try:
             body = _decoder.decode(encoded)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise StoreSnapshotError(f"chunk {number} is not part of a dump: {error}") from error
         except RecursionError:
-            # Counters that this version does not know are skipped, however deep they are.
+            # msgspec skips unknown counters recursively, so deep nesting can overflow the stack.
             raise StoreSnapshotError(
                 f"chunk {number} is not part of a dump: nested too deeply"
             ) from None
@@ -165,67 +168,70 @@ def _bodies(chunks: Iterable[bytes]) -> Iterator[_Chunk]:
         yield body
 
 
-def _read_tree(entries: Iterable[_TreeEntry]) -> tuple[Directory | None, TTLIndex]:
-    """The root, None if there are no entries, and the expiry times."""
+def _build_tree(entries: Iterable[_TreeEntry]) -> tuple[Directory | None, TTLIndex]:
+    """Returns the root, which is None if there are no entries, and the TTL index."""
     ttl = TTLIndex()
-    above: list[Directory] = []
+    ancestors: list[Directory] = []
     names: list[bytes] = []
     for depth, name, value, modified, created, expires in entries:
-        # One int object for both indexes saves 32 bytes a node.
+        # Sharing one int object between both indexes saves 32 bytes per node.
         node = Node(value, modified, modified if created == modified else created, expires)
         entry = node if value is not None else Directory(node, {}, 0)
-        if depth == 0 and not above and isinstance(entry, Directory):
-            above.append(entry)
+        if depth == 0 and not ancestors and isinstance(entry, Directory):
+            ancestors.append(entry)
             names.append(name)
             continue
-        if not 0 < depth <= len(above):
+        if not 0 < depth <= len(ancestors):
             raise StoreSnapshotError(f"node {name!r} is at depth {depth}, without a parent")
-        if depth < len(above):
-            del above[depth:], names[depth:]
-        siblings = above[-1].children
+        if depth < len(ancestors):
+            del ancestors[depth:], names[depth:]
+        siblings = ancestors[-1].children
         if name in siblings:
             raise StoreSnapshotError(f"node {name!r} is there twice")
         siblings[name] = entry
         if isinstance(entry, Directory):
-            above.append(entry)
+            ancestors.append(entry)
             names.append(name)
         if expires:
             ttl.set(b"/".join([*names[:depth], name]), expires)
-    return above[0] if above else None, ttl
+    return ancestors[0] if ancestors else None, ttl
 
 
 def _batches(entries: Iterable[tuple[int, _Entry]]) -> Iterator[list[_Entry]]:
-    """Cut entries, given with their sizes in bytes, into lists of about a chunk each."""
+    """Groups (size in bytes, entry) pairs into lists that fill about one chunk each."""
     batch: list[_Entry] = []
-    room = _CHUNK_BYTES
+    free_bytes = _CHUNK_BYTES
     for size, entry in entries:
         batch.append(entry)
-        room -= size + _ENTRY_OVERHEAD_BYTES
-        if room <= 0:
+        free_bytes -= size + _ENTRY_OVERHEAD_BYTES
+        if free_bytes <= 0:
             yield batch
-            batch, room = [], _CHUNK_BYTES
+            batch = []
+            free_bytes = _CHUNK_BYTES
     if batch:
         yield batch
 
 
 def _event_entries(history: Iterable[Event]) -> Iterator[tuple[int, _EventEntry]]:
     for event in history:
-        node, prev = _fields(event.node), _fields(event.prev)
-        size = len(event.path) + sum(len(part[0] or b"") for part in (node, prev) if part)
+        node = _node_fields(event.node)
+        prev = _node_fields(event.prev)
+        size = len(event.path) + sum(len(state[0] or b"") for state in (node, prev) if state)
         fields = (event.action, event.path, event.index, node, prev, event.now, event.refresh)
         yield size, fields
 
 
-def _fields(node: Node | None) -> _NodeFields | None:
+def _node_fields(node: Node | None) -> _NodeFields | None:
     return None if node is None else (node.value, node.modified, node.created, node.expires)
 
 
-def _read_event(entry: _EventEntry) -> Event:
+def _decode_event(entry: _EventEntry) -> Event:
     action, path, index, node, prev, now, refresh = entry
     return Event(action, path, index, node and Node(*node), prev and Node(*prev), now, refresh)
 
 
 def _tree_entries(root: Directory) -> Iterator[tuple[int, _TreeEntry]]:
+    """Yields (size in bytes, entry) for every node, depth first."""
     node = root.node
     yield 0, (0, b"", None, node.modified, node.created, node.expires)
     levels = [iter(root.children.items())]

@@ -1,4 +1,4 @@
-"""The counters of /v2/stats/store (contract 12.1)."""
+"""This module holds the counters of /v2/stats/store (v2 contract 12.1)."""
 
 from typing import Final
 
@@ -20,14 +20,14 @@ _COUNTERS: Final = {
     ),
     event.COMPARE_AND_DELETE: ("compare_and_delete", _UNREACHABLE),
 }
-"""How the counters of each action begin, and the errors that count as failures (None: all).
+"""Maps each action to its counter prefix and the errors that count as failures (None: all).
 
-The others count as successes, because etcd counts by an error variable that they do not set.
+Other errors count as successes, because etcd counts by an error variable that they do not set.
 """
 
 
 class Stats(msgspec.Struct, rename="camel"):
-    """Counters in the order in which they are shown."""
+    """Stats holds the counters in the order in which the response lists them."""
 
     gets_success: int = 0
     gets_fail: int = 0
@@ -47,13 +47,15 @@ class Stats(msgspec.Struct, rename="camel"):
     watchers: int = 0
 
     def count_rejected(self, action: str, code: int) -> None:
-        """Count an operation that was refused with the error `code`."""
-        begin, failures = _COUNTERS[action]
-        name = f"{begin}_{'fail' if failures is None or code in failures else 'success'}"
+        """Counts an operation that was rejected with the error `code`."""
+        prefix, failure_codes = _COUNTERS[action]
+        is_failure = failure_codes is None or code in failure_codes
+        name = f"{prefix}_fail" if is_failure else f"{prefix}_success"
         setattr(self, name, getattr(self, name) + 1)
         if action == event.CREATE and code == errors.NOT_A_DIRECTORY:
-            self.sets_fail += 1  # etcd meets a file on the way in a function that it shares
+            # etcd detects this error in a function that create shares with set.
+            self.sets_fail += 1
 
     def to_json(self) -> bytes:
-        """The body of /v2/stats/store (no newline)."""
+        """Returns the body of /v2/stats/store, which has no trailing newline."""
         return msgspec.json.encode(self)

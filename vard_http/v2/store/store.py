@@ -1,4 +1,4 @@
-"""etcd's v2 store: the tree and its operations, who is told of them, and snapshots."""
+"""This module defines Store, which adds the event history, watchers and snapshots to Keyspace."""
 
 from collections.abc import Callable, Iterable, Iterator
 from hashlib import sha256
@@ -14,15 +14,15 @@ from vard_http.v2.store.sweeper import DirectorySweeper
 from vard_http.v2.store.tree import Directory, Node, Tree, find
 from vard_http.v2.store.watch import Deliver, GapCallback, Watcher, WatcherHub
 
-_AUTH: Final = b"2"
-_AUTH_SWITCH: Final = b"/2/enabled"
+_AUTH_DIRECTORY_NAME: Final = b"2"
+_AUTH_ENABLED_PATH: Final = b"/2/enabled"
 
 NODES_PER_SWEEP: Final = 4000
-"""Nodes; some milliseconds' work."""
+"""Releasing this many nodes takes a few milliseconds."""
 
 
 class Store(Keyspace):
-    """The replicated key space of one member, with its latest events and its watchers."""
+    """A Store is one member's copy of the v2 keys, with its event history and its watchers."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -32,21 +32,25 @@ class Store(Keyspace):
 
     @property
     def root(self) -> Directory:
-        """The root of the tree, to be read only, and only until the next write."""
+        """Returns the root of the tree.
+
+        It must not be modified, and is valid until the next write.
+        """
         return self._tree.root
 
     @property
     def has_ttl(self) -> bool:
+        """Returns whether any node has an expiry time."""
         return len(self._ttl) > 0
 
     @property
     def size(self) -> int:
-        """Bytes that are stored: names, values, and NODE_BYTES for each node."""
+        """Returns the stored bytes: all names and values, plus NODE_BYTES for each node."""
         return self._tree.size
 
     @property
     def snapshot_size(self) -> int:
-        """About how many bytes a dump takes."""
+        """Estimates the size of an encoded snapshot in bytes."""
         return self.size + self.history.size
 
     @property
@@ -54,39 +58,45 @@ class Store(Keyspace):
         return self._hub.count
 
     def stats_json(self) -> bytes:
-        """The body of /v2/stats/store."""
+        """Returns the body of /v2/stats/store."""
         self.stats.watchers = self._hub.count
         return self.stats.to_json()
 
     def pin_reads(self) -> None:
-        """Have later writes leave what was read until now as it is."""
+        """Protects the listings that were read so far from later writes."""
         self._tree.freeze()
 
     def peek(self, path: bytes) -> Node | Directory | None:
-        """The node at `path`, or None; counts as nothing. For reading within this turn only."""
+        """Returns the node at `path`, or None, without counting a get.
+
+        The result must not be modified, and is valid until the next write.
+        """
         return find(self._tree.root, path)
 
     def lookup(self, path: bytes) -> Node | Directory | None:
-        """What `peek` does, counted as a get."""
+        """Does the same as `peek`, but counts as a get in the statistics."""
         node = self.peek(path)
         self.stats.gets_fail += node is None
         self.stats.gets_success += node is not None
         return node
 
     def auth_enabled(self) -> bool:
-        """Whether auth is on; every keys request asks, which counts as a get (contract 12.1)."""
-        if _AUTH not in self._tree.root.children:
+        """Returns whether v2 auth is enabled.
+
+        Every keys request calls this, and each call counts as a get, as in etcd (v2 contract 12.1).
+        """
+        if _AUTH_DIRECTORY_NAME not in self._tree.root.children:
             self.stats.gets_fail += 1
             return False
-        switch = self.lookup(_AUTH_SWITCH)
-        return isinstance(switch, Node) and switch.value == b"true"
+        flag = self.lookup(_AUTH_ENABLED_PATH)
+        return isinstance(flag, Node) and flag.value == b"true"
 
     def cutoff(self, now: int, limit: int) -> int:
-        """`now`, or an earlier time so that `delete_expired` removes about `limit` nodes."""
+        """Returns `now`, or an earlier time at which `delete_expired` deletes about `limit` nodes."""
         return self._ttl.cutoff(now, limit)
 
     def sweep(self) -> bool:
-        """Do a little of what removed directories have left to do; whether there is more."""
+        """Releases some nodes of deleted directories, and returns whether any remain."""
         return self._sweeper.sweep(NODES_PER_SWEEP)
 
     def watch(
@@ -99,30 +109,31 @@ class Store(Keyspace):
         deliver: Deliver,
         on_gap: GapCallback = lambda: None,
     ) -> Watcher:
-        """Tell `deliver` of the first event from index `since` on, with `stream` of all of them.
+        """Calls `deliver` with the first matching event from index `since` on, or 0 for now.
 
-        0 means from now on. An event found in the history is delivered before this returns and
-        is the only one, even with `stream`. Later ones are delivered from within the write that
-        causes them. `on_gap` is called if a dump takes the place of all content and does not say
-        what happened until then. Raises 401 if `since` is older than the history.
+        With `stream` all matching events are delivered. An event from the history is delivered
+        before this method returns, and is the only one even with `stream`. Later events are
+        delivered from within the write that causes them. `on_gap` is called if a snapshot replaces
+        the content and its history does not reach back far enough. Raises 401 if `since` is older
+        than the history.
         """
         self.watch_requests += 1
         index = self.index
         since = since or index + 1
-        found = self.history.scan(path, recursive, since, index)
+        past_event = self.history.scan(path, recursive, since, index)
         watcher = Watcher(path, recursive, stream, since, deliver, on_gap)
-        if found is None:
+        if past_event is None:
             self._hub.add(watcher)
         else:
-            self._hub.deliver_from_history(watcher, found)
+            self._hub.deliver_from_history(watcher, past_event)
         return watcher
 
-    def on_deliver_error(self, failed: Callable[[Exception], None]) -> None:
-        """Hand what a watcher's `deliver` raises to `failed`; the watcher is dropped anyway."""
-        self._hub.on_error = failed
+    def on_deliver_error(self, handler: Callable[[Exception], None]) -> None:
+        """Sets the handler for exceptions from watcher callbacks. Such a watcher is dropped."""
+        self._hub.on_error = handler
 
     def freeze(self) -> StoreSnapshot:
-        """The whole content at this moment, which later writes leave as it is."""
+        """Returns a snapshot of the current content. Later writes do not affect it."""
         return StoreSnapshot(
             index=self.index,
             stats=msgspec.structs.replace(self.stats),
@@ -131,27 +142,32 @@ class Store(Keyspace):
         )
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace all content by that of a dump. Raises DumpError, and then nothing has changed."""
+        """Replaces the content with an encoded snapshot.
+
+        Raises StoreSnapshotError, in which case nothing has changed.
+        """
         self.adopt(decode_store_snapshot(chunks))
 
     def adopt(self, content: DecodedStoreSnapshot) -> None:
-        """Replace all content by `content`, which from now on is the store's own.
+        """Replaces the content with a decoded snapshot, and takes ownership of it.
 
-        Watchers stay registered, and are told what happened since this store's index if the new
-        history reaches back so far. If not, they end: there would be a hole that nobody sees. (etcd
-        tells them nothing.)
+        Watchers stay registered and receive the events that they missed, if the new history reaches
+        back far enough. Otherwise they are dropped, because they would skip events without
+        noticing. (etcd does not notify them at all.)
         """
-        seen, self.index = self.index, content.index
-        self._tree, self._ttl = Tree(content.root), content.ttl
+        old_index = self.index
+        self.index = content.index
+        self._tree = Tree(content.root)
+        self._ttl = content.ttl
         self._sweeper = DirectorySweeper(self._tree, self._ttl)
         self.stats = content.stats
         self.recursive_gets = 0
         self.blocked_creates = 0
         self.history = EventHistory(content.history)
         if self._hub.count:
-            if self.history.start_index > seen + 1:
+            if self.history.start_index > old_index + 1:
                 self._hub.drop_watchers_with_gap(before=self.history.start_index)
-            for event in self.history.since(seen + 1):
+            for event in self.history.since(old_index + 1):
                 if not event.refresh:
                     self._hub.notify_missed(event)
 
@@ -167,35 +183,36 @@ class Store(Keyspace):
 
 
 NODES_PER_DIGEST_SLICE: Final = 500
-"""Nodes; about a millisecond of work."""
+"""Hashing this many nodes takes about a millisecond."""
 
 
-def digest_in_slices(image: StoreSnapshot) -> Iterator[str]:
-    """SHA-256 in hex of an image, last of all; empty texts where others may have their turn.
+def digest_in_slices(snapshot: StoreSnapshot) -> Iterator[str]:
+    """Yields an empty string after each slice of work, and finally the snapshot's SHA-256 in hex.
 
-    Equal on members with equal content, whether they applied every command or were restored: it is
-    of the etcd index, the sorted tree with its TTLs, and what vard's clients were answered. The
-    counters of 12.1 are each member's own.
+    The digest covers the etcd index, the sorted tree with its TTLs, and the cached outputs of
+    vard's clients. It is equal on members with equal content, whether they applied every command or
+    restored a snapshot. It omits the statistics (v2 contract 12.1), which differ between members.
     """
     encode = msgspec.msgpack.Encoder().encode
-    fingerprint = sha256(encode(image.index))
-    for number, (depth, name, node) in enumerate(_sorted_walk(image.root), 1):
+    fingerprint = sha256(encode(snapshot.index))
+    for number, (depth, name, node) in enumerate(_sorted_walk(snapshot.root), 1):
         fields = (depth, name, node.value, node.modified, node.created, node.expires)
         fingerprint.update(encode(fields))
         if number % NODES_PER_DIGEST_SLICE == 0:
             yield ""
-    for entry in image.clients:
+    for entry in snapshot.clients:
         fingerprint.update(encode(entry))
     yield fingerprint.hexdigest()
 
 
 def _sorted_walk(root: Directory) -> Iterator[tuple[int, bytes, Node]]:
+    """Yields (depth, name, node) for every node, depth first and sorted by name."""
     pending: list[tuple[int, bytes, Node | Directory]] = [(0, b"", root)]
     while pending:
-        depth, name, here = pending.pop()
-        if not isinstance(here, Directory):
-            yield depth, name, here
+        depth, name, entry = pending.pop()
+        if not isinstance(entry, Directory):
+            yield depth, name, entry
             continue
-        yield depth, name, here.node
-        backwards = sorted(here.children, reverse=True)
-        pending.extend((depth + 1, child, here.children[child]) for child in backwards)
+        yield depth, name, entry.node
+        backwards = sorted(entry.children, reverse=True)
+        pending.extend((depth + 1, child, entry.children[child]) for child in backwards)

@@ -1,41 +1,44 @@
-"""What was below removed directories, taken apart a little at a time.
+"""This module frees the descendants of deleted directories in small steps.
 
-To remove a directory is one short step, however much is in it: the tree lets go of it. The rest can
-wait, but not for ever: until `sweep` has come to a node, its bytes count in the tree's size, its
-memory is taken, and its expiry time stands in the index. So the index may have times of nodes that
-are gone, or others by now: what is in the tree decides.
+Deleting a directory only unlinks it from the tree, which is fast regardless of its size. Until
+`sweep` reaches a descendant, that node still uses memory, counts toward the tree's size and has its
+entry in the TTL index. The index may therefore list paths that were deleted or reused since, so its
+users must check the tree.
 """
 
 from vard_http.v2.store.tree import Directory, Node, Tree, expiry, node_size
 from vard_http.v2.store.ttl import TTLIndex
 
+_NO_EPOCH = -1
+"""No directory has this epoch, so a subtree that is queued with it is never modified."""
+
 
 class DirectorySweeper:
-    """The directories that `wait`, each with its path and the tree's epoch when it was removed.
-
-    The last one taken from them is open as far as `levels` say: names, and children still there.
-    """
+    """A DirectorySweeper queues deleted directories and releases their nodes incrementally."""
 
     def __init__(self, tree: Tree, ttl: TTLIndex) -> None:
         self._tree = tree
         self._ttl = ttl
-        self._waiting: list[tuple[bytes, Directory, int]] = []
+        self._queue: list[tuple[bytes, Directory, int]] = []
+        """Each entry has a deleted directory's path, the directory, and the epoch of its deletion.
+        """
         self._levels: list[tuple[bytes, dict[bytes, Node | Directory]]] = []
+        """This stack has the name and the remaining children of each directory being swept."""
         self._epoch = 0
 
     def add(self, path: bytes, directory: Directory, *, shared: bool = False) -> None:
-        """Have `directory`, which was at `path` until now, taken apart; it `shared` for others."""
+        """Queues a directory that was deleted from `path`. A `shared` one is not modified."""
         if directory.children:
-            self._waiting.append((path, directory, -1 if shared else self._tree.epoch))
+            self._queue.append((path, directory, _NO_EPOCH if shared else self._tree.epoch))
 
     def sweep(self, count: int) -> bool:
-        """Take the next `count` nodes apart; whether there are more."""
+        """Releases up to `count` nodes and returns whether any remain."""
         levels = self._levels
-        while levels or self._waiting:
+        while levels or self._queue:
             if not count:
                 return True
             if not levels:
-                path, directory, self._epoch = self._waiting.pop()
+                path, directory, self._epoch = self._queue.pop()
                 self._open(path, directory)
             children = levels[-1][1]
             if not children:
@@ -47,6 +50,7 @@ class DirectorySweeper:
             self._tree.size -= node_size(name, node)
             if node.expires:
                 path = b"/".join([*(above for above, _ in levels), name])
+                # A new node with its own TTL may have been created at the same path.
                 if not expiry(self._tree.root, path):
                     self._ttl.discard(path)
             if isinstance(child, Directory):
@@ -54,6 +58,8 @@ class DirectorySweeper:
         return False
 
     def _open(self, name: bytes, directory: Directory) -> None:
-        """What was older than the epoch may be a frozen tree's, too, and stays as it is."""
-        own, children = directory.epoch == self._epoch, directory.children
-        self._levels.append((name, children if own else children.copy()))
+        """Starts sweeping a directory. One from an older epoch may belong to a snapshot too."""
+        children = directory.children
+        if directory.epoch != self._epoch:
+            children = children.copy()
+        self._levels.append((name, children))

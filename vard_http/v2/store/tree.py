@@ -1,8 +1,8 @@
-"""The tree of keys: immutable nodes in directories that are copied on write by epoch.
+"""This module holds the v2 tree: immutable nodes in copy-on-write directories.
 
-There are no parent pointers and no cycles: reference counting alone frees the tree, and the
-cyclic collector has nothing to find in it. Walks use explicit stacks, because keys may be nested
-deeper than Python recurses.
+The tree has no parent pointers and no cycles, so reference counting frees it and the garbage
+collector need not traverse it. Walks use explicit stacks, because keys may be nested beyond
+Python's recursion limit.
 """
 
 from collections.abc import Sequence
@@ -11,13 +11,14 @@ from typing import Any, Final
 import msgspec
 
 NODE_BYTES: Final = 256
-"""What a node costs beside its name and value; etcd's quota reckons with the same."""
+"""Each node is charged this much beside its name and value. etcd's quota uses the same number."""
 
 
 class Node(msgspec.Struct, gc=False, frozen=True):
-    """What a node shows of itself, never changed but replaced.
+    """A Node is the immutable state of a file or directory. A write replaces it with a new one.
 
-    `value` is None for directories; `expires` is nanoseconds since 1970, 0 for permanent nodes.
+    `value` is None for a directory. `modified` and `created` are etcd indexes. `expires` is in
+    nanoseconds since 1970, or 0 for a permanent node.
     """
 
     value: bytes | None
@@ -27,9 +28,10 @@ class Node(msgspec.Struct, gc=False, frozen=True):
 
 
 class Directory(msgspec.Struct, gc=False):
-    """A directory: its own node and its children by name, in order of insertion.
+    """A Directory holds its own node and its children by name, in insertion order.
 
-    `epoch` is that of the tree when this object was made: only then may it be changed in place.
+    `epoch` is the tree's epoch when this object was created. It may be modified in place only while
+    that is still the current epoch.
     """
 
     node: Node
@@ -38,55 +40,56 @@ class Directory(msgspec.Struct, gc=False):
 
 
 def split(path: bytes) -> list[bytes]:
-    """The names along a clean absolute path; none for the root."""
+    """Returns the segments of a clean absolute path. The root has none."""
     return path.split(b"/")[1:] if len(path) > 1 else []
 
 
 def join(names: Sequence[bytes]) -> bytes:
+    """Returns the absolute path with these segments."""
     return b"/" + b"/".join(names)
 
 
 def locate(root: Directory, names: Sequence[bytes]) -> tuple[Node | Directory, int]:
-    """Walk down as far as the tree goes: the last node reached and how many names led to it."""
-    here: Node | Directory = root
+    """Follows `names` as far as possible, and returns the last node reached and its depth."""
+    current: Node | Directory = root
     depth = 0
     for name in names:
-        if not isinstance(here, Directory):
+        if not isinstance(current, Directory):
             break
-        child = here.children.get(name)
+        child = current.children.get(name)
         if child is None:
             break
-        here = child
+        current = child
         depth += 1
-    return here, depth
+    return current, depth
 
 
 def find(root: Directory, path: bytes) -> Node | Directory | None:
-    """What is at a clean absolute path, if anything."""
-    here: Any = root
+    """Returns the node at a clean absolute path, or None."""
+    current: Any = root
     try:
         for name in path[1:].split(b"/"):
-            here = here.children[name]
+            current = current.children[name]
     except (KeyError, AttributeError):  # a file has no children
         return root if path == b"/" else None
-    found: Node | Directory = here
+    found: Node | Directory = current
     return found
 
 
 def expiry(root: Directory, path: bytes) -> int:
-    """When the node at `path` expires; 0 if never, or if there is none."""
+    """Returns the expiry time of the node at `path`, or 0 if it is permanent or missing."""
     found = find(root, path)
     node = found.node if isinstance(found, Directory) else found
     return node.expires if node else 0
 
 
 def node_size(name: bytes, node: Node) -> int:
-    """Bytes that the node called `name` stands for by itself."""
+    """Returns the bytes that a node is charged, without its children."""
     return len(name) + NODE_BYTES + len(node.value or b"")
 
 
 def size_of(root: Directory) -> int:
-    """Bytes that a nameless directory stands for, with all that is below it."""
+    """Returns the bytes that a directory and its descendants are charged, without its own name."""
     size = NODE_BYTES
     directories = [root]
     while directories:
@@ -101,7 +104,7 @@ def size_of(root: Directory) -> int:
 
 
 def new_root() -> Directory:
-    """The root of a fresh store, with its two permanent directories (contract 5.2)."""
+    """Returns the root of an empty store, with its two permanent directories (v2 contract 5.2)."""
     root = Directory(Node(None, 0, 0, 0), {}, 0)
     for name in (b"0", b"1"):
         root.children[name] = Directory(Node(None, 0, 0, 0), {}, 0)
@@ -109,13 +112,13 @@ def new_root() -> Directory:
 
 
 class Tree:
-    """The root and the epoch.
+    """A Tree holds the root and implements copy-on-write.
 
-    `freeze` hands out the present content, which stays as it is while writes go on: a directory
-    older than the current epoch is copied when a write first walks through it. Reads never copy.
-    `size` is the `size_of` the root, and of what `DirectorySweeper` has yet to take apart;
-    whoever changes a
-    directory got from `own` keeps it right.
+    `freeze` starts a new epoch. A directory from an older epoch is copied when a write first passes
+    through it, so the frozen content never changes. Reads never copy.
+
+    `size` is `size_of(root)` plus the nodes that DirectorySweeper has not released yet. A caller
+    that modifies the result of `writable_directory` must update it.
     """
 
     def __init__(self, root: Directory) -> None:
@@ -124,32 +127,32 @@ class Tree:
         self.root = root
 
     def freeze(self) -> Directory:
-        """The root of the present content, from now on never changed."""
+        """Returns the current root, whose content will not change any more."""
         self.epoch += 1
         return self.root
 
     def writable_directory(self, names: Sequence[bytes], index: int) -> Directory:
-        """The directory at `names`, made safe to change; missing ones are created at `index`.
+        """Returns the directory at `names`, copied if necessary so that it may be modified.
 
-        No file may stand in the way.
+        Missing directories are created with `index`. The path must not lead through a file.
         """
         epoch = self.epoch
-        here = self.root
-        if here.epoch != epoch:
-            here = self.root = _copy(here, epoch)
+        directory = self.root
+        if directory.epoch != epoch:
+            directory = self.root = _copy(directory, epoch)
         for name in names:
-            child = here.children.get(name)
+            child = directory.children.get(name)
             if child is None:
                 child = Directory(Node(None, index, index, 0), {}, epoch)
-                here.children[name] = child
+                directory.children[name] = child
                 self.size += len(name) + NODE_BYTES
             elif not isinstance(child, Directory):
                 raise TypeError(f"{name!r} is a file")
             elif child.epoch != epoch:
                 child = _copy(child, epoch)
-                here.children[name] = child
-            here = child
-        return here
+                directory.children[name] = child
+            directory = child
+        return directory
 
 
 def _copy(directory: Directory, epoch: int) -> Directory:

@@ -1,17 +1,12 @@
-"""Expiry times: their arithmetic and the index of what is due next (contract 8).
+"""This module computes expiry times and finds the nodes that expire next (v2 contract 8).
 
-The index is a dictionary that says when each path expires, and a heap that finds the next one. Only
-the dictionary is true; taking a path out of the middle of a heap would cost a search. So a path is
+The index consists of a dictionary from path to expiry time and a heap of (time, path) entries. Only
+the dictionary is authoritative, because removing an entry from the middle of a heap would need a
+search. Every time in the dictionary is also in the heap. A heap entry is stale, and is skipped, if
+the dictionary has another time for its path or none at all.
 
-| in the dictionary | in the heap | it |
-| --- | --- | --- |
-| with a time | with this time | expires then |
-| with a time | with others, too | expires at that of the dictionary; the others are passed over |
-| not | with any | does not expire: it was removed, or made permanent |
-| with a time | not with it | cannot be: `set` enters both |
-
-All replicas must expire the same nodes in the same order. So the order is that of time and path,
-which are replicated, and never that of the heap's places, which depend on a replica's past.
+All members must expire the same nodes in the same order. The order therefore depends on the time
+and the path, which are replicated, and never on the heap's layout, which is not.
 """
 
 from heapq import heapify, heappop, heappush
@@ -22,6 +17,7 @@ _INT64_MIN: Final = -(2**63)
 _INT64_MAX: Final = 2**63 - 1
 _YEAR_2000: Final = 946_684_800 * _NANOSECONDS_PER_SECOND
 _STALE_ENTRY_ALLOWANCE: Final = 64
+"""The heap may exceed twice the live entries by this many, so a small one is rarely rebuilt."""
 
 
 def _wrap_int64(number: int) -> int:
@@ -29,20 +25,23 @@ def _wrap_int64(number: int) -> int:
 
 
 def expiration(now: int, ttl: int) -> int:
-    """The absolute expiry in nanoseconds of `ttl` seconds (uint64) from `now` (nanoseconds).
+    """Returns the time that is `ttl` seconds (a uint64) after `now`, both in nanoseconds.
 
-    Sums and products wrap like Go's int64. A result of 0 means "no TTL" to the store.
+    The arithmetic wraps like Go's int64. The store treats a result of 0 as "no TTL".
     """
     return _wrap_int64(now + _wrap_int64(_wrap_int64(ttl) * _NANOSECONDS_PER_SECOND))
 
 
 def normalize_expiry(expires: int) -> int:
-    """The expiry that set and create store: anything before the year 2000 is none at all."""
+    """Returns the expiry that set and create store: a time before the year 2000 means no TTL."""
     return expires if expires >= _YEAR_2000 else 0
 
 
 def remaining_seconds(expires: int, now: int) -> int:
-    """The seconds left, rounded up; the distance saturates at the int64 range as Go's does."""
+    """Returns the seconds until `expires`, rounded up.
+
+    The difference saturates as it does in Go.
+    """
     distance = expires - now
     if not _INT64_MIN <= distance <= _INT64_MAX:
         distance = _INT64_MIN if distance < 0 else _INT64_MAX
@@ -50,10 +49,10 @@ def remaining_seconds(expires: int, now: int) -> int:
 
 
 class TTLIndex:
-    """Paths by expiry time, ties by path, so that every replica expires in the same order.
+    """A TTLIndex orders paths by expiry time, and by path for equal times.
 
-    Entries of the heap that no longer hold are left until they surface; once they outnumber the
-    live ones the heap is built anew, so it never holds more than about twice the live paths.
+    Stale heap entries stay until they reach the top. Once they outnumber the live ones the heap is
+    rebuilt, so it never holds much more than twice the live paths.
     """
 
     def __init__(self) -> None:
@@ -64,7 +63,7 @@ class TTLIndex:
         return len(self._expires)
 
     def set(self, path: bytes, expires: int) -> None:
-        """Let `path` expire at `expires`; 0 means never."""
+        """Sets the expiry time of `path`; 0 means never."""
         if not expires:
             self.discard(path)
             return
@@ -73,12 +72,12 @@ class TTLIndex:
         self._compact()
 
     def discard(self, path: bytes) -> None:
-        """Forget the expiry of `path`, if it has one."""
+        """Removes the expiry time of `path`, if it has one."""
         self._expires.pop(path, None)
         self._compact()
 
     def pop_due(self, cutoff: int) -> bytes | None:
-        """Take out the path that expires first, if that is not after `cutoff`."""
+        """Removes and returns the path that expires first, or None if that is after `cutoff`."""
         heap = self._heap
         while heap and heap[0][0] <= cutoff:
             expires, path = heappop(heap)
@@ -88,19 +87,21 @@ class TTLIndex:
         return None
 
     def cutoff(self, now: int, limit: int) -> int:
-        """`now`, or the earlier time by which `limit` paths expire; ties may make them more.
+        """Returns `now`, or the earlier time by which `limit` paths expire (more with ties).
 
-        Walks the heap from its top, where a place's children are at twice its number and after.
+        It visits the heap's entries in order without removing them, using a second heap.
         """
         heap = self._heap
-        nearest = [(heap[0][0], 0)] if heap else []
-        while nearest and nearest[0][0] <= now:
-            expires, place = heappop(nearest)
-            limit -= self._expires.get(heap[place][1]) == expires
+        frontier = [(heap[0][0], 0)] if heap else []
+        while frontier and frontier[0][0] <= now:
+            expires, position = heappop(frontier)
+            if self._expires.get(heap[position][1]) == expires:  # the entry is not stale
+                limit -= 1
             if not limit:
                 return expires
-            for child in range(2 * place + 1, min(2 * place + 3, len(heap))):
-                heappush(nearest, (heap[child][0], child))
+            # In a binary heap, the children of position n are at 2n + 1 and 2n + 2.
+            for child in range(2 * position + 1, min(2 * position + 3, len(heap))):
+                heappush(frontier, (heap[child][0], child))
         return now
 
     def _compact(self) -> None:

@@ -1,4 +1,4 @@
-"""Watchers and who is told of which event (contract 10.2, 10.4, 10.6)."""
+"""This module registers v2 watchers and delivers events to them (v2 contract 10.2, 10.4, 10.6)."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -9,16 +9,17 @@ from vard_http.v2.store.event import Event
 from vard_http.v2.store.tree import Directory, locate, split
 
 Deliver = Callable[[Event], bool]
-"""Takes an event; False says that the watcher can take no more and is to be dropped."""
+"""Receives an event. It returns False if the watcher cannot take more and must be dropped."""
 
 GapCallback = Callable[[], None]
+"""Is called when a watcher is dropped because it may have missed events."""
 
 
 class Watcher(msgspec.Struct, eq=False):
-    """One watch of one path.
+    """A Watcher is one client's watch of one path.
 
-    `since` is the first event index that counts. `ended` is called if no more events can be told
-    it, though there were some. `hub` is there while live events can still come.
+    It ignores events before the index `since`. Without `stream` it receives a single event. `hub`
+    is set for as long as the watcher is registered.
     """
 
     path: bytes
@@ -30,25 +31,28 @@ class Watcher(msgspec.Struct, eq=False):
     hub: "WatcherHub | None" = None
 
     def cancel(self) -> None:
-        """Hear no more. Harmless when already removed."""
+        """Unregisters the watcher. It does nothing if the watcher is not registered."""
         if self.hub is not None:
             self.hub.remove(self)
 
 
 class WatcherHub:
-    """The registered watchers by path, each path's in order of registration.
+    """A WatcherHub finds the watchers for an event and notifies them in registration order.
 
-    A `deliver` that raises loses its watcher like one that returns False; the exception goes to
-    `failed`, never to the writer.
+    A watcher whose `deliver` raises is dropped, like one that returns False. The exception goes to
+    `on_error` and never reaches the writer.
     """
 
     def __init__(self) -> None:
         self._watchers: dict[bytes, dict[Watcher, None]] = {}
+        """Maps each path to its watchers. The inner dictionary serves as an ordered set."""
         self._path_lengths: Counter[int] = Counter()
+        """Counts the watched paths of each length, so `notify` can skip most prefixes."""
         self.count = 0
         self.on_error: Callable[[Exception], None] = lambda _: None
 
     def add(self, watcher: Watcher) -> None:
+        """Registers a watcher."""
         watcher.hub = self
         if watcher.path not in self._watchers:
             self._watchers[watcher.path] = {}
@@ -57,9 +61,9 @@ class WatcherHub:
         self.count += 1
 
     def remove(self, watcher: Watcher) -> None:
-        """Take a registered watcher out.
+        """Unregisters a watcher.
 
-        It lets go of its receiver, so that a watcher kept by its own receiver is not a cycle.
+        Its callbacks are cleared, because their owner may refer to the watcher and form a cycle.
         """
         at_path = self._watchers[watcher.path]
         del at_path[watcher]
@@ -73,34 +77,36 @@ class WatcherHub:
         self.count -= 1
 
     def deliver_from_history(self, watcher: Watcher, event: Event) -> None:
-        """Give an event of the past to a watcher that is not registered, as its only one."""
-        deliver, watcher.deliver = watcher.deliver, None
+        """Delivers a past event to an unregistered watcher, which receives no other."""
+        deliver = watcher.deliver
+        watcher.deliver = None
         if deliver is not None:
             self._deliver(deliver, event)
 
     def notify(self, event: Event) -> None:
-        """Tell the watchers on every path from the root down to the event's own.
+        """Notifies the watchers of the event's path and the recursive watchers of its ancestors.
 
-        Those above a name that starts with `_` are not told. Only prefixes of a length that
-        somebody watches are made: all those of a path with thousands of names would be millions of
-        bytes.
+        Watchers above a hidden name (one that starts with `_`) are skipped. A prefix is built only
+        if some watched path has its length, because all prefixes of a path with thousands of
+        segments would add up to megabytes.
         """
-        path, lengths = event.path, self._path_lengths
-        hidden = path.rfind(b"/_")
-        if hidden < 0:
+        path = event.path
+        lengths = self._path_lengths
+        last_hidden = path.rfind(b"/_")
+        if last_hidden < 0:
             self._notify_at(b"/", event, deleted=False)
         end = path.find(b"/", 1)
         while end > 0:
-            if end > hidden and end in lengths:
+            if end > last_hidden and end in lengths:
                 self._notify_at(path[:end], event, deleted=False)
             end = path.find(b"/", end + 1)
         self._notify_at(path, event, deleted=False)
 
     def notify_removed(self, event: Event, removed: Directory | None) -> None:
-        """Tell those whom only a removal concerns: watchers on the removed key and below it.
+        """Notifies the watchers on and below a removed key.
 
-        Below it only paths that exist in the `removed` directory are told. A stream watcher on
-        the key itself hears of it again from `notify`, as in etcd.
+        Below the key, only paths that existed in the `removed` directory are notified. A stream
+        watcher on the key itself gets the event a second time from `notify`, as in etcd.
         """
         if removed is not None:
             below = event.path + b"/"
@@ -111,9 +117,10 @@ class WatcherHub:
         self._notify_at(event.path, event, deleted=True)
 
     def notify_missed(self, event: Event) -> None:
-        """Tell of an event that happened while this member was out of touch.
+        """Notifies watchers of an event that this member learned of from a snapshot.
 
-        What a removed directory held is not known any more, so all watchers below it are told.
+        The content of a removed directory is no longer known, so all watchers below it are
+        notified.
         """
         if event.removes_directory:
             below = event.path + b"/"
@@ -122,14 +129,14 @@ class WatcherHub:
         self.notify(event)
 
     def drop_watchers_with_gap(self, before: int) -> None:
-        """Drop those for whom there may have been an event before index `before`, and say so."""
-        everyone = [watcher for at_path in self._watchers.values() for watcher in at_path]
-        for watcher in everyone:
-            ended = watcher.on_gap
-            if watcher.since < before and ended is not None:
+        """Drops the watchers that may have missed an event before the index `before`."""
+        watchers = [watcher for at_path in self._watchers.values() for watcher in at_path]
+        for watcher in watchers:
+            on_gap = watcher.on_gap
+            if watcher.since < before and on_gap is not None:
                 self.remove(watcher)
                 try:
-                    ended()
+                    on_gap()
                 except Exception as error:
                     self.on_error(error)
 
@@ -137,11 +144,11 @@ class WatcherHub:
         at_path = self._watchers.get(path)
         if at_path is None:
             return
-        everyone = deleted or path == event.path
+        matches_all = deleted or path == event.path
         index = event.index
         for watcher in list(at_path):
-            deliver = watcher.deliver  # None if an earlier receiver has just cancelled it
-            if index < watcher.since or deliver is None or not (everyone or watcher.recursive):
+            deliver = watcher.deliver  # None if an earlier callback has just cancelled it
+            if index < watcher.since or deliver is None or not (matches_all or watcher.recursive):
                 continue
             if not watcher.stream:
                 self.remove(watcher)
