@@ -26,7 +26,7 @@ from vard_http.health.snapshot import Observation
 from vard_http.replica import ServerReplica
 from vard_http.ui import WebUi
 from vard_http.ui import events as events_module
-from vard_http.ui.routes import FILES
+from vard_http.ui.static_files import FILES
 from vard_http.v2.api.service import Service
 
 GUARD = {"X-Vard-UI": "1"}
@@ -62,7 +62,7 @@ class Member:
 async def member() -> AsyncIterator[Member]:
     async with running_replica() as node, aiohttp.ClientSession() as session:
         service = make_service(node)
-        WebUi(service.hosts).mount(service)
+        WebUi(service).mount()
         async with listening(service) as port:
             yield Member(node, port, session)
 
@@ -133,7 +133,7 @@ async def test_the_check_is_that_of_vardctl_and_one_look_serves_all_who_ask(
 
 
 async def test_nobody_but_members_is_asked_for_a_status(member: Member) -> None:
-    for other in ("2", "http://127.0.0.1:1"):
+    for other in ("2", member.url):
         assert (await member.ask(f"/ui/status/{other}"))[0] == 404
 
 
@@ -326,7 +326,7 @@ async def test_who_may_read_a_part_is_shown_that_part_alone(member: Member) -> N
 async def test_hosts_that_are_not_listed_are_refused_as_everywhere() -> None:
     async with running_replica() as node, aiohttp.ClientSession() as session:
         service = make_service(node, hosts=("ui.example",))
-        WebUi(service.hosts).mount(service)
+        WebUi(service).mount()
         async with listening(service) as port:
             member = Member(node, port, session)
             for path in ("/ui", "/ui/status"):
@@ -337,7 +337,7 @@ async def test_hosts_that_are_not_listed_are_refused_as_everywhere() -> None:
 async def test_without_v2_the_page_shows_the_cluster_alone() -> None:
     async with running_replica() as node, aiohttp.ClientSession() as session:
         service: Service = make_service(node, v2=False)
-        WebUi(service.hosts).mount(service)
+        WebUi(service).mount()
         async with listening(service) as port:
             member = Member(node, port, session)
             assert (await member.ask("/ui/status"))[1]["v2"] is False

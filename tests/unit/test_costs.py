@@ -20,10 +20,11 @@ from vard_http.net.media_types import check_media_type
 from vard_http.net.urls import UrlError, clean_path, split_target, without_port
 from vard_http.peer.handshake import HandshakeRejected
 from vard_http.peer.handshake import parse_request as parse_handshake
+from vard_http.v2.api.basic_auth import parse_basic_auth
 from vard_http.v2.api.form import Form
 from vard_http.v2.api.keys import parse_keys_head, parse_operation
 from vard_http.v2.store import Event, Store, StoreError
-from vard_http.v2.store.auth_store import parse_basic_auth, parse_role, parse_user_change
+from vard_http.v2.store.auth_json import parse_role, parse_user_change
 from vard_http.v3.pb.administration import AuthRoleGrantPermissionRequest
 from vard_http.v3.pb.jsonpb import read_value
 from vard_http.v3.pb.messages import PutResponse

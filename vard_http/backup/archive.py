@@ -27,7 +27,9 @@ from vard_http.statemachine.appliers import chunk_kind, decode_chunk
 from vard_http.statemachine.key_history import HistoryApplier
 from vard_http.storage import open_storage
 from vard_http.v2.store import Directory, Node, Store, StoreSnapshotError, encode_store_snapshot
-from vard_http.v2.store.auth_store import ROOT, USERS_PATH, User, encode_user
+from vard_http.v2.store.auth_json import encode_user
+from vard_http.v2.store.auth_model import ROOT, User
+from vard_http.v2.store.auth_store import USERS_PATH
 from vard_http.v3.mvcc.apply import V3Applier, snapshot_applied_index
 
 MAGIC: Final = b"vard-http backup\n"

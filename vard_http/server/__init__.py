@@ -1,1 +1,1 @@
-"""What a process becomes: a member of a cluster, or a proxy in front of one."""
+"""This package assembles and runs a process: a cluster member, a v2 proxy or a v2 gateway."""

@@ -38,11 +38,10 @@ def move_keys(
     Raises TransferError and ClientError.
     """
     url = etcd.endpoints[0]
-    following = UpstreamWatcher(etcd, prefix)
+    # Only this user can reach the gateway's socket, so the gateway needs no authentication.
+    following = UpstreamWatcher(etcd, prefix, requires_auth=lambda: False)
     wait_for(following.current_revision())  # a wrong address or password ends the command
     with TemporaryDirectory() as private, ExitStack() as stack:
-        # Only this user can reach the socket, so the gateway asks for no name.
-        following.requires_auth = lambda: False
         serving, path = AsyncExitStack(), f"{private}/gateway"
         stack.callback(lambda: wait_for(serving.aclose()))
         listening = socket.create_server(path, family=socket.AF_UNIX)

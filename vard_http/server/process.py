@@ -1,4 +1,4 @@
-"""A process and its host: signals that ask it to end, and systemd's notification socket."""
+"""This module handles stop signals and sends status and watchdog notifications to systemd."""
 
 import asyncio
 import os
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 class Stopped(Exception):
-    """A signal came before there was anything to stop."""
+    """Raised when a stop signal arrives during startup."""
 
     def __init__(self, received: signal.Signals) -> None:
         super().__init__(received.name)
@@ -23,22 +23,26 @@ class Stopped(Exception):
 
 
 def stop_signal() -> asyncio.Future[signal.Signals]:
-    """Done with the first signal that asks us to stop; only the newest of these futures is."""
+    """Returns a future for the next SIGTERM or SIGINT.
+
+    Futures from earlier calls never complete.
+    """
     loop = asyncio.get_running_loop()
     stop: asyncio.Future[signal.Signals] = loop.create_future()
 
-    def note(received: signal.Signals) -> None:
+    def on_signal(received: signal.Signals) -> None:
         if not stop.done():
             stop.set_result(received)
 
-    for wanted in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(wanted, note, wanted)
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(signum, on_signal, signum)
     return stop
 
 
 async def unless_stopped(work: Awaitable[T]) -> T:
-    """What `work` gives. Raises Stopped, with `work` cancelled, if a signal comes first."""
-    stop, task = stop_signal(), asyncio.ensure_future(work)
+    """Returns the result of `work`. If a signal arrives first, it cancels it and raises Stopped."""
+    stop = stop_signal()
+    task = asyncio.ensure_future(work)
     await asyncio.wait((stop, task), return_when=asyncio.FIRST_COMPLETED)
     if not stop.done():
         return task.result()
@@ -48,7 +52,10 @@ async def unless_stopped(work: Awaitable[T]) -> T:
 
 
 def exit_by_signal(received: signal.Signals) -> int:
-    """End the way a process without handlers would; process 1 has to return instead."""
+    """Terminates by the signal's default action.
+
+    PID 1 cannot, so it gets an exit status instead.
+    """
     if os.getpid() != 1:
         signal.signal(received, signal.SIG_DFL)
         os.kill(os.getpid(), received)
@@ -56,14 +63,14 @@ def exit_by_signal(received: signal.Signals) -> int:
 
 
 def notify(state: str, environ: Mapping[str, str] = os.environ) -> None:
-    """Send `state`, such as `READY=1`; nothing without NOTIFY_SOCKET in `environ`.
+    """Sends a state such as `READY=1` to systemd, if NOTIFY_SOCKET is set.
 
-    A manager that cannot be reached costs a warning, not the service.
+    A failure is only logged, because it must not stop the service.
     """
     address = environ.get("NOTIFY_SOCKET", "")
     if not address:
         return
-    if address.startswith("@"):
+    if address.startswith("@"):  # an abstract socket
         address = "\0" + address[1:]
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
@@ -74,18 +81,16 @@ def notify(state: str, environ: Mapping[str, str] = os.environ) -> None:
 
 
 def watchdog_seconds(environ: Mapping[str, str] = os.environ) -> float | None:
-    """How long the manager lets this process be silent (sd_watchdog_enabled(3)); None: for ever."""
-    allowed, meant_for = environ.get("WATCHDOG_USEC", ""), environ.get("WATCHDOG_PID", "")
-    if meant_for not in ("", str(os.getpid())) or not allowed.isascii() or not allowed.isdigit():
+    """Returns systemd's watchdog timeout, or None if it is disabled (sd_watchdog_enabled(3))."""
+    microseconds = environ.get("WATCHDOG_USEC", "")
+    pid = environ.get("WATCHDOG_PID", "")
+    if pid not in ("", str(os.getpid())) or not (microseconds.isascii() and microseconds.isdigit()):
         return None
-    return int(allowed) / 1e6 or None
+    return int(microseconds) / 1e6 or None
 
 
 async def run_watchdog(environ: Mapping[str, str] = os.environ) -> None:
-    """Tell the manager, twice as often as it asks, that the event loop runs; until cancelled.
-
-    Returns at once if the manager does not ask.
-    """
+    """Pings systemd's watchdog twice per timeout until cancelled. Returns if it is disabled."""
     seconds = watchdog_seconds(environ)
     while seconds is not None:
         notify("WATCHDOG=1", environ)

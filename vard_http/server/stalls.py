@@ -1,7 +1,8 @@
-"""How long the event loop stands still, and where: nobody is answered then, heartbeats neither.
+"""This module measures stalls of the event loop and finds the code that causes them.
 
-The loop sets a time every BEAT_SECONDS. A thread looks at it as often, and finds the line where the
-loop is if that time grows old. What a stall took is known only once it has ended.
+During a stall the member handles neither requests nor heartbeats. The loop updates a timestamp
+every TICK_INTERVAL_SECONDS. A thread checks it at the same rate and, if it is stale, samples the
+loop's stack. A stall's duration is known only after it has ended.
 """
 
 import asyncio
@@ -21,62 +22,67 @@ log = structlog.get_logger("server")
 
 TICK_INTERVAL_SECONDS: Final = 0.05
 MIN_STALL_SECONDS: Final = 0.1
-"""Less than that is no stall."""
+"""A shorter delay does not count as a stall."""
 
 LOG_INTERVAL_SECONDS: Final = 60.0
-"""At most one line in the log in so long a time."""
+"""At most one stall is logged in this interval."""
 
 UNKNOWN_LOCATION: Final = "no code of this program: the process was given no processor time"
 
 
 class StallMonitor:
-    """Those of the loop in which `watch` runs."""
+    """A StallMonitor records the stalls of the event loop that runs `watch`."""
 
     def __init__(self) -> None:
         self.longest = 0.0
-        """In seconds, since the start."""
+        """Holds the longest stall since the start, in seconds."""
         self.longest_at = ""
-        self._beat = time.monotonic()
-        self._place = ""
-        self._next_line = 0.0
+        self._last_tick = time.monotonic()
+        self._location = ""
+        self._next_log_time = 0.0
 
     async def watch(self) -> None:
-        """Note every stall, until cancelled."""
-        ended = threading.Event()
-        looking = (threading.get_ident(), ended)
-        threading.Thread(target=self._look, args=looking, name="stalls", daemon=True).start()
-        self._beat = time.monotonic()
+        """Records every stall until cancelled."""
+        stopped = threading.Event()
+        arguments = (threading.get_ident(), stopped)
+        threading.Thread(
+            target=self._sample_stack, args=arguments, name="stalls", daemon=True
+        ).start()
+        self._last_tick = time.monotonic()
         try:
             while True:
                 await asyncio.sleep(TICK_INTERVAL_SECONDS)
                 now = time.monotonic()
-                if now - self._beat > TICK_INTERVAL_SECONDS + MIN_STALL_SECONDS:
-                    self._note(now, now - self._beat - TICK_INTERVAL_SECONDS)
-                self._beat, self._place = now, ""
+                if now - self._last_tick > TICK_INTERVAL_SECONDS + MIN_STALL_SECONDS:
+                    self._record(now, now - self._last_tick - TICK_INTERVAL_SECONDS)
+                self._last_tick = now
+                self._location = ""
         finally:
-            ended.set()
+            stopped.set()
 
-    def _note(self, now: float, seconds: float) -> None:
-        place = self._place or UNKNOWN_LOCATION
+    def _record(self, now: float, seconds: float) -> None:
+        location = self._location or UNKNOWN_LOCATION
         if seconds > self.longest:
-            self.longest, self.longest_at = seconds, place
-        if now >= self._next_line:
-            self._next_line = now + LOG_INTERVAL_SECONDS
-            log.warning("the event loop stood still", seconds=round(seconds, 3), at=place)
+            self.longest = seconds
+            self.longest_at = location
+        if now >= self._next_log_time:
+            self._next_log_time = now + LOG_INTERVAL_SECONDS
+            log.warning("event loop stalled", seconds=round(seconds, 3), at=location)
 
-    def _look(self, watched: int, ended: threading.Event) -> None:
-        while not ended.wait(TICK_INTERVAL_SECONDS):
-            if not self._place and time.monotonic() - self._beat > MIN_STALL_SECONDS:
-                self._place = _location_of(sys._current_frames().get(watched))
+    def _sample_stack(self, loop_thread_id: int, stopped: threading.Event) -> None:
+        """Runs in a thread and samples the loop's location once per stall."""
+        while not stopped.wait(TICK_INTERVAL_SECONDS):
+            if not self._location and time.monotonic() - self._last_tick > MIN_STALL_SECONDS:
+                self._location = _location_of(sys._current_frames().get(loop_thread_id))
 
     def metrics(self) -> Iterator[Metric]:
-        """For /metrics."""
+        """Yields the longest stall for /metrics."""
         longest = {(self.longest_at,): self.longest}
         yield family("vard_event_loop_longest_stall_seconds", longest, "at")
 
 
 def _location_of(frame: FrameType | None) -> str:
-    """The innermost line of this program that the loop runs, as `module:line function`, or ""."""
+    """Returns the innermost frame of this package as `module:line function`, or "" if none."""
     while frame is not None:
         # Generated code, such as a protobuf encoder, has no module; its caller is reported.
         module = frame.f_globals.get("__name__", "")

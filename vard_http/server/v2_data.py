@@ -1,16 +1,19 @@
-"""`--v2-data`: a member serves the v2 API from the keys of its own v3 store."""
+"""This module implements `--v2-data`, with which a member serves v2 from its own v3 store.
+
+All members must use the same setting, so the first one to start records it in the cluster.
+"""
 
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from vard_http.client import ClientError
-from vard_http.client.model import Response
+from vard_http.client.model import Response as ClientResponse
 from vard_http.client.requests import Call, Request
-from vard_http.net.responses import Response as Answer
+from vard_http.net.responses import Response
 from vard_http.replica import ReplicaError, ServerReplica, StartError, await_callback
 from vard_http.v2.api.backend import MemberBackend
 from vard_http.v2.on_v3.backend import GatewayBackend
@@ -23,82 +26,111 @@ from vard_http.v3.services.api import V3Api
 T = TypeVar("T")
 
 V2_DATA_SETTING_PATH: Final = b"/0/v2-data"
-"""Where the cluster keeps what its members were told first."""
+"""The v2 store holds the cluster's value of `--v2-data` at this path."""
 
 _OWN: Final = "own"
+"""This value of `--v2-data` returns a cluster to v2's own store."""
 
 
 class LocalV3Client:
-    """following.Etcd: this member's v3 API, asked as its JSON is, but without a connection."""
+    """A LocalV3Client is a V3Client that calls this member's JSON gateway in process.
 
-    api: V3Api
-    """Set once it is made, before the first request."""
+    `get_api` is called for each request. The v3 API cannot be passed directly, because it shares
+    the password checker of the v2 service, which is built on this client.
+    """
+
+    def __init__(self, get_api: Callable[[], V3Api]) -> None:
+        self._get_api = get_api
 
     async def call(self, call: Call[T]) -> T:
-        answer = await self._ask(call.request)
-        return call.read(Response(answer.status, {}, bytes(answer.body)))
+        """Executes a call and returns its result, or raises its error."""
+        response = await self._send(call.request)
+        return call.read(ClientResponse(response.status, {}, bytes(response.body)))
 
     async def stream(self, request: Request) -> AsyncIterator[bytes]:
-        """What is answered, piece by piece. Raises ClientError."""
-        answer = await self._ask(request)
-        if answer.lines is None:
-            raise ClientError(answer.body.decode())
-        async for line in answer.lines:
+        """Yields the lines of a streaming response. Raises ClientError."""
+        response = await self._send(request)
+        if response.lines is None:
+            raise ClientError(response.body.decode())
+        async for line in response.lines:
             yield line
 
-    async def _ask(self, request: Request) -> Answer:
+    async def _send(self, request: Request) -> Response:
         path = request.target.removeprefix("/v3/")
-        return await self.api.call_in_process(path, request.body or b"", request.token or "")
+        return await self._get_api().call_in_process(path, request.body or b"", request.token or "")
+
+
+class _MirroredMemberBackend(MemberBackend):
+    """Serves keys and users from `keys`, and membership and health from the member itself."""
+
+    def __init__(self, replica: ServerReplica, keys: GatewayBackend) -> None:
+        super().__init__(replica)
+        self.store = keys.store
+        self.accounts = keys.accounts
+        self.get = keys.get
+        self.hold = keys.hold
+        self.watch = keys.watch
+        self.do = keys.do
+        self.confirm = keys.confirm
+        self.caught_up = keys.caught_up
 
 
 class V2OnV3:
-    """v2's keys and users of a member with `--v2-data=v3:PREFIX`."""
+    """A V2OnV3 runs the mirror of a member that was started with `--v2-data=v3:PREFIX`."""
 
-    def __init__(self, node: ServerReplica, place: str) -> None:
-        self.v3 = LocalV3Client()
-        prefix = place.removeprefix("v3:").encode()
-        self._following = following = UpstreamWatcher(self.v3, prefix, can_fail_over=False)
-        following.requires_auth = lambda: node.v3.store.auth.enabled
-        self._keys = keys = GatewayBackend(following, node.cluster, node.settings.claimed_version)
-        member = MemberBackend(node)
-        member.store, member.accounts = keys.store, keys.accounts
-        member.get, member.hold, member.watch = keys.get, keys.hold, keys.watch
-        member.do, member.confirm, member.caught_up = keys.do, keys.confirm, keys.caught_up
-        self.make_service = partial(GatewayService, keys, member)
-        """As Service for a member."""
+    def __init__(self, replica: ServerReplica, setting: str, v3: LocalV3Client) -> None:
+        self._upstream = UpstreamWatcher(
+            v3,
+            setting.removeprefix("v3:").encode(),
+            can_fail_over=False,
+            requires_auth=lambda: replica.v3.store.auth.enabled,
+        )
+        version = replica.settings.claimed_version
+        self._keys = GatewayBackend(self._upstream, replica.cluster, version)
         self._tasks: list[asyncio.Future[None]] = []
 
+    def make_service(self, replica: ServerReplica, **options: Any) -> GatewayService:
+        """Returns the member's v2 service. `options` are those of Service."""
+        backend = _MirroredMemberBackend(replica, self._keys)
+        return GatewayService(self._keys, backend, replica, **options)
+
     async def start(self) -> None:
-        self._tasks = [asyncio.ensure_future(self._following.run())]
+        """Starts the background tasks and waits until the mirror is up to date."""
+        self._tasks.append(asyncio.ensure_future(self._upstream.run()))
         self._tasks.append(asyncio.ensure_future(self._keys.run_expiry()))
-        await self._following.start()
+        await self._upstream.start()
 
     def close(self) -> None:
+        """Cancels the background tasks."""
         for task in self._tasks:
             task.cancel()
 
 
-async def agree_on_v2_data(node: ServerReplica, wanted: str) -> None:
-    """Hold `--v2-data` against what the cluster was told first. Raises StartError."""
-    while (command := _change(node.store, wanted)) is not None:
+async def agree_on_v2_data(replica: ServerReplica, setting: str) -> None:
+    """Records `--v2-data` in the cluster, or raises StartError if it conflicts with the record."""
+    while (command := _required_change(replica.store, setting)) is not None:
+        # Another member may win the race. The next iteration then checks its value.
         with contextlib.suppress(ReplicaError, StoreError):
-            await await_callback(partial(node.propose, command))
+            await await_callback(partial(replica.propose, command))
 
 
-def _change(store: Store, wanted: str) -> Command | None:
-    """What has to be done first, if anything. Raises StartError."""
-    found, keys = store.peek(V2_DATA_SETTING_PATH), store.peek(KEYS_ROOT)
-    told = (found.value or b"").decode() if isinstance(found, Node) else ""
-    if wanted == _OWN:
-        return Delete(time.time_ns(), V2_DATA_SETTING_PATH) if told else None
-    if told not in ("", wanted):
+def _required_change(store: Store, setting: str) -> Command | None:
+    """Returns the command that records `setting`, or None if none is needed. Raises StartError."""
+    node = store.peek(V2_DATA_SETTING_PATH)
+    recorded = (node.value or b"").decode() if isinstance(node, Node) else ""
+    if setting == _OWN:
+        return Delete(time.time_ns(), V2_DATA_SETTING_PATH) if recorded else None
+    if recorded not in ("", setting):
         raise StartError(
-            f"the members of this cluster have --v2-data={told}: give it to this one, too, or"
+            f"the members of this cluster have --v2-data={recorded}: give it to this one, too, or"
             f" --v2-data={_OWN} to all of them, which leaves those keys to v3"
         )
-    if wanted and isinstance(keys, Directory) and keys.children:
+    keys = store.peek(KEYS_ROOT)
+    if setting and isinstance(keys, Directory) and keys.children:
         raise StartError(
-            f"--v2-data={wanted} would hide the keys that v2 has in a store of its own: start"
+            f"--v2-data={setting} would hide the keys that v2 has in a store of its own: start"
             f" all members with --v2-data={_OWN} and move them, as docs/gateway.md says"
         )
-    return None if told == wanted else Create(time.time_ns(), V2_DATA_SETTING_PATH, wanted.encode())
+    if recorded == setting:
+        return None
+    return Create(time.time_ns(), V2_DATA_SETTING_PATH, setting.encode())

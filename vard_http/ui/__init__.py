@@ -1,4 +1,7 @@
-"""The page at /ui: the cluster as it lives, its keys and its events; see `page`."""
+"""This package serves the web UI at /ui, which shows the cluster, its keys and their events.
+
+`routes` dispatches the requests. The browser's code is in `static/`.
+"""
 
 from vard_http.ui.routes import PREFIX as PREFIX
 from vard_http.ui.routes import WebUi as WebUi

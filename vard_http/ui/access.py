@@ -1,7 +1,9 @@
-"""What a sender may see of the keys, by etcd's rules; the page's looks at auth count as nothing.
+"""This module decides which v2 keys a user of the web UI may see.
 
-etcd refuses to list /app to a user who may read `/app/*`, so that he cannot find what he may read.
-Here a directory shows him those of its children that he may read, and those that lead there.
+It follows etcd's permissions with one exception. etcd does not let a user with access to `/app/*`
+list `/app`, so the user could not find those keys. Here a directory lists the children that the
+user may read, and those that lead to readable keys. Checking whether auth is enabled does not count
+in the store's statistics.
 """
 
 from typing import Final
@@ -11,36 +13,40 @@ import msgspec
 from vard_http.v2.api.request import CONTENT_JSON, Request, Response, message_response
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import StoreError, errors
-from vard_http.v2.store.auth_store import GUEST, Role, allows
+from vard_http.v2.store.auth_model import GUEST, Role, allows
 
-_ROOT: Final = b"/1"
+_KEYS_ROOT: Final = b"/1"
 
 
-def uncached_json(told: object) -> Response:
-    """JSON that is of this moment; a msgspec.Raw in it stays as it is."""
+def uncached_json(body: object) -> Response:
+    """Returns a JSON response that must not be cached. A msgspec.Raw in `body` is copied as is."""
     headers = ((b"Cache-Control", b"no-store"), CONTENT_JSON)
-    return Response(200, headers, msgspec.json.encode(told))
+    # orjson cannot embed the msgspec.Raw fragments that the store has already rendered.
+    return Response(200, headers, msgspec.json.encode(body))
 
 
 def key_of(request: Request) -> bytes:
-    """The path behind /ui/NAME; the root is `/`."""
+    """Returns the key in a request path of the form /ui/NAME/KEY. The root is `/`."""
     _, _, _, *names = request.path.split(b"/")
     return b"/" + b"/".join(names).strip(b"/")
 
 
 def store_path(key: bytes) -> bytes:
-    """Where a user's key is in the store."""
-    return (_ROOT + key).rstrip(b"/")
+    """Returns the store's internal path for a client's key."""
+    return (_KEYS_ROOT + key).rstrip(b"/")
 
 
 class ReadAccess(msgspec.Struct, frozen=True):
-    """What of a directory a sender sees: all that is in it if `whole`, else what `roles` allow."""
+    """ReadAccess describes what a client may see of a directory.
+
+    It may see everything if `unrestricted` is set, and otherwise what `roles` allow.
+    """
 
     unrestricted: bool
     roles: tuple[Role, ...] = ()
 
     def can_see(self, key: bytes, *, directory: bool) -> bool:
-        """Whether he may read `key`, or something below it if it is a directory."""
+        """Returns whether the client may read `key` or, for a directory, anything below it."""
         return (
             self.unrestricted
             or any(allows(role, key, write=False, recursive=False) for role in self.roles)
@@ -48,7 +54,7 @@ class ReadAccess(msgspec.Struct, frozen=True):
         )
 
     def has_readable_below(self, directory: bytes) -> bool:
-        """Whether there may be something below `directory` that he may read."""
+        """Returns whether any read pattern lies below `directory`."""
         below = directory.rstrip(b"/") + b"/"
         patterns = (pattern for role in self.roles for pattern in role.permissions.read or ())
         return any(pattern.startswith(below) for pattern in patterns)
@@ -57,28 +63,33 @@ class ReadAccess(msgspec.Struct, frozen=True):
 async def read_access_for(
     service: Service, request: Request, key: bytes, *, recursive: bool
 ) -> ReadAccess | Response:
-    """What the sender sees of `key`, a clean path of the user's; the refusal if it is nothing."""
+    """Returns the client's access to the clean path `key`, or an error response if it has none."""
     if not service.authorizer.accounts.enabled_uncounted:
         return ReadAccess(unrestricted=True)
-    guard, credentials = service.authorizer, request.credentials
+    authorizer = service.authorizer
+    credentials = request.credentials
     try:
-        user = await guard.authenticate(credentials)
+        user = await authorizer.authenticate(credentials)
     except StoreError as error:
         return service.error_response(error)
-    # The guest's rights are compared without a look at `recursive`, as etcd does.
     guest = user is None and not credentials.authorization
-    names = (GUEST,) if guest else (user.roles or ()) if user else ()
-    roles = tuple(role for name in names if (role := guard.accounts.role(name)) is not None)
+    names: tuple[bytes, ...] = ()
+    if guest:
+        names = (GUEST,)
+    elif user:
+        names = user.roles or ()
+    roles = tuple(role for name in names if (role := authorizer.accounts.role(name)) is not None)
+    # As in etcd, `recursive` is ignored when the guest's permissions are checked.
     recursive = recursive and not guest
-    whole = any(allows(role, key, write=False, recursive=recursive) for role in roles)
-    view = ReadAccess(whole, roles)
-    if whole or view.has_readable_below(key):
-        return view
+    unrestricted = any(allows(role, key, write=False, recursive=recursive) for role in roles)
+    access = ReadAccess(unrestricted, roles)
+    if unrestricted or access.has_readable_below(key):
+        return access
     return service.error_response(StoreError(errors.UNAUTHORIZED, b"Insufficient credentials", 0))
 
 
 async def account(service: Service, request: Request) -> Response:
-    """GET /ui/account: 200 if the name and the password that are shown are right, else 401."""
+    """Handles GET /ui/account. Returns 200 if the name and password are correct, or else 401."""
     try:
         user = await service.authorizer.authenticate(request.credentials)
     except StoreError as error:

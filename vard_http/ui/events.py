@@ -1,6 +1,6 @@
-"""GET /ui/events: what happened below a key since an index, many events an answer.
+"""This module implements GET /ui/events, a long poll that returns v2 events in batches.
 
-A busy store makes thousands of events a second: one answer for each would drown a browser.
+A busy store produces thousands of events per second, too many for one response each.
 """
 
 import asyncio
@@ -22,56 +22,61 @@ MAX_RESPONSE_BYTES: Final = 4 << 20
 
 
 async def events(service: Service, request: Request) -> Response:
-    """Those behind index `after` on, or the next ones; none if none comes in WAIT_SECONDS.
+    """Returns the events below a key after the index `after`, waiting up to LONG_POLL_SECONDS.
 
-    `index` is what the next request gives as `after`; without one the answer comes at once and
-    only tells it. `missed`: some are not known any more.
+    The response's `index` is the `after` for the next request. Without `after`, only that index is
+    returned, immediately. `missed` says that some events have already left the history.
     """
     store = service.store
-    given = Form(b"", request.query).values.get(b"after", b"")
-    after = parse_uint64(given)
-    if given and after is None:
+    raw_after = Form(b"", request.query).values.get(b"after", b"")
+    after = parse_uint64(raw_after)
+    if raw_after and after is None:
         return message_response(400, "after is no index")
     key = key_of(request)
-    view = await read_access_for(service, request, key, recursive=True)
-    if isinstance(view, Response):
-        return view
+    access = await read_access_for(service, request, key, recursive=True)
+    if isinstance(access, Response):
+        return access
     if 0 < service.limits.watchers <= store.watchers:
         return message_response(503, "Too many watches")
     if after is None:
         return uncached_json({"index": store.index, "missed": False, "events": []})
-    found, index = _since(store, store_path(key), after, view)
+    batch, index = _visible_events(store, store_path(key), after, access)
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(LONG_POLL_SECONDS):
-            while not found and after + 1 >= store.history.start_index:
-                await _next(store, store_path(key))
-                found, index = _since(store, store_path(key), after, view)
-    told = [msgspec.Raw(event.to_json()) for event in found]
+            while not batch and after + 1 >= store.history.start_index:
+                await _wait_for_event(store, store_path(key))
+                batch, index = _visible_events(store, store_path(key), after, access)
+    rendered = [msgspec.Raw(event.to_json()) for event in batch]
     return uncached_json(
-        {"index": index, "missed": after + 1 < store.history.start_index, "events": told}
+        {"index": index, "missed": after + 1 < store.history.start_index, "events": rendered}
     )
 
 
-def _since(store: Store, path: bytes, after: int, view: ReadAccess) -> tuple[list[Event], int]:
-    """The events behind `after` that the sender may know of, as a watcher would have been told
-    them, and the index up to which they are all. `after` may be ahead of this member."""
-    below, size = path + b"/", 0
-    found: list[Event] = []
+def _visible_events(
+    store: Store, path: bytes, after: int, access: ReadAccess
+) -> tuple[list[Event], int]:
+    """Returns the events after `after` that a watcher would get and the client may see.
+
+    It also returns the index up to which the list is complete. `after` may be ahead of this member.
+    """
+    below = path + b"/"
+    size = 0
+    batch: list[Event] = []
     for event in store.history.since(after + 1):
         inside = event.path.startswith(below) and b"/_" not in event.path[len(path) :]
-        gone = event.removes_directory and below.startswith(event.path + b"/")
+        ancestor_removed = event.removes_directory and below.startswith(event.path + b"/")
         key = event.path.removeprefix(store_path(b""))
-        concerns = not event.refresh and (inside or gone or event.path == path)
-        if concerns and view.can_see(key, directory=event.removes_directory):
-            found.append(event)
+        matches = not event.refresh and (inside or ancestor_removed or event.path == path)
+        if matches and access.can_see(key, directory=event.removes_directory):
+            batch.append(event)
             size += len(event.to_json())
             if size >= MAX_RESPONSE_BYTES:
-                return found, event.index
-    return found, max(after, store.index)
+                return batch, event.index
+    return batch, max(after, store.index)
 
 
-async def _next(store: Store, path: bytes) -> None:
-    """Wait until something happens at or below `path`, and for what comes with it."""
+async def _wait_for_event(store: Store, path: bytes) -> None:
+    """Waits for an event at or below `path`, and briefly for others that follow it."""
     happened = asyncio.Event()
 
     def deliver(_: Event) -> bool:

@@ -1,7 +1,7 @@
-"""Which web pages may use this member through their users' browsers.
+"""This module decides which web origins may use /ui, to prevent CSRF and DNS rebinding.
 
-The page of one member reads the others, which are other origins to the browser; those, and no
-more, are let in. etcd's own API lets in whom --cors names, which by default is everybody.
+The UI of one member reads from the other members, which are different origins to the browser. Only
+those origins are allowed. etcd's own API follows --cors instead, which allows all by default.
 """
 
 import re
@@ -14,7 +14,7 @@ from vard_http.statemachine import Member
 from vard_http.v2.api.request import Headers
 
 CSRF_HEADER: Final = b"x-vard-ui"
-"""No form can send it, and no script of another origin without our leave."""
+"""A form cannot send this header, and a script from another origin needs a preflight for it."""
 
 _URL = re.compile(r"(https?)://([A-Za-z0-9._-]+|\[[0-9A-Fa-f:]+\]):([0-9]+)")
 _DEFAULT_PORTS: Final = {"http": "80", "https": "443"}
@@ -28,17 +28,17 @@ _PREFLIGHT: Final[Headers] = (
 
 
 class OriginPolicy:
-    """Origins that are `members`' own, and hosts under which a browser may know this one.
+    """An OriginPolicy allows the origins of `members` and the host names of this member.
 
-    A name that is neither an IP address nor a member's nor in `hosts` may be a stranger's that
-    points here (DNS rebinding), so a page from there is none of ours.
+    A name is accepted if it is an IP address, belongs to a member or is in `hosts`. Any other name
+    may belong to an attacker who has pointed it at this member (DNS rebinding).
     """
 
     def __init__(self, members: Iterable[Member], hosts: Collection[bytes]) -> None:
-        found = [_URL.fullmatch(url) for member in members for url in member.client_urls]
-        urls = [match.group(1, 2, 3) for match in found if match is not None]
-        self.connectable = tuple(sorted({match[0] for match in found if match is not None}))
-        """The client URLs that a browser can use."""
+        matches = [_URL.fullmatch(url) for member in members for url in member.client_urls]
+        urls = [match.group(1, 2, 3) for match in matches if match is not None]
+        self.connectable = tuple(sorted({match[0] for match in matches if match is not None}))
+        """Lists the client URLs that a browser can use."""
         self._origins = {
             _origin(scheme, alias, port)
             for scheme, host, port in urls
@@ -47,33 +47,33 @@ class OriginPolicy:
         self._hosts = {host.lower().encode() for _, host, _ in urls} | set(hosts)
 
     def accepts_host(self, headers: Mapping[bytes, bytes]) -> bool:
-        """Whether a request is for a host that is ours; a browser always names one.
+        """Returns whether the Host header, which browsers always send, is absent or trusted.
 
-        A rebound page has one origin with us: its GET tells neither that nor, without TLS, from
-        what site it comes.
+        After DNS rebinding a page is same-origin with this member. Its GET requests carry no Origin
+        and, without TLS, no Sec-Fetch-Site, so only the Host header reveals it.
         """
         host = headers.get(b"host")
-        return host is None or self._names_us(without_port(host.lower()))
+        return host is None or self._is_trusted_host(without_port(host.lower()))
 
     def may_read(self, headers: Mapping[bytes, bytes]) -> bool:
-        """Whether a GET is this page's, or no browser's."""
+        """Returns whether a GET comes from the web UI, or from a client that is not a browser."""
         if b"origin" in headers:
-            return self._is_ours(headers)
+            return self._is_trusted_origin(headers)
         return headers.get(b"sec-fetch-site", b"none") in (b"none", b"same-origin")
 
     def may_write(self, headers: Mapping[bytes, bytes]) -> bool:
-        """Whether a request that changes something is this page's, or no browser's."""
+        """Returns whether a write comes from the web UI, or from a client that is not a browser."""
         if b"origin" in headers:
-            return self._is_ours(headers)
+            return self._is_trusted_origin(headers)
         return b"sec-fetch-site" not in headers
 
     def cors(self, headers: Mapping[bytes, bytes]) -> Headers:
-        """What lets a page of ours read the answer; nothing for any other."""
+        """Returns the CORS headers of a response. Only a trusted origin is allowed to read it."""
         vary = (b"Vary", b"Origin")
-        if b"origin" not in headers or not self._is_ours(headers):
+        if b"origin" not in headers or not self._is_trusted_origin(headers):
             return (vary,)
         return (
-            # A browser shows its client certificate to another origin only with "credentials".
+            # A browser sends its client certificate to another origin only with credentials.
             (b"Access-Control-Allow-Credentials", b"true"),
             (b"Access-Control-Allow-Origin", headers[b"origin"]),
             (b"Access-Control-Expose-Headers", b"X-Etcd-Index"),
@@ -81,23 +81,24 @@ class OriginPolicy:
         )
 
     def preflight(self, headers: Mapping[bytes, bytes]) -> Headers:
-        """The answer to a browser that asks before it sends."""
+        """Returns the headers of the response to a CORS preflight request."""
         allowed = self.cors(headers)
+        # An untrusted origin gets only the Vary header.
         return (*_PREFLIGHT, *allowed) if len(allowed) > 1 else allowed
 
-    def _is_ours(self, headers: Mapping[bytes, bytes]) -> bool:
+    def _is_trusted_origin(self, headers: Mapping[bytes, bytes]) -> bool:
         origin = headers[b"origin"]
         if origin in self._origins:
             return True
         host = headers.get(b"host", b"").lower()
-        return origin.partition(b"://")[2] == host and self._names_us(without_port(host))
+        return origin.partition(b"://")[2] == host and self._is_trusted_host(without_port(host))
 
-    def _names_us(self, host: bytes) -> bool:
+    def _is_trusted_host(self, host: bytes) -> bool:
         is_known = host in self._hosts or b"[%b]" % host in self._hosts
         return is_known or host == b"localhost" or is_ip(host.decode("latin-1"))
 
 
 def _origin(scheme: str, host: str, port: str) -> bytes:
-    """As a browser writes it: in lower case, without the scheme's usual port."""
+    """Formats an origin as a browser does: in lower case and without the scheme's default port."""
     suffix = "" if port == _DEFAULT_PORTS[scheme] else f":{port}"
     return f"{scheme}://{host.lower()}{suffix}".encode()

@@ -1,4 +1,7 @@
-"""GET /ui/tree and /ui/search: directories of any size, a page at a time."""
+"""This module implements GET /ui/tree and /ui/search, which page through large directories.
+
+Both work in slices and yield to the event loop between them.
+"""
 
 import asyncio
 import time
@@ -15,155 +18,172 @@ from vard_http.v2.store import Directory, Node, StoreError, errors, json_string
 from vard_http.v2.store.event import render_expiry
 
 VALUE_PREVIEW_BYTES: Final = 160
-"""Of a value in a list; the whole value is in /ui/v2/keys."""
+"""A listing truncates values to this length. /ui/v2/keys returns the whole value."""
 
 DEFAULT_LIMIT: Final = 200
 MAX_LIMIT: Final = 25_000
 NODES_PER_SLICE: Final = 250
-"""Nodes that are looked at, or told, before others have their turn."""
+"""This many nodes are searched or rendered before yielding to the event loop."""
 
 NAMES_PER_SLICE: Final = 10_000
-"""The same for names that are only compared."""
+"""This many names are compared before yielding to the event loop."""
 
 SEARCH_TIMEOUT_SECONDS: Final = 5.0
 
-_HIDDEN: Final = ord("_")
+_HIDDEN_MARKER: Final = ord("_")
 
-_searching = asyncio.Semaphore(1)
+_search_lock = asyncio.Semaphore(1)
 
-_Found = tuple[bytes, Node | Directory]
-"""With its path."""
+_PathAndNode = tuple[bytes, Node | Directory]
 
 
 async def tree(service: Service, request: Request) -> Response:
-    """The children of the directory behind /ui/tree, by name, `limit` of those behind `after`.
+    """Returns a directory's children by name, at most `limit` of those after the name `after`.
 
-    Hidden ones are left out; `count` counts them too; `node` is the directory itself. Long values
-    are cut: `bytes` is how long they are.
+    `node` is the directory itself. Hidden children are omitted but included in `count`. Values are
+    truncated, and `bytes` gives their full length.
     """
-    key, form = key_of(request), Form(b"", request.query)
-    view = await read_access_for(service, request, key, recursive=False)
-    if isinstance(view, Response):
-        return view
+    key = key_of(request)
+    form = Form(b"", request.query)
+    access = await read_access_for(service, request, key, recursive=False)
+    if isinstance(access, Response):
+        return access
     found = service.store.peek(store_path(key))
     if not isinstance(found, Directory):
         code = errors.KEY_NOT_FOUND if found is None else errors.NOT_A_DIRECTORY
         return service.error_response(StoreError(code, key, service.store.index))
-    limit = _limit(form)
-    below, children = key.rstrip(b"/"), found.children
+    limit = _parse_limit(form)
+    below = key.rstrip(b"/")
+    children = found.children
 
-    def shown(name: bytes) -> bool:
-        if view.unrestricted or name[0] == _HIDDEN:
-            return name[0] != _HIDDEN
+    def is_visible(name: bytes) -> bool:
+        if access.unrestricted or name[0] == _HIDDEN_MARKER:
+            return name[0] != _HIDDEN_MARKER
         directory = isinstance(children.get(name), Directory)
-        return view.can_see(b"%b/%b" % (below, name), directory=directory)
+        return access.can_see(b"%b/%b" % (below, name), directory=directory)
 
-    names = await _first(list(children), form.values.get(b"after", b""), limit + 1, shown)
-    some = [
+    names = await _first_names(
+        list(children), form.values.get(b"after", b""), limit + 1, is_visible
+    )
+    # A child may have been deleted while the names were sorted.
+    page = [
         (b"%b/%b" % (below, name), children[name]) for name in names[:limit] if name in children
     ]
-    nodes = await _entries(some, view)
-    node = _entry(key, found, time.time_ns(), view)
-    count = len(children) if view.unrestricted else len(nodes)
-    index, more = service.store.index, len(names) > limit
+    nodes = await _render_entries(page, access)
+    node = _render_entry(key, found, time.time_ns(), access)
+    count = len(children) if access.unrestricted else len(nodes)
+    index = service.store.index
+    more = len(names) > limit
     return uncached_json(
         {"index": index, "node": node, "count": count, "more": more, "nodes": nodes}
     )
 
 
-async def _first(
-    names: list[bytes], after: bytes, count: int, shown: Callable[[bytes], bool]
+async def _first_names(
+    names: list[bytes], after: bytes, count: int, is_visible: Callable[[bytes], bool]
 ) -> list[bytes]:
-    """The `count` first of those behind `after` that are `shown`, in order."""
+    """Returns the first `count` visible names after `after`, in sorted order."""
     first: list[bytes] = []
     for start in range(0, len(names), NAMES_PER_SLICE):
         if start:
             await asyncio.sleep(0)
-        some = (n for n in names[start : start + NAMES_PER_SLICE] if n > after and shown(n))
-        first = sorted((*first, *some))[:count]
+        candidates = (
+            n for n in names[start : start + NAMES_PER_SLICE] if n > after and is_visible(n)
+        )
+        first = sorted((*first, *candidates))[:count]
     return first
 
 
 async def search(service: Service, request: Request) -> Response:
-    """Nodes below the directory behind /ui/search whose path holds `q`, with `values` or their
-    value; upper and lower case are the same.
+    """Returns the nodes below a directory whose path contains `q`, ignoring case.
 
-    `more` says that there may be others: `limit` was reached, or SEARCH_SECONDS. One search at a
-    time has its turn.
+    With `values`, values are searched too. `more` says that the search stopped early, at `limit` or
+    after SEARCH_TIMEOUT_SECONDS. Only one search runs at a time.
     """
-    key, form = key_of(request), Form(b"", request.query)
+    key = key_of(request)
+    form = Form(b"", request.query)
     text = form.values.get(b"q", b"").lower()
     if not text:
         return message_response(400, "q is missing")
-    view = await read_access_for(service, request, key, recursive=True)
-    if isinstance(view, Response):
-        return view
-    limit, values = _limit(form), b"values" in form.values
+    access = await read_access_for(service, request, key, recursive=True)
+    if isinstance(access, Response):
+        return access
+    limit = _parse_limit(form)
+    values = b"values" in form.values
     deadline = time.monotonic() + SEARCH_TIMEOUT_SECONDS
-    found: list[_Found] = []
+    matches: list[_PathAndNode] = []
     more = False
-    async with _searching:
-        for seen, (path, node) in enumerate(_below(service, key, view)):
-            if seen % NODES_PER_SLICE == NODES_PER_SLICE - 1:
+    async with _search_lock:
+        for visited, (path, node) in enumerate(_walk(service, key, access)):
+            if visited % NODES_PER_SLICE == NODES_PER_SLICE - 1:
                 await asyncio.sleep(0)
                 more = time.monotonic() > deadline
             if node is None:
                 continue
             value = node.value if values and isinstance(node, Node) else None
             if text in path.lower() or text in (value or b"").lower():
-                more = more or len(found) == limit
-                found.append((path, node))
+                more = more or len(matches) == limit
+                matches.append((path, node))
             if more:
                 break
-    nodes = await _entries(sorted(found[:limit], key=lambda it: it[0]), view)
+    nodes = await _render_entries(sorted(matches[:limit], key=lambda match: match[0]), access)
     return uncached_json({"index": service.store.index, "more": more, "nodes": nodes})
 
 
-def _below(
-    service: Service, key: bytes, view: ReadAccess
+def _walk(
+    service: Service, key: bytes, access: ReadAccess
 ) -> Iterator[tuple[bytes, Node | Directory | None]]:
-    """All below `key`, each directory as it is when its turn comes; None for what `view` hides."""
-    waiting = [key.rstrip(b"/")]
-    while waiting:
-        path = waiting.pop()
-        here = service.store.peek(store_path(path))
-        if not isinstance(here, Directory):
+    """Yields the path and node of everything below `key`, with None for a node that is not visible.
+
+    The store may change during the walk; each directory is read when the walk reaches it.
+    """
+    pending = [key.rstrip(b"/")]
+    while pending:
+        path = pending.pop()
+        current = service.store.peek(store_path(path))
+        if not isinstance(current, Directory):
             continue
-        for name in list(here.children):
-            child = here.children.get(name)
-            inside, directory = b"%b/%b" % (path, name), isinstance(child, Directory)
-            if name[0] == _HIDDEN or not view.can_see(inside, directory=directory):
+        for name in list(current.children):
+            child = current.children.get(name)
+            child_path = b"%b/%b" % (path, name)
+            directory = isinstance(child, Directory)
+            if name[0] == _HIDDEN_MARKER or not access.can_see(child_path, directory=directory):
                 child = None
             elif directory:
-                waiting.append(inside)
-            yield inside, child
+                pending.append(child_path)
+            yield child_path, child
 
 
-def _limit(form: Form) -> int:
-    given = form.values.get(b"limit", b"")
-    if not given.isdigit() or not given.strip(b"0"):
+def _parse_limit(form: Form) -> int:
+    digits = form.values.get(b"limit", b"")
+    if not digits.isdigit() or not digits.strip(b"0"):
         return DEFAULT_LIMIT
-    return min(int(given[:20]), MAX_LIMIT)  # Python makes no number of thousands of digits
+    # int() raises for thousands of digits, and 20 already exceed the maximum.
+    return min(int(digits[:20]), MAX_LIMIT)
 
 
-async def _entries(found: Sequence[_Found], view: ReadAccess) -> list[msgspec.Raw]:
-    """What is told of each, made in slices."""
-    now, nodes = time.time_ns(), []
+async def _render_entries(found: Sequence[_PathAndNode], access: ReadAccess) -> list[msgspec.Raw]:
+    """Renders the nodes as JSON, in slices."""
+    now = time.time_ns()
+    nodes = []
     for start in range(0, len(found), NODES_PER_SLICE):
         nodes += [
-            _entry(path, node, now, view) for path, node in found[start : start + NODES_PER_SLICE]
+            _render_entry(path, node, now, access)
+            for path, node in found[start : start + NODES_PER_SLICE]
         ]
         await asyncio.sleep(0)
     return nodes
 
 
-def _entry(key: bytes, found: Node | Directory, now: int, view: ReadAccess) -> msgspec.Raw:
+def _render_entry(key: bytes, found: Node | Directory, now: int, access: ReadAccess) -> msgspec.Raw:
     if isinstance(found, Directory):
-        count = len(found.children) if view.can_see(key, directory=False) else 0
-        node, what = found.node, b'"dir":true,"count":%d' % count
+        count = len(found.children) if access.can_see(key, directory=False) else 0
+        node = found.node
+        details = b'"dir":true,"count":%d' % count
     else:
-        node, value = found, found.value or b""
-        what = b'"value":%b,"bytes":%d' % (json_string(value[:VALUE_PREVIEW_BYTES]), len(value))
+        node = found
+        value = found.value or b""
+        details = b'"value":%b,"bytes":%d' % (json_string(value[:VALUE_PREVIEW_BYTES]), len(value))
     expiry = render_expiry(node.expires, now) if node.expires else b""
-    form = b'{"key":%b,%b%b,"modifiedIndex":%d,"createdIndex":%d}'
-    return msgspec.Raw(form % (json_string(key), what, expiry, node.modified, node.created))
+    template = b'{"key":%b,%b%b,"modifiedIndex":%d,"createdIndex":%d}'
+    return msgspec.Raw(template % (json_string(key), details, expiry, node.modified, node.created))

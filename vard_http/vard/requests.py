@@ -12,7 +12,8 @@ import msgspec
 from vard_http.raft import NOBODY
 from vard_http.replica import NotLeader, ReplicaError, ServerReplica
 from vard_http.statemachine.vard_sessions import ClientRequest
-from vard_http.v2.store.auth_store import GUEST, Accounts, allows
+from vard_http.v2.store.auth_model import GUEST, allows
+from vard_http.v2.store.auth_store import Accounts
 from vard_http.vard.codec import Request, encode_error, encode_not_leader, encode_response
 
 Reply = Callable[[bytes | None], None]
@@ -66,6 +67,7 @@ class RequestProposer:
         replica.propose_as_leader(command, functools.partial(self._on_outcome, pending))
 
     def _on_outcome(self, pending: PendingRequest, outcome: object) -> None:
+        """Responds to a request whose proposal has been applied or has failed."""
         if isinstance(outcome, NotLeader):
             self._finish(pending, encode_not_leader(pending.number))
         elif isinstance(outcome, ReplicaError):

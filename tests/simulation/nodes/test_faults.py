@@ -118,11 +118,11 @@ def number_requests_by_the_date(patch: pytest.MonkeyPatch) -> None:
 
 def carry_out_what_was_answered(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ClientCache, "last", lambda cache, client: None)
-    patch.setattr(RequestProposer, "_settle_from_cache", _answer_the_latest)
+    patch.setattr(RequestProposer, "_finish_from_cache", _answer_the_latest)
 
 
 def _answer_the_latest(requests: RequestProposer, waiting: PendingRequest) -> None:
-    last = requests._node.machine.clients._last[waiting.client]
+    last = requests._replica.machine.clients._last[waiting.client]
     requests._finish(waiting, encode_response(last.number, last.output))
 
 
@@ -132,7 +132,7 @@ def restore_without_the_clients(patch: pytest.MonkeyPatch) -> None:
 
 def deny_what_may_come_about(patch: pytest.MonkeyPatch) -> None:
     def leader_changed(requests: RequestProposer) -> None:
-        for waiting in list(requests._waiting):
+        for waiting in list(requests._pending):
             requests._finish(waiting, encode_not_leader(waiting.number))
 
     patch.setattr(RequestProposer, "_leader_changed", leader_changed)

@@ -13,7 +13,8 @@ from tests.harness.timeouts import PATIENCE
 from vard_http.server.process import notify, run_watchdog, watchdog_seconds
 
 
-def manager(address: str) -> socket.socket:
+def notify_socket(address: str) -> socket.socket:
+    """Returns a datagram socket that stands in for systemd's."""
     listening = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     listening.settimeout(PATIENCE)
     listening.bind(address)
@@ -22,20 +23,20 @@ def manager(address: str) -> socket.socket:
 
 def test_the_state_goes_to_the_socket_that_the_manager_named(tmp_path: Path) -> None:
     path = str(tmp_path / "notify")
-    with manager(path) as listening:
+    with notify_socket(path) as listening:
         notify("READY=1", {"NOTIFY_SOCKET": path})
         assert listening.recv(100) == b"READY=1"
 
 
 def test_an_at_sign_names_an_abstract_socket(tmp_path: Path) -> None:
-    with manager(f"\0{tmp_path}") as listening:
+    with notify_socket(f"\0{tmp_path}") as listening:
         notify("STOPPING=1", {"NOTIFY_SOCKET": f"@{tmp_path}"})
         assert listening.recv(100) == b"STOPPING=1"
 
 
-@pytest.mark.parametrize("environ", [{}, {"NOTIFY_SOCKET": ""}, {"NOTIFY_SOCKET": "/nowhere"}])
-def test_without_a_manager_nothing_happens(environ: dict[str, str]) -> None:
-    notify("READY=1", environ)
+def test_without_a_manager_nothing_happens(tmp_path: Path) -> None:
+    for environ in ({}, {"NOTIFY_SOCKET": ""}, {"NOTIFY_SOCKET": str(tmp_path / "missing")}):
+        notify("READY=1", environ)
 
 
 @pytest.mark.parametrize(
@@ -55,15 +56,15 @@ def test_the_manager_says_how_long_it_waits(environ: dict[str, str], seconds: fl
 
 async def test_the_watchdog_hears_from_a_loop_that_runs(tmp_path: Path) -> None:
     path = str(tmp_path / "notify")
-    with manager(path) as listening:
+    with notify_socket(path) as listening:
         listening.setblocking(False)
-        asked = {"NOTIFY_SOCKET": path, "WATCHDOG_USEC": "2000"}
-        keeping = asyncio.ensure_future(run_watchdog(asked))
+        environ = {"NOTIFY_SOCKET": path, "WATCHDOG_USEC": "2000"}
+        watchdog = asyncio.ensure_future(run_watchdog(environ))
         for _ in range(3):
             message = await asyncio.get_running_loop().sock_recv(listening, 100)
             assert message == b"WATCHDOG=1"
-        keeping.cancel()
+        watchdog.cancel()
 
 
-async def test_without_a_watchdog_nobody_keeps_it() -> None:
-    await run_watchdog({"NOTIFY_SOCKET": "/nowhere"})
+async def test_without_a_watchdog_nobody_keeps_it(tmp_path: Path) -> None:
+    await run_watchdog({"NOTIFY_SOCKET": str(tmp_path / "missing")})

@@ -10,36 +10,37 @@ from tests.unit.replica.support import until
 from vard_http.server.stalls import TICK_INTERVAL_SECONDS, UNKNOWN_LOCATION, StallMonitor
 
 HOUR = 3600
-"""What a stall of these tests seems to take: none that a busy machine adds is longer."""
+"""The tests backdate the last tick by this much, which exceeds any real stall on a busy machine."""
 
 
-def stand_still(stalls: StallMonitor, deadline: float) -> None:
-    while not stalls._place and time.monotonic() < deadline:
+def block_loop(stalls: StallMonitor, deadline: float) -> None:
+    """Blocks until the monitor has sampled the stack, then makes the stall seem an hour long."""
+    while not stalls._location and time.monotonic() < deadline:
         time.sleep(0.01)
-    stalls._beat -= HOUR
+    stalls._last_tick -= HOUR
 
 
-async def noted(stalls: StallMonitor) -> None:
+async def wait_until_recorded(stalls: StallMonitor) -> None:
     await until(lambda: stalls.longest >= HOUR - TICK_INTERVAL_SECONDS)
 
 
 def test_the_longest_stall_is_told_with_the_line_where_the_loop_stood() -> None:
     stalls = StallMonitor()
-    ours = FunctionType(
-        stand_still.__code__,
+    product_function = FunctionType(
+        block_loop.__code__,
         {"__name__": "vard_http.example", "time": time, "HOUR": HOUR},
     )
 
     async def run() -> None:
-        watching = asyncio.ensure_future(stalls.watch())
+        monitoring = asyncio.ensure_future(stalls.watch())
         await asyncio.sleep(0)
-        ours(stalls, time.monotonic() + 60)
-        await noted(stalls)
-        watching.cancel()
+        product_function(stalls, time.monotonic() + 60)
+        await wait_until_recorded(stalls)
+        monitoring.cancel()
 
     asyncio.run(run())
     module, line = stalls.longest_at.split(":")
-    assert (module, line.split()[1]) == ("vard_http.example", "stand_still")
+    assert (module, line.split()[1]) == ("vard_http.example", "block_loop")
     (metric,) = stalls.metrics()
     assert [(s.labels, s.value) for s in metric.samples] == [
         ({"at": stalls.longest_at}, stalls.longest)
@@ -50,11 +51,11 @@ def test_a_process_that_did_not_run_is_not_blamed_on_our_code() -> None:
     stalls = StallMonitor()
 
     async def run() -> None:
-        watching = asyncio.ensure_future(stalls.watch())
+        monitoring = asyncio.ensure_future(stalls.watch())
         await asyncio.sleep(0)
-        stalls._beat -= HOUR
-        await noted(stalls)
-        watching.cancel()
+        stalls._last_tick -= HOUR
+        await wait_until_recorded(stalls)
+        monitoring.cancel()
 
     asyncio.run(run())
     assert stalls.longest_at == UNKNOWN_LOCATION
@@ -62,16 +63,16 @@ def test_a_process_that_did_not_run_is_not_blamed_on_our_code() -> None:
 
 def test_a_stall_in_generated_code_is_blamed_on_its_caller() -> None:
     stalls = StallMonitor()
-    generated = FunctionType(stand_still.__code__, {"time": time, "HOUR": HOUR})
+    generated = FunctionType(block_loop.__code__, {"time": time, "HOUR": HOUR})
     caller = {"__name__": "vard_http.example", "generated": generated}
     exec("def encode(*arguments): generated(*arguments)", caller)
 
     async def run() -> None:
-        watching = asyncio.ensure_future(stalls.watch())
+        monitoring = asyncio.ensure_future(stalls.watch())
         await asyncio.sleep(0)
         caller["encode"](stalls, time.monotonic() + 10)
-        await noted(stalls)
-        watching.cancel()
+        await wait_until_recorded(stalls)
+        monitoring.cancel()
 
     asyncio.run(run())
     assert stalls.longest_at == "vard_http.example:1 encode"

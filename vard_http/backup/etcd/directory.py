@@ -24,7 +24,7 @@ from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.members import read_cluster
 from vard_http.storage import Identity, open_storage
 from vard_http.v2.store import Directory, Store
-from vard_http.v2.store.auth_store import ACCEPTED_BCRYPT_HASH
+from vard_http.v2.store.auth_model import ACCEPTED_BCRYPT_HASH
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.etcd_rows import read_revision_key
 from vard_http.v3.mvcc.keyvalue import encode_deletion, parse_index_fields

@@ -1,1 +1,4 @@
-"""etcd's v2 proxy: no member, but forwards requests to those that are (contract 17)."""
+"""This package implements etcd's v2 proxy, which forwards requests to members (v2 contract 17).
+
+`main` runs the process, `endpoints` tracks the members, and `forwarding` handles each request.
+"""

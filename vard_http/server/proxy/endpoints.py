@@ -1,4 +1,4 @@
-"""Where the members are that requests can go to, as they say themselves (contract 17)."""
+"""This module tracks the members to which the proxy can forward requests (v2 contract 17)."""
 
 import asyncio
 import random
@@ -22,17 +22,20 @@ log = structlog.get_logger("proxy")
 MEMBERS_TIMEOUT_SECONDS: Final = 10.0
 DEFAULT_REFRESH_INTERVAL_SECONDS: Final = 30.0
 FAST_REFRESH_INTERVAL_SECONDS: Final = 1.0
-"""Instead of an interval of DEFAULT_INTERVAL or more, while no endpoint is known."""
+"""Replaces an interval of at least the default length while no endpoint is available."""
 
 
 class ClusterFile(msgspec.Struct):
-    """The file that keeps the members' peer URLs, as etcd's proxy has it."""
+    """A ClusterFile stores the members' peer URLs in the format of etcd's proxy."""
 
     peer_urls: tuple[str, ...] = msgspec.field(name="PeerURLs", default=())
 
 
 def read_peer_urls(path: Path) -> tuple[str, ...] | None:
-    """None if there is no file. Raises OSError, also for a file that holds something else."""
+    """Returns the stored peer URLs, or None without a file.
+
+    Raises OSError, also if it is malformed.
+    """
     try:
         return msgspec.json.decode(path.read_bytes(), type=ClusterFile).peer_urls
     except FileNotFoundError:
@@ -42,17 +45,17 @@ def read_peer_urls(path: Path) -> tuple[str, ...] | None:
 
 
 def write_peer_urls(path: Path, peer_urls: Sequence[str]) -> None:
-    """Replace the file as a whole. Raises OSError."""
+    """Replaces the file atomically. Raises OSError."""
     with atomic_write(path) as file:
         file.write(msgspec.json.encode(ClusterFile(tuple(peer_urls))))
 
 
 @dataclass(eq=False)
 class Upstreams:
-    """The client URLs of the members, in a random order that changes whenever they are asked anew.
+    """Upstreams holds the members' client URLs, which it learns from their peer URLs.
 
-    That spreads the load of many proxies. One that failed rests for --proxy-failure-wait. `path` is
-    the file that keeps `peer_urls` up to date.
+    Each refresh shuffles them, which spreads the load of many proxies. An endpoint that failed is
+    skipped for --proxy-failure-wait. Each refresh also saves `peer_urls` to the file `path`.
     """
 
     config: Config
@@ -60,31 +63,32 @@ class Upstreams:
     path: Path
     session: aiohttp.ClientSession
     security: TlsContexts
-    _rest_until: dict[str, float] = field(default_factory=dict)
+    _unavailable_until: dict[str, float] = field(default_factory=dict)
 
     def available(self) -> list[str]:
-        """Those that do not rest, in the order in which to try them."""
+        """Returns the available endpoints in the order in which to try them."""
         now = time.monotonic()
-        return [url for url, until in self._rest_until.items() if until <= now]
+        return [url for url, until in self._unavailable_until.items() if until <= now]
 
     def mark_failed(self, url: str) -> None:
-        """Let an endpoint rest, unless it does already."""
+        """Marks an endpoint as unavailable. A repeated failure does not extend the wait."""
         if url in self.available():
-            self._rest_until[url] = time.monotonic() + self.config.proxy_failure_wait / 1000
+            self._unavailable_until[url] = time.monotonic() + self.config.proxy_failure_wait / 1000
             log.warning(f"marked endpoint {url} unavailable")
 
     def replace(self, urls: Iterable[str]) -> None:
-        """Have these from now on; none of them rests, as in etcd."""
-        found = sorted(set(urls))
-        self._rest_until = dict.fromkeys(random.sample(found, len(found)), 0.0)
+        """Replaces the endpoints. As in etcd, all of them start as available."""
+        unique = sorted(set(urls))
+        self._unavailable_until = dict.fromkeys(random.sample(unique, len(unique)), 0.0)
 
     async def refresh_periodically(self) -> None:
-        """Refresh until cancelled."""
-        told = False
+        """Refreshes the endpoints until cancelled."""
+        logged = False
         while True:
-            interval, available = self.config.proxy_refresh_interval / 1000, self.available()
-            if available and not told:
-                told = True
+            interval = self.config.proxy_refresh_interval / 1000
+            available = self.available()
+            if available and not logged:
+                logged = True
                 log.info("endpoints found", urls=available)
             if not available and interval >= DEFAULT_REFRESH_INTERVAL_SECONDS:
                 interval = FAST_REFRESH_INTERVAL_SECONDS
@@ -92,10 +96,13 @@ class Upstreams:
             await self.refresh()
 
     async def refresh(self) -> None:
-        """Take over what the first peer that answers says; nobody answers: no endpoints."""
-        members = await self._members()
-        self.replace(url for one in members for url in one.client_urls)
-        peer_urls = tuple(sorted({url for one in members for url in one.peer_urls}))
+        """Adopts the member list of the first peer that responds.
+
+        If none does, no endpoint remains.
+        """
+        members = await self._fetch_members()
+        self.replace(url for member in members for url in member.client_urls)
+        peer_urls = tuple(sorted({url for member in members for url in member.peer_urls}))
         if not peer_urls:
             return
         try:
@@ -107,7 +114,7 @@ class Upstreams:
             log.info("updated peer urls in cluster file", old=self.peer_urls, new=peer_urls)
         self.peer_urls = peer_urls
 
-    async def _members(self) -> list[RemoteMember]:
+    async def _fetch_members(self) -> list[RemoteMember]:
         for url in self.peer_urls:
             try:
                 async with self.session.get(

@@ -7,11 +7,11 @@ Each function returns the response that refuses a request, or None to let it in.
 
 from typing import Final
 
+from vard_http.v2.api.basic_auth import parse_basic_auth
 from vard_http.v2.api.passwords import NO_HASH, as_v3_user
 from vard_http.v2.api.request import Request, Response, message_response
 from vard_http.v2.api.service import Service
 from vard_http.v2.store import StoreError
-from vard_http.v2.store.auth_store import parse_basic_auth
 from vard_http.v3.mvcc.auth_store import ROOT, AuthStore
 from vard_http.v3.mvcc.errors import StatusError
 

@@ -10,8 +10,17 @@ import structlog
 from vard_http.replica import ReplicaError, await_callback
 from vard_http.v2.api.backend import Backend
 from vard_http.v2.api.passwords import PasswordChecker
-from vard_http.v2.store import Command, Create, Delete, StoreError, Update, auth_store
-from vard_http.v2.store.auth_store import AuthError
+from vard_http.v2.store import (
+    Command,
+    Create,
+    Delete,
+    StoreError,
+    Update,
+    auth_json,
+    auth_model,
+    auth_store,
+)
+from vard_http.v2.store.auth_model import AuthError
 from vard_http.v2.store.errors import KEY_EXISTS, KEY_NOT_FOUND
 
 _USER_PREFIX: Final = auth_store.USERS_PATH + b"/"
@@ -35,8 +44,8 @@ class AuthAdministration:
         self._prepared = False
 
     async def create_or_update_user(
-        self, change: auth_store.UserChange
-    ) -> tuple[auth_store.User, bool]:
+        self, change: auth_model.UserChange
+    ) -> tuple[auth_model.User, bool]:
         """The user as it is now, and whether it is new."""
         try:
             await self._backend.caught_up()
@@ -47,51 +56,51 @@ class AuthAdministration:
             return await self.update_user(change), False
         return await self.create_user(change), True
 
-    async def create_user(self, change: auth_store.UserChange) -> auth_store.User:
+    async def create_user(self, change: auth_model.UserChange) -> auth_model.User:
         """Make a user with a password and perhaps roles."""
         if not change.password:
             raise AuthError(
                 400, b"auth: Cannot create user %b with an empty password" % change.name
             )
         password = await self._passwords.hash(change.password)
-        user = auth_store.with_root_role(auth_store.User(change.name, password, change.roles))
-        stored = auth_store.encode_user(user)
+        user = auth_model.with_root_role(auth_model.User(change.name, password, change.roles))
+        stored = auth_json.encode_user(user)
         if not await self._write(Create, _USER_PREFIX + user.name, stored, unless=KEY_EXISTS):
             raise AuthError(409, b"auth: User %b already exists." % user.name)
         log.info("created user", user=_for_log(user.name))
         return user
 
-    async def update_user(self, change: auth_store.UserChange) -> auth_store.User:
+    async def update_user(self, change: auth_model.UserChange) -> auth_model.User:
         """Grant, revoke and give a new password."""
         await self._backend.caught_up()
         user = self._accounts.require_user(change.name)
         password = await self._passwords.hash(change.password) if change.password else None
-        user = auth_store.apply_user_change(user, change, password)
-        await self._write(Update, _USER_PREFIX + user.name, auth_store.encode_user(user))
+        user = auth_model.apply_user_change(user, change, password)
+        await self._write(Update, _USER_PREFIX + user.name, auth_json.encode_user(user))
         log.info("updated user", user=_for_log(user.name))
         return user
 
     async def delete_user(self, name: bytes) -> None:
         """Remove a user; root only while auth is off."""
-        if self._accounts.enabled and name == auth_store.ROOT:
+        if self._accounts.enabled and name == auth_model.ROOT:
             raise AuthError(403, b"auth: Cannot delete root user while auth is enabled.")
         if not await self._write(Delete, _USER_PREFIX + name, unless=KEY_NOT_FOUND):
             raise AuthError(404, b"auth: User %b does not exist" % name)
         log.info("deleted user", user=_for_log(name))
 
-    async def create_role(self, role: auth_store.Role) -> None:
+    async def create_role(self, role: auth_model.Role) -> None:
         _check_not_root(role.name)
-        stored = auth_store.encode_role(role)
+        stored = auth_json.encode_role(role)
         if not await self._write(Create, _ROLE_PREFIX + role.name, stored, unless=KEY_EXISTS):
             raise AuthError(409, b"auth: Role %b already exists." % role.name)
         log.info("created role", role=_for_log(role.name))
 
-    async def update_role(self, change: auth_store.Role) -> auth_store.Role:
+    async def update_role(self, change: auth_model.Role) -> auth_model.Role:
         """Grant and revoke permissions."""
         _check_not_root(change.name)
         await self._backend.caught_up()
-        role = auth_store.apply_role_change(self._accounts.require_role(change.name), change)
-        await self._write(Update, _ROLE_PREFIX + role.name, auth_store.encode_role(role))
+        role = auth_model.apply_role_change(self._accounts.require_role(change.name), change)
+        await self._write(Update, _ROLE_PREFIX + role.name, auth_json.encode_role(role))
         log.info("updated role", role=_for_log(role.name))
         return role
 
@@ -107,10 +116,10 @@ class AuthAdministration:
         if self._accounts.enabled:
             raise AuthError(409, b"auth: already enabled")
         await self._backend.caught_up()
-        if self._accounts.user(auth_store.ROOT) is None:
+        if self._accounts.user(auth_model.ROOT) is None:
             raise AuthError(409, b"auth: No root user available, please create one")
-        if self._accounts.role(auth_store.GUEST) is None:
-            await self.create_role(auth_store.GUEST_ROLE)
+        if self._accounts.role(auth_model.GUEST) is None:
+            await self.create_role(auth_model.GUEST_ROLE)
         await self._write(Update, auth_store.ENABLED_PATH, b"true")
         log.info("enabled auth")
 
@@ -144,7 +153,7 @@ class AuthAdministration:
 
 
 def _check_not_root(role: bytes) -> None:
-    if role == auth_store.ROOT:
+    if role == auth_model.ROOT:
         raise AuthError(403, b"auth: Cannot modify role root: is root role.")
 
 

@@ -15,7 +15,7 @@ from vard_http.v2.api.request import (
     method_not_allowed,
 )
 from vard_http.v2.api.service import Service
-from vard_http.v2.store import StoreError, auth_store, errors, json_string
+from vard_http.v2.store import StoreError, auth_json, auth_model, errors, json_string
 
 T = TypeVar("T")
 _StatusAndBody = tuple[int, bytes]
@@ -58,7 +58,7 @@ async def _serve_collection(
 async def _build_response(service: Service, work: Awaitable[_StatusAndBody]) -> Response:
     try:
         status, body = await work
-    except auth_store.AuthError as error:
+    except auth_model.AuthError as error:
         return message_response(error.status, error.message, service.cluster_id)
     except (StoreError, ReplicaError) as error:
         if isinstance(error, StoreError) and error.code != errors.RAFT_INTERNAL:
@@ -74,14 +74,14 @@ async def _empty_ok(change: Awaitable[None]) -> _StatusAndBody:
 
 def _check_query(request: Request) -> None:
     if Form(b"", request.query).error:
-        raise auth_store.AuthError(500, _INTERNAL.encode())
+        raise auth_model.AuthError(500, _INTERNAL.encode())
 
 
 def _parse_body(read: Callable[[bytes], T], request: Request) -> T:
     try:
         return read(request.body)
     except ValueError:
-        raise auth_store.AuthError(400, b"Invalid JSON in request body.") from None
+        raise auth_model.AuthError(400, b"Invalid JSON in request body.") from None
 
 
 async def _list_users(service: Service, request: Request) -> _StatusAndBody:
@@ -102,20 +102,20 @@ async def _get_user(service: Service, request: Request, name: bytes) -> _StatusA
     return 200, _user_with_roles(user, map(accounts.require_role, user.roles or ())) + b"\n"
 
 
-def _user_with_roles(user: auth_store.User, found: Iterable[auth_store.Role]) -> bytes:
-    if not (shown := b",".join(map(auth_store.encode_role, found))):
+def _user_with_roles(user: auth_model.User, found: Iterable[auth_model.Role]) -> bytes:
+    if not (shown := b",".join(map(auth_json.encode_role, found))):
         return b'{"user":%b}' % json_string(user.name)
     return b'{"user":%b,"roles":[%b]}' % (json_string(user.name), shown)
 
 
 async def _put_user(service: Service, request: Request, name: bytes) -> _StatusAndBody:
-    change = _parse_body(auth_store.parse_user_change, request)
+    change = _parse_body(auth_json.parse_user_change, request)
     if change.name != name:
-        raise auth_store.AuthError(400, b"User JSON name does not match the name in the URL")
+        raise auth_model.AuthError(400, b"User JSON name does not match the name in the URL")
     administration, is_new = service.administration, False
     if change.grant or change.revoke:
         if change.roles:
-            raise auth_store.AuthError(400, b"User JSON contains both roles and grant/revoke")
+            raise auth_model.AuthError(400, b"User JSON contains both roles and grant/revoke")
         user = await administration.update_user(change)
     elif change.roles:
         user = await administration.create_user(change)
@@ -123,7 +123,7 @@ async def _put_user(service: Service, request: Request, name: bytes) -> _StatusA
         user, is_new = await administration.create_or_update_user(change)
     body = b'{"user":%b,"roles":%b}\n' % (
         json_string(user.name),
-        auth_store.encode_names(user.roles),
+        auth_json.encode_names(user.roles),
     )
     return 201 if is_new else 200, body
 
@@ -132,25 +132,25 @@ async def _list_roles(service: Service, request: Request) -> _StatusAndBody:
     accounts = service.authorizer.accounts
     names = accounts.role_names()
     _check_query(request)
-    shown = b",".join(map(auth_store.encode_role, filter(None, map(accounts.role, names))))
+    shown = b",".join(map(auth_json.encode_role, filter(None, map(accounts.role, names))))
     return 200, b'{"roles":[%b]}\n' % shown
 
 
 async def _get_role(service: Service, _: Request, name: bytes) -> _StatusAndBody:
     role = service.authorizer.accounts.require_role(name)
-    return 200, auth_store.encode_role(role) + b"\n"
+    return 200, auth_json.encode_role(role) + b"\n"
 
 
 async def _put_role(service: Service, request: Request, name: bytes) -> _StatusAndBody:
-    role = _parse_body(auth_store.parse_role, request)
+    role = _parse_body(auth_json.parse_role, request)
     if role.name != name:
-        raise auth_store.AuthError(400, b"Role JSON name does not match the name in the URL")
+        raise auth_model.AuthError(400, b"Role JSON name does not match the name in the URL")
     if not role.grant and not role.revoke:
         await service.administration.create_role(role)
-        return 201, auth_store.encode_role(role) + b"\n"
+        return 201, auth_json.encode_role(role) + b"\n"
     if role.permissions:
-        raise auth_store.AuthError(400, b"Role JSON contains both permissions and grant/revoke")
-    return 200, auth_store.encode_role(await service.administration.update_role(role)) + b"\n"
+        raise auth_model.AuthError(400, b"Role JSON contains both permissions and grant/revoke")
+    return 200, auth_json.encode_role(await service.administration.update_role(role)) + b"\n"
 
 
 _USER_HANDLERS: Final[Mapping[bytes, _ItemHandler]] = {

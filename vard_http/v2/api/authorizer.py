@@ -6,8 +6,10 @@ from functools import partial
 import msgspec
 
 from vard_http.replica import await_callback
+from vard_http.v2.api.basic_auth import parse_basic_auth
 from vard_http.v2.api.passwords import NO_HASH, PasswordChecker
-from vard_http.v2.store.auth_store import GUEST, ROOT, Accounts, User, allows, parse_basic_auth
+from vard_http.v2.store.auth_model import GUEST, ROOT, User, allows
+from vard_http.v2.store.auth_store import Accounts
 
 DecisionCallback = Callable[[bool], None]
 

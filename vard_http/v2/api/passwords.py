@@ -24,7 +24,7 @@ import structlog
 
 from vard_http.replica import await_callback
 from vard_http.v2.store import StoreError, errors
-from vard_http.v2.store.auth_store import User
+from vard_http.v2.store.auth_model import User
 
 BCRYPT_COST: Final = 10
 MAX_PASSWORD_BYTES: Final = 72

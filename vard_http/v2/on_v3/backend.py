@@ -223,7 +223,7 @@ class GatewayBackend:
             is_current = True
 
     async def _grant_lease(self, expires: int) -> int:
-        """Grants a lease that ends at `expires` and returns its ID. etcd grants at least 2 seconds."""
+        """Grants a lease that ends at `expires` and returns its ID. etcd's minimum is 2 seconds."""
         remaining = -((time.time_ns() - expires) // _NANOSECONDS_PER_SECOND)
         seconds = min(max(remaining, 1), _MAX_LEASE_TTL_SECONDS)
         number = next(self._lease_numbers) % _LEASE_IDS_PER_MILLISECOND

@@ -190,7 +190,7 @@ class TreeMirror(PlanningStore):
         return Store._update_directory_ttl(self, path, found.node, expires, now, refresh)
 
     def _prune_implicit_directories(self, names: list[bytes], revision: int) -> None:
-        """Removes the directory at `names` and its ancestors while they are empty and have no key."""
+        """Removes the directory at `names` and its ancestors while they are empty and keyless."""
         while len(names) > 1 and (path := join(names)) not in self.directory_keys:
             found = self.peek(path)
             if not isinstance(found, Directory) or found.children:

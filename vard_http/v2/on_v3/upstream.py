@@ -83,7 +83,14 @@ class _WatchResponse(msgspec.Struct):
 class UpstreamWatcher:
     """An UpstreamWatcher owns the mirror and all calls to the upstream."""
 
-    def __init__(self, client: V3Client, prefix: bytes, *, can_fail_over: bool = True) -> None:
+    def __init__(
+        self,
+        client: V3Client,
+        prefix: bytes,
+        *,
+        can_fail_over: bool = True,
+        requires_auth: Callable[[], bool] | None = None,
+    ) -> None:
         """`prefix` has no final slash.
 
         With `can_fail_over`, a silent member is left for another.
@@ -92,8 +99,8 @@ class UpstreamWatcher:
         self.mirror = TreeMirror(prefix)
         self.ready = asyncio.Event()
         self.header: Mapping[str, str] = {}
-        self.requires_auth: Callable[[], bool] = lambda: self._auth_enabled
-        """Whether the etcd has users, and tells nobody anything."""
+        self.requires_auth = requires_auth or (lambda: self._auth_enabled)
+        """Returns whether v2 clients must authenticate. By default, `probe` finds that out."""
         self._auth_enabled = False
         self._client = client
         self.prefix = prefix
@@ -239,7 +246,7 @@ class UpstreamWatcher:
             await asyncio.sleep(RETRY_INTERVAL_SECONDS)
 
     async def probe(self) -> None:
-        """Checks periodically whether auth is enabled, and detects a partitioned member while idle."""
+        """Checks periodically whether auth is enabled. This also detects a partition while idle."""
         while True:
             await asyncio.sleep(PROBE_INTERVAL_SECONDS)
             await self._probe_once()
@@ -266,7 +273,7 @@ class UpstreamWatcher:
         return False
 
     async def _reload(self, current: int) -> None:
-        """Loads all keys, from an earlier revision if possible so that the watch fills the history."""
+        """Loads all keys, if possible at an earlier revision, so the watch fills the history."""
         earlier = max(1, current - REPLAYED_REVISIONS)
         candidates = (current,) if self._needs_reload else (earlier, current)
         for revision in candidates:

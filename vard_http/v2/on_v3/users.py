@@ -18,6 +18,7 @@ from vard_http.client import ClientError
 from vard_http.client.v3.messages import INVALID_ARGUMENT, Refused
 from vard_http.replica import ServerReplica
 from vard_http.v2.api import auth as endpoints
+from vard_http.v2.api import basic_auth
 from vard_http.v2.api.admin_access import require_v2_root
 from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
 from vard_http.v2.api.backend import Backend
@@ -35,7 +36,7 @@ from vard_http.v2.api.service import Service
 from vard_http.v2.on_v3.backend import GatewayBackend, to_v2_error, unauthorized_error
 from vard_http.v2.on_v3.layout import subtree_end
 from vard_http.v2.on_v3.upstream import UpstreamWatcher
-from vard_http.v2.store import Store, StoreError, auth_store, errors
+from vard_http.v2.store import Store, StoreError, auth_json, auth_model, auth_store, errors
 from vard_http.v3.mvcc.permissions import RangeSet, UserPermissions
 from vard_http.v3.pb import administration as pb
 
@@ -69,7 +70,7 @@ class UpstreamAuthorizer(KeysAuthorizer):
         self._cache: dict[bytes, tuple[float, asyncio.Future[UpstreamIdentity | None]]] = {}
         """Maps a keyed digest of the credentials to an expiry time and the lookup's future."""
 
-    async def authenticate(self, credentials: Credentials) -> auth_store.User | None:
+    async def authenticate(self, credentials: Credentials) -> auth_model.User | None:
         """Returns the client as a v2 user, or None for a guest or a wrong password."""
         try:
             identity = await self.identify(credentials)
@@ -77,7 +78,7 @@ class UpstreamAuthorizer(KeysAuthorizer):
             raise StoreError(errors.RAFT_INTERNAL, str(error).encode(), 0) from error
         if identity is None or not identity.name:
             return None
-        return auth_store.User(identity.name, b"", tuple(role.encode() for role in identity.roles))
+        return auth_model.User(identity.name, b"", tuple(role.encode() for role in identity.roles))
 
     async def identify(self, credentials: Credentials) -> UpstreamIdentity | None:
         """Returns the client's identity. Raises ClientError.
@@ -114,7 +115,7 @@ class UpstreamAuthorizer(KeysAuthorizer):
             with suppress(Refused):  # The user does not exist, or the gateway may not read it.
                 return await self._load_identity(name, None)
         with suppress(Refused):
-            guest = auth_store.GUEST.decode()
+            guest = auth_model.GUEST.decode()
             return UpstreamIdentity(
                 b"", (guest,), UserPermissions(await self.permissions(guest, None))
             )
@@ -127,7 +128,7 @@ class UpstreamAuthorizer(KeysAuthorizer):
             with suppress(Refused):  # The token has expired, or the password has changed.
                 return await self._load_identity(previous.name, previous.token)
         try:
-            basic = auth_store.parse_basic_auth(credentials.authorization) or ()
+            basic = basic_auth.parse_basic_auth(credentials.authorization) or ()
             name, password = (text.decode() for text in basic)
             call = self._upstream.call
             token = (await call("auth/authenticate", "", name=name, password=password))["token"]
@@ -143,7 +144,7 @@ class UpstreamAuthorizer(KeysAuthorizer):
         """Loads a user's roles and permissions. Raises Refused if the user does not exist."""
         call = self._upstream.call
         roles = (await call("auth/user/get", token, name=name.decode())).get("roles", ())
-        if auth_store.ROOT.decode() in roles:
+        if auth_model.ROOT.decode() in roles:
             return UpstreamIdentity(name, roles, None, token)
         permissions = [
             permission for role in roles for permission in await self.permissions(role, token)
@@ -169,14 +170,14 @@ class UpstreamAuthorizer(KeysAuthorizer):
         call = self._upstream.call
         store = Store()
         roles = set((await call("auth/role/list", token)).get("roles", ()))
-        roles.discard(auth_store.ROOT.decode())  # v2 has this role built in
+        roles.discard(auth_model.ROOT.decode())  # v2 has this role built in
         for role in filter(_is_valid_v2_name, roles):
             permissions = await self.permissions(role, token)
             read = self._v2_patterns(permissions, excluded=pb.PermissionType.WRITE)
             write = self._v2_patterns(permissions, excluded=pb.PermissionType.READ)
             name = role.encode()
-            value = auth_store.encode_role(
-                auth_store.Role(name, auth_store.Permissions(read, write))
+            value = auth_json.encode_role(
+                auth_model.Role(name, auth_model.Permissions(read, write))
             )
             store.set(b"%b/%b" % (auth_store.ROLES_PATH, name), value, now=0)
         users = (await call("auth/user/list", token)).get("users", ())
@@ -184,7 +185,7 @@ class UpstreamAuthorizer(KeysAuthorizer):
             granted = (await call("auth/user/get", token, name=user)).get("roles", ())
             name = user.encode()
             role_names = tuple(role.encode() for role in granted)
-            value = auth_store.encode_user(auth_store.User(name, b"", role_names))
+            value = auth_json.encode_user(auth_model.User(name, b"", role_names))
             store.set(b"%b/%b" % (auth_store.USERS_PATH, name), value, now=0)
         return auth_store.Accounts(store)
 

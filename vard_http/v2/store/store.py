@@ -92,7 +92,7 @@ class Store(Keyspace):
         return isinstance(flag, Node) and flag.value == b"true"
 
     def cutoff(self, now: int, limit: int) -> int:
-        """Returns `now`, or an earlier time at which `delete_expired` deletes about `limit` nodes."""
+        """Returns `now`, or the earlier time by which about `limit` nodes expire."""
         return self._ttl.cutoff(now, limit)
 
     def sweep(self) -> bool:
@@ -109,7 +109,7 @@ class Store(Keyspace):
         deliver: Deliver,
         on_gap: GapCallback = lambda: None,
     ) -> Watcher:
-        """Calls `deliver` with the first matching event from index `since` on, or 0 for now.
+        """Calls `deliver` with the first matching event from index `since` on (0: from now on).
 
         With `stream` all matching events are delivered. An event from the history is delivered
         before this method returns, and is the only one even with `stream`. Later events are

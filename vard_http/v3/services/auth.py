@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from vard_http.v2.api.passwords import NO_HASH, PasswordChecker, as_v3_user
 from vard_http.v2.store import StoreError
-from vard_http.v2.store.auth_store import ACCEPTED_BCRYPT_HASH
+from vard_http.v2.store.auth_model import ACCEPTED_BCRYPT_HASH
 from vard_http.v3.mvcc.auth_store import AUTH_READ_REQUESTS, AUTH_WRITE_REQUESTS
 from vard_http.v3.mvcc.errors import (
     AUTH_DISABLED,

@@ -13,7 +13,8 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from tests.harness.timeouts import PATIENCE
-from vard_http.server.discovery import ClusterFull, DiscoveryClient, DiscoveryError
+from vard_http.server.discovery.common import ClusterFull, DiscoveryError
+from vard_http.server.discovery.service import DiscoveryClient
 
 READ = "quorum=false&recursive=false&sorted=false"
 T = "/v2/keys/d/t"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator
 from typing import cast
 
@@ -14,14 +15,15 @@ import dns.rrset
 import pytest
 
 from vard_http.config import Config
-from vard_http.server.discovery import DiscoveryError, members_in_dns
+from vard_http.server.discovery.common import DiscoveryError
+from vard_http.server.discovery.srv import members_in_dns
 
 PLAIN = "_etcd-server._tcp.example.com."
 SECURE = "_etcd-server-ssl._tcp.example.com."
 
 
 class NameServer(asyncio.DatagramProtocol):
-    """Answers with the SRV records it has; other names do not exist."""
+    """Responds with the SRV records that it has, and with NXDOMAIN for other names."""
 
     def __init__(self, records: dict[str, list[str]]) -> None:
         self._records = records
@@ -54,17 +56,17 @@ async def resolver(
     transport, _ = await loop.create_datagram_endpoint(
         lambda: NameServer(records), local_addr=("127.0.0.1", 0)
     )
-    asking = dns.asyncresolver.Resolver(configure=False)
-    asking.nameservers = ["127.0.0.1"]
-    asking.port = transport.get_extra_info("sockname")[1]
-    monkeypatch.setattr("dns.asyncresolver.default_resolver", asking)
-    monkeypatch.setattr("vard_http.server.discovery.resolve_address", resolve)
-    yield asking
+    resolver = dns.asyncresolver.Resolver(configure=False)
+    resolver.nameservers = ["127.0.0.1"]
+    resolver.port = transport.get_extra_info("sockname")[1]
+    monkeypatch.setattr("dns.asyncresolver.default_resolver", resolver)
+    monkeypatch.setattr("vard_http.server.discovery.srv.resolve_address", resolve)
+    yield resolver
     transport.close()
 
 
 async def resolve(address: str) -> str:
-    """Hosts a, b and c of example.com have addresses, others have none."""
+    """Resolves the hosts a, b and c of example.com, and fails for all others."""
     host, _, port = address.partition(":")
     numbers = {"a.example.com": 1, "b.example.com": 2, "c.example.com": 3}
     if host not in numbers:
@@ -130,6 +132,9 @@ async def test_a_domain_without_records_is_told() -> None:
 
 
 async def test_a_silent_server_is_a_failed_lookup(resolver: dns.asyncresolver.Resolver) -> None:
-    resolver.port, resolver.lifetime = 9, 0.2
-    with pytest.raises(DiscoveryError, match="error querying DNS SRV records"):
-        await members()
+    with socket.socket(type=socket.SOCK_DGRAM) as silent:
+        silent.bind(("127.0.0.1", 0))
+        resolver.port = silent.getsockname()[1]
+        resolver.lifetime = 0.05
+        with pytest.raises(DiscoveryError, match="error querying DNS SRV records"):
+            await members()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.server.proxy.forwarding import HOP_BY_HOP_HEADERS, request_headers, response_block
+from vard_http.server.proxy.headers import HOP_BY_HOP_HEADERS, request_headers, response_block
 
 
 @pytest.mark.parametrize("name", sorted(HOP_BY_HOP_HEADERS))

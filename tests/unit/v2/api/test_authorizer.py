@@ -11,16 +11,9 @@ import pytest
 
 from vard_http.v2.api.authorizer import Credentials, KeysAuthorizer
 from vard_http.v2.store import Store
-from vard_http.v2.store.auth_store import (
-    ROLES_PATH,
-    USERS_PATH,
-    Accounts,
-    Permissions,
-    Role,
-    User,
-    encode_role,
-    encode_user,
-)
+from vard_http.v2.store.auth_json import encode_role, encode_user
+from vard_http.v2.store.auth_model import Permissions, Role, User
+from vard_http.v2.store.auth_store import ROLES_PATH, USERS_PATH, Accounts
 
 
 def _basic(name: bytes, password: bytes) -> bytes:

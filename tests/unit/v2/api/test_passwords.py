@@ -15,7 +15,7 @@ from tests.harness.timeouts import PATIENCE
 from vard_http.v2.api import passwords as module
 from vard_http.v2.api.passwords import BCRYPT_THREADS, MAX_QUEUED_CHECKS, NO_HASH, PasswordChecker
 from vard_http.v2.store import StoreError
-from vard_http.v2.store.auth_store import User
+from vard_http.v2.store.auth_model import User
 
 ETCD_HASH = b"$2a$10$tP7UYABcQrgMbmWfELewZuo/3olepPtLI8PaJ42aIIYMCOdZltquC"
 """What etcd 3.4.23 stored for the password `rp`."""

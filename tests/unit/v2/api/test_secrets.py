@@ -10,7 +10,7 @@ import pytest
 from vard_http.net.http1 import parse_head
 from vard_http.v2.api.authorizer import Credentials
 from vard_http.v2.api.request import Request
-from vard_http.v2.store.auth_store import User, UserChange
+from vard_http.v2.store.auth_model import User, UserChange
 
 PASSWORD = b"correct horse"
 HASH = b"$2a$10$abcdefghijklmnopqrstuv"

@@ -11,48 +11,63 @@ from tests.unit.v2.store.support import NOW, SECOND
 from vard_http.gocompat.encoding import escape
 from vard_http.v2.store import Directory, Listing, Node, Store
 from vard_http.v2.store.event import render_node
-from vard_http.v2.store.listing import _FULL, _RUN
+from vard_http.v2.store.listing import _FIELDS_PER_FILE, _FIELDS_PER_SLICE, _NAMES_PER_SORT
 
-FILES = _FULL // 4
+FILES_PER_BATCH = _FIELDS_PER_SLICE // _FIELDS_PER_FILE
 
-ODD = [b"%d", b"a%", b'"', b"<&>", b"\xc3\xa9", b"\xc3", b"\xa9", b"\xe2\x80\xa8", b"\n", b"\\"]
+SPECIAL_STRINGS = [
+    b"%d",
+    b"a%",
+    b'"',
+    b"<&>",
+    b"\xc3\xa9",
+    b"\xc3",
+    b"\xa9",
+    b"\xe2\x80\xa8",
+    b"\n",
+    b"\\",
+]
 
 
-def alone(store: Store, directory: bytes, names: list[bytes]) -> bytes:
-    """The listing of `directory`, put together of what each of its nodes is by itself."""
-    shown = escape(directory.removeprefix(b"/1"))
+def listing_node_by_node(store: Store, directory: bytes, names: list[bytes]) -> bytes:
+    """Returns the expected listing of `directory`, built by rendering each node separately."""
+    key = escape(directory.removeprefix(b"/1"))
     nodes = []
     for name in names:
-        found = store.get(directory + b"/" + name, now=NOW).node
-        assert found is not None
-        nodes.append(render_node(b"%b/%b" % (shown, escape(name)), found, NOW))
+        node = store.get(directory + b"/" + name, now=NOW).node
+        assert node is not None
+        nodes.append(render_node(b"%b/%b" % (key, escape(name)), node, NOW))
     head = store.get(directory, now=NOW).node
     assert head is not None
     return b'{"action":"get","node":{"key":"%b","dir":true,"nodes":[%b],%b}}\n' % (
-        shown,
+        key,
         b",".join(nodes),
         b'"modifiedIndex":%d,"createdIndex":%d' % (head.modified, head.created),
     )
 
 
 @pytest.mark.parametrize("directory", [b"/1/d", b"/1/%b%%", b"/1/\xff"], ids=repr)
-@pytest.mark.parametrize("count", [1, FILES - 1, FILES, FILES + 1, 3 * FILES])
+@pytest.mark.parametrize(
+    "count", [1, FILES_PER_BATCH - 1, FILES_PER_BATCH, FILES_PER_BATCH + 1, 3 * FILES_PER_BATCH]
+)
 def test_files_in_a_row(directory: bytes, count: int) -> None:
     store = Store()
     names = [b"%06d" % number for number in range(count)]
     for name in names:
         store.set(directory + b"/" + name, b"value of " + name, now=NOW)
     body = store.get(directory, sorted=True, now=NOW).to_json()
-    assert body == alone(store, directory, names)
+    assert body == listing_node_by_node(store, directory, names)
 
 
-@pytest.mark.parametrize("odd", ODD, ids=repr)
+@pytest.mark.parametrize("odd", SPECIAL_STRINGS, ids=repr)
 def test_an_odd_name_or_value_among_plain_ones(odd: bytes) -> None:
     store = Store()
     names = sorted([b"a", b"b", odd, b"z" + odd])
     for name in names:
         store.set(b"/1/d/" + name, odd if name == b"b" else b"v", now=NOW)
-    assert store.get(b"/1/d", sorted=True, now=NOW).to_json() == alone(store, b"/1/d", names)
+    assert store.get(b"/1/d", sorted=True, now=NOW).to_json() == listing_node_by_node(
+        store, b"/1/d", names
+    )
 
 
 def test_bytes_that_only_together_are_a_character_are_not_taken_together() -> None:
@@ -65,25 +80,28 @@ def test_bytes_that_only_together_are_a_character_are_not_taken_together() -> No
 
 def test_directories_hidden_names_and_expiries_between_files() -> None:
     store = Store()
-    for number in range(2 * FILES):
+    for number in range(2 * FILES_PER_BATCH):
         store.set(b"/1/d/%06d" % number, b"v", now=NOW)
     store.set(b"/1/d/000002", b"", expires=NOW + SECOND, now=NOW)
     store.set(b"/1/d/000003x", b"", directory=True, now=NOW)
     store.set(b"/1/d/_hidden", b"", now=NOW)
-    names = sorted([b"%06d" % number for number in range(2 * FILES)] + [b"000003x"])
-    assert store.get(b"/1/d", sorted=True, now=NOW).to_json() == alone(store, b"/1/d", names)
+    names = sorted([b"%06d" % number for number in range(2 * FILES_PER_BATCH)] + [b"000003x"])
+    assert store.get(b"/1/d", sorted=True, now=NOW).to_json() == listing_node_by_node(
+        store, b"/1/d", names
+    )
 
 
 def test_one_that_is_held_is_rendered_in_slices_while_writes_go_on() -> None:
     store = Store()
-    for number in range(3 * FILES):
+    for number in range(3 * FILES_PER_BATCH):
         expires = NOW + SECOND if number % 3 == 0 else None
         store.set(b"/1/d/%d/f%d" % (number % 7, number), b"v", expires=expires, now=NOW)
     expected = store.get(b"/1/d", recursive=True, now=NOW).to_json()
     listing = store.get(b"/1/d", recursive=True, now=NOW)
     assert isinstance(listing, Listing)
     store.pin_reads()
-    count, body = 0, bytearray()
+    count = 0
+    body = bytearray()
     for count, _ in enumerate(listing.render_in_slices(body), 1):
         store.set(b"/1/d/%d/new" % count, b"", now=NOW)
         store.delete(b"/1/d/%d/f%d" % (6, 6 + 7 * count), now=NOW)
@@ -106,7 +124,7 @@ def test_one_that_is_sorted_has_no_slice_that_grows_with_it() -> None:
     store.set(b"/1/d", b"", directory=True, now=NOW)
     directory = store.peek(b"/1/d")
     assert isinstance(directory, Directory)
-    names = [Name(b"%06d" % number) for number in range(4 * _RUN)]
+    names = [Name(b"%06d" % number) for number in range(4 * _NAMES_PER_SORT)]
     random.Random(1).shuffle(names)
     directory.children.update(dict.fromkeys(names, Node(b"v", 1, 1, 0)))
     listing = store.get(b"/1/d", sorted=True, now=NOW)
@@ -117,6 +135,6 @@ def test_one_that_is_sorted_has_no_slice_that_grows_with_it() -> None:
         max(after - before for before, after in pairwise(column))
         for column in zip(*slices, strict=True)
     )
-    assert compared <= _RUN * _RUN.bit_length()
-    assert appended <= 100 * FILES
-    assert body == alone(store, b"/1/d", sorted(names))
+    assert compared <= _NAMES_PER_SORT * _NAMES_PER_SORT.bit_length()
+    assert appended <= 100 * FILES_PER_BATCH
+    assert body == listing_node_by_node(store, b"/1/d", sorted(names))

@@ -1,0 +1,74 @@
+"""This package finds the other members of a new cluster (v2 contract 17).
+
+`service` uses an etcd discovery service, and `srv` uses DNS SRV records.
+"""
+
+from dataclasses import replace
+from types import MappingProxyType
+
+import aiohttp
+
+from vard_http.config import Config, check_bootstrap, member_id
+from vard_http.gocompat.govalues import quote
+from vard_http.server.discovery.common import ClusterFull, DiscoveryError, Members
+from vard_http.server.discovery.service import DUPLICATE_ID, DiscoveryClient
+from vard_http.server.discovery.srv import members_in_dns
+
+
+async def discover_cluster(config: Config) -> Config:
+    """Returns `config` with the initial cluster from --discovery or --discovery-srv, if set.
+
+    With --discovery this member registers first, and the URL becomes the cluster token, as in etcd.
+    Raises ConfigError, DiscoveryError or ClusterFull.
+    """
+    if config.discovery:
+        check_bootstrap(config)
+        own = member_id(config.initial_advertise_peer_urls, config.discovery)
+        try:
+            members = await _query_service(config, own)
+        except ClusterFull:
+            raise
+        except DiscoveryError as error:
+            advice = "generate a new discovery token and try to bootstrap again"
+            if str(error) == DUPLICATE_ID:
+                lost = f"this member has no data in {config.data_dir}; if it is lost"
+                advice = f"{lost}, {advice}"
+            raise DiscoveryError(f"failed to join discovery cluster ({error}); {advice}") from error
+        return replace(_with_cluster(config, members), initial_cluster_token=config.discovery)
+    if config.discovery_srv:
+        members = await members_in_dns(config)
+        if config.name not in members:
+            raise DiscoveryError(
+                "error setting up initial cluster: cannot find local etcd member"
+                f" {quote(config.name)} in SRV records"
+            )
+        return _with_cluster(config, members)
+    return config
+
+
+async def discover_peer_urls(config: Config) -> list[str]:
+    """Returns the cluster's peer URLs without joining it, for a proxy. Raises DiscoveryError."""
+    members = config.initial_cluster
+    if config.discovery:
+        members = await _query_service(config, 0)
+    elif config.discovery_srv:
+        members = await members_in_dns(config)
+    return sorted(url for urls in members.values() for url in urls)
+
+
+async def _query_service(config: Config, own: int) -> Members:
+    """Returns the members from the discovery service.
+
+    It registers the ID `own` unless that is 0.
+    """
+    async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
+        client = DiscoveryClient(session, config.discovery, own, config.discovery_proxy)
+        if not own:
+            return await client.members()
+        return await client.join(config.name, config.initial_advertise_peer_urls)
+
+
+def _with_cluster(config: Config, members: Members) -> Config:
+    """Returns `config` with a static initial cluster in place of its discovery settings."""
+    cluster = MappingProxyType(dict(members))
+    return replace(config, discovery="", discovery_srv="", initial_cluster=cluster)

@@ -1,0 +1,94 @@
+"""This module runs the proxy process: it finds the members, listens, and stops on a signal."""
+
+import asyncio
+import signal
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import aiohttp
+import structlog
+
+from vard_http.config import Config
+from vard_http.net import (
+    ConnectionLimiter,
+    Http1Connection,
+)
+from vard_http.net.listeners import bind, serve
+from vard_http.net.tls import TlsContexts, client_settings, peer_settings
+from vard_http.server.discovery import discover_peer_urls
+from vard_http.server.process import notify, run_watchdog, stop_signal, unless_stopped
+from vard_http.server.proxy.endpoints import Upstreams, read_peer_urls
+from vard_http.server.proxy.forwarding import ProxyHandler
+
+log = structlog.get_logger("proxy")
+
+PROXY_DIRECTORY: Final = "proxy"
+IDLE_TIMEOUT_SECONDS: Final = 90.0
+"""An idle connection to an endpoint stays open this long, as in Go."""
+
+
+async def run_proxy(config: Config) -> signal.Signals:
+    """Runs the proxy and returns the signal that stopped it.
+
+    Raises OSError if an address or the data directory cannot be used, and TlsError, DiscoveryError
+    or Stopped during startup.
+    """
+    log.info("this proxy supports v2 API only!", notice=True)
+    client_tls = TlsContexts(client_settings(config))
+    peer_tls = TlsContexts(peer_settings(config))
+    has_client_certificates = client_tls.settings.cert_file or client_tls.settings.trusted_ca_file
+    upstream_tls = client_tls if has_client_certificates else peer_tls
+    listening = bind(config.listen_client_urls)
+    path = Path(config.data_dir, PROXY_DIRECTORY, "cluster")
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    peer_urls = await _initial_peer_urls(config, path)
+    async with AsyncExitStack() as stack:
+        session = await stack.enter_async_context(_make_session())
+        endpoints = Upstreams(config, tuple(peer_urls), path, session, peer_tls)
+        await unless_stopped(endpoints.refresh())
+        refreshing = asyncio.ensure_future(endpoints.refresh_periodically())
+        stack.callback(refreshing.cancel)
+        handler = ProxyHandler(config, endpoints, upstream_tls)
+        limiter = ConnectionLimiter()
+        stack.callback(limiter.close)
+        for server in await serve(
+            listening, partial(Http1Connection, handler, limiter), client_tls
+        ):
+            stack.callback(server.close)
+        for url in config.listen_client_urls:
+            log.info(f"v2 proxy started listening on client requests on {url}")
+        stop = stop_signal()
+        stack.callback(asyncio.ensure_future(run_watchdog()).cancel)
+        notify("READY=1\nSTATUS=forwarding to members")
+        await asyncio.wait((stop, refreshing), return_when=asyncio.FIRST_COMPLETED)
+        notify("STOPPING=1")
+        if not stop.done():
+            refreshing.result()
+        return stop.result()
+
+
+def _make_session() -> aiohttp.ClientSession:
+    """Returns a session that leaves responses unchanged: no cookies, no decoding, large headers."""
+    return aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_TIMEOUT_SECONDS),
+        cookie_jar=aiohttp.DummyCookieJar(),
+        auto_decompress=False,
+        max_line_size=1 << 20,
+        max_field_size=1 << 20,
+    )
+
+
+async def _initial_peer_urls(config: Config, path: Path) -> Sequence[str]:
+    """Returns the peer URLs from the cluster file or, without one, from the configuration."""
+    stored = read_peer_urls(path)
+    if stored is None:
+        configured = await unless_stopped(discover_peer_urls(config))
+        log.info(f"using peer urls {configured}")
+        return configured
+    if config.discovery or config.discovery_srv:
+        log.warning(f"discovery ignored: a valid cluster file was found at {path}")
+    log.info(f"using peer urls {list(stored)} from cluster file {path}")
+    return stored

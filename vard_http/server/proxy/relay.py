@@ -1,0 +1,71 @@
+"""This module streams a member's response back to the proxy's client, framed as etcd frames it."""
+
+from typing import Final
+
+import aiohttp
+
+from vard_http.net import (
+    Cors,
+    Head,
+    ResponseWriter,
+)
+from vard_http.net.render import LAST_CHUNK, chunk
+from vard_http.net.responses import REASON_PHRASES, header_pairs
+from vard_http.server.proxy.headers import response_block
+
+MAX_BUFFERED_BODY_BYTES: Final = 512
+"""A shorter body of unknown length is buffered and sent with a Content-Length.
+
+As a result, a watch sends nothing before its event.
+"""
+
+
+async def relay(
+    head: Head, response: aiohttp.ClientResponse, cors: Cors, writer: ResponseWriter
+) -> None:
+    """Streams a member's response to the client. As in etcd, a truncated body just ends there."""
+    status = response.status
+    minor = min(head.minor, 1)
+    bodiless = head.method == b"HEAD" or status in (204, 304)
+    has_length = bodiless or "Content-Length" in response.headers
+    buffered = b""
+    while (
+        not has_length
+        and len(buffered) < MAX_BUFFERED_BODY_BYTES
+        and (data := await _read_some(response))
+    ):
+        buffered += data
+    is_long = len(buffered) >= MAX_BUFFERED_BODY_BYTES
+    # HTTP/1.0 has no chunked encoding, so only closing the connection can end a long body.
+    keeps_alive = head.fields.keep_alive and (minor > 0 or not (bodiless or is_long))
+    lines = response_block(
+        response.raw_headers, header_pairs(cors.header_lines(head.fields.origin))
+    )
+    if not (has_length or is_long):
+        lines += b"Content-Length: %d\r\n" % len(buffered)
+    if minor and not keeps_alive:
+        lines += b"Connection: close\r\n"
+    elif keeps_alive and not minor:
+        lines += b"Connection: keep-alive\r\n"
+    frame = chunk if is_long and minor else bytes
+    if frame is chunk:
+        lines += b"Transfer-Encoding: chunked\r\n"
+    phrase = REASON_PHRASES.get(status, b"status code %d" % status)
+    response_head = b"HTTP/1.%d %d %b\r\n%b\r\n" % (minor, status, phrase, lines)
+    writer.write(response_head + frame(buffered) if buffered else response_head)
+    while data := await _read_some(response):
+        writer.write(frame(data))
+        await writer.drained()
+    if frame is chunk:
+        writer.write(LAST_CHUNK)
+    # A client can detect a body that is shorter than its Content-Length only if we close.
+    truncated = has_length and response.content.exception()
+    writer.finish_response(keep_alive=keeps_alive and not truncated)
+
+
+async def _read_some(response: aiohttp.ClientResponse) -> bytes:
+    """Returns the next part of the body, or b"" at its end or after an error."""
+    try:
+        return await response.content.readany()
+    except (aiohttp.ClientError, OSError, TimeoutError):
+        return b""

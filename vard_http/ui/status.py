@@ -1,0 +1,122 @@
+"""This module reports one member's status and counter samples to the web UI.
+
+It adds no work to requests, because it reads only what Raft and /metrics track anyway.
+"""
+
+import asyncio
+import time
+from collections import deque
+from typing import Final
+
+import msgspec
+
+from vard_http import __version__
+from vard_http.config.identity import format_id
+from vard_http.raft import NOBODY
+from vard_http.replica import REQUEST_BUCKETS_SECONDS
+from vard_http.ui.access import uncached_json
+from vard_http.v2.api.request import Request, Response
+from vard_http.v2.api.service import Service
+
+SAMPLE_INTERVAL_SECONDS: Final = 10
+MAX_SAMPLES: Final = 3600 // SAMPLE_INTERVAL_SECONDS
+
+_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
+
+
+class MetricsSampler:
+    """A MetricsSampler keeps an hour of counter samples, of about 300 bytes each, for the charts.
+
+    All members sample at multiples of ten seconds on their clocks, so the samples can be summed.
+    """
+
+    def __init__(self) -> None:
+        self._samples: deque[msgspec.Raw] = deque(maxlen=MAX_SAMPLES)
+
+    def start(self, service: Service) -> None:
+        """Takes a sample now and schedules the next one."""
+        self._samples.append(msgspec.Raw(msgspec.json.encode(sample(service))))
+        now = time.time()
+        due = (round(now / SAMPLE_INTERVAL_SECONDS) + 1) * SAMPLE_INTERVAL_SECONDS
+        asyncio.get_running_loop().call_later(due - now, self.start, service)
+
+    async def handle(self, _: Service, __: Request) -> Response:
+        """Handles GET /ui/figures. Returns the samples, oldest first."""
+        return uncached_json(list(self._samples))
+
+
+def sample(service: Service) -> dict[str, object]:
+    """Returns this member's counters.
+
+    Times are milliseconds since 1970. `seconds` and `fsync` are the bucket counts of histograms.
+    """
+    replica = service.replica
+    counts = (histogram.counts for histogram in service.durations.values())
+    return {
+        "now": replica.clock.time_ns() // _NANOSECONDS_PER_MILLISECOND,
+        "started": replica.started // _NANOSECONDS_PER_MILLISECOND,
+        "commit": replica.raft.state.commit_index,
+        "received": {method.decode(): n for method, n in service.received.items()},
+        "seconds": [sum(bucket) for bucket in zip(*counts, strict=True)],
+        "fsync": replica.metrics.wal_fsync.counts,
+    }
+
+
+def status(service: Service) -> dict[str, object]:
+    """Returns this member's status.
+
+    Times are milliseconds since 1970 and durations are milliseconds, but histograms use seconds.
+    `heard` is the time since the last message from the leader, and `contact` the time since the
+    last one from a follower; both can normally reach a heartbeat interval. `timeout` is the minimum
+    election timeout.
+    """
+    replica = service.replica
+    state = replica.raft.state
+    store = replica.store
+    metrics = replica.metrics
+    now = replica.raft_time_ms()
+    counts = {method.decode(): histogram.counts for method, histogram in service.durations.items()}
+    return {
+        **sample(service),
+        "id": format_id(replica.me),
+        "version": __version__,
+        "role": state.role.value,
+        "term": state.current_term,
+        "leader": _format_leader(state.leader_id),
+        "timeout": int(replica.settings.election_timeout * 1000),
+        "heard": None if state.is_leader else now - state.leader_contact,
+        "applied": replica.applied,
+        "progress": {
+            format_id(id): {"match": progress.match_index, "contact": now - progress.last_contact}
+            for id, progress in state.progress.items()
+        },
+        "members": [
+            {
+                "id": format_id(id),
+                "name": member.name,
+                "peerURLs": member.peer_urls,
+                "clientURLs": member.client_urls,
+                "learner": id in replica.raft.configuration.learners,
+            }
+            for id, member in replica.cluster.members.items()
+        ],
+        "leaders": [
+            (at // _NANOSECONDS_PER_MILLISECOND, term, _format_leader(leader))
+            for at, term, leader in metrics.leaders
+        ],
+        "seconds": {"bounds": REQUEST_BUCKETS_SECONDS, "counts": counts},
+        "fsync": {"bounds": metrics.wal_fsync.bounds, "counts": metrics.wal_fsync.counts},
+        "store": {
+            "index": store.index,
+            "bytes": store.size,
+            "quota": replica.quota.limit,
+            "watchers": store.watchers,
+        },
+        "auth": service.authorizer.accounts.enabled_uncounted,
+        "auth_v3": replica.v3.store.auth.enabled,
+        "v2": service.v2,
+    }
+
+
+def _format_leader(id: int) -> str | None:
+    return None if id == NOBODY else format_id(id)
