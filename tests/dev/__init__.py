@@ -1,0 +1,1 @@
+"""These tests run `vard-http dev` as a real process."""

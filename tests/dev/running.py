@@ -1,4 +1,4 @@
-"""`vard-http dev` as a process whose lines are read and who is told what to do."""
+"""This module runs `vard-http dev` as a subprocess, sends it commands and reads its output."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ FLAGS = ("--election-timeout", "500", "--heartbeat-interval", "50")
 
 
 class LineNotFound(AssertionError):
-    """A line that was waited for did not come; carries those that did."""
+    """An expected line did not appear. The message contains the output so far."""
 
 
 class Dev:
-    """A running command. Lines are waited for in their order."""
+    """Controls a running command. `wait_for` consumes its output in order."""
 
     def __init__(self, temporary: Path, options: Sequence[str], flags: Sequence[str]) -> None:
         self.process = subprocess.Popen(
@@ -55,7 +55,7 @@ class Dev:
         self.process.stdin.flush()
 
     def wait_for(self, pattern: str) -> re.Match[str]:
-        """The next line that matches `pattern` from its beginning. Raises NotSaid."""
+        """Returns the match of the next line that starts with `pattern`. Raises LineNotFound."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while True:
             try:
@@ -69,7 +69,7 @@ class Dev:
                 return found
 
     def members(self) -> dict[int, tuple[str, int]]:
-        """Client URL and process of each node, once the cluster is ready."""
+        """Waits until the cluster is ready, and returns each node's client URL and process ID."""
         self.wait_for("Ready:")
         found = {}
         while match := re.match(r"  node(\d)  (http:\S+)  process (\d+)", self.wait_for("").string):
@@ -77,12 +77,12 @@ class Dev:
         return found
 
     def leader(self) -> int:
-        """Who leads now."""
+        """Returns the number of the current leader."""
         self.send("status")
         return int(self.wait_for(r".*leader node(\d)")[1])
 
     def end(self) -> int:
-        """Quit; returns the exit status."""
+        """Sends `quit` and returns the exit status."""
         self.send("quit")
         return self.process.wait(TIMEOUT_SECONDS)
 
@@ -96,7 +96,7 @@ class Dev:
 def running(
     temporary: Path, options: Sequence[str] = (), flags: Sequence[str] = FLAGS
 ) -> Iterator[Dev]:
-    """The command for the length of a `with` block; `temporary` is where it makes its directory."""
+    """Runs the command within a `with` block, with `temporary` as its TMPDIR."""
     dev = Dev(temporary, options, flags)
     try:
         yield dev
@@ -105,7 +105,7 @@ def running(
 
 
 def is_alive(pid: int) -> bool:
-    """Whether there is such a process, and not only its remains."""
+    """Returns whether the process exists and is not a zombie."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except (ProcessLookupError, FileNotFoundError):

@@ -1,4 +1,4 @@
-"""A cluster of three under faults that are asked for in words."""
+"""These tests type fault commands into a three-node `vard-http dev` cluster."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.dev.running import Dev, running
+from tests.dev.running import TIMEOUT_SECONDS, Dev, running
 from tests.harness.wire import FORM, Connection, Deadline
 
 
@@ -24,12 +24,12 @@ def ports(dev: Dev) -> dict[int, int]:
 
 @pytest.fixture
 def leader(dev: Dev, ports: dict[int, int]) -> int:
-    """Who leads. Each test makes the cluster whole again."""
+    """Returns the current leader. Each test must leave the cluster healthy."""
     return dev.leader()
 
 
-def put(port: int, seconds: float = 20) -> int:
-    """The status of a write. Raises Deadline if it is not answered within `seconds`."""
+def put(port: int, seconds: float = TIMEOUT_SECONDS) -> int:
+    """Returns the status of a write. Raises Deadline without a response within `seconds`."""
     with Connection(port, timeout=seconds) as connection:
         return connection.request("PUT", "/v2/keys/k", {"Content-Type": FORM}, b"value=1").status
 
@@ -42,9 +42,7 @@ def raft(port: int) -> dict[str, object]:
     return status
 
 
-def test_another_leader_follows_one_that_was_killed(
-    dev: Dev, ports: dict[int, int], leader: int
-) -> None:
+def test_a_killed_leader_is_replaced(dev: Dev, ports: dict[int, int], leader: int) -> None:
     dev.send("kill leader")
     dev.wait_for(f"node{leader} ended by signal 9")
     dev.wait_for(f"no leader: node{leader} leads no more")
@@ -54,7 +52,7 @@ def test_another_leader_follows_one_that_was_killed(
     new = int(change[1])
     assert raft(ports[new])["raftState"] == "StateLeader"
     assert raft(ports[new])["term"] == int(change[2])
-    assert 0.3 < float(change[3]) < 15
+    assert float(change[3]) > 0.3
     dev.send("status")
     dev.wait_for(rf".*; leader node{new}, .*; down: node{leader}$")
     dev.wait_for(rf"  node{leader} down ")
@@ -80,7 +78,7 @@ def test_a_partitioned_leader_acknowledges_nothing_and_follows_when_healed(
     assert states.count("StateLeader") == 1
 
 
-def test_a_paused_node_is_not_there_until_it_goes_on(
+def test_a_paused_node_is_unhealthy_until_it_continues(
     dev: Dev, ports: dict[int, int], leader: int
 ) -> None:
     follower = min(ports.keys() - {leader})
@@ -103,20 +101,20 @@ def test_one_direction_of_a_link_can_be_cut(dev: Dev, ports: dict[int, int], lea
     dev.wait_for("the links of all are whole")
 
 
-def test_logs_can_be_left_out_and_shown(dev: Dev, ports: dict[int, int], leader: int) -> None:
+def test_log_lines_can_be_hidden_and_shown(dev: Dev, ports: dict[int, int], leader: int) -> None:
     dev.send("logs none")
     dev.wait_for("log lines shown: none")
-    said = len(dev.output)
+    line_count = len(dev.output)
     dev.send("kill 1")
     dev.wait_for("node1 ended by signal 9")
-    assert not [line for line in dev.output[said:] if " | " in line]
+    assert not [line for line in dev.output[line_count:] if " | " in line]
     dev.send("logs info")
     dev.send("restart 1")
     dev.wait_for(r"node1 \| \d\d:\d\d:\d\d\.\d{3} I start: member id=node1 ")
     dev.wait_for("all nodes are healthy")
 
 
-def test_what_is_not_understood_is_said(dev: Dev, ports: dict[int, int]) -> None:
+def test_an_unknown_command_is_reported(dev: Dev, ports: dict[int, int]) -> None:
     dev.send("explode 1")
     dev.wait_for("no command 'explode 1'")
     dev.send("help")

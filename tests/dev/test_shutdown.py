@@ -1,4 +1,4 @@
-"""However it ends, no process and no temporary directory is left."""
+"""These tests check that `vard-http dev` leaves no process behind, however it exits."""
 
 from __future__ import annotations
 
@@ -7,13 +7,14 @@ from pathlib import Path
 
 from tests.dev.running import TIMEOUT_SECONDS, Dev, is_alive, running, wait_gone
 from tests.harness.wire import FORM, Connection
+from tests.unit.dev.support import private_base_port
 
 
 def pids(dev: Dev) -> list[int]:
     return [pid for _, pid in dev.members().values()]
 
 
-def test_quit_ends_all_even_those_that_are_paused(tmp_path: Path) -> None:
+def test_quit_stops_all_nodes_including_paused_ones(tmp_path: Path) -> None:
     with running(tmp_path, ["--nodes", "2"]) as dev:
         nodes = pids(dev)
         assert list(tmp_path.iterdir())
@@ -24,7 +25,7 @@ def test_quit_ends_all_even_those_that_are_paused(tmp_path: Path) -> None:
         assert not list(tmp_path.iterdir())
 
 
-def test_a_signal_ends_all_and_the_end_of_stdin_does_not(tmp_path: Path) -> None:
+def test_a_signal_stops_the_cluster_but_closing_stdin_does_not(tmp_path: Path) -> None:
     with running(tmp_path, ["--nodes", "1"]) as dev:
         assert dev.process.stdin is not None
         dev.process.stdin.close()
@@ -45,9 +46,12 @@ def test_no_node_outlives_a_command_that_was_killed(tmp_path: Path) -> None:
         wait_gone(nodes)
 
 
-def test_given_data_is_found_again_under_the_same_port(tmp_path: Path) -> None:
+def test_a_data_directory_is_reused_with_the_same_ports(tmp_path: Path) -> None:
     directory = tmp_path / "data"
-    with running(tmp_path, ["--nodes", "1", "--data-dir", str(directory)]) as dev:
+    with running(
+        tmp_path,
+        ["--nodes", "1", "--base-port", str(private_base_port()), "--data-dir", str(directory)],
+    ) as dev:
         url = dev.members()[1][0]
         with Connection(port_of(url)) as connection:
             connection.request("PUT", "/v2/keys/k", {"Content-Type": FORM}, b"value=kept")
@@ -63,7 +67,7 @@ def port_of(url: str) -> int:
     return int(url.rpartition(":")[2])
 
 
-def test_a_node_that_does_not_start_ends_all_and_says_why(tmp_path: Path) -> None:
+def test_a_failed_start_stops_the_cluster_and_shows_the_reason(tmp_path: Path) -> None:
     with running(tmp_path, ["--nodes", "2"], ["--election-timeout", "1"]) as dev:
         dev.wait_for(r"node\d ended by itself, with status 1")
         dev.wait_for(r"  .*election-timeout")

@@ -1,4 +1,7 @@
-"""Real members under faults: python -m tests.faults --nodes 3 --seconds 60 --seed 1."""
+"""This command runs fault-injection campaigns on real members.
+
+python -m tests.faults --nodes 3 --seconds 60 --seed 1
+"""
 
 from __future__ import annotations
 
@@ -20,17 +23,15 @@ from tests.faults.shim import MISSING
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.faults", description=__doc__)
     parser.add_argument("--nodes", type=int, default=3, choices=range(3, 10), metavar="N")
-    parser.add_argument("--seconds", type=float, default=60.0, help="of faults, for each run")
-    parser.add_argument("--runs", type=int, default=1, help="with seeds one after another")
+    parser.add_argument("--seconds", type=float, default=60.0, help="length of each fault phase")
+    parser.add_argument("--runs", type=int, default=1, help="number of runs, on consecutive seeds")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
     parser.add_argument("--faults", default="all", help=f"all, or some of {','.join(FAULTS)}")
-    parser.add_argument(
-        "--clients", type=int, default=6, help="of registers; others come with them"
-    )
+    parser.add_argument("--clients", type=int, default=6, help="number of register clients")
     parser.add_argument(
         "--local-reads", action="store_true", help="read without a quorum, which is not safe"
     )
-    parser.add_argument("--out", type=Path, help="where histories and logs are to be stored")
+    parser.add_argument("--out", type=Path, help="directory for histories and logs")
     options = parser.parse_args()
     faults = sorted(FAULTS) if options.faults == "all" else options.faults.split(",")
     if unknown := set(faults) - set(FAULTS):
@@ -46,22 +47,22 @@ def main() -> int:
             options.clients,
             quorum_reads=not options.local_reads,
         )
-        where = out / f"seed-{seed}"
-        where.mkdir(parents=True, exist_ok=True)
-        report = asyncio.run(run(plan, where))
+        directory = out / f"seed-{seed}"
+        directory.mkdir(parents=True, exist_ok=True)
+        report = asyncio.run(run(plan, directory))
         text = describe(report)
-        (where / "report.txt").write_text(text)
-        (where / "report.json").write_bytes(msgspec.json.encode(report))
-        print(f"{text}history: {where}\n", flush=True)
+        (directory / "report.txt").write_text(text)
+        (directory / "report.json").write_bytes(msgspec.json.encode(report))
+        print(f"{text}history: {directory}\n", flush=True)
         violated += report.violated
     return 1 if violated else 0
 
 
 def describe(report: Report) -> str:
-    """A report for people."""
+    """Formats a report as readable text."""
     plan = report.plan
     lines = [f"{plan.nodes} members, {plan.seconds:g} s, seed {plan.seed}"]
-    lines += [f"  {deed.at:7.2f}  {deed.what}" for deed in report.timeline]
+    lines += [f"  {entry.at:7.2f}  {entry.what}" for entry in report.timeline]
     lines.append("faults: " + _counts(report.faults))
     if report.skipped_faults:
         lines.append(f"left out: {', '.join(report.skipped_faults)} ({MISSING})")

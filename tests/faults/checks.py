@@ -1,4 +1,4 @@
-"""The checkers: a history in, verdicts out. They need no cluster, and each can fail."""
+"""This module checks a campaign's history and returns verdicts. It needs no running cluster."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.faults.register import step
 from tests.verification.linearizability import Undecided, check
 
 MAX_SEARCH_STATES: Final = 200_000
-"""How many states of one key the search may meet before it gives up."""
+"""The linearizability search gives up after this many states for one key."""
 
 RELEASES: Final = frozenset({"delete", "compareAndDelete", "expire"})
 
@@ -22,12 +22,15 @@ LONG_HOLDS: Final = "v3: no lock is lost within its TTL"
 
 
 class Verdict(Struct, frozen=True):
+    """Holds the outcome of one check."""
+
     name: str
     outcome: Literal["holds", "violated", "unknown"]
     detail: str
 
 
 def verdict(name: str, violations: Sequence[str], passed: str) -> Verdict:
+    """Returns a verdict that lists the first violations, or has the detail `passed`."""
     if not violations:
         return Verdict(name, "holds", passed)
     more = f" (and {len(violations) - 3} more)" if len(violations) > 3 else ""
@@ -35,12 +38,13 @@ def verdict(name: str, violations: Sequence[str], passed: str) -> Verdict:
 
 
 def registers_linearizable(records: Sequence[Record], limit: int = MAX_SEARCH_STATES) -> Verdict:
-    """Every key on its own is a register (tests/faults/register.py)."""
+    """Checks that each key behaves as a linearizable register (see register.py)."""
     name = "registers are linearizable"
     histories: dict[object, list[Record]] = {}
     for record in records:
         histories.setdefault(record.operation.key, []).append(record)
-    undecided, violations = [], []
+    undecided = []
+    violations = []
     for key, history in histories.items():
         try:
             found = check([each.operation for each in history], None, step, limit)
@@ -56,28 +60,28 @@ def registers_linearizable(records: Sequence[Record], limit: int = MAX_SEARCH_ST
 
 
 def acknowledged_writes_survive(
-    promises: Sequence[UniqueWrite], found: Mapping[str, tuple[str, int]]
+    writes: Sequence[UniqueWrite], found: Mapping[str, tuple[str, int]]
 ) -> Verdict:
-    """`found` has, by key, value and createdIndex of all that is there at the end.
+    """Checks the unique writes against `found`, the final value and createdIndex of each key.
 
-    Every acknowledged write is there, nothing is there twice or was never written, and in-order
-    keys are in the order of the writes that did not overlap.
+    Every acknowledged write must be present. No value may appear twice or without having been
+    written. In-order keys must follow the real-time order of writes that did not overlap.
     """
-    kept = [each for each in promises if each.index]
-    wrong = [
+    acknowledged = [each for each in writes if each.index]
+    violations = [
         f"{each.key}={each.value} at {each.index} is {found.get(each.key)}"
-        for each in kept
+        for each in acknowledged
         if found.get(each.key) != (each.value, each.index)
     ]
     values = [value for value, _ in found.values()]
-    attempted = {each.value for each in promises}
-    wrong += [f"{value} was never written" for value in set(values) - attempted]
-    wrong += [f"{value} was written twice" for value in _repeated(values)]
-    wrong += _disordered([each for each in kept if each.parent])
+    attempted = {each.value for each in writes}
+    violations += [f"{value} was never written" for value in set(values) - attempted]
+    violations += [f"{value} was written twice" for value in _repeated(values)]
+    violations += _disordered([each for each in acknowledged if each.parent])
     return verdict(
         "no acknowledged write is lost",
-        wrong,
-        f"{len(kept)} acknowledged of {len(promises)}",
+        violations,
+        f"{len(acknowledged)} acknowledged of {len(writes)}",
     )
 
 
@@ -86,43 +90,45 @@ def _repeated(values: Iterable[str]) -> list[str]:
 
 
 def _disordered(posts: Sequence[UniqueWrite]) -> list[str]:
-    """Posts that were answered before another was sent, but have a later index."""
-    wrong, highest, done = [], 0, 0
+    """Returns the POSTs whose index is not above that of a POST that finished before them."""
+    violations = []
+    highest = 0
+    done = 0
     by_return = sorted(posts, key=lambda each: each.returned or 0.0)
     for post in sorted(posts, key=lambda each: each.invoked):
         while done < len(posts) and (by_return[done].returned or 0.0) < post.invoked:
             highest = max(highest, by_return[done].index)
             done += 1
         if post.index <= highest:
-            wrong.append(f"{post.key} comes after {highest}, which was there before")
-    return wrong
+            violations.append(f"{post.key} comes after {highest}, which was there before")
+    return violations
 
 
 def watches_complete(
     watched: Sequence[WatchLog], final: Sequence[Event], acknowledged: Mapping[int, str]
 ) -> Verdict:
-    """Every watcher got each event once and in order, and the same as all others.
+    """Checks that all watchers received the same events, each once and in order.
 
-    What there was to see is what any watcher saw, what the history of events holds at the end
-    (`final`), and the indexes of `acknowledged` writes with their keys.
+    The expected events are those that any watcher saw, those in the final event history (`final`),
+    and the `acknowledged` writes, which map indexes to keys.
     """
-    wrong: list[str] = []
+    violations: list[str] = []
     truth: dict[int, Event] = {event.index: event for event in final}
     for each in watched:
         for event in each.events:
             known = truth.setdefault(event.index, event)
             if known != event:
-                wrong.append(f"{each.watcher} saw {event}, others {known}")
-        for one, next_one in pairwise(each.events):
-            if next_one.index <= one.index:
-                wrong.append(f"{each.watcher} saw {next_one.index} after {one.index}")
+                violations.append(f"{each.watcher} saw {event}, others {known}")
+        for previous, following in pairwise(each.events):
+            if following.index <= previous.index:
+                violations.append(f"{each.watcher} saw {following.index} after {previous.index}")
     for each in watched:
-        wrong += _missed(each, truth, acknowledged)
+        violations += _missed(each, truth, acknowledged)
     count = sum(len(each.events) for each in watched)
     gaps = sum(len(each.gaps) for each in watched)
     return verdict(
         "watches are complete and in order",
-        wrong,
+        violations,
         f"{count} events at {len(watched)} watchers, {gaps} times history was gone",
     )
 
@@ -150,52 +156,59 @@ def lock_exclusive(
     clocks_agree: bool,
     gaps: Sequence[tuple[int, int]] = (),
 ) -> Verdict:
-    """The lock is never held twice.
+    """Checks that the lock never has two holders.
 
-    By its fences: between two of them the event history gives the lock back. And by time, if no
-    clock was moved: nobody acquires it while another holds it by his own reckoning.
-    `gaps` are ranges of indexes whose events were compacted before they were seen.
+    There must be a release event between any two fencing tokens. If no clock was moved, no client
+    may acquire the lock while the previous holder still believes that it holds it. `gaps` are the
+    index ranges whose events were compacted before a watcher saw them.
     """
-    wrong: list[str] = []
+    violations: list[str] = []
     ordered = sorted(holds, key=lambda each: each.fence)
     ends = [event.index for event in events if event.action in RELEASES]
     first = min((event.index for event in events), default=0)
-    for one, two in pairwise(ordered):
-        unseen = one.fence < first or any(a < two.fence and one.fence < b for a, b in gaps)
-        if not unseen and not any(one.fence < end < two.fence for end in ends):
-            wrong.append(f"{two.holder} at {two.fence} while {one.holder} at {one.fence} held it")
-        until = min(one.expires, one.released if one.released is not None else one.expires)
-        if clocks_agree and one.acquired <= two.acquired < until:
-            wrong.append(f"{two.holder} from {two.acquired:.3f} s, {one.holder} to {until:.3f} s")
+    for hold, later in pairwise(ordered):
+        unseen = hold.fence < first or any(a < later.fence and hold.fence < b for a, b in gaps)
+        if not unseen and not any(hold.fence < end < later.fence for end in ends):
+            violations.append(
+                f"{later.holder} at {later.fence} while {hold.holder} at {hold.fence} held it"
+            )
+        until = min(
+            hold.expires,
+            hold.released if hold.released is not None else hold.expires,
+        )
+        if clocks_agree and hold.acquired <= later.acquired < until:
+            violations.append(
+                f"{later.holder} from {later.acquired:.3f} s, {hold.holder} to {until:.3f} s"
+            )
     how = "fences and times" if clocks_agree else "fences (clocks were moved)"
-    return verdict("the lock is never held twice", wrong, f"{len(holds)} holds, by {how}")
+    return verdict("the lock is never held twice", violations, f"{len(holds)} holds, by {how}")
 
 
 def long_holds_exclusive(locks: Mapping[str, Sequence[Hold]]) -> Verdict:
-    """Nobody acquires a lock before the TTL of its holder's last confirmed keepalive is over."""
-    wrong = [
-        f"{lock}: {two.holder} from {two.acquired:.3f} s, {one.holder} to {until:.3f} s"
+    """Checks that no lock is acquired within the TTL of its holder's last confirmed keepalive."""
+    violations = [
+        f"{lock}: {later.holder} from {later.acquired:.3f} s, {hold.holder} to {until:.3f} s"
         for lock, holds in locks.items()
-        for one, two in pairwise(sorted(holds, key=lambda each: each.fence))
-        if two.acquired < (until := min(one.expires, one.released or one.expires))
+        for hold, later in pairwise(sorted(holds, key=lambda each: each.fence))
+        if later.acquired < (until := min(hold.expires, hold.released or hold.expires))
     ]
-    return verdict(LONG_HOLDS, wrong, f"{sum(map(len, locks.values()))} holds")
+    return verdict(LONG_HOLDS, violations, f"{sum(map(len, locks.values()))} holds")
 
 
 def hashes_agree(hashes: Mapping[str, tuple[int, int]]) -> Verdict:
-    """All members have the same HashKV and compaction revision."""
-    wrong = [] if len(set(hashes.values())) == 1 else [f"{hashes}"]
-    return verdict("v3: HashKV is equal", wrong, f"{len(hashes)} members")
+    """Checks that all members have the same HashKV and compaction revision."""
+    violations = [] if len(set(hashes.values())) == 1 else [f"{hashes}"]
+    return verdict("v3: HashKV is equal", violations, f"{len(hashes)} members")
 
 
 def replicas_agree(states: Mapping[str, Mapping[str, Any]]) -> Verdict:
-    """The members' digests of what they hold are equal."""
+    """Checks that all members have the same state digest."""
     digests = {(state["digest"], state["etcd_index"]) for state in states.values()}
     index = max((state["raft_index"] for state in states.values()), default=0)
-    wrong = [] if len(digests) == 1 else [f"{states}"]
-    return verdict("replicas agree", wrong, f"{len(states)} members at entry {index}")
+    violations = [] if len(digests) == 1 else [f"{states}"]
+    return verdict("replicas agree", violations, f"{len(states)} members at entry {index}")
 
 
 def expect_none(name: str, oddities: Sequence[str], passed: str) -> Verdict:
-    """A verdict on what must not have happened at all."""
+    """Returns a verdict that holds only if `oddities` is empty."""
     return verdict(name, oddities, passed)

@@ -1,4 +1,6 @@
-"""Clients of v2 and of v3 on the same keys, while gateways and the members behind are killed.
+"""This command runs v2 and v3 clients on the same keys while it kills gateways and members.
+
+The gateways serve the v2 API on top of a v3 cluster.
 
 python -m tests.faults.gateways --behind etcd --seconds 60 --seed 1
 """
@@ -27,12 +29,13 @@ from tests.harness.processes import Server
 from tests.harness.timeouts import PATIENCE
 
 DIRECTORIES: Final = ("registers", "kept", "queues", "locks")
+TTL_TOLERANCE_SECONDS: Final = 3
 TTLS: Final = {"long": 1000, "short": 1}
-"""Seconds, of keys that are written before all faults."""
+"""These keys are written before the first fault, with these TTLs in seconds."""
 
 
 class SameRegisters(v3.Registers):
-    """The registers of v2's clients, by v3."""
+    """Accesses the v2 clients' registers through the v3 API."""
 
     directory = "registers"
 
@@ -41,7 +44,7 @@ class SameRegisters(v3.Registers):
 
 
 def run(behind: Behind, seconds: float, seed: int, pause: float = 0.02) -> list[Verdict]:
-    """What holds after so many seconds of kills; `pause` is that of Site."""
+    """Kills processes for `seconds` and returns the verdicts. See ClientContext for `pause`."""
     with v2_on_three(behind) as (cluster, gateways):
         return asyncio.run(_run_workload(cluster.servers, gateways, seconds, seed, pause))
 
@@ -53,25 +56,33 @@ async def _run_workload(
     seed: int,
     pause: float,
 ) -> list[Verdict]:
-    started, history, port = time.monotonic(), History(), gateways[0].port
-    of_v2 = ClientContext({str(one.port): one.port for one in gateways}, history, started, pause)
-    of_v3 = ClientContext({str(one.port): one.port for one in members}, history, started, pause)
+    started = time.monotonic()
+    history = History()
+    port = gateways[0].port
+    v2_context = ClientContext(
+        {str(peer.port): peer.port for peer in gateways}, history, started, pause
+    )
+    v3_context = ClientContext(
+        {str(peer.port): peer.port for peer in members}, history, started, pause
+    )
     for name, ttl in TTLS.items():
         await send_request(port, "PUT", f"/v2/keys/ttl/{name}", 30, {"value": name, "ttl": ttl})
+    written = time.monotonic()
     since = await _index(port) + 1
     watchers = [
-        Watcher(f"w{number}", of_v2, seed, directory, since, streaming=number == 1)
+        Watcher(f"w{number}", v2_context, seed, directory, since, streaming=number == 1)
         for directory in DIRECTORIES
         for number in (1, 2)
     ]
     counts: dict[int, int] = {}
     clients: list[Client] = [
-        *(RegisterClient(f"two{number}", of_v2, seed, counts) for number in range(3)),
-        *(SameRegisters(f"three{number}", of_v3, seed, counts) for number in range(3)),
-        *(UniqueWriteClient(f"p{number}", of_v2, seed) for number in range(2)),
-        *(LockClient(f"l{number}", of_v2, seed) for number in range(2)),
+        *(RegisterClient(f"two{number}", v2_context, seed, counts) for number in range(3)),
+        *(SameRegisters(f"three{number}", v3_context, seed, counts) for number in range(3)),
+        *(UniqueWriteClient(f"p{number}", v2_context, seed) for number in range(2)),
+        *(LockClient(f"l{number}", v2_context, seed) for number in range(2)),
     ]
-    no_more_writes, no_more_watches = asyncio.Event(), asyncio.Event()
+    no_more_writes = asyncio.Event()
+    no_more_watches = asyncio.Event()
     working = [asyncio.ensure_future(client.run(no_more_writes)) for client in clients]
     watching = [asyncio.ensure_future(watcher.run(no_more_watches)) for watcher in watchers]
     kills = await _kill((members, gateways), seconds, random.Random(seed))
@@ -80,50 +91,53 @@ async def _run_workload(
     no_more_writes.set()
     await asyncio.gather(*working)
     index = await _index(port)
-    kept = {name: await retained_events(port, name, index) for name in DIRECTORIES}
+    retained = {name: await retained_events(port, name, index) for name in DIRECTORIES}
     late = await _wait_for_watchers(
-        watchers, {name: events[-1].index for name, events in kept.items()}
+        watchers, {name: events[-1].index for name, events in retained.items()}
     )
     no_more_watches.set()
     await asyncio.gather(*watching)
-    final = [event for events in kept.values() for event in events]
+    final = [event for events in retained.values() for event in events]
     acknowledged = {each.index: each.key for each in history.unique_writes if each.index}
     acknowledged |= {hold.fence: LOCK for hold in history.holds}
     for record in history.records:
-        if (answer := record.operation.output) is not None and answer.index:
-            acknowledged[answer.index] = f"/{record.operation.key}"
+        if (response := record.operation.output) is not None and response.index:
+            acknowledged[response.index] = f"/{record.operation.key}"
     locked = [event for event in final if event.key == LOCK]
     gaps = [f"{each.watcher}: {each.gaps}" for each in history.watched if each.gaps]
     return [
         checks.registers_linearizable(history.records),
         checks.acknowledged_writes_survive(history.unique_writes, await read_written_keys(port)),
         checks.watches_complete(history.watched, final, acknowledged),
-        checks.expect_none("every watcher arrives", late, "none is late"),
-        checks.expect_none("no event is too old for who waits", gaps, "none"),
+        checks.expect_none("every watcher catches up", late, "none is late"),
+        checks.expect_none("no watcher misses cleared events", gaps, "none"),
         checks.lock_exclusive(history.holds, locked, clocks_agree=True),
-        checks.expect_none("TTLs are kept", await _wrong_ttls(gateways, started), "on all"),
         checks.expect_none(
-            "no odd answers", history.unexpected_responses, f"in spite of {kills} kills"
+            "TTLs are kept", await _wrong_ttls(gateways, started, written), "on all"
+        ),
+        checks.expect_none(
+            "no unexpected responses", history.unexpected_responses, f"in spite of {kills} kills"
         ),
     ]
 
 
 async def _kill(groups: Sequence[Sequence[Server]], seconds: float, rng: random.Random) -> int:
-    """Kill one process after the other, of each group in turn, and start it again; how many."""
-    until, turn = time.monotonic() + seconds, 0
+    """Kills and restarts one process at a time, alternating between groups. Returns the count."""
+    until = time.monotonic() + seconds
+    kills = 0
     while time.monotonic() < until:
         await asyncio.sleep(0.5 + rng.random())
-        victim = rng.choice(groups[turn % len(groups)])
+        victim = rng.choice(groups[kills % len(groups)])
         victim.kill()
         await asyncio.sleep(rng.random())
         victim.spawn()
         await _wait_healthy(victim)
-        turn += 1
-    return turn
+        kills += 1
+    return kills
 
 
 async def _wait_healthy(server: Server) -> None:
-    """Wait until a server answers a linearizable read."""
+    """Waits until the server can serve a linearizable read."""
     async with asyncio.timeout(PATIENCE):
         while True:
             try:
@@ -135,10 +149,10 @@ async def _wait_healthy(server: Server) -> None:
 
 
 async def _wait_for_watchers(watchers: Sequence[Watcher], last: dict[str, int]) -> list[str]:
-    """Which watchers do not get to the last event of their directory."""
+    """Returns the watchers that do not reach their directory's last event in time."""
     deadline = time.monotonic() + PATIENCE
     while late := [
-        f"{each.seen.watcher} stands at {each.seen.reached}"
+        f"{each.seen.watcher} is stuck at {each.seen.reached}"
         for each in watchers
         if each.seen.reached < last[each.seen.watcher.rpartition(" ")[2]]
     ]:
@@ -154,22 +168,24 @@ async def _index(port: int) -> int:
     )
 
 
-async def _wrong_ttls(gateways: Sequence[Server], started: float) -> list[str]:
-    wrong = []
+async def _wrong_ttls(gateways: Sequence[Server], started: float, written: float) -> list[str]:
+    """Checks the remaining TTLs of the keys that were written between `started` and `written`."""
+    violations = []
     for gateway in gateways:
-        answer = await send_request(gateway.port, "GET", "/v2/keys/ttl?quorum=true", 30)
-        left = {node["key"]: node["ttl"] for node in parsed(answer)["node"]["nodes"]}
-        expected = TTLS["long"] - (time.monotonic() - started)
-        if left.keys() != {"/ttl/long"} or abs(left["/ttl/long"] - expected) > 3:
-            wrong.append(f"{left} instead of {expected:.0f} s")
-    return wrong
+        most = TTLS["long"] - (time.monotonic() - written) + TTL_TOLERANCE_SECONDS
+        response = await send_request(gateway.port, "GET", "/v2/keys/ttl?quorum=true", 30)
+        least = TTLS["long"] - (time.monotonic() - started) - TTL_TOLERANCE_SECONDS
+        remaining = {node["key"]: node["ttl"] for node in parsed(response)["node"]["nodes"]}
+        if remaining.keys() != {"/ttl/long"} or not least <= remaining["/ttl/long"] <= most:
+            violations.append(f"{remaining} instead of {least:.0f} to {most:.0f} s")
+    return violations
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.faults.gateways", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.add_argument("--behind", default="etcd", choices=get_args(Behind))
-    parser.add_argument("--seconds", type=float, default=60.0, help="of kills")
+    parser.add_argument("--seconds", type=float, default=60.0, help="length of the kill phase")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
     options = parser.parse_args()
     print(f"{options.behind}, seed {options.seed}")

@@ -1,4 +1,4 @@
-"""What the clients of a campaign saw, as it is stored and as the checkers take it."""
+"""This module defines the history that a campaign's clients record and the checks read."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ RegisterOperation = Operation[Request, Result]
 
 
 class Record(Struct, frozen=True):
-    """One operation on a register; times are seconds of the campaign's monotonic clock."""
+    """Records one register operation. Times are seconds since the campaign started."""
 
     client: str
     member: str
@@ -24,9 +24,10 @@ class Record(Struct, frozen=True):
 
 
 class UniqueWrite(Struct, frozen=True):
-    """A write of a key that nobody ever writes again. `index` is 0 if it was not acknowledged.
+    """Records a write to a key that is never written again.
 
-    `parent` is the directory of an in-order key; its name then is `key` once it was acknowledged.
+    `index` is 0 if the write was not acknowledged. For an in-order key, `parent` is its directory,
+    and `key` is its full name once the write is acknowledged.
     """
 
     key: str
@@ -38,8 +39,10 @@ class UniqueWrite(Struct, frozen=True):
 
 
 class Hold(Struct, frozen=True):
-    """A lock that was acknowledged: `fence` is its index. By its TTL it is held until `expires`,
-    unless the holder began to give it back at `released`."""
+    """Records an acquired lock. `fence` is the index of the acquisition.
+
+    The lock is held until `expires`, unless the holder began to release it at `released`.
+    """
 
     holder: str
     fence: int
@@ -49,7 +52,7 @@ class Hold(Struct, frozen=True):
 
 
 class Event(Struct, frozen=True):
-    """An event as a watcher gets it."""
+    """Records an event that a watcher received."""
 
     index: int
     action: str
@@ -64,8 +67,11 @@ class Event(Struct, frozen=True):
 
 
 class WatchLog(Struct):
-    """What one watcher saw, in the order it came. It asked for all from `since` on, and lost sight
-    between the indexes of each pair in `gaps` (errors 401: history that was cleared)."""
+    """Records the events that one watcher received from index `since` on, in order.
+
+    Each pair in `gaps` is an index range that it missed because the history was cleared (error
+    401).
+    """
 
     watcher: str
     since: int
@@ -76,26 +82,26 @@ class WatchLog(Struct):
 
 
 class History(Struct):
-    """Everything that the clients saw."""
+    """Holds everything that the clients observed."""
 
     records: list[Record] = []
     unique_writes: list[UniqueWrite] = []
     holds: list[Hold] = []
     long_holds: dict[str, list[Hold]] = {}
-    """Those of `holders`, by lock."""
+    """These are the holds of the clients in holders.py, by lock."""
     watched: list[WatchLog] = []
     unexpected_responses: list[str] = []
-    """Answers that no request of the campaign may ever get."""
+    """These are responses that no request of a campaign should ever get."""
 
     def store(self, directory: Path) -> None:
-        """One file of JSON lines for each kind."""
+        """Writes one JSON Lines file for each kind of record."""
         directory.mkdir(exist_ok=True)
         _lines(directory / "registers.jsonl", self.records)
-        _lines(directory / "promises.jsonl", self.unique_writes)
+        _lines(directory / "unique-writes.jsonl", self.unique_writes)
         _lines(directory / "locks.jsonl", self.holds)
         _lines(directory / "long-holds.jsonl", self.long_holds.items())
         _lines(directory / "watches.jsonl", self.watched)
-        _lines(directory / "odd-answers.jsonl", self.unexpected_responses)
+        _lines(directory / "unexpected-responses.jsonl", self.unexpected_responses)
 
 
 def _lines(path: Path, items: Iterable[object]) -> None:

@@ -1,4 +1,4 @@
-"""Requests of the campaign's clients, which must know what an absent answer leaves open."""
+"""This module is the campaign's HTTP client. It distinguishes unsent from unanswered requests."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from tests.harness.wire import FORM, request_bytes
 
 CONNECT_SECONDS: Final = 1.0
 REQUEST_TIMEOUT_SECONDS: Final = 2.0
-"""Seconds after which a client gives up; the request may be carried out all the same."""
+"""A client gives up after this time, but the request may still take effect."""
 
 
 class NotSent(Exception):
-    """No connection: the request certainly had no effect."""
+    """The connection failed, so the request certainly had no effect."""
 
 
 class NoResponse(Exception):
-    """Sent, but no whole answer came: nobody knows whether it took effect."""
+    """The request was sent but got no complete response, so its outcome is unknown."""
 
 
 class Connection:
-    """One client's connection to one port; opened when needed, given up after any trouble."""
+    """Connects to one port on demand, and disconnects after any error."""
 
     def __init__(self, port: int) -> None:
         self._port = port
@@ -38,9 +38,9 @@ class Connection:
         fields: Mapping[str, object] | None = None,
         timeout: float = REQUEST_TIMEOUT_SECONDS,
     ) -> Response:
-        """Send one request, with `fields` as its form (JSON for v3), and read the answer.
+        """Sends one request, with `fields` as its form (JSON for v3), and returns the response.
 
-        Raises NotSent and Unanswered.
+        Raises NotSent or NoResponse.
         """
         await self._open()
         try:
@@ -56,23 +56,26 @@ class Connection:
     async def stream(
         self, target: str, timeout: float, fields: Mapping[str, object] | None = None
     ) -> AsyncIterator[Response | bytes]:
-        """An answer's head as a Response without body, then its body line by line.
+        """Yields the response head as a Response without a body, then each line of the body.
 
-        Ends when the answer does; raises NotSent, and Unanswered when nothing comes for `timeout`
-        seconds or the connection breaks.
+        Raises NotSent if it cannot connect, and NoResponse if the connection breaks or is idle for
+        `timeout` seconds.
         """
         await self._open()
         assert self._streams is not None
         reader, writer = self._streams
         try:
             writer.write(_encoded("GET" if fields is None else "POST", target, fields))
-            parser, told, done = ResponseParser("GET"), False, 0
+            parser = ResponseParser("GET")
+            head_yielded = False
+            done = 0
             while True:
-                if parser.head is not None and not told:
-                    told = True
+                if parser.head is not None and not head_yielded:
+                    head_yielded = True
                     yield Response(parser.head, parser.framing, b"")
                 while (end := parser.body.find(b"\n", done)) >= 0:
-                    line, done = bytes(parser.body[done:end]), end + 1
+                    line = bytes(parser.body[done:end])
+                    done = end + 1
                     yield line
                 if parser.finished:
                     return
@@ -111,7 +114,7 @@ class Connection:
         while not parser.finished:
             data = await reader.read(1 << 16)
             if not data:
-                raise EOFError("closed before the answer was whole")
+                raise EOFError("closed before the response was complete")
             parser.feed(data)
         return parser.response()
 
@@ -131,7 +134,7 @@ async def send_request(
     timeout: float = REQUEST_TIMEOUT_SECONDS,
     fields: Mapping[str, object] | None = None,
 ) -> Response:
-    """One request on a connection of its own. Raises NotSent and Unanswered."""
+    """Sends one request on a new connection. Raises NotSent or NoResponse."""
     connection = Connection(port)
     try:
         return await connection.request(method, target, fields, timeout)
@@ -140,5 +143,5 @@ async def send_request(
 
 
 def parsed(response: Response) -> Any:
-    """The JSON of a body."""
+    """Returns the decoded JSON body."""
     return json.loads(response.body)

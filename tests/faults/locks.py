@@ -1,4 +1,4 @@
-"""A lock by compare-and-swap: created if absent, with a TTL, given back by its holder's value."""
+"""This module is a v2 lock client: it creates a key with a TTL and compare-and-deletes it."""
 
 from __future__ import annotations
 
@@ -12,33 +12,33 @@ from tests.faults.workload import Client, ClientContext
 
 LOCK: Final = "/locks/one"
 TTL: Final = 2
-"""Seconds."""
+"""The lock expires after this many seconds."""
 
 
 class LockClient(Client):
-    """Takes the lock when it can, holds it for a while, and gives it back or lets it expire."""
+    """Acquires the lock when it can, holds it briefly, and releases it or lets it expire."""
 
-    def __init__(self, name: str, site: ClientContext, seed: int) -> None:
-        super().__init__(name, site, seed)
+    def __init__(self, name: str, context: ClientContext, seed: int) -> None:
+        super().__init__(name, context, seed)
         self._number = 0
 
     async def work(self) -> None:
         self._number += 1
         holder = f"{self.name}.{self._number}"
-        asked = self.context.now()
+        sent_at = self.context.now()
         fields = {"value": holder, "prevExist": "false", "ttl": TTL}
-        answered = await self.request_v2("PUT", f"/v2/keys{LOCK}", fields)
-        if answered is None or answered[0]:
+        result = await self.request_v2("PUT", f"/v2/keys{LOCK}", fields)
+        if result is None or result[0]:
             await asyncio.sleep(0.1)
             return
-        fence = answered[1]["node"]["modifiedIndex"]
-        hold = Hold(holder, fence, self.context.now(), asked + TTL)
-        place = len(self.context.history.holds)
+        fence = result[1]["node"]["modifiedIndex"]
+        hold = Hold(holder, fence, self.context.now(), sent_at + TTL)
+        position = len(self.context.history.holds)
         self.context.history.holds.append(hold)
         await asyncio.sleep(self.rng.random() * 0.3)
         if self.rng.random() < 0.2:
             return
-        self.context.history.holds[place] = msgspec.structs.replace(
+        self.context.history.holds[position] = msgspec.structs.replace(
             hold, released=self.context.now()
         )
         await self.request_v2("DELETE", f"/v2/keys{LOCK}?prevValue={holder}")

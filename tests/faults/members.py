@@ -1,4 +1,4 @@
-"""The members of a campaign: harness servers behind the proxy of links, with a shim below them."""
+"""This module starts a campaign's members behind the link proxy and with the LD_PRELOAD shim."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ FLAGS = ("--election-timeout=500", "--heartbeat-interval=50", "--snapshot-count=
 
 
 class ProxiedEndpoint(Endpoint):
-    """The peer URL that is told to others is the proxy's; the member listens elsewhere."""
+    """Advertises the proxy's port as the peer URL. The member listens on a private port."""
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
@@ -34,7 +34,7 @@ class ProxiedEndpoint(Endpoint):
 
 
 class Member(Server):
-    """One member of the cluster under test. `shim` is None where no C compiler is."""
+    """Controls one member of the cluster under test. `shim` is None without a C compiler."""
 
     endpoint: ProxiedEndpoint
 
@@ -56,7 +56,7 @@ class Member(Server):
             extra_flags=(*flags, listen),
         )
         self.mutant = ""
-        """The name of a deliberate fault to run with; see `mutated`."""
+        """This names a deliberate bug to run with; see mutated.py."""
         self.shim: Shim | None = None
         if library is not None:
             self.shim = Shim(library, self.directory / "data", self.directory / "control")
@@ -83,7 +83,7 @@ class Member(Server):
             self.shim = None
 
     def reset_as_new_member(self, initial_cluster: str) -> None:
-        """Forget all data: from now on this is another member, that joins in the same place."""
+        """Deletes all data, so that the next start joins as a new member on the same ports."""
         if self.alive:
             self.kill()
         shutil.rmtree(self.directory / "data")
@@ -91,13 +91,13 @@ class Member(Server):
         self._initial_cluster_state = "existing"
 
     def last_log_line(self) -> str:
-        """The last line of its log."""
+        """Returns the last line of the member's log."""
         lines = self.log().splitlines()
         return lines[-1] if lines else ""
 
 
 def create_members(size: int, library: Path | None, flags: Sequence[str] = FLAGS) -> list[Member]:
-    """The members n1, n2, … of a new cluster, not started."""
+    """Returns the members n1, n2, ... of a new cluster, without starting them."""
     endpoints = [ProxiedEndpoint(f"n{number}") for number in range(1, size + 1)]
     initial = ",".join(f"{each.name}={each.peer_url}" for each in endpoints)
     return [

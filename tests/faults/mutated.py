@@ -1,4 +1,7 @@
-"""python -m tests.faults.mutated FLAGS… NAME: a member with a deliberate fault of the lessor."""
+"""This command runs a member with a deliberate bug in its lessor.
+
+python -m tests.faults.mutated FLAGS... NAME
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
-"""Who brings the faults: one after another on the members, and meanwhile one after another on the
-links. A seed fixes what comes and for how long, but not what it meets."""
+"""This module schedules a campaign's faults.
+
+It injects one member fault at a time and, concurrently, one link fault at a time. The seed
+determines the faults and their durations, but not the cluster state that they hit.
+"""
 
 from __future__ import annotations
 
@@ -18,26 +21,26 @@ from tests.faults.testbed import Testbed
 
 PAUSE_RANGE_SECONDS: Final = (0.2, 1.5)
 FAULT_RANGE_SECONDS: Final = (0.3, 3.5)
-"""Seconds, from and to."""
+"""Each fault lasts for a random time in this range."""
 
 
 class TimelineEntry(Struct, frozen=True):
-    """What the nemesis did, `at` seconds after the start."""
+    """Records what the nemesis did, `at` seconds after the start."""
 
     at: float
     what: str
 
 
 class Nemesis:
-    """Does its work until told to stop, and then puts everything right."""
+    """Injects faults until it is stopped, and heals each of them."""
 
-    def __init__(self, field: Testbed, kinds: Sequence[str], seed: int, *, shim: bool) -> None:
+    def __init__(self, testbed: Testbed, kinds: Sequence[str], seed: int, *, shim: bool) -> None:
         chosen = {kind: FAULTS[kind] for kind in kinds}
         if not shim and "disk-full" in chosen:
             chosen["disk-full"] = FileSizeLimit
         self.skipped_faults = [] if shim else [k for k, f in chosen.items() if f.needs_shim]
         self._kinds = {k: f for k, f in chosen.items() if k not in self.skipped_faults}
-        self._testbed = field
+        self._testbed = testbed
         self._seed = seed
         self._links_in_use = asyncio.Lock()
         self.timeline: list[TimelineEntry] = []
@@ -55,30 +58,33 @@ class Nemesis:
     async def _track(
         self, name: str, kinds: Mapping[str, type[Fault]], stop: asyncio.Event
     ) -> None:
-        chance = random.Random(f"{self._seed} {name}")
+        rng = random.Random(f"{self._seed} {name}")
         while kinds and not stop.is_set():
-            await _pause(stop, chance.uniform(*PAUSE_RANGE_SECONDS))
+            await _pause(stop, rng.uniform(*PAUSE_RANGE_SECONDS))
             if stop.is_set():
                 return
-            kind, hold = chance.choice(sorted(kinds)), chance.uniform(*FAULT_RANGE_SECONDS)
+            kind = rng.choice(sorted(kinds))
+            duration = rng.uniform(*FAULT_RANGE_SECONDS)
             fault = kinds[kind]()
             async with self._links(name == "links" or fault.needs_healthy_links):
-                await self._run_fault(kind, fault, hold, stop)
+                await self._run_fault(kind, fault, duration, stop)
             self._testbed.check_unexpected_exits()
 
     def _links(self, needed: bool) -> contextlib.AbstractAsyncContextManager[None]:
         return self._links_in_use if needed else contextlib.nullcontext()
 
-    async def _run_fault(self, kind: str, fault: Fault, hold: float, stop: asyncio.Event) -> None:
+    async def _run_fault(
+        self, kind: str, fault: Fault, duration: float, stop: asyncio.Event
+    ) -> None:
         try:
             what = await fault.inject(self._testbed)
             if not what:
                 return
             self.counts[kind] += 1
             self._note(what)
-            await _pause(stop, max(hold, fault.min_seconds))
+            await _pause(stop, max(duration, fault.min_seconds))
         except BaseException:
-            self._note(f"{kind} is broken off")
+            self._note(f"{kind} was interrupted")
             raise
         self._note(await fault.heal(self._testbed))
 

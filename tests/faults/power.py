@@ -1,8 +1,10 @@
-"""Power cuts: python -m tests.faults.power --cuts 100 --seed 1.
+"""This command checks that acknowledged writes survive simulated power cuts.
 
-One member is written to, and its power is cut at a random operation on its files, also while it
-starts. What was not synced is lost, in whole or in part. After every restart that gets to serve,
-all that was acknowledged is there.
+It writes to one member and cuts the power at a random file operation, sometimes during startup.
+Unsynced data is lost completely or partly. After each successful restart, every acknowledged write
+must be present.
+
+python -m tests.faults.power --cuts 100 --seed 1
 """
 
 from __future__ import annotations
@@ -30,15 +32,15 @@ from tests.harness.v3 import encoded
 CLIENTS: Final = 4
 KEYS: Final = 30
 OPERATIONS: Final = (1, 10, 100, 1000, 4000)
-"""The cut comes after at most one of these many operations on files."""
+"""The cut comes after at most this many file operations; one limit is chosen at random."""
 FRESH_START_PROBABILITY: Final = 0.1
-"""The share of cuts before which the member begins with an empty directory."""
+"""The member starts with an empty directory before this fraction of the cuts."""
 START_SECONDS: Final = 60.0
 STOP_SECONDS: Final = 60.0
 
 
 class PowerCuts(Struct):
-    """What a series of cuts came to. `violations` say what was lost or refused."""
+    """Summarizes a series of cuts. `violations` lists lost writes and failed starts."""
 
     cuts: int = 0
     at_start: int = 0
@@ -54,23 +56,23 @@ class PowerCuts(Struct):
 
 
 class Writer:
-    """Overwrites its keys in turn; knows the last acknowledged value of each and what may be.
+    """Overwrites its keys in rotation, and tracks each key's acknowledged and possible values.
 
-    Those of an odd number do so by the v3 API.
+    Writers with an odd number use the v3 API.
     """
 
-    def __init__(self, number: int, member: Member, chance: random.Random) -> None:
+    def __init__(self, number: int, member: Member, rng: random.Random) -> None:
         self._name = f"c{number}"
         self._v3 = number % 2 == 1
         self._connection = Connection(member.port)
-        self._rng = chance
+        self._rng = rng
         self._count = 0
         self.acknowledged = 0
         self.confirmed: dict[str, tuple[str, int]] = {}
         self.doubtful: dict[str, set[str]] = {}
 
     async def run(self) -> None:
-        """Write until the member dies."""
+        """Writes until the member dies."""
         try:
             while True:
                 await self._write()
@@ -78,7 +80,7 @@ class Writer:
             return
 
     def forget(self) -> None:
-        """Begin anew with a member that has nothing."""
+        """Forgets all writes, because the member's data was deleted."""
         self.confirmed.clear()
         self.doubtful.clear()
 
@@ -89,33 +91,36 @@ class Writer:
         self.doubtful.setdefault(key, set()).add(value)
         if self._v3:
             fields = {"key": encoded(key), "value": encoded(value)}
-            answer = await self._connection.request("POST", "/v3/kv/put", fields)
+            response = await self._connection.request("POST", "/v3/kv/put", fields)
         else:
-            answer = await self._connection.request("PUT", f"/v2/keys{key}", {"value": value})
-        if answer.status not in (200, 201):
-            raise NoResponse(f"{answer}")
-        body = parsed(answer)
+            response = await self._connection.request("PUT", f"/v2/keys{key}", {"value": value})
+        if response.status not in (200, 201):
+            raise NoResponse(f"{response}")
+        body = parsed(response)
         index = body["header"]["revision"] if self._v3 else body["node"]["modifiedIndex"]
         self.confirmed[key] = (value, int(index))
         self.doubtful[key].clear()
         self.acknowledged += 1
 
     def losses(self, leaves: Mapping[str, tuple[str, int]]) -> list[str]:
-        """Keys that are neither what was promised nor what was sent after it.
+        """Returns the keys that have neither their acknowledged value nor one sent after it.
 
-        What is found is what there is from now on.
+        The values in `leaves` become the expected values from now on.
         """
-        wrong = []
+        violations = []
         for key in self.confirmed.keys() | self.doubtful.keys():
-            promised, actual = self.confirmed.get(key), leaves.get(key)
+            confirmed = self.confirmed.get(key)
+            actual = leaves.get(key)
             later = actual is not None and actual[0] in self.doubtful.get(key, ())
-            rising = promised is None or (actual is not None and actual[1] > promised[1])
-            if actual != promised and not (later and rising):
-                wrong.append(f"{key} is {_short(actual)}, acknowledged was {_short(promised)}")
+            rising = confirmed is None or (actual is not None and actual[1] > confirmed[1])
+            if actual != confirmed and not (later and rising):
+                violations.append(
+                    f"{key} is {_short(actual)}, acknowledged was {_short(confirmed)}"
+                )
             if actual is not None:
                 self.confirmed[key] = actual
             self.doubtful.get(key, set()).clear()
-        return wrong
+        return violations
 
 
 def _short(content: tuple[str, int] | None) -> str:
@@ -123,19 +128,19 @@ def _short(content: tuple[str, int] | None) -> str:
 
 
 async def cut_power(cuts: int, seed: int, library: Path, *, lies: bool = False) -> PowerCuts:
-    """Cut the power of one member `cuts` times.
+    """Cuts the power of one member `cuts` times.
 
-    With `lies` its disk says that it has synced and has not: then acknowledged writes get lost.
+    With `lies`, fsync reports success without syncing, so acknowledged writes get lost.
     """
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     [member] = create_members(1, library, ["--snapshot-count=100"])
     result = PowerCuts()
     try:
         assert member.shim is not None
         member.shim.set(journal=1, sync_lies=int(lies))
-        writers = [Writer(number, member, chance) for number in range(CLIENTS)]
+        writers = [Writer(number, member, rng) for number in range(CLIENTS)]
         while result.cuts < cuts and not result.violations:
-            await _run_one_cut(member, writers, chance, result)
+            await _run_one_cut(member, writers, rng, result)
         if not result.violations:
             await _start(member, writers, result)
         result.acknowledged = sum(writer.acknowledged for writer in writers)
@@ -147,13 +152,15 @@ async def cut_power(cuts: int, seed: int, library: Path, *, lies: bool = False) 
 
 
 async def _run_one_cut(
-    member: Member, writers: list[Writer], chance: random.Random, result: PowerCuts
+    member: Member, writers: list[Writer], rng: random.Random, result: PowerCuts
 ) -> None:
     assert member.shim is not None
-    early, stopping = chance.random() < 0.3, chance.random() < 0.2
-    after = chance.randint(1, chance.choice(OPERATIONS[:3] if early else OPERATIONS))
-    policy, seed = chance.choice(list(Policy)), chance.getrandbits(31)
-    if chance.random() < FRESH_START_PROBABILITY:
+    early = rng.random() < 0.3
+    stopping = rng.random() < 0.2
+    after = rng.randint(1, rng.choice(OPERATIONS[:3] if early else OPERATIONS))
+    policy = rng.choice(list(Policy))
+    seed = rng.getrandbits(31)
+    if rng.random() < FRESH_START_PROBABILITY:
         shutil.rmtree(member.directory / "data", ignore_errors=True)
         for writer in writers:
             writer.forget()
@@ -162,7 +169,7 @@ async def _run_one_cut(
         member.shim.arm(after, policy, seed)
     if await _start(member, writers, result):
         if stopping:
-            result.at_stop += await _stop(member, writers, chance.randint(1, 12), policy, seed)
+            result.at_stop += await _stop(member, writers, rng.randint(1, 12), policy, seed)
         elif not early:
             member.shim.arm(after, policy, seed)
         await asyncio.gather(*(writer.run() for writer in writers))
@@ -179,7 +186,7 @@ async def _run_one_cut(
 async def _stop(
     member: Member, writers: list[Writer], after: int, policy: Policy, seed: int
 ) -> bool:
-    """Stop the member in order after some writes; whether the power was cut before it was done."""
+    """Stops the member gracefully during writes. Returns whether the cut interrupted that."""
     assert member.shim is not None
     cuts = member.shim.get("cuts")
     writing = [asyncio.ensure_future(writer.run()) for writer in writers]
@@ -193,7 +200,7 @@ async def _stop(
 
 
 async def _start(member: Member, writers: list[Writer], result: PowerCuts) -> bool:
-    """Start the member and look for all that was acknowledged; False if it ended before that."""
+    """Starts the member and verifies all acknowledged writes. Returns False if it exits first."""
     member.spawn()
     deadline = time.monotonic() + START_SECONDS
     while await leader_known(member) is None:
@@ -212,14 +219,14 @@ async def _start(member: Member, writers: list[Writer], result: PowerCuts) -> bo
 
 
 async def _leaves(member: Member) -> dict[str, tuple[str, int]]:
-    answer = await send_request(member.port, "GET", "/v2/keys/power?quorum=true", timeout=10)
-    nodes: list[Any] = parsed(answer)["node"].get("nodes", []) if answer.status == 200 else []
+    response = await send_request(member.port, "GET", "/v2/keys/power?quorum=true", timeout=10)
+    nodes: list[Any] = parsed(response)["node"].get("nodes", []) if response.status == 200 else []
     leaves = {node["key"]: (node["value"], node["modifiedIndex"]) for node in nodes}
     return leaves | await v3.read_prefix(member.port, "/v3/", "mod_revision")
 
 
 def describe(result: PowerCuts, seed: int) -> str:
-    """The figures for people."""
+    """Formats the result as readable text."""
     lines = [
         f"power cuts: {result.cuts} (seed {seed}), {result.at_start} of them before it served"
         f", {result.at_stop} while it stopped, {result.fresh} times a new member",
@@ -235,7 +242,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.faults.power", description=__doc__)
     parser.add_argument("--cuts", type=int, default=100)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
-    parser.add_argument("--lies", action="store_true", help="let the disk say it synced when not")
+    parser.add_argument("--lies", action="store_true", help="make fsync succeed without syncing")
     options = parser.parse_args()
     library = compiled()
     if library is None:

@@ -1,4 +1,7 @@
-"""A key of the v2 API as a sequential object: what each request may be answered with, and then."""
+"""This module models a v2 key as a sequential register, for the linearizability checker.
+
+Unlike the model in tests/simulation/nodes/register.py, it also checks modifiedIndex.
+"""
 
 from __future__ import annotations
 
@@ -9,12 +12,15 @@ from msgspec import Struct
 Kind = Literal["read", "put", "create", "cas_value", "cas_index", "delete", "cad_value"]
 
 State = tuple[str, int] | None
-"""Value and modifiedIndex of the key; index 0 if it was written without an answer to tell it."""
+"""The state is the key's value and modifiedIndex. The index is 0 if no response revealed it."""
 
 
 class Request(Struct, frozen=True):
-    """What is asked. For the conditional kinds, `expected` is the value that was seen, and
-    `expected_index` the index it was seen at; values are unique, so either tells the other."""
+    """Describes a request.
+
+    For conditional kinds, `expected` is the value that the client saw and `expected_index` its
+    index. Values are unique, so each determines the other.
+    """
 
     kind: Kind
     value: str = ""
@@ -23,8 +29,11 @@ class Request(Struct, frozen=True):
 
 
 class Result(Struct, frozen=True):
-    """What came back: `code` is 0 or an errorCode, `index` the new modifiedIndex, `before` what the
-    key was (prevNode; the node of a read), `actual` what a failed comparison found."""
+    """Describes a response.
+
+    `code` is 0 or an errorCode, and `index` is the new modifiedIndex. `before` is the previous
+    state: prevNode, or the node of a read. `actual` is what a failed comparison found.
+    """
 
     code: int = 0
     index: int = 0
@@ -32,18 +41,18 @@ class Result(Struct, frozen=True):
     actual: str = ""
 
 
-def step(state: State, request: Request, answer: Result | None) -> tuple[bool, State]:
-    """For linearizability.check (contract 5.2 to 5.4)."""
-    if answer is None:
+def step(state: State, request: Request, result: Result | None) -> tuple[bool, State]:
+    """Returns whether the result is possible, and the next state (v2 contract 5.2 to 5.4)."""
+    if result is None:
         return True, _step_unknown(state, request)
-    if answer.code:
-        return _step_rejected(state, request, answer)
-    known = _is_consistent(state, answer.before)
+    if result.code:
+        return _step_rejected(state, request, result)
+    known = _is_consistent(state, result.before)
     if known is False:
         return False, state
     match request.kind:
         case "read":
-            return answer.before is not None, answer.before
+            return result.before is not None, result.before
         case "create":
             possible = state is None
         case "put":
@@ -51,14 +60,14 @@ def step(state: State, request: Request, answer: Result | None) -> tuple[bool, S
         case "delete":
             possible = state is not None
         case _:
-            possible = _matches(answer.before, request)
-    rising = answer.before is None or answer.index > answer.before[1]
-    after = None if request.kind in ("delete", "cad_value") else (request.value, answer.index)
+            possible = _matches(result.before, request)
+    rising = result.before is None or result.index > result.before[1]
+    after = None if request.kind in ("delete", "cad_value") else (request.value, result.index)
     return possible and rising, after
 
 
 def _is_consistent(state: State, seen: State) -> bool:
-    """Whether `seen` can be what the key is."""
+    """Returns whether the observed state `seen` is compatible with `state`."""
     if state is None or seen is None:
         return state is seen
     return state[0] == seen[0] and state[1] in (0, seen[1])
@@ -73,7 +82,7 @@ def _matches(state: State, request: Request) -> bool:
 
 
 def _step_unknown(state: State, request: Request) -> State:
-    """What an unanswered request makes of the key, if it takes effect."""
+    """Returns the state after a request without a response, assuming that it took effect."""
     match request.kind:
         case "read":
             return state
@@ -88,16 +97,16 @@ def _step_unknown(state: State, request: Request) -> State:
     return (request.value, 0) if _matches(state, request) else state
 
 
-def _step_rejected(state: State, request: Request, answer: Result) -> tuple[bool, State]:
-    match answer.code:
-        case 100:
+def _step_rejected(state: State, request: Request, result: Result) -> tuple[bool, State]:
+    match result.code:
+        case 100:  # key not found
             return state is None and request.kind not in ("put", "create"), state
-        case 105:
+        case 105:  # key already exists
             return state is not None and request.kind == "create", state
-        case 101:
+        case 101:  # compare failed
             if state is None or _matches(state, request):
                 return False, state
             if request.kind != "cas_index":
-                return answer.actual == state[0], state
-            return state[1] in (0, int(answer.actual)), (state[0], int(answer.actual))
+                return result.actual == state[0], state
+            return state[1] in (0, int(result.actual)), (state[0], int(result.actual))
     return False, state

@@ -1,11 +1,12 @@
-/* Faults below a process, by LD_PRELOAD: its clock, its disk's errors and delays, power cuts.
+/* This LD_PRELOAD library injects clock jumps, disk errors, fsync delays and power cuts.
 
-   What the process does to files below CAMPAIGN_SHIM_DIRECTORY is recorded until it is synced:
-   writes and truncations until fsync or fdatasync of the file, new, renamed and removed names
-   until fsync of the directory, the least that POSIX promises. A power cut takes back what is
-   recorded, or leaves some of it, sector by sector, and kills the process before it can say a word.
+   It records the process's changes to files below CAMPAIGN_SHIM_DIRECTORY until they are synced.
+   Writes and truncations need an fsync or fdatasync of the file. Created, renamed and removed names
+   need an fsync of the directory. That is the minimum that POSIX guarantees. A power cut undoes
+   some or all of the recorded changes, sector by sector, and immediately kills the process.
 
-   The file CAMPAIGN_SHIM_CONTROL is shared memory: settings from outside, counts from inside. */
+   The file CAMPAIGN_SHIM_CONTROL is shared memory: the test writes settings to it, and the library
+   writes counters. */
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -29,7 +30,7 @@
 
 enum policy { DROP_ALL, KEEP_PREFIX, KEEP_SCATTERED };
 
-/* The order of tests/faults/shim.py. */
+/* The field order must match _FIELDS in tests/faults/shim.py. */
 struct control {
     int64_t clock_offset_ns;
     int64_t sync_delay_us;
@@ -38,8 +39,8 @@ struct control {
     int64_t cut_after; /* operations on files until the cut; 0 is never */
     int64_t cut_policy;
     int64_t cut_seed;
-    int64_t journal;   /* 0: nothing is recorded, and a cut is a mere kill */
-    int64_t sync_lies; /* a sync says that it was done, and does nothing */
+    int64_t journal;   /* 0: nothing is recorded, and a cut only kills */
+    int64_t sync_lies; /* fsync reports success without syncing */
     int64_t operations;
     int64_t cuts;
     int64_t dropped;
@@ -91,7 +92,7 @@ __attribute__((constructor)) static void set_up(void) {
     control = shared;
 }
 
-/* Which file */
+/* Identifying files */
 
 static int path_of(int fd, char *path, size_t size) {
     char link[64];
@@ -133,7 +134,7 @@ static struct file *file_of(int fd) {
     return files = file;
 }
 
-/* The record of what is not synced */
+/* Recording unsynced changes */
 
 static struct change *append(enum kind kind) {
     struct change *change = calloc(1, sizeof *change);
@@ -197,7 +198,7 @@ static void record_name(enum kind kind, const char *path, const char *other) {
     change->other = other ? strdup(other) : NULL;
 }
 
-/* Taking it back */
+/* Undoing unsynced changes */
 
 static uint64_t draw(void) {
     chance ^= chance << 13;
@@ -247,7 +248,7 @@ static void redo(struct change *change) {
     control->kept++;
 }
 
-/* Names come back in the order in which they were made, data in any (or, by policy, in order). */
+/* Name changes survive in their original order; data survives in any order the policy allows. */
 static void cut(void) {
     uint64_t names = 0, changes = 0, number = 0;
     chance = (uint64_t)control->cut_seed * 2654435761u + 88172645463325252u;
@@ -277,13 +278,13 @@ static void cut(void) {
     for (;;) pause();
 }
 
-/* Called with the lock held, before each operation on a file of ours. */
+/* Called with the lock held, before each operation on a tracked file. */
 static void operation(void) {
     control->operations++;
     if (control->cut_after > 0 && --control->cut_after == 0) cut();
 }
 
-/* What the process calls */
+/* Intercepted libc functions */
 
 static int opened(int fd, int flags, int existed) {
     char path[4096];
@@ -376,7 +377,7 @@ int ftruncate(int fd, off_t size) {
 
 int ftruncate64(int fd, off64_t size) { return ftruncate(fd, size); }
 
-/* As a kernel that could not write its pages and then holds them for clean. */
+/* Acts like a kernel that fails to write dirty pages and then marks them clean. */
 static void lose(struct file *file) {
     for (struct change *each = newest; each; each = each->previous)
         if (each->file && each->file == file) undo(each);
@@ -441,7 +442,7 @@ int unlinkat(int at, const char *path, int flags) {
     return at == AT_FDCWD && !flags ? unlink(path) : REAL(unlinkat)(at, path, flags);
 }
 
-/* Time of day; CLOCK_MONOTONIC is left alone, as clocks that are set leave it alone. */
+/* Only the wall clock moves, because setting a real clock does not affect CLOCK_MONOTONIC. */
 
 static struct timespec shifted(struct timespec at) {
     int64_t nanoseconds = at.tv_nsec + control->clock_offset_ns % 1000000000;

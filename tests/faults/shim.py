@@ -1,4 +1,4 @@
-"""The LD_PRELOAD shim of shim.c: compiled at first use, controlled through a shared file."""
+"""This module compiles shim.c, an LD_PRELOAD fault injector, and controls it by a shared file."""
 
 from __future__ import annotations
 
@@ -37,17 +37,17 @@ _WORD: Final = struct.Struct("=q")
 
 
 class Policy(IntEnum):
-    """What a power cut leaves of the writes that were not synced."""
+    """Selects which unsynced writes survive a power cut."""
 
     DROP_ALL = 0
     KEEP_PREFIX = 1
-    """The first of them, and one of which only some sectors arrived."""
+    """The first writes survive, followed by some sectors of one more."""
     KEEP_SCATTERED = 2
-    """Any sectors of any of them."""
+    """Arbitrary sectors of arbitrary writes survive."""
 
 
 def compiled() -> Path | None:
-    """The shared library, made if this source was not compiled before; None without a compiler."""
+    """Returns the shared library, compiling it if needed, or None if there is no compiler."""
     compiler = shutil.which("cc")
     if compiler is None:
         return None
@@ -62,7 +62,7 @@ def compiled() -> Path | None:
 
 
 class Shim:
-    """The controls of one process below `directory`; they outlive its restarts."""
+    """Controls faults for one process's files in `directory`. Settings survive its restarts."""
 
     def __init__(self, library: Path, directory: Path, control: Path) -> None:
         self._library = library
@@ -73,7 +73,7 @@ class Shim:
             self._memory = mmap.mmap(file.fileno(), mmap.PAGESIZE)
 
     def environment(self) -> list[str]:
-        """NAME=VALUE for the process, which is to have its files in the directory."""
+        """Returns the NAME=VALUE variables that load the shim into a process."""
         return [
             f"LD_PRELOAD={self._library}",
             f"CAMPAIGN_SHIM_CONTROL={self._control}",
@@ -81,7 +81,7 @@ class Shim:
         ]
 
     def set(self, **fields: int) -> None:
-        """Change settings, also of a running process; names and units are those of shim.c."""
+        """Changes settings, even while the process runs. shim.c defines their names and units."""
         for name, value in fields.items():
             _WORD.pack_into(self._memory, _FIELDS.index(name) * _WORD.size, value)
 
@@ -90,7 +90,7 @@ class Shim:
         return value
 
     def arm(self, after: int, policy: Policy, seed: int) -> None:
-        """Cut the power at the `after`th operation on a file from now on."""
+        """Schedules a power cut at the `after`th file operation from now."""
         self.set(cut_policy=policy, cut_seed=seed, cut_after=after)
 
     def close(self) -> None:

@@ -1,6 +1,7 @@
-"""python -m tests.faults.small: a member with small limits of size, which serves as any other.
+"""This command runs a member with small size limits: python -m tests.faults.small FLAGS...
 
-A frame has to take a chunk of a snapshot in which `fall-behind` has left an event with two values.
+A frame must still fit a snapshot chunk with one of the `fall-behind` fault's events, which holds
+two 5 MB values.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Bounded campaigns on real members, and proof that they would report what is wrong."""
+"""These tests run short fault campaigns on real members and show that they detect bugs."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.faults.shim import MISSING, compiled
 CI_SECONDS = {3: 15.0, 5: 8.0}
 LONG_FAULTS = ["pause-leader", "hang-leader-disk", "compact-restart"]
 CI_FAULTS = sorted(FAULTS.keys() - {"fall-behind", *LONG_FAULTS})
-"""Without the long ones; `tests/cluster/test_large_backlog.py` has the like of fall-behind."""
+"""The long faults are excluded. tests/cluster/test_large_backlog.py covers fall-behind."""
 
 
 def run_campaign(plan: Plan, out: Path) -> Report:
@@ -25,7 +25,7 @@ def run_campaign(plan: Plan, out: Path) -> Report:
 
 
 @pytest.mark.parametrize("nodes", CI_SECONDS)
-def test_under_mixed_faults_everything_promised_holds(nodes: int, tmp_path: Path) -> None:
+def test_all_checks_hold_under_mixed_faults(nodes: int, tmp_path: Path) -> None:
     report = run_campaign(Plan(nodes, CI_SECONDS[nodes], nodes, CI_FAULTS, min_faults=3), tmp_path)
     assert not report.violated, describe(report)
     assert sum(report.faults.values()) >= 3, describe(report)
@@ -60,7 +60,7 @@ def library() -> Path:
     return found
 
 
-def test_what_was_acknowledged_outlives_power_cuts(library: Path) -> None:
+def test_acknowledged_writes_survive_power_cuts(library: Path) -> None:
     result = asyncio.run(cut_power(6, 1, library))
     assert not result.violations, describe_cuts(result, 1)
     assert result.acknowledged > 0

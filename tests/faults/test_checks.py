@@ -1,4 +1,4 @@
-"""Each checker passes what a right cluster shows, and reports each way of being wrong."""
+"""These tests show that each campaign check accepts valid histories and reports invalid ones."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ from tests.verification.linearizability import Operation
 
 
 def op(
-    invoked: float, returned: float | None, request: Request, answer: Result | None = None
+    invoked: float, returned: float | None, request: Request, result: Result | None = None
 ) -> Record:
-    return Record("r0", "n1", Operation("k", invoked, returned, request, answer))
+    return Record("r0", "n1", Operation("k", invoked, returned, request, result))
 
 
 def put(at: float, value: str, index: int, before: State = None) -> Record:
@@ -46,11 +46,11 @@ def absent(at: float) -> Record:
     return op(at, at + 1, Request("read"), Result(code=100))
 
 
-def swap(at: float, kind: Kind, expected: str, expected_index: int, answer: Result) -> Record:
-    return op(at, at + 1, Request(kind, "new", expected, expected_index), answer)
+def swap(at: float, kind: Kind, expected: str, expected_index: int, result: Result) -> Record:
+    return op(at, at + 1, Request(kind, "new", expected, expected_index), result)
 
 
-RIGHT = {
+VALID = {
     "writes and reads": [absent(0), put(2, "a", 5), read(4, "a", 5), put(6, "b", 7, ("a", 5))],
     "an unanswered write is read later": [put(0, "a", 5), lost_put(2, "b"), read(9, "b", 6)],
     "an unanswered write is never read": [put(0, "a", 5), lost_put(2, "b"), read(9, "a", 5)],
@@ -59,7 +59,7 @@ RIGHT = {
         swap(2, "cas_value", "a", 5, Result(index=6, before=("a", 5))),
         swap(4, "cas_index", "new", 6, Result(index=7, before=("new", 6))),
     ],
-    "a failed comparison tells what there is": [
+    "a failed comparison reports the actual value": [
         put(0, "a", 5),
         swap(2, "cas_value", "z", 4, Result(101, actual="a")),
         swap(4, "cas_index", "z", 4, Result(101, actual="5")),
@@ -72,7 +72,7 @@ RIGHT = {
     ],
 }
 
-WRONG = {
+INVALID = {
     "a stale read": [put(0, "a", 5), put(2, "b", 6, ("a", 5)), read(4, "a", 5)],
     "a lost write": [put(0, "a", 5), absent(2)],
     "a value at another index": [put(0, "a", 5), read(2, "a", 6)],
@@ -110,21 +110,21 @@ WRONG = {
 }
 
 
-@pytest.mark.parametrize("name", RIGHT)
-def test_a_right_history_of_a_key_holds(name: str) -> None:
-    assert registers_linearizable(RIGHT[name]).outcome == "holds"
+@pytest.mark.parametrize("name", VALID)
+def test_a_valid_register_history_holds(name: str) -> None:
+    assert registers_linearizable(VALID[name]).outcome == "holds"
 
 
-@pytest.mark.parametrize("name", WRONG)
-def test_a_wrong_history_of_a_key_is_reported(name: str) -> None:
-    assert registers_linearizable(WRONG[name]).outcome == "violated"
+@pytest.mark.parametrize("name", INVALID)
+def test_an_invalid_register_history_is_reported(name: str) -> None:
+    assert registers_linearizable(INVALID[name]).outcome == "violated"
 
 
-def test_a_search_that_is_too_long_is_neither_right_nor_wrong() -> None:
-    assert registers_linearizable(RIGHT["writes and reads"], limit=1).outcome == "unknown"
+def test_a_search_over_the_limit_is_undecided() -> None:
+    assert registers_linearizable(VALID["writes and reads"], limit=1).outcome == "unknown"
 
 
-def kept(number: int, at: float, *, parent: str = "") -> UniqueWrite:
+def unique_write(number: int, at: float, *, parent: str = "") -> UniqueWrite:
     return UniqueWrite(f"/k/{number}", f"v{number}", at, at + 1, number, parent)
 
 
@@ -143,15 +143,15 @@ def kept(number: int, at: float, *, parent: str = "") -> UniqueWrite:
 def test_acknowledged_writes_are_there_once(
     found: dict[str, tuple[str, int]], outcome: str
 ) -> None:
-    promises = [kept(1, 0), kept(2, 2), UniqueWrite("/k/9", "v9", 3, None)]
-    assert acknowledged_writes_survive(promises, found).outcome == outcome
+    writes = [unique_write(1, 0), unique_write(2, 2), UniqueWrite("/k/9", "v9", 3, None)]
+    assert acknowledged_writes_survive(writes, found).outcome == outcome
 
 
 @pytest.mark.parametrize(("second", "outcome"), [(0.5, "holds"), (2.0, "violated")])
 def test_in_order_keys_follow_real_time(second: float, outcome: str) -> None:
-    promises = [kept(2, 0, parent="/k"), kept(1, second, parent="/k")]
-    found = {each.key: (each.value, each.index) for each in promises}
-    assert acknowledged_writes_survive(promises, found).outcome == outcome
+    writes = [unique_write(2, 0, parent="/k"), unique_write(1, second, parent="/k")]
+    found = {each.key: (each.value, each.index) for each in writes}
+    assert acknowledged_writes_survive(writes, found).outcome == outcome
 
 
 def event(index: int, key: str = "/d/a", action: str = "set") -> Event:
@@ -182,22 +182,22 @@ def test_watchers_see_everything_once_and_in_order(
     assert watches_complete(watched, [], acknowledged).outcome == outcome
 
 
-def test_a_revision_of_v3_is_told_whole_and_at_once() -> None:
+def test_a_v3_revision_must_arrive_in_one_response() -> None:
     first, second = (
         {"kv": {"key": encoded(f"/v3/{name}"), "mod_revision": "7"}, "type": "DELETE"}
         for name in "ab"
     )
-    for tellings, outcome in (
+    for responses, outcome in (
         ([[first, second]], "holds"),
         ([[first], [second]], "violated"),
         ([[first]], "violated"),
     ):
-        events = [event for telling in tellings for event in revisions(telling)]
+        events = [event for response in responses for event in revisions(response)]
         final = list(revisions([first, second]))
         assert watches_complete([WatchLog("w v3", 1, events)], final, {}).outcome == outcome
 
 
-def test_what_only_the_history_at_the_end_knows_counts_for_watchers() -> None:
+def test_an_event_known_only_from_the_final_history_counts_as_missed() -> None:
     assert watches_complete([watcher(1, 3)], [event(2)], {}).outcome == "violated"
 
 
@@ -218,8 +218,9 @@ def test_a_lock_has_one_holder(holds: list[Hold], events: list[Event], outcome: 
     assert lock_exclusive(holds, events, clocks_agree=True).outcome == outcome
 
 
-def test_where_clocks_were_moved_a_lock_is_judged_by_its_fences_alone() -> None:
-    holds, events = [FIRST, Hold("b", 7, 2.0, 5.0)], [event(5), event(6, action="expire")]
+def test_only_fencing_tokens_are_checked_if_clocks_were_moved() -> None:
+    holds = [FIRST, Hold("b", 7, 2.0, 5.0)]
+    events = [event(5), event(6, action="expire")]
     assert lock_exclusive(holds, events, clocks_agree=False).outcome == "holds"
 
 
@@ -256,6 +257,6 @@ def test_members_have_one_hash(other, outcome) -> None:
     assert hashes_agree({"n1": (1, 5), "n2": other}).outcome == outcome
 
 
-def test_whatever_must_not_happen_is_a_violation() -> None:
+def test_expect_none_reports_any_item() -> None:
     assert expect_none("deaths", [], "none") == Verdict("deaths", "holds", "none")
     assert expect_none("deaths", ["n1"], "none") == Verdict("deaths", "violated", "n1")

@@ -1,4 +1,4 @@
-"""A short run of `python -m tests.faults.gateways`."""
+"""This test runs `python -m tests.faults.gateways` briefly."""
 
 from __future__ import annotations
 

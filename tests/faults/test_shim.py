@@ -1,4 +1,4 @@
-"""What the shim does to a process, shown on one that writes a few bytes."""
+"""These tests check the LD_PRELOAD shim's faults on a small process that writes a few blocks."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ import pytest
 
 from tests.faults.members import create_members
 from tests.faults.shim import MISSING, Policy, Shim, compiled
+from tests.harness.timeouts import PATIENCE
 from tests.harness.v3 import ask
 
 BLOCK = 512
@@ -32,7 +33,10 @@ def shim(tmp_path: Path) -> Iterator[Shim]:
 
 
 def run(shim: Shim, tmp_path: Path, *statements: str) -> tuple[int, str]:
-    """Run Python with `f`, an open and durable file of four blocks of "a"; status and output."""
+    """Runs the statements with `f`, an open durable file of four blocks of "a".
+
+    Returns the exit status and the output.
+    """
     (tmp_path / "data" / "f").write_bytes(b"a" * 4 * BLOCK)
     program = "\n".join(
         [
@@ -43,7 +47,7 @@ def run(shim: Shim, tmp_path: Path, *statements: str) -> tuple[int, str]:
         ]
     )
     command = ["env", *shim.environment(), sys.executable, "-c", program]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=30)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
     return done.returncode, done.stdout + done.stderr
 
 
@@ -55,7 +59,7 @@ def content(tmp_path: Path) -> bytes:
     return (tmp_path / "data" / "f").read_bytes()
 
 
-def test_a_power_cut_takes_back_what_was_not_synced(shim: Shim, tmp_path: Path) -> None:
+def test_a_power_cut_discards_unsynced_writes(shim: Shim, tmp_path: Path) -> None:
     shim.arm(4, Policy.DROP_ALL, 1)
     written = [overwrite("b"), "os.fsync(f)", overwrite("c"), "print('never', flush=True)"]
     assert run(shim, tmp_path, *written, "os.ftruncate(f, 0)") == (-signal.SIGKILL, "never\n")
@@ -63,7 +67,7 @@ def test_a_power_cut_takes_back_what_was_not_synced(shim: Shim, tmp_path: Path) 
     assert (shim.get("cuts"), shim.get("dropped")) == (1, 1)
 
 
-def test_a_synced_write_outlives_a_power_cut(shim: Shim, tmp_path: Path) -> None:
+def test_a_synced_write_survives_a_power_cut(shim: Shim, tmp_path: Path) -> None:
     shim.arm(3, Policy.DROP_ALL, 1)
     run(shim, tmp_path, overwrite("b"), "os.fdatasync(f)", "os.fsync(f)")
     assert content(tmp_path) == b"b" * 4 * BLOCK
@@ -98,12 +102,12 @@ def test_writes_can_arrive_in_part_but_in_order(shim: Shim, tmp_path: Path) -> N
 
 @pytest.mark.parametrize(("sync", "there"), [("pass", False), ("os.fsync(os.open('.', 0))", True)])
 def test_a_new_name_needs_its_directory_synced(
-    shim: Shim, tmp_path: Path, sync: str, there: bool
+    shim: Shim, tmp_path: Path, sync: str, exists: bool
 ) -> None:
-    shim.arm(5 if there else 4, Policy.DROP_ALL, 1)
+    shim.arm(5 if exists else 4, Policy.DROP_ALL, 1)
     make = "g = os.open('g', os.O_RDWR | os.O_CREAT); os.pwrite(g, b'x', 0); os.fsync(g)"
     run(shim, tmp_path, make, sync, overwrite("b"))
-    assert (tmp_path / "data" / "g").exists() is there
+    assert (tmp_path / "data" / "g").exists() is exists
 
 
 def test_a_removed_or_renamed_file_comes_back(shim: Shim, tmp_path: Path) -> None:
@@ -115,7 +119,7 @@ def test_a_removed_or_renamed_file_comes_back(shim: Shim, tmp_path: Path) -> Non
     assert sorted(path.name for path in data.iterdir()) == ["f", "old"]
 
 
-def test_a_lying_disk_loses_what_it_said_it_had_synced(shim: Shim, tmp_path: Path) -> None:
+def test_a_lying_fsync_loses_data(shim: Shim, tmp_path: Path) -> None:
     shim.set(sync_lies=1)
     shim.arm(3, Policy.DROP_ALL, 1)
     run(shim, tmp_path, overwrite("b"), "os.fsync(f)", overwrite("c"))
@@ -138,27 +142,27 @@ def test_errors_of_the_disk_reach_the_process(
     assert (status, f"[Errno {number}]" in output) == (1, True)
 
 
-def test_a_failed_sync_loses_what_it_was_to_write(shim: Shim, tmp_path: Path) -> None:
+def test_a_failed_fsync_loses_the_pending_writes(shim: Shim, tmp_path: Path) -> None:
     shim.set(sync_error=errno.EIO)
     run(shim, tmp_path, overwrite("b"), "os.fsync(f)")
     assert content(tmp_path) == b"a" * 4 * BLOCK
 
 
-def test_the_time_of_day_jumps_and_the_monotonic_clock_does_not(shim: Shim, tmp_path: Path) -> None:
+def test_the_wall_clock_jumps_and_the_monotonic_clock_does_not(shim: Shim, tmp_path: Path) -> None:
     ask = "print(time.time() - real > 3000, abs(time.monotonic() - steady) < 300)"
     shim.set(clock_offset_ns=3600 * 10**9)
     now = f"real, steady = {time.time()!r}, {time.monotonic()!r}"
     assert run(shim, tmp_path, now, ask) == (0, "True True\n")
 
 
-def test_a_jump_of_the_time_of_day_ends_no_lease() -> None:
+def test_a_wall_clock_jump_expires_no_lease() -> None:
     library = compiled()
     if library is None:
         pytest.skip(MISSING)
     (member,) = create_members(1, library)
     with member:
         member.start()
-        ask(member, "lease/grant", ID="7", TTL="100")
+        ask(member, "lease/grant", ID="7", TTL="3000")
         assert member.shim is not None
         member.shim.set(clock_offset_ns=3600 * 10**9)
-        assert int(ask(member, "lease/timetolive", ID="7")["TTL"]) > 50
+        assert int(ask(member, "lease/timetolive", ID="7")["TTL"]) > 1500

@@ -1,4 +1,4 @@
-"""What the nemesis acts on: the members, the links between them, and what is wrong just now."""
+"""This module manages the cluster that the nemesis acts on: its members and their links."""
 
 from __future__ import annotations
 
@@ -22,19 +22,22 @@ START_SECONDS: Final = 60.0
 
 
 class RecoveryFailed(Exception):
-    """The campaign cannot go on: a member or the cluster does not come back."""
+    """The campaign cannot continue, because a member or the cluster did not recover."""
 
 
 class Testbed:
-    """`down` names the members that may be dead because of a fault; any other that is dead has
-    ended by itself, which `check_unexpected_exits` notes in `deaths`."""
+    """Owns the members and the link proxy.
+
+    `down` names the members that a fault may have killed. `check_unexpected_exits` records any
+    other dead member in `unexpected_exits`.
+    """
 
     def __init__(
-        self, size: int, library: Path | None, chance: random.Random, flags: Sequence[str] = FLAGS
+        self, size: int, library: Path | None, rng: random.Random, flags: Sequence[str] = FLAGS
     ) -> None:
         self.members = create_members(size, library, flags)
-        self.links = LinkProxy(parse_frames=True, rng=chance)
-        self.rng = chance
+        self.links = LinkProxy(parse_frames=True, rng=rng)
+        self.rng = rng
         self.down: set[str] = set()
         self.unexpected_exits: list[str] = []
 
@@ -43,7 +46,7 @@ class Testbed:
         return {member.name: member.port for member in self.members}
 
     async def start(self) -> None:
-        """Open the links, start all members and wait until they serve."""
+        """Starts the link proxy and all members, and waits until they serve."""
         for member in self.members:
             listener = socket.create_server(("127.0.0.1", member.endpoint.public_port))
             await self.links.listen(member.name, listener, member.endpoint.private_port)
@@ -59,7 +62,7 @@ class Testbed:
         await self.links.close()
 
     async def wait_serving(self, members: Sequence[Member], seconds: float = START_SECONDS) -> None:
-        """Wait until all of them know a leader. Raises Trouble."""
+        """Waits until all these members know a leader. Raises RecoveryFailed."""
         deadline = time.monotonic() + seconds
         for member in members:
             while await leader_known(member) is None:
@@ -68,7 +71,7 @@ class Testbed:
                 await asyncio.sleep(0.05)
 
     async def wait_serving_or_exited(self, member: Member) -> None:
-        """Wait for either; the member may refuse its data. Raises Trouble."""
+        """Waits until the member serves, or exits over corrupt data. Raises RecoveryFailed."""
         deadline = time.monotonic() + START_SECONDS
         while time.monotonic() < deadline:
             if not member.alive or await leader_known(member) is not None:
@@ -80,7 +83,7 @@ class Testbed:
         return [member for member in self.members if member.alive]
 
     async def leader(self) -> Member | None:
-        """The member that calls itself the leader, None if that cannot be told just now."""
+        """Returns the member that reports itself as leader, or None if none does right now."""
         for member in self.up():
             if await leader_known(member, timeout=0.3) == member.name:
                 return member
@@ -96,7 +99,7 @@ class Testbed:
             member.kill()
 
     def restart(self, member: Member) -> str:
-        """Start a member that may have ended, or kill it first; it is on its own from now on."""
+        """Kills the member if it is running, and starts it. Any later exit is unexpected."""
         what = "killed" if member.alive else "ended"
         self.kill(member)
         member.spawn()
@@ -104,7 +107,7 @@ class Testbed:
         return f"{member.name} {what}, start it"
 
     def check_unexpected_exits(self) -> None:
-        """Note, and start again, members that are dead without a reason."""
+        """Records and restarts the members that exited without a fault."""
         for member in self.members:
             if not member.alive and member.name not in self.down:
                 status = member.wait_end()
@@ -115,28 +118,28 @@ class Testbed:
 
 
 async def leader_known(member: Member, timeout: float = 1.0) -> str | None:
-    """The name of the leader that a member knows of."""
+    """Returns the name of the leader that the member knows, or None."""
     try:
-        answer = await send_request(member.port, "GET", "/v2/members/leader", timeout)
+        response = await send_request(member.port, "GET", "/v2/members/leader", timeout)
     except (NotSent, NoResponse):
         return None
-    return str(parsed(answer)["name"]) if answer.status == 200 else None
+    return str(parsed(response)["name"]) if response.status == 200 else None
 
 
 async def member_request(port: int, method: str, path: str, peer_url: str = "") -> Response:
-    """A request to the members API. Raises OSError, TimeoutError and EOFError."""
+    """Sends a request to the members API. Raises OSError, TimeoutError or EOFError."""
     body = json.dumps({"peerURLs": [peer_url]}).encode() if peer_url else None
     headers = {"Content-Type": "application/json", "Connection": "close"}
     async with asyncio.timeout(PATIENCE):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         try:
             writer.write(request_bytes(method, f"/v2/members{path}", headers, body))
-            return _whole(method, await reader.read(-1))
+            return _parse_response(method, await reader.read(-1))
         finally:
             writer.transport.abort()
 
 
-def _whole(method: str, data: bytes) -> Response:
+def _parse_response(method: str, data: bytes) -> Response:
     parser = ResponseParser(method)
     parser.feed(data)
     parser.feed_eof()
@@ -146,7 +149,7 @@ def _whole(method: str, data: bytes) -> Response:
 
 
 async def state_of(member: Member) -> Mapping[str, Any]:
-    """GET /vard/state: what the member has applied. Raises NotSent and Unanswered."""
-    answer = await send_request(member.endpoint.private_port, "GET", "/vard/state", timeout=5)
-    state: Mapping[str, Any] = parsed(answer)
+    """Returns the member's applied state from /vard/state. Raises NotSent or NoResponse."""
+    response = await send_request(member.endpoint.private_port, "GET", "/vard/state", timeout=5)
+    state: Mapping[str, Any] = parsed(response)
     return state

@@ -1,7 +1,7 @@
-"""The same clients on the v3 API, by its JSON gateway: registers and promises are written by
-transactions, a lock is held by a lease, and all of it is watched and compacted.
+"""This module runs the campaign's workloads on the v3 API, through the JSON gateway.
 
-A watcher tells of each revision as one event, whose value has all that the revision changed.
+Registers and unique writes use transactions, and the lock uses a lease. All keys are watched and
+compacted. A watcher records each revision as one event, whose value lists all of its changes.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from vard_http.v3.pb.protobuf import decode, encode
 DIRECTORY: Final = "v3"
 LOCK: Final = "/v3/lock"
 TTL: Final = 2
-"""Seconds."""
+"""The lock's lease lasts this many seconds."""
 
 Json = dict[str, Any]
 
 
 def range_below(directory: str) -> Json:
-    """The keys that begin with `directory`, which ends with a slash."""
+    """Returns the range of keys that start with `directory`, which must end with a slash."""
     return {"key": encoded(directory), "range_end": encoded(directory[:-1] + "0")}
 
 
@@ -44,7 +44,7 @@ def _put(key: str, value: str, **more: object) -> Json:
 
 
 class Registers(RegisterClient):
-    """Each request is a transaction that compares, then reads or writes, or else reads."""
+    """Sends each register operation as a transaction whose failure branch reads the key."""
 
     directory = "v3/registers"
 
@@ -58,8 +58,8 @@ class Registers(RegisterClient):
         else:
             chosen = {"request_delete_range": {**name, "prev_kv": True}}
         compare = [{**name, **condition} for condition in _conditions(request)]
-        answer = await self.call("kv/txn", compare=compare, success=[chosen], failure=[read])
-        return None if answer is None else _parse_result(request.kind, answer)
+        response_json = await self.call("kv/txn", compare=compare, success=[chosen], failure=[read])
+        return None if response_json is None else _parse_result(request.kind, response_json)
 
 
 def _conditions(request: Request) -> Iterator[Json]:
@@ -71,15 +71,15 @@ def _conditions(request: Request) -> Iterator[Json]:
         yield {"target": "VALUE", "value": encoded(request.expected)}
 
 
-def _parse_result(kind: Kind, answer: Json) -> Result:
-    """The answer in the words of v2."""
-    ((body,),) = (response.values() for response in answer["responses"])
+def _parse_result(kind: Kind, response_json: Json) -> Result:
+    """Translates a Txn response into the equivalent v2 result."""
+    ((body,),) = (response.values() for response in response_json["responses"])
     before = None
     for kv in (*body.get("kvs", ()), *body.get("prev_kvs", ()), body.get("prev_kv")):
         if kv is not None:
             before = b64decode(kv["value"]).decode(), int(kv["mod_revision"])
-    if "succeeded" in answer and (before is not None or kind in ("put", "create")):
-        revision = int(answer["header"]["revision"])
+    if "succeeded" in response_json and (before is not None or kind in ("put", "create")):
+        revision = int(response_json["header"]["revision"])
         return Result(index=0 if kind == "read" else revision, before=before)
     if before is None:
         return Result(100)
@@ -87,39 +87,44 @@ def _parse_result(kind: Kind, answer: Json) -> Result:
 
 
 class UniqueWriter(Client):
-    """Writes two keys at once, which nobody writes again."""
+    """Writes two new keys in one transaction. They are never written again."""
 
     _number = 0
 
     async def work(self) -> None:
         self._number += 1
         keys = [f"/v3/kept/{self.name}/{self._number}{half}" for half in "ab"]
-        invoked, returned, revision = self.context.now(), None, 0
-        answer = await self.call("kv/txn", success=[_put(key, key) for key in keys])
-        if answer is not None:
-            returned, revision = self.context.now(), int(answer["header"]["revision"])
+        invoked = self.context.now()
+        returned = None
+        revision = 0
+        response_json = await self.call("kv/txn", success=[_put(key, key) for key in keys])
+        if response_json is not None:
+            returned = self.context.now()
+            revision = int(response_json["header"]["revision"])
         self.context.history.unique_writes += [
             UniqueWrite(key, key, invoked, returned, revision) for key in keys
         ]
 
 
 async def read_prefix(port: int, directory: str, number: str) -> dict[str, tuple[str, int]]:
-    """All keys below a directory, with value and the `number` that is asked for."""
-    answer = parsed(await send_request(port, "POST", "/v3/kv/range", 30, range_below(directory)))
+    """Returns the value and the revision field `number` of each key below `directory`."""
+    response_json = parsed(
+        await send_request(port, "POST", "/v3/kv/range", 30, range_below(directory))
+    )
     return {
         b64decode(kv["key"]).decode(): (b64decode(kv["value"]).decode(), int(kv[number]))
-        for kv in answer.get("kvs", ())
+        for kv in response_json.get("kvs", ())
     }
 
 
 async def last_revision(port: int) -> int:
-    """That of the last write."""
-    answer = await send_request(port, "POST", "/v3/kv/range", 30, range_below("/v3/"))
-    return int(parsed(answer)["header"]["revision"])
+    """Returns the revision of the last write."""
+    response_json = await send_request(port, "POST", "/v3/kv/range", 30, range_below("/v3/"))
+    return int(parsed(response_json)["header"]["revision"])
 
 
 async def hash_kv(port: int) -> tuple[int, int]:
-    """Return a member's HashKV and compaction revision; the JSON gateway has no route for it."""
+    """Returns a member's HashKV and compaction revision, which the JSON gateway lacks."""
 
     def call() -> HashKVResponse:
         with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
@@ -131,36 +136,39 @@ async def hash_kv(port: int) -> tuple[int, int]:
 
 
 class Locks(Client):
-    """Takes the lock with a lease, keeps that alive for a while, and revokes it or lets it end."""
+    """Acquires the lock with a lease, renews it for a while, then revokes it or lets it expire."""
 
     async def work(self) -> None:
-        asked = self.context.now()
+        sent_at = self.context.now()
         granted = await self.call("lease/grant", TTL=TTL)
         if not granted:
             return
-        lease, holds = granted["ID"], self.context.history.holds
+        lease = granted["ID"]
+        holds = self.context.history.holds
         free = {"key": encoded(LOCK), "target": "CREATE", "create_revision": 0}
         taken = await self.call("kv/txn", compare=[free], success=[_put(LOCK, lease, lease=lease)])
         if taken and "succeeded" in taken:
-            place, fence = len(holds), int(taken["header"]["revision"])
-            holds.append(Hold(lease, fence, self.context.now(), asked + TTL))
+            position = len(holds)
+            fence = int(taken["header"]["revision"])
+            holds.append(Hold(lease, fence, self.context.now(), sent_at + TTL))
             while self.rng.random() < 0.8:
                 await asyncio.sleep(self.rng.random() * 0.5)
-                asked = self.context.now()
-                kept = await self.call("lease/keepalive", ID=lease)
-                if not kept or "TTL" not in kept["result"]:
+                sent_at = self.context.now()
+                renewed = await self.call("lease/keepalive", ID=lease)
+                if not renewed or "TTL" not in renewed["result"]:
                     break
-                holds[place] = msgspec.structs.replace(holds[place], expires=asked + TTL)
+                holds[position] = msgspec.structs.replace(holds[position], expires=sent_at + TTL)
             if self.rng.random() < 0.3:
                 return
-            holds[place] = msgspec.structs.replace(holds[place], released=self.context.now())
+            holds[position] = msgspec.structs.replace(holds[position], released=self.context.now())
         await self.call("lease/revoke", ID=lease)
 
 
 class Compactor(Client):
-    """Compacts what the first watcher has seen, so that at least one misses nothing.
+    """Compacts up to what the first watcher has seen, so that this watcher misses nothing.
 
-    Never at a deletion: watches from there on would miss it, as in etcd before 3.4.34.
+    It never compacts at a deletion. A watch from that revision would miss it, as in etcd before
+    3.4.34.
     """
 
     async def work(self) -> None:
@@ -171,10 +179,10 @@ class Compactor(Client):
 
 
 class RevisionWatcher(Watcher):
-    """Watches everything, always on a stream."""
+    """Watches all keys on a stream."""
 
-    def __init__(self, name: str, site: ClientContext, seed: int) -> None:
-        super().__init__(name, site, seed, DIRECTORY, 2, streaming=True)
+    def __init__(self, name: str, context: ClientContext, seed: int) -> None:
+        super().__init__(name, context, seed, DIRECTORY, 2, streaming=True)
 
     async def listen(self) -> None:
         wanted = range_below("/v3/") | {"start_revision": self.seen.reached + 1}
@@ -195,7 +203,7 @@ class RevisionWatcher(Watcher):
 
 
 def revisions(events: Sequence[Json]) -> Iterator[Event]:
-    """One event for each revision."""
+    """Yields one event for each revision."""
     for revision, group in groupby(events, lambda event: int(event["kv"]["mod_revision"])):
         changes = list(group)
         action = "delete" if "type" in changes[0] else "set"

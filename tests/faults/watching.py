@@ -1,4 +1,4 @@
-"""Clients that watch all that is written, and go on after every reconnect where they were."""
+"""This module defines v2 watch clients that resume at their last index after each reconnect."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.faults.workload import Client, ClientContext
 from tests.harness.http1 import Response
 
 IDLE_TIMEOUT_SECONDS: Final = 1.5
-"""Seconds without an event after which a watcher asks another member."""
+"""A watcher switches to another member after this long without an event."""
 
 DIRECTORIES: Final = ("registers", "kept", "queues", "locks")
 
@@ -20,29 +20,29 @@ DIRECTORIES: Final = ("registers", "kept", "queues", "locks")
 class Watcher(Client):
     """Watches one directory from index `since` on.
 
-    A stream that begins in the past delivers one event only (contract 10.3), so a streaming
-    watcher catches up with long polls, event by event, until the member has no more to tell.
+    A stream that starts in the past delivers only one event (v2 contract 10.3). A streaming watcher
+    therefore catches up with one long poll per event before it opens the stream.
     """
 
     def __init__(
         self,
         name: str,
-        site: ClientContext,
+        context: ClientContext,
         seed: int,
         directory: str,
         since: int,
         *,
         streaming: bool,
     ) -> None:
-        super().__init__(name, site, seed)
+        super().__init__(name, context, seed)
         self.seen = WatchLog(f"{name} {directory}", since, reached=since - 1)
         self._directory = directory
         self._streaming = streaming
         self._catching_up = True
-        site.history.watched.append(self.seen)
+        context.history.watched.append(self.seen)
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Watch until told to stop."""
+        """Watches until `stop` is set."""
         watching = asyncio.ensure_future(self._watch())
         stopped = asyncio.ensure_future(stop.wait())
         await asyncio.wait({watching, stopped}, return_when=asyncio.FIRST_COMPLETED)
@@ -66,20 +66,20 @@ class Watcher(Client):
             await asyncio.sleep(0.05)
 
     async def listen(self) -> None:
-        """Take some events. Raises NotSent and Unanswered."""
+        """Receives some events. Raises NotSent or NoResponse."""
         if self._streaming and not self._catching_up:
             await self._stream()
         else:
             await self._poll()
 
     def reconnect(self) -> None:
-        """Go on at another member."""
+        """Switches to another member and starts catching up."""
         self.seen.reconnects += 1
         self._catching_up = True
         self.switch_member()
 
     async def _poll(self) -> None:
-        """One event; silence means that a stream can take over."""
+        """Long-polls for one event. A timeout means that the watcher has caught up."""
         try:
             response = await self.connection.request(
                 "GET", self._target(), timeout=IDLE_TIMEOUT_SECONDS
@@ -97,7 +97,8 @@ class Watcher(Client):
             self._on_error(response, parsed(response))
 
     async def _stream(self) -> None:
-        target, registered = self._target() + "&stream=true", 0
+        target = self._target() + "&stream=true"
+        registered = 0
         async for part in self.connection.stream(target, IDLE_TIMEOUT_SECONDS):
             if isinstance(part, Response):
                 if part.status != 200:
@@ -132,8 +133,9 @@ class Watcher(Client):
 
 
 async def retained_events(port: int, directory: str, upto: int) -> list[Event]:
-    """What the member's history (its last 1000 indexes) still has of a directory, oldest first."""
-    since, events = max(1, upto - 990), list[Event]()
+    """Returns a directory's events from the member's history of 1000 indexes, oldest first."""
+    since = max(1, upto - 990)
+    events = list[Event]()
     while since <= upto:
         target = f"/v2/keys/{directory}?wait=true&recursive=true&waitIndex={since}"
         try:

@@ -1,4 +1,4 @@
-"""Clients that read and write keys, and remember what they were told."""
+"""This module defines the campaign's v2 clients, which read and write keys and record results."""
 
 from __future__ import annotations
 
@@ -28,23 +28,23 @@ from vard_http.v3.mvcc.errors import (
 
 KEYS: Final = 4
 OPERATIONS_PER_KEY: Final = 60
-"""Then a new key takes its place: a search over a history grows with its length."""
+"""A new key is used after this many operations, to bound the linearizability search."""
 
 REJECTION_CODES: Final = frozenset({100, 101, 105})
 NO_OP_STATUSES: Final = frozenset({NOT_FOUND, OUT_OF_RANGE})
-"""Statuses of v3: a lease that has ended, a revision that was compacted before."""
+"""These v3 statuses mean that a lease had expired or a revision was already compacted."""
 UNKNOWN_OUTCOME_STATUSES: Final = frozenset({UNKNOWN, RESOURCE_EXHAUSTED, UNAVAILABLE})
 _COMPARED: Final = re.compile(r"\[(\S*) != (\S*)\]")
 
 
 class ClientContext(Struct):
-    """What all clients of a campaign share: the members' client ports by name, and the history."""
+    """Holds what all clients share: the members' client ports by name, and the history."""
 
     ports: Mapping[str, int]
     history: History
     started: float
     pause: float = 0.02
-    """Seconds that a client rests after each operation, on average."""
+    """A client waits this many seconds between operations, on average."""
     quorum_reads: bool = True
 
     def now(self) -> float:
@@ -52,21 +52,21 @@ class ClientContext(Struct):
 
 
 class Client(ABC):
-    """Speaks to one member at a time, and to another after trouble or at random."""
+    """Uses one member at a time, and switches to another after an error or at random."""
 
-    def __init__(self, name: str, site: ClientContext, seed: int) -> None:
+    def __init__(self, name: str, context: ClientContext, seed: int) -> None:
         self.name = name
-        self.context = site
+        self.context = context
         self.rng = random.Random(f"{seed} {name}")
-        self._member = self.rng.choice(list(site.ports))
-        self.connection = Connection(site.ports[self._member])
+        self._member = self.rng.choice(list(context.ports))
+        self.connection = Connection(context.ports[self._member])
 
     @property
     def member(self) -> str:
         return self._member
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Work until told to stop."""
+        """Runs operations until `stop` is set."""
         while not stop.is_set():
             try:
                 await self.work()
@@ -77,10 +77,10 @@ class Client(ABC):
 
     @abstractmethod
     async def work(self) -> None:
-        """One operation."""
+        """Runs one operation."""
 
     def switch_member(self) -> None:
-        """Go to another member."""
+        """Reconnects to a random member."""
         self.connection.close()
         self._member = self.rng.choice(list(self.context.ports))
         self.connection = Connection(self.context.ports[self._member])
@@ -88,9 +88,9 @@ class Client(ABC):
     async def request_v2(
         self, method: str, target: str, fields: Mapping[str, object] | None = None
     ) -> tuple[int, Any, Response] | None:
-        """Error code (0 if there is none), JSON and answer; None if nobody knows what happened.
+        """Returns the error code or 0, the JSON body and the response. Raises NotSent.
 
-        Raises NotSent.
+        Returns None if the outcome is unknown.
         """
         try:
             response = await self.connection.request(method, target, fields)
@@ -111,37 +111,38 @@ class Client(ABC):
         return None
 
     async def call(self, path: str, **message: object) -> Any:
-        """What v3 answers, empty if there was nothing to do; None if nobody knows what happened.
-
-        Raises NotSent.
-        """
+        """Returns the v3 response, {} for a no-op, or None if unknown. Raises NotSent."""
         try:
             response = await self.connection.request("POST", f"/v3/{path}", message)
         except NoResponse:
             self.switch_member()
             return None
-        answer = parsed(response)
+        result = parsed(response)
         if response.status == 200:
-            return answer
-        error = answer.get("error")  # that of a stream is an object
-        code = error["grpc_code"] if isinstance(error, dict) else answer.get("code")
+            return result
+        error = result.get("error")  # a stream reports an object
+        code = error["grpc_code"] if isinstance(error, dict) else result.get("code")
         if code in NO_OP_STATUSES:
             return {}
         if code not in UNKNOWN_OUTCOME_STATUSES:
             self.context.history.unexpected_responses.append(
-                f"{path} {message}: {response.status} {answer}"
+                f"{path} {message}: {response.status} {result}"
             )
         self._leave_full_member(response)
         return None
 
     def _leave_full_member(self, response: Response) -> None:
-        """It fails each request at once, and too many unknown outcomes cannot be checked."""
+        """Leaves a member whose disk is full.
+
+        It fails every request immediately, and too many unknown outcomes make the history
+        uncheckable.
+        """
         if DiskFull().cause in response.body:
             self.switch_member()
 
 
 class RegisterClient(Client):
-    """Reads and writes a few keys in all ways that the API has."""
+    """Reads and writes a few keys with every kind of request in the API."""
 
     directory = "registers"
     _WEIGHTS: Final[Mapping[Kind, int]] = {
@@ -154,34 +155,37 @@ class RegisterClient(Client):
         "delete": 4,
     }
 
-    def __init__(self, name: str, site: ClientContext, seed: int, counts: dict[int, int]) -> None:
-        """`counts` is shared by all clients: how often each key's place was used."""
-        super().__init__(name, site, seed)
+    def __init__(
+        self, name: str, context: ClientContext, seed: int, counts: dict[int, int]
+    ) -> None:
+        """`counts` is shared by all clients, and counts the operations on each key slot."""
+        super().__init__(name, context, seed)
         self._counts = counts
         self._seen: dict[str, tuple[str, int]] = {}
         self._writes = 0
 
     async def work(self) -> None:
-        place = self.rng.randrange(KEYS)
-        self._counts[place] = self._counts.get(place, 0) + 1
-        key = f"{self.directory}/{self._counts[place] // OPERATIONS_PER_KEY}-{place}"
+        slot = self.rng.randrange(KEYS)
+        self._counts[slot] = self._counts.get(slot, 0) + 1
+        key = f"{self.directory}/{self._counts[slot] // OPERATIONS_PER_KEY}-{slot}"
         request = self._choose(key)
-        invoked, member = self.context.now(), self.member
-        answer = await self.attempt(key, request)
-        returned = self.context.now() if answer is not None else None
-        if answer is not None:
-            self._remember(key, request, answer)
+        invoked = self.context.now()
+        member = self.member
+        result = await self.attempt(key, request)
+        returned = self.context.now() if result is not None else None
+        if result is not None:
+            self._remember(key, request, result)
         elif request.kind == "read":
             return
-        operation = Operation(key, invoked, returned, request, answer)
+        operation = Operation(key, invoked, returned, request, result)
         self.context.history.records.append(Record(self.name, member, operation))
         if self.rng.random() < 0.1:
             self.switch_member()
 
     async def attempt(self, key: str, request: Request) -> Result | None:
-        """Carry out a request; None if nobody knows what happened. Raises NotSent."""
-        answered = await self.request_v2(*self._wire(key, request))
-        return None if answered is None else parse_result(request.kind, *answered[:2])
+        """Sends a request. Returns None if the outcome is unknown. Raises NotSent."""
+        outcome = await self.request_v2(*self._wire(key, request))
+        return None if outcome is None else parse_result(request.kind, *outcome[:2])
 
     def _choose(self, key: str) -> Request:
         kinds, weights = zip(*self._WEIGHTS.items(), strict=True)
@@ -214,15 +218,15 @@ class RegisterClient(Client):
                 return "PUT", target, {"value": request.value, "prevIndex": request.expected_index}
         return "PUT", target, {"value": request.value}
 
-    def _remember(self, key: str, request: Request, answer: Result) -> None:
-        if answer.code == 0 and request.kind == "read" and answer.before is not None:
-            self._seen[key] = answer.before
-        elif answer.code == 0 and request.value:
-            self._seen[key] = (request.value, answer.index)
+    def _remember(self, key: str, request: Request, result: Result) -> None:
+        if result.code == 0 and request.kind == "read" and result.before is not None:
+            self._seen[key] = result.before
+        elif result.code == 0 and request.value:
+            self._seen[key] = (request.value, result.index)
 
 
 def parse_result(kind: Kind, code: int, body: Any) -> Result:
-    """What an answer says of the key."""
+    """Extracts the register's result from a response."""
     if code == 101:
         compared = _COMPARED.search(body["cause"])
         return Result(code, actual=compared[2] if compared else "")
@@ -238,10 +242,10 @@ def parse_result(kind: Kind, code: int, body: Any) -> Result:
 
 
 class UniqueWriteClient(Client):
-    """Writes keys that nobody writes again, half of them with POST."""
+    """Writes keys that are never written again, half of them with POST."""
 
-    def __init__(self, name: str, site: ClientContext, seed: int) -> None:
-        super().__init__(name, site, seed)
+    def __init__(self, name: str, context: ClientContext, seed: int) -> None:
+        super().__init__(name, context, seed)
         self._number = 0
 
     async def work(self) -> None:
@@ -252,14 +256,15 @@ class UniqueWriteClient(Client):
         key = parent or f"/kept/{self.name}/{self._number}"
         invoked = self.context.now()
         method = "POST" if posting else "PUT"
-        answered = await self.request_v2(method, f"/v2/keys{key}", {"value": value})
-        if answered is None:
-            promise = UniqueWrite(key, value, invoked, None, 0, parent)
-        elif answered[0]:
-            self.context.history.unexpected_responses.append(f"{method} {key}: {answered[1]}")
+        outcome = await self.request_v2(method, f"/v2/keys{key}", {"value": value})
+        if outcome is None:
+            write = UniqueWrite(key, value, invoked, None, 0, parent)
+        elif outcome[0]:
+            self.context.history.unexpected_responses.append(f"{method} {key}: {outcome[1]}")
             return
         else:
-            node = answered[1]["node"]
-            returned, index = self.context.now(), node["modifiedIndex"]
-            promise = UniqueWrite(node["key"], value, invoked, returned, index, parent)
-        self.context.history.unique_writes.append(promise)
+            node = outcome[1]["node"]
+            returned = self.context.now()
+            index = node["modifiedIndex"]
+            write = UniqueWrite(node["key"], value, invoked, returned, index, parent)
+        self.context.history.unique_writes.append(write)

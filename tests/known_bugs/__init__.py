@@ -1,8 +1,11 @@
-"""A test for each bug that others found in systems of this kind, named for it.
+"""These tests check that vard_http does not have bugs that were found in similar systems.
 
-test_vard.py has the rows of Fonseca et al. (EuroSys 2017), test_vard_shim.py what else is in vard,
-test_raft_membership.py the single-server changes of 2015, test_etcd.py and test_pysyncobj.py those
-of etcd and PySyncObj. docs/verification.md lists them all with their sources, and where other tests
-look further: full disks (tests/cluster/test_full_disk.py), strangers on the peer port
-(tests/cluster/test_hostile_peers.py), syncs (tests/unit/storage/test_crash.py).
+Each test is named after the original bug. Its docstring cites the source, and after "Here:" says
+what the bug would cause in vard_http.
+
+test_vard.py covers the vard bugs in Fonseca et al. (EuroSys 2017), test_vard_shim.py other bugs in
+vard, test_raft_membership.py the membership bug of 2015, and test_etcd.py and test_pysyncobj.py the
+bugs of those projects. Related tests cover full disks (tests/cluster/test_full_disk.py), untrusted
+clients on the peer port (tests/cluster/test_hostile_peers.py) and syncs
+(tests/unit/storage/test_crash.py).
 """

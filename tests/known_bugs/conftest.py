@@ -1,3 +1,5 @@
+"""This module makes the three-member cluster fixture available to these tests."""
+
 from __future__ import annotations
 
 from tests.unit.replica.conftest import trio

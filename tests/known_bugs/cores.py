@@ -1,4 +1,4 @@
-"""Cores without disks or clocks, whose messages go only where a test lets them."""
+"""This module runs Raft cores without disks or clocks, and lets a test route their messages."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from vard_http.raft.state import Role
 
 
 class Cores:
-    """Servers by id. `committed` is what each has committed, by index."""
+    """Holds the servers by ID. `committed` has each server's committed entries by index."""
 
     def __init__(
         self, ids: Iterable[int], configuration: Configuration, settings: Settings
@@ -22,7 +22,7 @@ class Cores:
         return self.servers[me]
 
     def deliver(self, among: Collection[int], *, copies: int = 1, rounds: int = 1000) -> None:
-        """Carry messages between these servers until they have no more to say; others are lost."""
+        """Delivers messages among these servers until they are idle. Drops all other messages."""
         for _ in range(rounds):
             sent = [(me, to, message) for me in among for to, message in self._take_messages(me)]
             if not sent:
@@ -34,9 +34,9 @@ class Cores:
     def campaign(
         self, me: int, among: Collection[int], *, copies: int = 1, rounds: int = 1000
     ) -> None:
-        """Let a server's election timer fire when the others have heard nothing for as long.
+        """Fires a server's election timer after the same silence at all servers in `among`.
 
-        Two rounds bring it the votes, but nobody what it says as leader.
+        With `rounds=2` it collects the votes, but its first messages as leader are not delivered.
         """
         due = max(self.servers[node].deadline() for node in among)
         for node in among:
@@ -45,12 +45,12 @@ class Cores:
         self.deliver(among, copies=copies, rounds=rounds)
 
     def heartbeat(self, leader: int) -> None:
-        """Let a leader speak to those it has not heard of yet."""
+        """Fires a leader's heartbeat timer, so that it probes new servers."""
         raft = self.servers[leader]
         raft.tick(raft.state.heartbeat_deadline)
 
     def leaders(self, term: int) -> list[int]:
-        """Who leads in this term."""
+        """Returns the servers that lead this term."""
         return [
             me
             for me, raft in self.servers.items()

@@ -1,4 +1,4 @@
-"""Directories as a crash would leave them, and what is in them."""
+"""This module copies a data directory as a crash would leave it, and reads such copies."""
 
 from __future__ import annotations
 
@@ -16,12 +16,13 @@ from vard_http.v2.store import Store
 
 
 class Crashes:
-    """Copies `directory` after each of its transactions, and within those of several statements."""
+    """Copies `directory` after each transaction, and inside each multi-statement transaction."""
 
     def __init__(self, directory: Path, patch: pytest.MonkeyPatch) -> None:
         self.copies: list[Path] = []
         self._directory = directory
-        original, write = Database.transaction, Database.write
+        original = Database.transaction
+        write = Database.write
 
         @contextmanager
         def transaction(database: Database, size: int = 0) -> Iterator[Connection]:
@@ -45,12 +46,12 @@ class Crashes:
 
 
 def after_restart(directory: Path) -> Content:
-    """What a member that starts here would come to, its whole log applied."""
+    """Returns the state that a member would reach from this directory by applying its log."""
     return read_member(directory)
 
 
 def values(store: Store, directory: bytes) -> dict[bytes, bytes]:
-    """The files right below a directory of keys."""
+    """Returns the values of the keys directly below `directory`."""
     found = store.peek(directory)
     children = getattr(found, "children", {})
     return {name: node.value for name, node in children.items() if node.value is not None}

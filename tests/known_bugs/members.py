@@ -1,4 +1,4 @@
-"""A member of its own, and what is asked of it."""
+"""This module runs a single in-process member and sends requests to it."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from vard_http.v2.store import Event
 
 
 async def send_raw(port: int, data: bytes) -> bytes:
-    """Send bytes and read until the member hangs up."""
+    """Sends bytes and reads until the member closes the connection."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(data)
-    answer = await reader.read()
+    response = await reader.read()
     writer.close()
-    return answer
+    return response
 
 
 GET = b"GET /v2/keys/%b HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
@@ -35,7 +35,7 @@ GET = b"GET /v2/keys/%b HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
 async def single_member(
     directory: Path, snapshot_count: int = 100_000
 ) -> AsyncIterator[ServerReplica]:
-    """A cluster of one in `directory`, new or not."""
+    """Runs a one-member cluster in `directory`, which may be new or hold existing data."""
     storage = open_storage(directory, None) if exists(directory) else new_storage(directory)
     node = make_replica(storage, snapshot_count=snapshot_count, catch_up_entries=5)
     node.start()
@@ -47,10 +47,11 @@ async def single_member(
 
 
 async def write(node: ServerReplica, count: int, first: int = 0) -> dict[bytes, bytes]:
-    """So many acknowledged writes, one after the other."""
+    """Performs `count` acknowledged writes in sequence, and returns them."""
     written = {}
     for number in range(first, first + count):
-        name, value = b"%d" % number, b"value %d" % number
+        name = b"%d" % number
+        value = b"value %d" % number
         assert isinstance(await propose(node, put(value, b"/1/w/" + name)), Event)
         written[name] = value
     return written

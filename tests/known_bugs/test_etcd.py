@@ -1,4 +1,4 @@
-"""What was wrong with etcd, in its v2 and v3 stores and around them."""
+"""These tests check for bugs that etcd once had, in its v2 and v3 stores and around them."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from vard_http.v2.store.event_history import MAX_HISTORY_EVENTS
 
 
 def busy_store(events: int) -> Store:
-    """So many events below /1/q: sets, deletes, whole directories, expiries."""
+    """Returns a store with this many set and delete events below /1/q."""
     store = Store()
     while store.index < events:
         number = store.index
@@ -49,15 +49,15 @@ def busy_store(events: int) -> Store:
 
 
 def follow(store: Store, since: int, renew: Callable[[Store], Store]) -> list[int]:
-    """The events that a client gets that asks for each next one on a connection of its own."""
-    got: list[int] = []
+    """Returns the indexes that a client receives if it opens a new watch for each event."""
+    indexes: list[int] = []
     while True:
-        heard, watcher = watch(store, b"/1/q", recursive=True, since=since)
-        if not heard.events:
+        received, watcher = watch(store, b"/1/q", recursive=True, since=since)
+        if not received.events:
             watcher.cancel()
-            return got
-        got.append(heard.events[0].index)
-        since = got[-1] + 1
+            return indexes
+        indexes.append(received.events[0].index)
+        since = indexes[-1] + 1
         if since % 97 == 0:
             store = renew(store)
 
@@ -76,25 +76,26 @@ def test_etcd_watch_events_are_lost_or_come_twice_around_a_reconnect(
 
 
 def test_etcd_watch_events_are_lost_around_a_compaction() -> None:
-    """etcd#18089, #19179: a delete at the very revision of the compaction is left out.
+    """etcd#18089, #19179: a delete at exactly the compaction revision was left out.
 
-    Here: at the oldest event that is kept a client would miss one, and hear nothing of it.
+    Here: a client would silently miss the oldest retained event.
     """
     for last in range(MAX_HISTORY_EVENTS + 1, MAX_HISTORY_EVENTS + 9):
         store = load(dump(busy_store(last)))
         oldest = last - MAX_HISTORY_EVENTS + 1
         assert follow(store, oldest, lambda same: same) == list(range(oldest, last + 1))
-        with pytest.raises(StoreError) as refused:
+        with pytest.raises(StoreError) as rejected:
             watch(store, b"/1/q", recursive=True, since=oldest - 1)
-        assert refused.value.code == 401
+        assert rejected.value.code == 401
 
 
 def test_etcd_a_watch_misses_what_happened_while_its_member_was_away() -> None:
-    """etcd#15271, and its v2 store: a member restored from a snapshot tells its watchers nothing.
+    """etcd#15271, and its v2 store: restoring a snapshot did not notify the watchers.
 
-    Here: a stream on a member that slept would have a hole of which nobody tells.
+    Here: a stream on a lagging member would have a silent gap.
     """
-    behind, ahead = busy_store(100), busy_store(600)
+    behind = busy_store(100)
+    ahead = busy_store(600)
     stream, _ = watch(behind, b"/1/q", recursive=True, stream=True)
     once, _ = watch(behind, b"/1/q", recursive=True, since=300)
     behind.restore(dump(ahead))
@@ -109,17 +110,17 @@ def test_etcd_a_watch_from_a_future_index_gets_events_from_before_it() -> None:
     Here: a client that knows of a later write would act on an earlier one.
     """
     store = busy_store(50)
-    heard, _ = watch(store, b"/1/q", recursive=True, stream=True, since=80)
+    received, _ = watch(store, b"/1/q", recursive=True, stream=True, since=80)
     while store.index < 90:
         store.set(b"/1/q/x", b"", now=NOW)
-    assert [event.index for event in heard.events] == list(range(80, 91))
+    assert [event.index for event in received.events] == list(range(80, 91))
 
 
 def test_etcd_a_lock_without_fencing_lets_two_work_at_once() -> None:
-    """Jepsen, etcd 3.4.3 (2020): whoever pauses for longer than its lease works on without a lock.
+    """Jepsen, etcd 3.4.3 (2020): a client that pauses beyond its lease continues without the lock.
 
-    Here: so would users of a TTL; but the index of the lock is a fencing token, which a resource
-    below /v2/keys checks itself (prevIndex), and any other one can compare.
+    Here: the same applies to a TTL, but the lock's index is a fencing token. A key below /v2/keys
+    can check it with prevIndex, and any other resource can compare it.
     """
     store = Store()
     first = apply(store, Create(NOW, b"/1/lock", b"a", expires=NOW + SECOND))
@@ -128,22 +129,23 @@ def test_etcd_a_lock_without_fencing_lets_two_work_at_once() -> None:
     assert first is not None
     assert second is not None
     assert first.index < second.index
-    # The first one wakes up, and would renew the lock, then write what it guards.
+    # The first holder resumes, and tries to renew the lock and to write the guarded key.
     for path in (b"/1/lock", b"/1/guarded"):
         store.set(b"/1/guarded", b"of b", now=NOW)
         late = CompareAndSwap(NOW + 3 * SECOND, path, b"a", prev_index=first.index)
-        with pytest.raises(StoreError) as refused:
+        with pytest.raises(StoreError) as rejected:
             apply(store, late)
-        assert refused.value.code == 101
+        assert rejected.value.code == 101
 
 
 async def test_etcd_a_crash_between_apply_and_index_update_applies_twice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """etcd 3.5.0 to 3.5.2 (postmortem "v3.5 data inconsistency"), #13766: the applied index was
-    saved apart from its data.
+    """etcd#13766, 3.5.0 to 3.5.2: the applied index was saved separately from its data.
 
-    Here: keys made in order (POST) would be made twice on one member, which differs from then on.
+    See the postmortem "v3.5 data inconsistency".
+
+    Here: one member would create in-order keys (POST) twice, and diverge from the others.
     """
     storage = new_storage(tmp_path / "data")
     node = make_replica(storage, snapshot_count=8, catch_up_entries=2)
@@ -167,7 +169,7 @@ async def test_etcd_a_crash_between_apply_and_index_update_applies_twice(
 
 
 class StuckDisk:
-    """A storage whose appends stand still from the moment that `go` is cleared."""
+    """Blocks a storage's appends while `go` is cleared."""
 
     def __init__(self, storage: Storage, patch: pytest.MonkeyPatch) -> None:
         self.go = threading.Event()
@@ -184,29 +186,29 @@ class StuckDisk:
 async def test_etcd_a_leader_with_a_stuck_disk_keeps_leading(
     trio: list[ServerReplica], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """etcd#15247, #7312: heartbeats go on while not a single write can be made durable.
+    """etcd#15247, #7312: heartbeats continued although no write could be persisted.
 
-    Here: every write would wait until it times out, for as long as the disk stands still.
+    Here: every write would time out for as long as the disk hangs.
     """
-    stuck = next(node for node in trio if node.is_leader)
-    others = [node for node in trio if node is not stuck]
-    disk = StuckDisk(stuck.storage, monkeypatch)
-    await propose(stuck)
-    await propose(stuck)
+    stuck_leader = next(node for node in trio if node.is_leader)
+    others = [node for node in trio if node is not stuck_leader]
+    disk = StuckDisk(stuck_leader.storage, monkeypatch)
+    await propose(stuck_leader)
+    await propose(stuck_leader)
     disk.go.clear()
-    lost = propose(stuck, put(b"stuck"))
+    lost = propose(stuck_leader, put(b"stuck"))
     await until(lambda: any(node.is_leader for node in others))
     assert isinstance(await propose(others[0], put(b"on")), Event)
     assert not lost.done()
     disk.go.set()
-    await until(lambda: not stuck.is_leader)
+    await until(lambda: not stuck_leader.is_leader)
     await until(lambda: len({digest(node.store) for node in trio}) == 1)
 
 
 async def test_etcd_a_single_node_acknowledges_before_its_log_is_safe(tmp_path: Path) -> None:
-    """etcd#14370: with one member, committed entries were applied while the WAL was written.
+    """etcd#14370: a single member applied committed entries while it still wrote the WAL.
 
-    Here: a power cut right after the answer would take the write back.
+    Here: a power cut right after the response would lose the write.
     """
     data = tmp_path / "data"
     node = make_replica(new_storage(data))
@@ -216,27 +218,27 @@ async def test_etcd_a_single_node_acknowledges_before_its_log_is_safe(tmp_path: 
     for number in range(5):
         done = asyncio.Event()
 
-        def answered(_: object, number: int = number, done: asyncio.Event = done) -> None:
+        def on_applied(_: object, number: int = number, done: asyncio.Event = done) -> None:
             copies.append(shutil.copytree(data, tmp_path / f"{number}"))
             done.set()
 
-        node.propose(put(b"v", b"/1/%d" % number), answered)
+        node.propose(put(b"v", b"/1/%d" % number), on_applied)
         await done.wait()
     await node.stop()
     for number, copy in enumerate(copies):
         assert after_restart(copy).store.peek(b"/1/%d" % number) is not None
 
 
-def test_etcd_a_leader_that_was_paused_answers_a_read_with_old_data() -> None:
-    """etcd#20418: a leader that woke up served reads by what it knew before.
+def test_etcd_a_paused_leader_serves_a_stale_read() -> None:
+    """etcd#20418: a leader that resumed after a pause served reads from its old state.
 
-    Here: a quorum read would miss a write that was acknowledged while this member slept.
+    Here: a quorum read would miss a write that was acknowledged during the pause.
     """
     raft = leader(log=entries(1), term=1, commit=1)
     for follower in (2, 3):
         raft.step(follower, AppendEntriesReply(raft.term, True, raft.state.log.last_index))
     drain_ready(raft)
-    # It sleeps. The clock, answers of before, a client's read and the new leader's word all wait.
+    # The leader pauses. Old replies, a client's read and the new leader's message queue up.
     raft.read_index(7)
     for follower in (2, 3):
         raft.step(follower, AppendEntriesReply(raft.term, True, raft.state.log.last_index))
@@ -247,7 +249,7 @@ def test_etcd_a_leader_that_was_paused_answers_a_read_with_old_data() -> None:
     assert not raft.is_leader
 
 
-async def test_etcd_a_leader_that_is_cut_off_answers_reads_with_old_data(
+async def test_etcd_a_partitioned_leader_serves_a_stale_read(
     trio: list[ServerReplica],
 ) -> None:
     """Jepsen, etcd 0.4.1 (2014); etcd#20418.

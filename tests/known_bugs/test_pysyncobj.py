@@ -1,4 +1,4 @@
-"""What was wrong with PySyncObj, the best known Raft in Python."""
+"""These tests check for bugs found in PySyncObj, the best-known Raft library for Python."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FIVE = Configuration((1, 2, 3, 4, 5))
 
 
 class Copying(Network):
-    """Copies a server's directory whenever it gives its vote, as a power cut would find it."""
+    """Records a server's hard state on disk at the moment when it sends a vote."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__()
@@ -54,10 +54,10 @@ async def test_pysyncobj_84_201_term_and_vote_are_lost_in_a_restart(tmp_path: Pa
 
 
 def test_pysyncobj_a_vote_that_comes_twice_counts_twice() -> None:
-    """PySyncObj 0.3.14, syncobj.py: votes are counted and not attributed to who gave them.
+    """PySyncObj 0.3.14, syncobj.py: votes are counted without recording the voter.
 
-    Here: in a network that repeats packets, two servers of five would elect a leader, and the other
-    three another one.
+    Here: on a network that duplicates packets, two of five servers would elect one leader and the
+    other three another.
     """
     for pre_vote in (True, False):
         settings = Settings(initial_election_advance=False, pre_vote=pre_vote)
@@ -70,10 +70,9 @@ def test_pysyncobj_a_vote_that_comes_twice_counts_twice() -> None:
 
 
 def test_pysyncobj_a_late_append_entries_cuts_off_what_came_after_it() -> None:
-    """PySyncObj 0.3.14, syncobj.py: everything after prevLogIndex goes, even where entries match.
+    """PySyncObj 0.3.14, syncobj.py: even matching entries after prevLogIndex are deleted.
 
-    Here: of entries that the follower has acknowledged, and the leader has committed, a repeated
-    packet would leave too few copies.
+    Here: a duplicated packet would leave too few copies of committed entries.
     """
     raft = server(term=1)
     log = tuple(entries(1, 1, 1, 1))

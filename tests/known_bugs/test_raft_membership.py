@@ -1,4 +1,4 @@
-"""The bug in Raft's single-server membership changes."""
+"""These tests check for the 2015 bug in Raft's single-server membership changes."""
 
 from __future__ import annotations
 
@@ -15,14 +15,16 @@ SETTINGS = Settings(initial_election_advance=False, pre_vote=False)
 
 
 def change(cores: Cores, leader: int, wanted: Change) -> None:
-    """Have a leader try to change the members; it may refuse."""
+    """Proposes a membership change at a leader, which may reject it."""
     with contextlib.suppress(ChangeRejected):
         cores[leader].propose_change(wanted)
 
 
 def play() -> Cores:
-    """1 leads and appends "add 5", which only 5 gets. 2 is elected by 3 and 4, and would remove 1
-    with the help of 3. Then 1, elected by 4 and 5, commits with them.
+    """Runs the schedule that exposes the bug.
+
+    Server 1 leads and appends "add 5", which only 5 receives. Servers 3 and 4 elect 2, which tries
+    to remove 1 with the help of 3. Then 4 and 5 elect 1, which commits with them.
     """
     cores = Cores((1, 2, 3, 4, 5), FOUR, SETTINGS)
     cores.campaign(1, (1, 2, 3, 4))
@@ -31,11 +33,11 @@ def play() -> Cores:
     cores.deliver((1, 5))
     cores.campaign(2, (2, 3, 4), rounds=2)
     assert cores.leaders(2) == [2]
-    # The no-op with which 2 began has reached nobody when it is asked to remove 1.
+    # Server 2's no-op has not been replicated when it is to remove 1.
     change(cores, 2, Change("remove", 1))
     cores[2].propose([Proposal(NORMAL, b"of 2")])
     cores.deliver((2, 3))
-    cores.campaign(1, (1, 4, 5))  # it notices that nobody follows it any more
+    cores.campaign(1, (1, 4, 5))  # it notices that it has lost its quorum
     cores.campaign(1, (1, 4, 5))  # in the term in which 4 has voted for 2
     cores.campaign(1, (1, 4, 5))
     assert cores.leaders(3) == [1]
@@ -46,7 +48,7 @@ def play() -> Cores:
 
 
 def disagreements(cores: Cores) -> list[int]:
-    """Indexes at which two servers have committed different entries."""
+    """Returns the indexes at which two servers committed different entries."""
     indexes = {index for log in cores.committed.values() for index in log}
     return sorted(
         index
@@ -67,6 +69,6 @@ def test_raft_2015_two_leaders_change_members_and_their_quorums_do_not_meet() ->
 def test_the_schedule_of_2015_breaks_a_core_without_the_rule(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """So that the test above is known to be able to fail."""
+    """This shows that the test above can fail."""
     change_at_any_time(monkeypatch)
     assert disagreements(play()) != []

@@ -1,6 +1,7 @@
-"""What was wrong with vard: V1 to V8 of Fonseca et al. (EuroSys 2017).
+"""These tests check for the vard bugs V1 to V8 of Fonseca et al. (EuroSys 2017).
 
-None of it was in the proved protocol; all of it was in the shim around it: parsing, files, sockets.
+vard is Verdi's key-value store. None of the bugs was in its verified protocol; all were in the
+unverified shim that handles parsing, files and sockets.
 """
 
 from __future__ import annotations
@@ -39,10 +40,10 @@ MIB = 1 << 20
 FRAME = 24 + 4096
 
 
-async def test_v1_a_malformed_request_ends_the_server(caplog: pytest.LogCaptureFixture) -> None:
-    """Fonseca et al., V1; uwplse/verdi#42, verdi-raft#54: an answer to a socket that is closed.
+async def test_v1_a_malformed_request_crashes_the_server(caplog: pytest.LogCaptureFixture) -> None:
+    """Fonseca et al., V1; uwplse/verdi#42, verdi-raft#54: a write to a closed socket.
 
-    Here: any stranger could end the member with one request.
+    Here: any untrusted client could crash the member with one request.
     """
     async with running_replica() as node, listening(make_service(node)) as port:
         for data in (b"GET key1 - - \n", b"GET / HTTP/1.1\r\n\r\n", b"\x00" * 100) * 10:
@@ -61,7 +62,7 @@ INJECTION = b"key1 - - \n132201621 216857 GET key2"
 def test_v2_what_is_in_a_key_or_value_becomes_a_command(key: bytes, value: bytes) -> None:
     """Fonseca et al., V2; uwplse/verdi#42, verdi-raft#54: separators were not escaped.
 
-    Here: who may write one key could write, or read, all of them.
+    Here: a client that may write one key could read or write all of them.
     """
     for name in (key, INJECTION, b"a\r\nX-Injected: 1\r\n\r\n"):
         target = "/v2/keys/dir/" + quote_from_bytes(name.replace(b"/", b"_"), safe="")
@@ -78,7 +79,7 @@ def test_v2_what_is_in_a_key_or_value_becomes_a_command(key: bytes, value: bytes
 async def test_v3_a_partial_last_record_of_the_log_prevents_the_start(tmp_path: Path) -> None:
     """Fonseca et al., V3; uwplse/verdi#38, verdi-raft#50; vard's "a cut log stops the node".
 
-    Here: a crash in the middle of a write would take the member away until somebody edits files.
+    Here: a crash in the middle of a write would keep the member down until an operator repairs it.
     """
     data = tmp_path / "data"
     async with single_member(data) as node:
@@ -97,10 +98,9 @@ async def test_v3_a_partial_last_record_of_the_log_prevents_the_start(tmp_path: 
 async def test_v4_a_crash_while_the_snapshot_is_replaced_loses_data(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Fonseca et al., V4; uwplse/verdi#39, verdi-raft#51: the old one went before the new was safe.
+    """Fonseca et al., V4; uwplse/verdi#39, verdi-raft#51: the old snapshot was deleted first.
 
-    Here: a crash at the wrong moment of a snapshot or a compaction would take acknowledged writes
-    back.
+    Here: a crash during a snapshot or a compaction would lose acknowledged writes.
     """
     data = tmp_path / "data"
     async with single_member(data, snapshot_count=10) as node:
@@ -122,7 +122,7 @@ async def test_v5_an_error_of_opening_is_taken_for_a_missing_file(
 ) -> None:
     """Fonseca et al., V5; uwplse/verdi#40, verdi-raft#52: any error meant "no snapshot".
 
-    Here: a member short of descriptors for a moment would begin anew, without its votes and data.
+    Here: a member short of descriptors for a moment would start empty, without its votes and data.
     """
     data = tmp_path / "data"
     async with single_member(data) as node:
@@ -136,9 +136,9 @@ async def test_v5_an_error_of_opening_is_taken_for_a_missing_file(
     for place in ("pathlib.Path.stat", "pathlib.Path.open", "os.open", "sqlite3.connect"):
         with monkeypatch.context() as patch:
             patch.setattr(place, fail)
-            with pytest.raises((StorageError, OSError)) as refused:
+            with pytest.raises((StorageError, OSError)) as rejected:
                 open_storage(data, None)
-        assert "holds no" not in str(refused.value)
+        assert "holds no" not in str(rejected.value)
         assert (data / "vard.db").read_bytes() == before
         assert not list(data.glob("*.new"))
     async with single_member(data) as again:
@@ -147,8 +147,9 @@ async def test_v5_an_error_of_opening_is_taken_for_a_missing_file(
 
 @asynccontextmanager
 async def pair() -> AsyncIterator[tuple[Server, Server]]:
-    """The first calls the second."""
-    one, two = Server(1), Server(2)
+    """Yields two peers, of which the first connects to the second."""
+    one = Server(1)
+    two = Server(2)
     await one.listen()
     await two.listen()
     one.transport.set_peers({2: [two.url]})
@@ -159,10 +160,10 @@ async def pair() -> AsyncIterator[tuple[Server, Server]]:
         await two.close()
 
 
-async def test_v6_a_large_packet_ends_the_server() -> None:
+async def test_v6_a_large_packet_crashes_the_server() -> None:
     """Fonseca et al., V6: packets beyond 64 KiB overran the buffer of `msg_step`.
 
-    Here: one write of the size that clients may send would end every follower.
+    Here: one write of the size that clients may send would crash every follower.
     """
     large = AppendEntries(1, 0, 0, (Entry(1, 1, NORMAL, b"x" * (10 * MIB)),), 0)
     async with pair() as (one, two):
@@ -182,7 +183,7 @@ async def test_v7_after_a_failed_send_nothing_is_sent_any_more() -> None:
         await one.say(2)
         await two.received.get()
         peer = one.transport.peers[2]
-        # Within one turn of the loop nothing is read, so the buffer fills up.
+        # Nothing is read until the event loop runs again, so the buffer fills up.
         for _ in range(2 * MAX_BUFFER_BYTES // MIB):
             one.transport.send([(2, chunk)])
         assert peer.lost_messages > 0
@@ -194,7 +195,7 @@ async def test_v7_after_a_failed_send_nothing_is_sent_any_more() -> None:
 
 
 def replicate(source: Raft, follower: Raft, me: int) -> tuple[int, int]:
-    """Carry messages between two until they are quiet: the largest one, and the most at once."""
+    """Exchanges messages until idle. Returns the largest payload and the largest burst."""
     largest = most = 0
     while True:
         sent: list[AnyMessage] = []
@@ -216,7 +217,7 @@ def replicate(source: Raft, follower: Raft, me: int) -> tuple[int, int]:
 def test_v8_a_follower_far_behind_overflows_the_stack_of_the_leader() -> None:
     """Fonseca et al., V8; uwplse/verdi#37, verdi-raft#49: 521,932 entries in one message.
 
-    Here: the member that comes back after a long time would end its leader, and the next one.
+    Here: a member that returns after a long time would crash one leader after another.
     """
     behind = 521_932
     data = b"x" * 64

@@ -1,4 +1,4 @@
-"""What else is wrong in the shim around vard's proved protocol (Shim.ml)."""
+"""These tests check for further bugs in the unverified shim (Shim.ml) of Verdi's vard store."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from vard_http.v2.store import Event
 
 
 async def test_vard_an_empty_snapshot_stops_the_node(tmp_path: Path) -> None:
-    """vard: a crash before the first byte of a snapshot leaves an empty file, on which it ends.
+    """vard: a crash before the first byte of a snapshot leaves an empty file, which it cannot load.
 
     Here: the same, whenever a crash meets a snapshot that has just begun.
     """
@@ -84,7 +84,7 @@ async def test_vard_two_restarts_without_a_snapshot_between_lose_writes(tmp_path
     ids=lambda message: type(message).__name__,
 )
 def test_vard_traffic_to_a_follower_resets_its_election_timer(message: AnyMessage) -> None:
-    """vard, Shim.ml: select's time-out begins anew with every packet, whoever sent it.
+    """vard, Shim.ml: select's timeout restarts with every packet, from any sender.
 
     Here: a follower whose clients are busy would never notice that its leader has gone.
     """
@@ -102,7 +102,7 @@ def test_vard_traffic_to_a_follower_resets_its_election_timer(message: AnyMessag
 async def test_vard_a_silent_client_blocks_the_node() -> None:
     """vard, Shim.ml: a client's request is read to its end before anything else is done.
 
-    Here: whoever connects and says half a sentence would stop the member.
+    Here: a client that sends half a request would block the member.
     """
     async with running_replica() as node, listening(make_service(node)) as port:
         halves = (
@@ -121,10 +121,10 @@ async def test_vard_a_silent_client_blocks_the_node() -> None:
 
 
 @pytest.mark.parametrize("parameter", ["waitIndex", "prevIndex", "ttl"])
-def test_vard_a_huge_request_id_ends_the_node(parameter: str) -> None:
-    """vard, Shim.ml: `int_of_string` of what a client calls its request.
+def test_vard_a_huge_request_id_crashes_the_node(parameter: str) -> None:
+    """vard, Shim.ml: it calls `int_of_string` on a client's request ID.
 
-    Here: one number would end the member.
+    Here: one number would crash the member.
     """
     body = parameter.encode() + b"=" + b"9" * 5000
     request = request_bytes("PUT", "/v2/keys/a", {"Content-Type": FORM}, body)
@@ -133,11 +133,11 @@ def test_vard_a_huge_request_id_ends_the_node(parameter: str) -> None:
     assert len(result.seen) == 2
 
 
-async def test_vard_a_junk_packet_ends_the_node(tmp_path: Path) -> None:
-    """vard, Shim.ml: `Marshal.from_bytes` of any packet that arrives.
+async def test_vard_a_junk_packet_crashes_the_node(tmp_path: Path) -> None:
+    """vard, Shim.ml: it calls `Marshal.from_bytes` on any packet that arrives.
 
-    Here: what a peer passes on goes into the log, where every member would stumble over it, at each
-    start again. (What strangers say on the peer port: tests/fuzz/peers.py.)
+    Here: a forwarded proposal enters the log, so junk would crash every member on every start.
+    tests/fuzz/peers.py covers untrusted input on the peer port.
     """
     async with single_member(tmp_path / "data") as node:
         for junk in (b"", b"\xff" * 8, b"\xff" * 8 + b"junk", bytes(100)):

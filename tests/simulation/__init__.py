@@ -1,7 +1,9 @@
-"""Deterministic simulation of a cluster: the real Raft core on a virtual network, disk and clock.
+"""This package simulates a cluster deterministically, on a virtual network, disk and clock.
 
-`scheduler` runs events in virtual time, `network` carries messages and loses them, `disk` keeps
-what is durable, `machine` is the replicated state, `server` is one process around a core,
-`clients` and `nemesis` act on the cluster, `checker` watches it, `cluster` holds them together and
-`run` plays one seed. Nothing reads a clock or draws chance but from the seed.
+The modules here simulate bare Raft cores; the `nodes` subpackage simulates complete members.
+`scheduler` runs events in virtual time, `network` delivers and loses messages, `disk` holds the
+durable state, and `machine` is the replicated state machine. `server` wraps one core in a simulated
+process. `clients` send requests, `nemesis` injects faults, and `checker` verifies Raft's
+properties. `cluster` connects these parts, and `run` runs one seed. Nothing reads a real clock, and
+all randomness comes from the seed.
 """

@@ -1,4 +1,4 @@
-"""Play many seeds, and tell the shortest story of the first that fails.
+"""This command runs many simulation seeds and prints a minimized trace of the first failure.
 
 python -m tests.simulation --profile chaos --seeds 0:1000 --steps 2000
 """
@@ -17,21 +17,19 @@ from tests.simulation.shrink import shrink
 
 
 def seed_range(text: str) -> range:
-    """`A:B` is A to B-1, `A` is A alone."""
+    """Parses `A:B` as the seeds A to B-1, and `A` as a single seed."""
     first, colon, stop = text.partition(":")
     return range(int(first), int(stop) if colon else int(first) + 1)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
-    parser.add_argument("--profile", choices=PROFILES, help="all, unless given")
+    parser.add_argument("--profile", choices=PROFILES, help="default: all")
+    parser.add_argument("--seeds", type=seed_range, metavar="A:B", help="default: 100 random seeds")
     parser.add_argument(
-        "--seeds", type=seed_range, metavar="A:B", help="100 that nobody has played, unless given"
+        "--steps", type=int, default=1000, help="events (cores) or milliseconds (members)"
     )
-    parser.add_argument(
-        "--steps", type=int, default=1000, help="events of cores, or milliseconds of nodes"
-    )
-    parser.add_argument("--no-shrink", action="store_true", help="tell failing runs as they are")
+    parser.add_argument("--no-shrink", action="store_true", help="do not minimize failing runs")
     options = parser.parse_args()
     if options.seeds is None:
         first = random.randrange(1 << 31)
@@ -39,15 +37,16 @@ def main() -> int:
         print(f"seeds {first}:{first + 100}", flush=True)
     failures = 0
     for profile in [options.profile] if options.profile else PROFILES:
-        started, played = time.perf_counter(), []
+        started = time.perf_counter()
+        results = []
         for seed in options.seeds:
             try:
-                played.append(play(profile, seed, options.steps))
+                results.append(play(profile, seed, options.steps))
             except SimulationFailed as failure:
                 failures += 1
-                told = options.no_shrink or failures > 1
-                report(profile, seed, options.steps, failure, skip_shrinking=told)
-        print(summary(profile, played, len(options.seeds), time.perf_counter() - started))
+                skip = options.no_shrink or failures > 1
+                report(profile, seed, options.steps, failure, skip_shrinking=skip)
+        print(summary(profile, results, len(options.seeds), time.perf_counter() - started))
         sys.stdout.flush()
     return 1 if failures else 0
 
@@ -55,7 +54,7 @@ def main() -> int:
 def report(
     profile: str, seed: int, steps: int, failure: SimulationFailed, *, skip_shrinking: bool
 ) -> None:
-    """Tell of a failing run; the shortest one with the same end, unless `skip_shrinking`."""
+    """Prints a failing run, minimized unless `skip_shrinking` is set."""
     print(f"--- {profile}, seed {seed}: {failure.summary}", flush=True)
     shrunk = None if skip_shrinking else shrink(profile, seed, steps)
     if shrunk is None:
@@ -69,7 +68,7 @@ def report(
 
 
 def summary(profile: str, results: list[RunResult], requested: int, seconds: float) -> str:
-    """What the runs of one profile were worth."""
+    """Returns one line of statistics for the runs of a profile."""
     happened: Counter[str] = Counter()
     for run in results:
         happened += run.event_counts

@@ -1,6 +1,7 @@
-"""The properties of Raft, watched while a simulation runs; names are Verdi's where it has one.
+"""This module checks Raft's safety properties while a simulation runs.
 
-Ghost state here is what no server knows: which votes were given, which entries are committed.
+Properties have Verdi's names where it has one. The checker keeps ghost state that no single server
+has, such as which votes were granted and which entries are committed.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from vard_http.raft.configuration import is_quorum
 
 
 class Replica(Protocol):
-    """A state machine after `index` entries; equal digests are equal states."""
+    """Describes a state machine after `index` entries. Equal digests mean equal states."""
 
     @property
     def index(self) -> int: ...
@@ -24,14 +25,14 @@ class Replica(Protocol):
 
 
 def _ignore(*_: object) -> None:
-    """Until somebody listens."""
+    """Does nothing; this is the default callback."""
 
 
 class Checker(DurabilityChecker):
-    """Told of every step of every server; raises Violation."""
+    """Receives every step of every server, and raises Violation if a property fails."""
 
     def __init__(self, disks: Mapping[int, DurableState], reference: Replica) -> None:
-        """`reference` is at index 0 and will be given every committed entry."""
+        """`reference` must be at index 0. The checker applies every committed entry to it."""
         super().__init__(disks)
         self._leaders: dict[int, int] = {}
         self._terms: dict[int, int] = {}
@@ -50,7 +51,7 @@ class Checker(DurabilityChecker):
         self.reads_served = 0
         self.elections = 0
         self.elected: Callable[[int, int], None] = _ignore
-        """Told who leads which term."""
+        """This callback receives the leader and the term of each election."""
 
     # What clients see
 
@@ -58,7 +59,7 @@ class Checker(DurabilityChecker):
         self._proposed[data] = (node, incarnation)
 
     def read_requested(self, context: int) -> None:
-        """The read must see everything that anybody has applied by now."""
+        """Records that the read must see everything that any server has applied so far."""
         self._reads[context] = self.last_applied
 
     def readable(self, state: ReadState) -> None:
@@ -80,14 +81,14 @@ class Checker(DurabilityChecker):
             self.appending(node, raft, ready.entries, end)
 
     def crashed(self, node: int) -> None:
-        """What it appended as leader of a term that was not durable has left it nowhere."""
+        """Forgets the entries that a leader appended in a term that never became durable."""
         durable = self._disks[node].hard_state.term
         for index, term in list(self._entries):
             if term > durable and self._leaders.get(term) == node:
                 del self._entries[index, term]
 
     def appending(self, node: int, raft: Raft, entries: Sequence[Entry], end: int) -> None:
-        """`entries` are to be stored in a log that ends at `end`."""
+        """Checks `entries`, which are about to be stored in a log that ends at `end`."""
         first = entries[0].index
         require(
             first <= end + 1,
@@ -112,7 +113,10 @@ class Checker(DurabilityChecker):
             term = entry.term
 
     def _log_matching(self, node: int, entry: Entry, previous_term: int) -> None:
-        """Index and term name one entry with one predecessor; by induction all before agrees."""
+        """Checks that an index and a term identify one entry with one predecessor.
+
+        By induction, all earlier entries then match too.
+        """
         known = self._entries.setdefault((entry.index, entry.term), (previous_term, entry))
         require(
             known[0] == previous_term and known[1] == entry,
@@ -130,9 +134,9 @@ class Checker(DurabilityChecker):
         self._register_commits(node, raft, raft.last_applied + 1)
 
     def observe(self, node: int, raft: Raft, before: Configuration | None = None) -> None:
-        """After each change of a core.
+        """Checks a core after it has changed.
 
-        If that may have been several, `before` is the configuration that was in force until then.
+        If it may have changed several times, `before` is its configuration before those changes.
         """
         state = raft.state
         term = state.current_term
@@ -167,7 +171,10 @@ class Checker(DurabilityChecker):
             self._commits[node] = commit
 
     def _leader_completeness(self, node: int, raft: Raft) -> None:
-        """What was committed in earlier terms; a late vote may elect for a term that is over."""
+        """Checks that a new leader has the entries committed in earlier terms.
+
+        Later terms do not count, because a delayed vote can elect a leader for a term that is over.
+        """
         log = raft.state.log
         for index in range(max(1, log.offset), self.last_committed + 1):
             committed = self.committed.get(index)
@@ -182,7 +189,7 @@ class Checker(DurabilityChecker):
     def _commit_is_justified(
         self, node: int, raft: Raft, commit: int, before: Configuration | None
     ) -> None:
-        """A leader commits what is of its own term and durable on a majority (thesis 3.6.2)."""
+        """Checks that the entry has the leader's term and is on a majority (thesis 3.6.2)."""
         term = raft.state.log.term_at(commit)
         require(
             term == raft.term,
@@ -207,7 +214,7 @@ class Checker(DurabilityChecker):
             require(
                 known == held,
                 "state_machine_safety",
-                f"{node} holds {held} for committed, another {known}",
+                f"{node} committed {held}, but another server committed {known}",
             )
         self.last_committed = max(self.last_committed, raft.commit_index)
         while (entry := self.committed.get(self._reference.index + 1)) is not None:
@@ -230,7 +237,7 @@ class Checker(DurabilityChecker):
         self._same_state(node, m)
 
     def reached(self, node: int, index: int, digest: Hashable) -> None:
-        """A server has come to this state, by whatever steps."""
+        """Checks the state that a server has reached, by applying entries or from a snapshot."""
         require(
             index >= self._applied[node],
             "applied_entries_monotonic",
@@ -261,6 +268,6 @@ class Checker(DurabilityChecker):
         )
 
     def finish(self) -> None:
-        """Nothing that was acknowledged is missing from the committed log."""
+        """Checks that every acknowledged write is in the committed log."""
         lost = self.acknowledged - {entry.data for entry in self.committed.values()}
         require(not lost, "acknowledged_entries_kept", lost)

@@ -1,4 +1,4 @@
-"""Clients: they propose numbered values and ask for linearizable reads, at any server."""
+"""This module simulates clients that write numbered values and read linearizably at any server."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from vard_http.raft import NORMAL, Proposal
 
 
 class Clients:
-    """Every value is proposed once; a read's `context` is never used again."""
+    """Sends the requests. Each value is proposed once, and no read `context` is reused."""
 
     def __init__(
         self,
@@ -24,7 +24,7 @@ class Clients:
         self._note = note
 
     def act(self, number: int, rng: Random) -> None:
-        """One request at a server that is up."""
+        """Sends one write or read to a random running server."""
         up = [server for server in self._servers.values() if server.raft is not None]
         if up:
             server = rng.choice(up)
@@ -35,12 +35,12 @@ class Clients:
 
     def propose(self, number: int, server: Server) -> bytes:
         data = b"value %d" % number
-        self._note(server.node, "is asked to write", data)
+        self._note(server.node, "receives a write of", data)
         self._checker.proposed(data, server.node, server.incarnation)
         server.propose(Proposal(NORMAL, data))
         return data
 
     def read(self, number: int, server: Server) -> None:
-        self._note(server.node, "is asked to read, as number", number)
+        self._note(server.node, "receives read number", number)
         self._checker.read_requested(number)
         server.read(number)

@@ -1,4 +1,4 @@
-"""A whole cluster in one object: servers, network, clients, nemesis and checker."""
+"""This module assembles a simulated cluster: servers, network, clients, nemesis and checker."""
 
 from __future__ import annotations
 
@@ -43,9 +43,11 @@ MAX_DOWNTIME_MS = 1500
 
 
 class Cluster:
-    """All chance comes from `seed`, in separate streams, so that one part does not shift others.
+    """Simulates a cluster of Raft cores.
 
-    `whole` keeps a story of all but deliveries, in place of the last few events with them.
+    All randomness comes from `seed`. Each component has its own random stream, so that a change in
+    one does not affect the others. With `full_trace`, the trace keeps every event except message
+    deliveries. Otherwise it keeps only the latest events, including deliveries.
     """
 
     def __init__(self, seed: int, profile: Profile, schedule: Schedule, full_trace: bool) -> None:
@@ -87,7 +89,7 @@ class Cluster:
         return Random(f"{self._seed} {name}")
 
     def _random_settings(self) -> Settings:
-        """Pre-vote is an option, and what it prevents must be survived without it."""
+        """Returns random settings. Pre-vote is optional, so some runs must work without it."""
         return structs.replace(
             SETTINGS,
             pre_vote=self._rng.random() < self.profile.pre_vote,
@@ -101,11 +103,11 @@ class Cluster:
         return Configuration(tuple(range(1, size + 1)), learners)
 
     def _add(self, node: int, configuration: Configuration) -> None:
-        chance = self._stream(f"server {node}")
-        rate = 1 + (chance.random() * 2 - 1) * self.profile.skew
-        clock = Clock(rate, chance.randrange(1_000_000))
+        rng = self._stream(f"server {node}")
+        rate = 1 + (rng.random() * 2 - 1) * self.profile.skew
+        clock = Clock(rate, rng.randrange(1_000_000))
         self.disks[node] = Disk(configuration)
-        self.servers[node] = Server(node, self, self.disks[node], clock, chance)
+        self.servers[node] = Server(node, self, self.disks[node], clock, rng)
 
     def restart(self, node: int) -> None:
         server = self.servers[node]
@@ -122,7 +124,7 @@ class Cluster:
     # Faults on and off
 
     def run_with_faults(self, steps: int) -> None:
-        """Run `steps` events with clients and faults."""
+        """Runs `steps` events with clients and faults active."""
         self._faults_enabled = True
         self._every("client", self.clients.act, 40)
         if self.profile.faults:
@@ -132,7 +134,7 @@ class Cluster:
         self._faults_enabled = False
 
     def _every(self, name: str, action: Callable[[int, Random], None], pause: int) -> None:
-        """Act again and again, `pause` milliseconds apart on average, while there is trouble."""
+        """Repeats `action` every `pause` milliseconds on average, while faults are enabled."""
         times = self._stream(f"times of {name}")
 
         def act(number: int) -> None:
@@ -144,8 +146,8 @@ class Cluster:
         self.scheduler.after(times.randrange(1, 2 * pause), act, 1)
 
     def stop_faults(self) -> None:
-        """Everything works from now on; what is still on its way arrives first."""
-        self._note(0, "trouble ends", "")
+        """Repairs all faults, then runs until the messages in flight have arrived."""
+        self._note(0, "faults end", "")
         self.network.heal()
         self.network.conditions = RELIABLE
         for server in list(self.servers.values()):
@@ -154,16 +156,17 @@ class Cluster:
         self.scheduler.run_until(self.network.last_arrival)
 
     def leader(self) -> Server | None:
-        """The one leader of the highest term, if its cluster agrees on it."""
+        """Returns the running leader with the highest term, if there is one."""
         leaders = [s for s in self.servers.values() if s.raft is not None and s.raft.is_leader]
         return max(leaders, key=lambda s: s.raft.term if s.raft else 0, default=None)
 
     def settled(self) -> bool:
-        """Whether all members have applied all that their leader has in its log."""
+        """Returns whether all members have applied the leader's entire log."""
         leader = self.leader()
         if leader is None or leader.raft is None:
             return False
-        configuration, last = leader.raft.configuration, leader.raft.state.log.last_index
+        configuration = leader.raft.configuration
+        last = leader.raft.state.log.last_index
         return leader.node in configuration.voters and all(
             node in self.servers
             and (raft := self.servers[node].raft) is not None
@@ -172,14 +175,14 @@ class Cluster:
             for node in configuration.voters + configuration.learners
         )
 
-    # What servers tell (server.Surroundings)
+    # The methods below implement server.Environment.
 
     @property
     def now(self) -> int:
         return self.scheduler.now
 
     def after_for(self, server: Server, delay: int, action: Action) -> None:
-        """Act later, unless the process has crashed by then."""
+        """Schedules `action`, which is skipped if the server crashes first."""
         self.scheduler.after(delay, self._act_for, server, server.incarnation, action)
 
     def _act_for(self, server: Server, incarnation: int, action: Action) -> None:
@@ -203,14 +206,14 @@ class Cluster:
 
     def written(self, server: Server, ready: Ready) -> None:
         if written := describe_write(ready.hard_state, ready.entries):
-            self._note(server.node, "has durably", written)
+            self._note(server.node, "persists", written)
         self.checker.written(server.node, ready.hard_state)
         for entry in ready.entries:
             if entry.kind == CONFIGURATION:
                 self._start_new_members(decode_data(entry.data).configuration)
 
     def _start_new_members(self, configuration: Configuration) -> None:
-        """A server that joins starts empty and learns from its leader who the others are."""
+        """Starts joining servers. They start empty and learn the configuration from the leader."""
         for node in configuration.voters + configuration.learners:
             if node not in self.servers:
                 self._add(node, Configuration(()))
@@ -243,7 +246,7 @@ class Cluster:
         down = 1 + bits(self._seed, server.node, server.incarnation) % (MAX_DOWNTIME_MS - 1)
         self.scheduler.after(down, self.restart, server.node)
 
-    # For readers
+    # Tracing
 
     def _note(self, node: int, what: str, subject: object) -> None:
         self._events.append((self.scheduler.now, node, what, subject))
@@ -260,7 +263,7 @@ class Cluster:
         )
 
     def format_trace(self) -> str:
-        """The last events and each server's state, for a person."""
+        """Returns the recorded events and each server's state as readable text."""
         lines = [
             f"{t:>7} ms  {f'server {n}' if n else '':<9} {what} {subject}"
             for t, n, what, subject in self._events

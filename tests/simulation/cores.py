@@ -1,4 +1,4 @@
-"""One seed of cores, played from start to end: trouble, then peace, then a quiet cluster."""
+"""This module runs one seed on Raft cores: it injects faults, then checks that they recover."""
 
 from __future__ import annotations
 
@@ -22,8 +22,7 @@ def play_cores(
     full_trace: bool = False,
     make: type[Cluster] = Cluster,
 ) -> RunResult:
-    """Raises SimulationFailed; with the `full_trace` story from the start, but without
-    deliveries."""
+    """Runs one seed. Raises SimulationFailed, whose trace is complete if `full_trace` is set."""
     cluster = make(seed, PROFILES[profile], schedule, full_trace)
     try:
         cluster.start()
@@ -48,10 +47,11 @@ def play_cores(
 
 
 def settle(cluster: Cluster) -> None:
-    """A leader, the same state everywhere, and a new write within bounded time."""
+    """Requires a leader, equal states and a new committed write within a bounded virtual time."""
     timeout = cluster.settings.election_timeout
     bound = cluster.now + SETTLE_TIMEOUTS * timeout
-    value, proposals = b"", 0
+    value = b""
+    proposals = 0
     while value not in cluster.checker.acknowledged or not cluster.settled():
         require(cluster.now < bound, "liveness", f"not settled within {SETTLE_TIMEOUTS} timeouts")
         leader = cluster.leader()
@@ -65,7 +65,7 @@ def settle(cluster: Cluster) -> None:
 
 
 def stay_quiet(cluster: Cluster) -> None:
-    """Nobody disturbs a cluster that works."""
+    """Requires that a settled cluster stays settled and holds no election."""
     elections = cluster.checker.elections
     cluster.scheduler.run_until(cluster.now + QUIET_TIMEOUTS * cluster.settings.election_timeout)
     require(cluster.settled(), "liveness", "a settled cluster came apart")

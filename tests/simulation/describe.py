@@ -1,4 +1,4 @@
-"""What stories say of messages, writes and answers."""
+"""This module formats messages, entries and writes for simulation traces."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ from vard_http.raft.messages import (
 )
 
 MESSAGE_FAULT_EFFECTS: Final = {
-    "lost": "the receiver knows nothing of it",
+    "lost": "the receiver never sees it",
     "late": "others overtake it",
     "repeated": "it must not count twice",
 }
-"""Why it matters what becomes of a message."""
+"""The trace prints these explanations next to each message fault."""
 
 
 def describe_message(message: AnyMessage) -> str:
-    """One message in a few words."""
+    """Returns a short description of a message."""
     match message:
         case AppendEntries():
             what = describe_entries(message.entries) or "a heartbeat"
@@ -46,17 +46,19 @@ def describe_message(message: AnyMessage) -> str:
                 f" committed up to {message.leader_commit}"
             )
         case AppendEntriesReply():
-            said = "has all" if message.success else "refuses what is"
-            return f"{said} up to {message.index} in term {message.term}"
+            outcome = "accepts" if message.success else "rejects"
+            return f"{outcome} up to {message.index} in term {message.term}"
         case RequestVote():
-            asked = "would give its vote" if message.pre_vote else "gives its vote"
+            kind = "pre-vote" if message.pre_vote else "vote"
             return (
-                f"asks whether it {asked} in term {message.term} (log ends at"
+                f"requests a {kind} in term {message.term} (log ends at"
                 f" {message.last_log_index} of term {message.last_log_term})"
             )
         case RequestVoteReply():
-            answer = "yes" if message.vote_granted else "no"
-            return f"{answer} to {'a pre-vote' if message.pre_vote else 'a vote'} in {message.term}"
+            decision = "yes" if message.vote_granted else "no"
+            return (
+                f"{decision} to {'a pre-vote' if message.pre_vote else 'a vote'} in {message.term}"
+            )
         case CommitIndex():
             return f"committed up to {message.commit} in term {message.term}"
         case InstallSnapshot():
@@ -64,33 +66,34 @@ def describe_message(message: AnyMessage) -> str:
         case InstallSnapshotReply():
             return f"wants chunk {message.next_chunk} of the snapshot at {message.index}"
         case TimeoutNow():
-            return f"stand for election after term {message.term}"
+            return f"start an election after term {message.term}"
         case Propose():
             return f"{len(message.proposals)} proposals"
         case ReadIndex():
-            return f"from where may read {message.context & 0xFFFF} be served?"
+            return f"requests an index for read {message.context & 0xFFFF}"
         case ReadIndexReply():
             return f"read {message.context & 0xFFFF} may be served at {message.index}"
 
 
 def describe_messages(messages: Sequence[AnyMessage]) -> str:
-    """What is in one frame."""
+    """Describes the messages of one frame."""
     return "; ".join(describe_message(message) for message in messages)
 
 
 def describe_entries(entries: Sequence[Entry]) -> str:
-    """Where the entries stand, and what is special about them."""
+    """Describes the entries' indexes and terms, and notes no-ops and membership changes."""
     if not entries:
         return ""
-    first, last = entries[0], entries[-1]
-    where = f"{first.index}" if first is last else f"{first.index} to {last.index}"
+    first = entries[0]
+    last = entries[-1]
+    indexes = f"{first.index}" if first is last else f"{first.index} to {last.index}"
     terms = "/".join(str(term) for term in sorted({entry.term for entry in entries}))
     special = [
         f", {entry.index} is {'a no-op' if entry.kind == NOOP else _describe_change(entry)}"
         for entry in entries
         if entry.kind in (NOOP, CONFIGURATION)
     ]
-    return f"entry {where} of term {terms}{''.join(special)}"
+    return f"entry {indexes} of term {terms}{''.join(special)}"
 
 
 def _describe_change(entry: Entry) -> str:
@@ -99,7 +102,7 @@ def _describe_change(entry: Entry) -> str:
 
 
 def describe_write(hard_state: HardState | None, entries: Sequence[Entry]) -> str:
-    """What became durable; empty if that was nothing."""
+    """Describes what became durable, or returns "" if nothing did."""
     parts = []
     if hard_state is not None:
         vote = "" if hard_state.vote == NOBODY else f" and its vote for {hard_state.vote:x}"

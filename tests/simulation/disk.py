@@ -1,4 +1,4 @@
-"""What survives a crash. A write is atomic: it is there whole or not at all."""
+"""This module simulates the storage that survives a crash. Every write is atomic."""
 
 from __future__ import annotations
 
@@ -9,12 +9,14 @@ from vard_http.raft import Configuration, Entry, HardState, Ready, Recovered, Sn
 
 @dataclass(frozen=True)
 class StoredSnapshot:
+    """Holds a complete snapshot."""
+
     meta: SnapshotMeta
     chunks: list[bytes]
 
 
 class Disk:
-    """Entries `base + 1 ..`, hard state, snapshots whole and in part."""
+    """Stores the entries after `base`, the hard state, and complete and partial snapshots."""
 
     def __init__(self, configuration: Configuration) -> None:
         self.hard_state = HardState()
@@ -33,14 +35,14 @@ class Disk:
         return len(self.partial)
 
     def holds(self, index: int, term: int) -> bool:
-        """Whether the entry of this position is here, or a snapshot that covers it."""
+        """Returns whether the disk has this entry, or a snapshot that covers its index."""
         if index <= self.snapshot.meta.index:
             return True
         position = index - self.base - 1
         return position < len(self.entries) and self.entries[position].term == term
 
     def write(self, ready: Ready) -> None:
-        """Step 2 of a Ready."""
+        """Persists the chunk, entries and hard state of a Ready."""
         chunk = ready.chunk
         if chunk is not None:
             if chunk.number == 0:
@@ -73,7 +75,7 @@ class Disk:
             self.base = index
 
     def forget_snapshots(self, in_use: set[int]) -> None:
-        """Delete all others than those."""
+        """Deletes all snapshots that are not in `in_use`."""
         for index in self.snapshots.keys() - in_use:
             del self.snapshots[index]
 

@@ -1,4 +1,4 @@
-"""What a server says must be durable before it is said, and stay true: votes, terms, entries."""
+"""This module checks that a server persists its term, vote and entries before it announces them."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ MessageWithTerm = (
 
 
 class DurableState(Protocol):
-    """What is durable of one server; `received_chunks` are those of an unfinished snapshot."""
+    """Exposes one server's disk. `received_chunks` counts the chunks of an unfinished snapshot."""
 
     @property
     def hard_state(self) -> HardState: ...
@@ -40,16 +40,17 @@ class DurableState(Protocol):
 
 
 class Violation(AssertionError):
-    """A property does not hold; the first word is its name."""
+    """A property failed. The message starts with the property's name."""
 
 
 def require(condition: bool, name: str, detail: object) -> None:
+    """Raises a Violation of the property `name` unless `condition` is true."""
     if not condition:
         raise Violation(f"{name}: {detail}")
 
 
 class DurabilityChecker:
-    """Told what leaves each server, and what has become durable there; raises Violation."""
+    """Compares each server's outgoing messages with its disk, and raises Violation."""
 
     def __init__(self, disks: Mapping[int, DurableState]) -> None:
         self._disks = disks
@@ -58,7 +59,7 @@ class DurabilityChecker:
         self._durable_terms: dict[int, int] = {}
 
     def sending(self, node: int, message: AnyMessage) -> None:
-        """Durability order: a message leaves only after what it promises is durable."""
+        """Checks that everything that `message` implies is already durable."""
         if isinstance(message, MessageWithTerm):
             disk = self._disks[node]
             if isinstance(message, RequestVote):
@@ -70,7 +71,7 @@ class DurabilityChecker:
                 self._reply_is_durable(node, disk, message)
 
     def sending_vote(self, node: int, target: int, message: RequestVoteReply) -> None:
-        """votes_correct at the boundary: what is said is what was decided."""
+        """Checks that a server grants its vote to only one candidate per term."""
         if message.vote_granted and not message.pre_vote:
             vote = self._votes.setdefault((node, message.term), target)
             require(
@@ -83,7 +84,7 @@ class DurabilityChecker:
         require(
             term <= disk.hard_state.term,
             "durability_order",
-            f"{node} speaks of term {term}, but {disk.hard_state} is durable",
+            f"{node} sends term {term}, but {disk.hard_state} is durable",
         )
         if term > self._promised_terms.get(node, 0):
             self._promised_terms[node] = term
@@ -95,7 +96,7 @@ class DurabilityChecker:
         require(
             disk.hard_state.term > m.term or disk.hard_state.vote == node,
             "durability_order",
-            f"{node} asks for votes in term {m.term} without its own: {disk.hard_state}",
+            f"{node} requests votes in term {m.term} without its own: {disk.hard_state}",
         )
 
     def _vote_is_durable(self, node: int, disk: DurableState, m: RequestVoteReply) -> None:
@@ -109,7 +110,7 @@ class DurabilityChecker:
         )
 
     def _reply_is_durable(self, node: int, disk: DurableState, message: MessageWithTerm) -> None:
-        # In a later term its entries may be gone again: then nobody counts this answer any more.
+        # A later term may have overwritten these entries, but then no leader counts this reply.
         if message.term < disk.hard_state.term:
             return
         if isinstance(message, AppendEntriesReply) and message.success:
@@ -145,10 +146,10 @@ class DurabilityChecker:
         )
 
     def restarted(self, node: int, term: int) -> None:
-        """A server has started again, in this term."""
+        """Checks that a restarted server's term is at least the highest one it announced."""
         promised = self._promised_terms.get(node, 0)
         require(
             term >= promised,
             "terms_never_go_back",
-            f"{node} spoke of term {promised} and came back in {term}",
+            f"{node} sent term {promised} and restarted in {term}",
         )

@@ -1,22 +1,23 @@
-"""How a run ends badly."""
+"""This module defines the exception that reports a failed simulation run."""
 
 from __future__ import annotations
 
 
 class SimulationFailed(AssertionError):
-    """What went wrong, how to see it again, and what happened before.
+    """Reports a failed run.
 
-    Its last line is the command that shows it again, the one before names what was found.
+    The message consists of the trace, a line that names the error, and the command that reproduces
+    it.
     """
 
     @property
     def summary(self) -> str:
-        """What was found; its first words are the name of a property or of an exception."""
+        """Returns the line that names the error. It starts with the exception's type."""
         return str(self).splitlines()[-2]
 
     @property
     def name(self) -> str:
-        """The property that does not hold, or the exception that was raised."""
+        """Returns the name of the violated property, or else of the exception that was raised."""
         kind, _, rest = self.summary.partition(": ")
         return rest.partition(":")[0] if kind == "Violation" else kind
 
@@ -24,7 +25,7 @@ class SimulationFailed(AssertionError):
 def build_failure(
     trace: str, error: BaseException, profile: str, seed: int, steps: int
 ) -> SimulationFailed:
-    """The report of `error`."""
-    what = " ".join(f"{type(error).__name__}: {error}".split())
-    again = f"python -m tests.simulation --profile {profile} --seeds {seed} --steps {steps}"
-    return SimulationFailed(f"{trace}\n{what}\nto see it again: {again}")
+    """Wraps `error` in a SimulationFailed with the trace and a command to reproduce it."""
+    description = " ".join(f"{type(error).__name__}: {error}".split())
+    command = f"python -m tests.simulation --profile {profile} --seeds {seed} --steps {steps}"
+    return SimulationFailed(f"{trace}\n{description}\nto reproduce: {command}")

@@ -1,4 +1,4 @@
-"""The replicated state: a digest of all applied entries, and the latest configuration."""
+"""This module defines the simulated state machine: a digest of all entries and a configuration."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from vard_http.raft import CONFIGURATION, Configuration, Entry, SnapshotMeta, de
 
 
 class Image(msgspec.Struct, array_like=True, frozen=True):
-    """The content of a snapshot. `padding` differs from server to server, as encodings may."""
+    """Holds a snapshot's content. `padding` differs between servers, as real encodings may."""
 
     index: int
     term: int
@@ -20,7 +20,7 @@ class Image(msgspec.Struct, array_like=True, frozen=True):
 
 
 class CorruptSnapshot(Exception):
-    """The bytes of a snapshot are not those that one server stored."""
+    """The snapshot's bytes are not those that any single server stored."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -28,7 +28,7 @@ _decode = msgspec.msgpack.Decoder(Image).decode
 
 
 class Machine:
-    """`digest` is a function of all entries applied so far, in order."""
+    """Folds the applied entries, in order, into `digest`."""
 
     def __init__(self, configuration: Configuration) -> None:
         self.index = 0
@@ -47,18 +47,20 @@ class Machine:
         return SnapshotMeta(self.index, self.term, self.configuration)
 
     def snapshot(self, padding: bytes, size: int) -> list[bytes]:
-        """The state in chunks of `size` bytes."""
+        """Returns the checksummed state in chunks of `size` bytes."""
         body = _encode(Image(self.index, self.term, self.digest, self.configuration, padding))
         data = crc32(body).to_bytes(4, "big") + body
         return [data[start : start + size] for start in range(0, len(data), size)]
 
     @staticmethod
     def restored(chunks: list[bytes]) -> Machine:
-        """Raises CorruptSnapshot."""
+        """Rebuilds a machine from snapshot chunks. Raises CorruptSnapshot."""
         data = b"".join(chunks)
         if crc32(data[4:]).to_bytes(4, "big") != data[:4]:
             raise CorruptSnapshot
         image = _decode(data[4:])
         machine = Machine(image.configuration)
-        machine.index, machine.term, machine.digest = image.index, image.term, image.digest
+        machine.index = image.index
+        machine.term = image.term
+        machine.digest = image.digest
         return machine

@@ -1,4 +1,4 @@
-"""Trouble: crashes, partitions, and the operator's own changes at the worst time."""
+"""This module injects random faults: crashes, partitions and badly timed operator actions."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ MAX_SERVERS = 9
 
 
 FAULT_EFFECTS: Final = {
-    "crash": "what it had in memory is gone, what it promised must hold",
-    "crash_leader": "the others must elect one who has all that was acknowledged",
-    "crash_all": "only what is durable is left",
+    "crash": "volatile state is lost, durable state must hold",
+    "crash_leader": "the new leader must have every acknowledged write",
+    "crash_all": "only durable state remains",
     "crash_within": "a Ready is left half done",
-    "stall": "timers of others run out meanwhile",
-    "stall_leader": "it wakes up and believes to lead still",
-    "split": "only one side may go on",
-    "isolate": "it must not depose the leader when it is back",
-    "isolate_leader": "it must not answer reads any more",
-    "one_way": "it is not heard, but hears",
-    "heal": "who fell behind catches up",
-    "weather": "messages overtake one another",
-    "clock_jump": "its leases and timeouts are over at once",
-    "transfer": "an election while all are well",
-    "snapshot": "the log before it goes",
-    "change": "quorums change while all this goes on",
+    "stall": "the other servers' timers expire meanwhile",
+    "stall_leader": "it resumes and believes that it still leads",
+    "split": "only one side may make progress",
+    "isolate": "it must not depose the leader when it returns",
+    "isolate_leader": "it must stop serving reads",
+    "one_way": "it receives messages but cannot send them",
+    "heal": "lagging servers catch up",
+    "weather": "loss and delay change, and messages are reordered",
+    "clock_jump": "its leases and timers expire early",
+    "transfer": "a healthy cluster holds an election",
+    "snapshot": "the log before it is compacted",
+    "change": "quorums change during the other faults",
 }
-"""Why each fault matters."""
+"""The trace prints these explanations next to each fault."""
 
 
 class Nemesis:
-    """Does one of the profile's faults at a time."""
+    """Injects one of the profile's faults at a time. Each fault is the method of that name."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class Nemesis:
             server.crash()
 
     def crash_within(self) -> None:
-        """Crash at the next chance to leave a Ready half done."""
+        """Makes a server crash in the middle of its next Ready."""
         if (server := self.random_server()) is not None:
             server.crash_point = self._rng.choice(CRASH_POINTS)
 
@@ -121,19 +121,22 @@ class Nemesis:
 
     def one_way(self) -> None:
         nodes = list(self._servers)
-        a, b = self._rng.choice(nodes), self._rng.choice(nodes)
+        a = self._rng.choice(nodes)
+        b = self._rng.choice(nodes)
         self._network.block([a], nodes if self._rng.random() < 0.5 else [b])
 
     def heal(self) -> None:
         self._network.heal()
 
     def _mostly_heal(self) -> None:
-        """Now and then partitions add up."""
+        """Usually heals the network, so that partitions accumulate only occasionally."""
         if self._rng.random() < 0.7:
             self._network.heal()
 
     def weather(self) -> None:
-        base, roll = self._profile.conditions, self._rng.random()
+        """Changes the network's loss, duplication and delay at random."""
+        base = self._profile.conditions
+        roll = self._rng.random()
         self._network.conditions = Conditions(
             base.loss * 2 * roll, base.duplication * 2 * roll, base.straggling, 1 + int(60 * roll)
         )
@@ -142,7 +145,7 @@ class Nemesis:
         if (server := self.random_server()) is not None:
             server.clock.offset += self._rng.randrange(1, 2000)
 
-    # The operator
+    # Operator actions
 
     def transfer(self) -> None:
         for server in self.leaders():
@@ -154,7 +157,7 @@ class Nemesis:
                 server.take_snapshot(self._rng.randrange(1, 80))
 
     def change(self) -> None:
-        """One step of membership change, asked for at a leader or passed on to it."""
+        """Proposes one membership change, at a leader or through a follower."""
         change = self._random_change()
         leaders = self.leaders()
         if leaders and self._rng.random() < 0.7:
@@ -166,6 +169,7 @@ class Nemesis:
         nodes = list(self._servers)
         roll = self._rng.random()
         if roll < 0.45 and len(nodes) < MAX_SERVERS:
-            node, self._next_node = self._next_node, self._next_node + 1
+            node = self._next_node
+            self._next_node = self._next_node + 1
             return Change("add" if roll < 0.15 else "learn", node)
         return Change("add" if roll < 0.7 else "remove", self._rng.choice(nodes))

@@ -1,4 +1,4 @@
-"""A network that loses, repeats, delays, reorders and partitions."""
+"""This module simulates a network that loses, duplicates, delays and reorders messages."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Message = TypeVar("Message")
 
 @dataclass(frozen=True)
 class Conditions:
-    """Probabilities from 0 to 1 for each message; delays in milliseconds."""
+    """Sets the per-message fault probabilities (0 to 1) and the delays in milliseconds."""
 
     loss: float = 0.0
     duplication: float = 0.0
@@ -28,10 +28,10 @@ RELIABLE = Conditions()
 
 
 class Network(Generic[Message]):
-    """Carries each message on its own: any two may overtake one another.
+    """Delivers each message independently, so any two may be reordered.
 
-    `unit` is a millisecond in the scheduler's time. What becomes of the n-th message from one
-    server to another follows from the seed, both names and n.
+    `unit` is one millisecond in scheduler time. What happens to the n-th message on a link depends
+    only on the seed, the link and n.
     """
 
     def __init__(
@@ -53,20 +53,21 @@ class Network(Generic[Message]):
         self._latest: dict[tuple[int, int], int] = {}
         self._blocked: dict[tuple[int, int], int] = {}
         self.last_arrival = 0
-        """When the last message that is on its way arrives."""
+        """The last message in flight arrives at this time."""
         self.duplicate: Callable[[Message], Message] = _same
-        """What of a message comes a second time."""
+        """This function returns the part of a message that is delivered a second time."""
         self.on_fault: Callable[[int, int, Message, str], None] = _ignore
-        """Told of each message that the network does not just deliver, and what became of it."""
+        """This callback receives each lost, late or repeated message, and the fault's name."""
 
     def send(self, source: int, target: int, message: Message, later: int = 0) -> None:
-        """Carry `message`, which leaves `later` from now in the scheduler's time."""
+        """Sends `message`, which departs `later` scheduler time units from now."""
         link = (source, target)
         if link in self._blocked:
             self._schedule.count("blocked")
             return
         conditions = self.conditions
         self._sent[link] = number = self._sent[link] + 1
+        # Each 16-bit quarter of the roll decides one thing: loss, lateness, duplication, delay.
         roll = bits(self._seed, source, target, number)
         if self._inject("lost", roll & 0xFFFF, conditions.loss, link, number, message):
             return
@@ -80,27 +81,29 @@ class Network(Generic[Message]):
 
     def _inject(
         self,
-        fate: str,
+        fault: str,
         roll: int,
         probability: float,
         link: tuple[int, int],
         n: int,
         message: Message,
     ) -> bool:
-        if roll >= probability * 0x10000 or not self._schedule.permits((fate, *link, n)):
+        if roll >= probability * 0x10000 or not self._schedule.permits((fault, *link, n)):
             return False
-        self._schedule.count(fate)
-        self.on_fault(*link, message, fate)
+        self._schedule.count(fault)
+        self.on_fault(*link, message, fault)
         return True
 
     def _schedule_delivery(
         self, link: tuple[int, int], message: Message, roll: int, late: int, later: int
     ) -> None:
-        """Deliver after a delay that follows from two numbers of 16 bits."""
-        conditions, unit = self.conditions, self._unit
+        """Schedules the delivery after a delay derived from the 16-bit `roll` and `late`."""
+        conditions = self.conditions
+        unit = self._unit
         delay = unit + roll * conditions.delay * unit // 0x10000
         if late:
-            # Those that are late at all have a small roll: spread them over the whole delay.
+            # A late message has a small `late` roll by definition, so hash it to cover the whole
+            # range.
             spread = bits(roll, late) >> 48
             delay += spread * conditions.straggler_delay * unit // 0x10000
         arrival = self._scheduler.now + later + delay
@@ -112,13 +115,13 @@ class Network(Generic[Message]):
         self._scheduler.after(later + delay, self._deliver, *link, message)
 
     def block(self, sources: Collection[int], targets: Collection[int]) -> None:
-        """Lose all that is sent from now on from `sources` to `targets`; the way back stays."""
+        """Drops all later messages from `sources` to `targets`. The reverse links stay open."""
         for source in sources:
             for target in targets:
                 self._blocked.setdefault((source, target), self._scheduler.now)
 
     def blocked_since(self, source: int, target: int) -> int | None:
-        """Since when nothing passes, in the scheduler's time; None if the way is open."""
+        """Returns the scheduler time at which the link was blocked, or None if it is open."""
         return self._blocked.get((source, target))
 
     def heal(self) -> None:
@@ -130,4 +133,4 @@ def _same(message: Message) -> Message:
 
 
 def _ignore(*_: object) -> None:
-    """Until somebody listens."""
+    """Does nothing; this is the default callback."""

@@ -1,4 +1,4 @@
-"""What kind of trouble a run has."""
+"""This module defines the fault profiles for simulations of Raft cores."""
 
 from __future__ import annotations
 
@@ -9,11 +9,12 @@ from tests.simulation.network import RELIABLE, Conditions
 
 @dataclass(frozen=True)
 class Profile:
-    """`faults` weighs what the nemesis does, every `pause` milliseconds on average.
+    """Describes the cluster and the faults of a run.
 
-    `write_times` are the milliseconds that a write may take, drawn evenly; 0 is within the turn.
-    `skew` bounds how much faster or slower than 1 a server's clock runs. `pre_vote` is how often
-    a cluster has it.
+    `faults` gives the weights of the nemesis's actions, one of which happens every `pause`
+    milliseconds on average. Each write takes a random one of `write_times`, in milliseconds; 0 is a
+    synchronous write. `skew` bounds how far a server's clock rate differs from 1. `pre_vote` is the
+    probability that a cluster uses pre-vote.
     """
 
     sizes: tuple[int, ...] = (3, 3, 5)

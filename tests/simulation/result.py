@@ -1,4 +1,4 @@
-"""What a run was worth."""
+"""This module defines the statistics of a successful simulation run."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ import msgspec
 
 
 class RunResult(msgspec.Struct, frozen=True):
-    """`happened` counts faults, and other things that a run is played for, by kind.
+    """Summarizes a run.
 
-    `story` is told only if it was asked for.
+    `event_counts` counts faults and other notable events by kind. `trace` is empty unless a full
+    trace was requested.
     """
 
     steps: int

@@ -1,4 +1,4 @@
-"""One seed of any profile: cores (`profiles`) or whole nodes (`nodes.profiles`)."""
+"""This module runs one seed of any profile, on bare Raft cores or on complete members."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ def play(
     *,
     full_trace: bool = False,
 ) -> RunResult:
-    """Raises SimulationFailed, with the end of the story, or the `full_trace` of it without
-    deliveries.
+    """Runs one seed, and raises SimulationFailed if a property fails.
 
-    `steps` is how much trouble there is: events of cores, milliseconds of nodes.
+    `steps` is the length of the fault phase: events for cores, and milliseconds for members. With
+    `full_trace`, the trace has every event except deliveries, instead of only the latest ones.
     """
     player = play_cores if profile in profiles.PROFILES else run_replicas
     return player(profile, seed, steps, schedule or Schedule(), full_trace=full_trace)

@@ -1,7 +1,7 @@
-"""Which actions of a run take place: the handle by which a failing run is made shorter.
+"""This module selects which actions of a run take place, so that a failing run can be minimized.
 
-Faults, requests and the fates of messages are numbered, and draw their chance from the seed and
-their number alone. So one of them can be left out without changing what the others are.
+Faults, requests and message faults are numbered, and each derives its randomness only from the seed
+and its number. Omitting one of them therefore does not change the others.
 """
 
 from __future__ import annotations
@@ -10,21 +10,21 @@ from collections import Counter
 from collections.abc import Hashable
 
 Action = tuple[Hashable, ...]
-"""The kind of an action first, then what tells it from the others of its kind."""
+"""An action is its kind, followed by the values that identify it within that kind."""
 
 _ODD = 0x9E3779B97F4A7C15
 _WORD = (1 << 64) - 1
 
 
 def bits(*key: int) -> int:
-    """64 bits that follow from `key`, the same in every process."""
+    """Returns 64 pseudo-random bits derived from `key`. They are the same in every process."""
     mixed = (hash(key) * _ODD) & _WORD
     mixed ^= mixed >> 29
     return (mixed * _ODD) & _WORD
 
 
 class Schedule:
-    """`taken` are the actions that took place, in order, and `counts` how many of each kind."""
+    """Permits all actions, or those in `only`. `taken` lists the permitted ones in order."""
 
     def __init__(self, only: frozenset[Action] | None = None) -> None:
         self.taken: list[Action] = []
@@ -32,12 +32,12 @@ class Schedule:
         self._only = only
 
     def permits(self, action: Action) -> bool:
-        """Whether `action` is to take place now; if so that is noted."""
+        """Returns whether `action` should take place, and records it if so."""
         if self._only is not None and action not in self._only:
             return False
         self.taken.append(action)
         return True
 
     def count(self, kind: str) -> None:
-        """Something of this kind really happened."""
+        """Counts an event of this kind in `counts`."""
         self.counts[kind] += 1

@@ -1,4 +1,4 @@
-"""Events in virtual time."""
+"""This module runs events in virtual time."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 class Scheduler:
-    """Runs actions in order of time, in any unit; those of one instant in order of arrival."""
+    """Runs actions in time order, in any unit. Simultaneous ones run in the order scheduled."""
 
     def __init__(self) -> None:
         self.now = 0
@@ -21,7 +21,7 @@ class Scheduler:
         heappush(self._queue, (self.now + delay, self._count, action, args))
 
     def step(self) -> bool:
-        """Run the next action; False if there is none."""
+        """Runs the next action, or returns False if there is none."""
         if not self._queue:
             return False
         self.now, _, action, args = heappop(self._queue)
@@ -30,11 +30,11 @@ class Scheduler:
         return True
 
     def due(self, time: int) -> bool:
-        """Whether there is an action to run by `time`."""
+        """Returns whether an action is due by `time`."""
         return bool(self._queue) and self._queue[0][0] <= time
 
     def run_until(self, time: int) -> None:
-        """Run all that is due by `time`."""
+        """Runs all actions that are due by `time`."""
         while self.due(time):
             self.step()
         self.now = max(self.now, time)

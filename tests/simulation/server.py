@@ -1,4 +1,4 @@
-"""One simulated process: a core, its disk, its clock and the turns that drive them."""
+"""This module simulates one process: a Raft core with its disk, its clock and its Ready cycle."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ CRASH_POINTS: tuple[CrashPoint, ...] = (
 
 
 class Environment(Protocol):
-    """What a server needs of the cluster around it; the checker listens here too."""
+    """Provides a server with time and a network, and reports its steps to the checker."""
 
     @property
     def now(self) -> int: ...
@@ -56,11 +56,11 @@ class Action(Protocol):
 
 
 class Crashed(Exception):
-    """The process is no more."""
+    """The simulated process crashed in the middle of a Ready."""
 
 
 class Clock:
-    """A server's own milliseconds, which run at `rate` and may jump forward."""
+    """Keeps a server's local time in milliseconds. It runs at `rate` and may jump forward."""
 
     def __init__(self, rate: float, offset: int) -> None:
         self.rate = rate
@@ -70,12 +70,12 @@ class Clock:
         return self.offset + int(now * self.rate)
 
     def until(self, now: int, deadline: int) -> int:
-        """How long to wait, in the scheduler's time, for a local deadline."""
+        """Returns the scheduler time that remains until a local deadline."""
         return max(1, int((deadline - self.local(now)) / self.rate) + 1)
 
 
 class Server:
-    """`raft` is None while the process is down; all else but `disk` is then lost."""
+    """Simulates one process. While it is down, `raft` is None and only `disk` survives."""
 
     def __init__(
         self, node: int, environment: Environment, disk: Disk, clock: Clock, rng: Random
@@ -98,8 +98,9 @@ class Server:
         self._padding = bytes([node]) * (40 + 7 * node)
 
     def start(self, settings: Settings) -> None:
-        """Come up with what is durable."""
-        disk, now = self.disk, self.clock.local(self._environment.now)
+        """Starts the process from its durable state."""
+        disk = self.disk
+        now = self.clock.local(self._environment.now)
         self.raft = Raft(self.node, disk.recovered(), settings, self._rng, now)
         self.machine = Machine(disk.snapshot.meta.configuration)
         if disk.snapshot.meta.index:
@@ -107,13 +108,15 @@ class Server:
         self._environment.started(self)
         self._run_cycle()
 
-    def crash(self, where: str = "between turns") -> None:
+    def crash(self, where: str = "between Ready cycles") -> None:
         if self.raft is None:
             return
         self.raft = None
         self.incarnation += 1
         self.crash_point = None
-        self._inbox, self._proposals, self._reads = [], [], []
+        self._inbox = []
+        self._proposals = []
+        self._reads = []
         self._busy = self._cycle_scheduled = False
         self._timer_at = None
         self._environment.crashed(self, where)
@@ -147,7 +150,7 @@ class Server:
             self.raft.transfer_leadership(target)
 
     def stall(self, time: int) -> None:
-        """Do nothing for a while, as a stopped process does; then all that waits is due at once."""
+        """Pauses the process for `time`, like SIGSTOP. Its pending inputs then arrive together."""
         if self.raft is not None and not self._busy:
             self._busy = True
             self._environment.after_for(self, time, self._resume)
@@ -157,7 +160,7 @@ class Server:
         self._run_cycle()
 
     def take_snapshot(self, write_time: int) -> None:
-        """Copy the state now; it is durable after `write_time`, if nothing overtakes it."""
+        """Copies the state now. The copy is durable after `write_time`, unless it is obsolete."""
         if self.raft is None or self.machine.index <= self.raft.state.snapshot.index:
             return
         chunks = self.machine.snapshot(self._padding, self._rng.randrange(12, 40))
@@ -179,12 +182,12 @@ class Server:
         self.disk.forget_snapshots(self.raft.snapshots_in_use())
 
     def _snapshot_position_known(self, meta: SnapshotMeta) -> bool:
-        """Whether the core agrees on what a snapshot of the latest state would cover."""
+        """Returns whether the core agrees with `meta`, if that describes the latest state."""
         assert self.raft is not None
         return meta.index < self.machine.index or meta == self.raft.applied_position()
 
     def _wake(self) -> None:
-        """Mostly act at once; at times let more inputs gather for one turn."""
+        """Usually runs a Ready cycle immediately, but sometimes waits to batch more inputs."""
         if self._cycle_scheduled or self._busy:
             return
         if self._rng.random() < 0.8:
@@ -202,22 +205,25 @@ class Server:
         raft = self.raft
         assert raft is not None
         raft.tick(self.clock.local(self._environment.now))
-        inbox, self._inbox = self._inbox, []
+        inbox = self._inbox
+        self._inbox = []
         for source, message in inbox:
             if isinstance(message, Propose):
-                # It may change the configuration: look first at what the one before committed.
+                # A proposal may change the configuration, so first check the commits made under the
+                # old one.
                 self._environment.observe(self)
             raft.step(source, message)
         self._environment.observe(self)
         if self._proposals and raft.propose(self._proposals):
             self._proposals = []
-        reads, self._reads = self._reads, []
+        reads = self._reads
+        self._reads = []
         for context in reads:
             raft.read_index(context)
         self._process_ready()
 
     def _process_ready(self) -> None:
-        """Carry out what the core wants, as far as the process and its disk get."""
+        """Executes the core's Ready objects until the process crashes or waits for its disk."""
         assert self.raft is not None
         try:
             for _ in process_ready(self.raft, self):
@@ -228,7 +234,7 @@ class Server:
             self._environment.observe(self)
             self._set_timer()
 
-    # Its hands (turn.Hands)
+    # The methods below implement the Ready handler of vard_http/replica/ready.py.
 
     def replicate(self, appends: Sequence[tuple[int, AnyMessage]]) -> None:
         self._environment.observe(self)
@@ -286,7 +292,7 @@ class Server:
         self._environment.readable(self, state)
 
     def _maybe_crash(self, point: CrashPoint) -> None:
-        """Crash if it was to be here."""
+        """Crashes the process if `point` is its planned crash point."""
         if self.crash_point == point:
             self.crash(point)
             raise Crashed

@@ -1,7 +1,7 @@
-"""A failing run made short: which of its actions are needed for what it shows?
+"""This module minimizes a failing run to the actions that are needed to reproduce the failure.
 
-Zeller and Hildebrandt's delta debugging (2002): drop ever smaller parts of the schedule, and keep
-what still fails by the same name.
+It uses Zeller and Hildebrandt's delta debugging (2002): it drops ever smaller parts of the
+schedule, and keeps each result that still violates the same property.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ MAX_ATTEMPTS = 400
 def shrink(
     profile: str, seed: int, steps: int, attempts: int = MAX_ATTEMPTS
 ) -> tuple[list[Action], SimulationFailed] | None:
-    """The actions that are left and the whole story of that run; None if the run does not fail.
+    """Returns the remaining actions and their failure, or None if the run does not fail.
 
-    Takes at most so many attempts, each of them a run.
+    It reruns the simulation at most `attempts` times.
     """
 
     def run(only: Sequence[Action] | None) -> tuple[Schedule, SimulationFailed] | None:
@@ -31,19 +31,19 @@ def shrink(
             return schedule, failure
         return None
 
-    found = run(None)
-    if found is None:
+    first_run = run(None)
+    if first_run is None:
         return None
-    schedule, failure = found
+    schedule, failure = first_run
     best = [failure]
 
     def fails(actions: Sequence[Action]) -> Sequence[Action] | None:
-        """What of `actions` took place until the same failure; None if it did not come."""
-        again = run(actions)
-        if again is None or again[1].name != failure.name:
+        """Returns the actions that ran before the same failure, or None if it did not recur."""
+        rerun = run(actions)
+        if rerun is None or rerun[1].name != failure.name:
             return None
-        best[0] = again[1]
-        return again[0].taken
+        best[0] = rerun[1]
+        return rerun[0].taken
 
     actions = minimize(schedule.taken, fails, attempts)
     return list(actions), best[0]
@@ -54,19 +54,23 @@ def minimize(
     fails: Callable[[Sequence[Action]], Sequence[Action] | None],
     attempts: int,
 ) -> Sequence[Action]:
-    """A part of `actions` that still `fails`, of which no single one can be left out unless
-    `attempts` were too few."""
+    """Returns a subset of `actions` that still `fails`.
+
+    No single action can be removed from the result, unless `attempts` ran out first.
+    """
     size = max(1, len(actions) // 2)
     while actions and attempts > 0:
-        start, smaller = 0, False
+        start = 0
+        smaller = False
         while start < len(actions) and attempts > 0:
             attempts -= 1
             rest = [*actions[:start], *actions[start + size :]]
-            left = fails(rest)
-            if left is None:
+            remaining = fails(rest)
+            if remaining is None:
                 start += size
             else:
-                actions, smaller = left, True
+                actions = remaining
+                smaller = True
         if size == 1 and not smaller:
             break
         size = max(1, min(size // 2, len(actions) // 2))

@@ -1,4 +1,4 @@
-"""One seed is one run, in every process; a failing one becomes a short story."""
+"""These tests check that a seed is reproducible and that a failing run can be minimized."""
 
 from __future__ import annotations
 
@@ -15,9 +15,7 @@ from tests.simulation.__main__ import seed_range
 from tests.simulation.run import SimulationFailed, play
 from tests.simulation.schedule import Action, Schedule, bits
 from tests.simulation.shrink import minimize, shrink
-from vard_http.raft import core, dispatch
-from vard_http.raft.configuration import quorum_value
-from vard_http.raft.state import State
+from tests.verification.mutation.faults.replication import commit_by_counting
 from vard_http.replica import ServerReplica
 from vard_http.replica.reads import ReadCallback
 
@@ -25,7 +23,7 @@ PRINT_TRACE = "from tests.simulation.run import play; print(play('{}', 7, {}, wh
 
 
 @pytest.mark.parametrize(("profile", "steps"), [("chaos", 300), ("nodes-chaos", 600)])
-def test_one_seed_is_one_run_in_every_process(profile: str, steps: int) -> None:
+def test_a_seed_gives_the_same_trace_in_every_process(profile: str, steps: int) -> None:
     here = play(profile, 7, steps, full_trace=True).trace
     assert len(here.splitlines()) > 50
     for hash_seed in ("1", "2"):
@@ -33,19 +31,6 @@ def test_one_seed_is_one_run_in_every_process(profile: str, steps: int) -> None:
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
         there = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
         assert there.stdout == here + "\n"
-
-
-def commit_by_counting(patch: pytest.MonkeyPatch) -> None:
-    """A leader commits entries of earlier terms by counting copies (thesis figure 3.7)."""
-
-    def advance_commit_index(state: State) -> None:
-        matched = {node: p.match_index for node, p in state.progress.items()}
-        matched[state.me] = state.log.durable_index
-        index = quorum_value(state.configuration, matched)
-        state.commit_index = max(state.commit_index, index)
-
-    patch.setattr(core, "advance_commit_index", advance_commit_index)
-    patch.setattr(dispatch, "advance_commit_index", advance_commit_index)
 
 
 def first_failure(profile: str, steps: int) -> tuple[int, SimulationFailed]:
@@ -57,24 +42,24 @@ def first_failure(profile: str, steps: int) -> tuple[int, SimulationFailed]:
     raise AssertionError("not caught")
 
 
-def test_a_failing_run_of_cores_becomes_a_short_story(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failing_run_of_cores_is_minimized(monkeypatch: pytest.MonkeyPatch) -> None:
     commit_by_counting(monkeypatch)
     seed, failure = first_failure("crashy", 600)
     assert failure.name == "commits_own_term_only"
     found = shrink("crashy", seed, 600)
     assert found is not None
-    actions, story = found
-    # Figure 3.7 needs a write, and two crashes or what comes to the same.
+    actions, shrunk = found
+    # Figure 3.7 needs a write and two crashes, or equivalent faults.
     assert 2 <= len(actions) <= 20
-    assert story.name == failure.name
-    assert "crash" in str(story)
-    assert len(str(story).splitlines()) < 120
+    assert shrunk.name == failure.name
+    assert "crash" in str(shrunk)
+    assert len(str(shrunk).splitlines()) < 120
     again = shrink("crashy", seed, 600)
     assert again is not None
-    assert (again[0], str(again[1])) == (actions, str(story))
+    assert (again[0], str(again[1])) == (actions, str(shrunk))
 
 
-def test_a_failing_run_of_nodes_becomes_a_short_story(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failing_run_of_members_is_minimized(monkeypatch: pytest.MonkeyPatch) -> None:
     def read(node: ServerReplica, done: ReadCallback) -> None:
         asyncio.get_running_loop().call_soon(done, None)
 
@@ -82,13 +67,13 @@ def test_a_failing_run_of_nodes_becomes_a_short_story(monkeypatch: pytest.Monkey
     seed, failure = first_failure("nodes-network", 400)
     found = shrink("nodes-network", seed, 400)
     assert found is not None
-    actions, story = found
-    assert story.name == failure.name == "linearizable"
+    actions, shrunk = found
+    assert shrunk.name == failure.name == "linearizable"
     assert {kind for kind, *_ in actions} >= {"client"}
     assert len(actions) <= 20
 
 
-def test_a_failure_says_what_was_found_and_how_to_see_it_again(
+def test_a_failure_names_the_error_and_the_command_to_reproduce_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     commit_by_counting(monkeypatch)
@@ -96,27 +81,27 @@ def test_a_failure_says_what_was_found_and_how_to_see_it_again(
     *_, found, command = str(failure).splitlines()
     assert found == failure.summary
     assert re.fullmatch(
-        rf"to see it again: python -m tests\.simulation --profile crashy --seeds {seed}"
+        rf"to reproduce: python -m tests\.simulation --profile crashy --seeds {seed}"
         " --steps 600",
         command,
     )
 
 
-def test_reducing_leaves_what_is_needed() -> None:
+def test_minimize_keeps_only_the_needed_actions() -> None:
     actions: list[Action] = [("client", number) for number in range(50)]
     needed = {("client", 7), ("client", 8), ("client", 40)}
 
-    def fails(left: Sequence[Action]) -> Sequence[Action] | None:
-        return left if needed <= set(left) else None
+    def fails(remaining: Sequence[Action]) -> Sequence[Action] | None:
+        return remaining if needed <= set(remaining) else None
 
     assert set(minimize(actions, fails, attempts=200)) == needed
 
 
-def test_reducing_stops_after_so_many_attempts() -> None:
+def test_minimize_stops_at_the_attempt_limit() -> None:
     attempts: list[int] = []
 
-    def fails(left: Sequence[Action]) -> Sequence[Action] | None:
-        attempts.append(len(left))
+    def fails(remaining: Sequence[Action]) -> Sequence[Action] | None:
+        attempts.append(len(remaining))
         return None
 
     actions: list[Action] = [("client", number) for number in range(50)]
@@ -125,7 +110,8 @@ def test_reducing_stops_after_so_many_attempts() -> None:
 
 
 def test_leaving_an_action_out_does_not_change_the_others() -> None:
-    everything, most = Schedule(), Schedule(frozenset({("client", 1), ("lost", 1, 2, 3)}))
+    everything = Schedule()
+    most = Schedule(frozenset({("client", 1), ("lost", 1, 2, 3)}))
     assert all(everything.permits(("client", number)) for number in range(3))
     assert [most.permits(("client", number)) for number in range(3)] == [False, True, False]
     assert most.taken == [("client", 1)]

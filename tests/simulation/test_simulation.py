@@ -1,4 +1,4 @@
-"""Random runs hold the properties, and in them happens what they are played for."""
+"""These tests run the simulation on many seeds and check that the intended faults occur."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ EVENTS_BY_FAULT = {
     "wall_clock_jump": {"clock set back", "clock set forward"},
     "write_error": {"write error"},
 }
-"""What must have come of a fault in whole nodes."""
+"""Each fault must cause these events in a simulation of complete members."""
 
 
 def observed_events(counts: Iterable[Counter[str]]) -> set[str]:
@@ -62,10 +62,10 @@ def observed_events(counts: Iterable[Counter[str]]) -> set[str]:
 
 @pytest.mark.parametrize("batch", range(BATCHES))
 @pytest.mark.parametrize("profile", profiles.PROFILES)
-def test_cores_hold_the_properties(profile: str, batch: int) -> None:
+def test_raft_properties_hold_for_cores(profile: str, batch: int) -> None:
     seeds = range(batch, CORE_RUNS, BATCHES)
     runs = [play(profile, seed, CORE_STEPS) for seed in seeds]
-    # A run in which nothing happens shows nothing.
+    # A run in which nothing happens proves nothing.
     assert sum(run.elections for run in runs) >= len(runs)
     assert sum(run.acknowledged for run in runs) > 4 * len(runs)
     assert sum(run.reads for run in runs) > len(runs)
@@ -76,7 +76,7 @@ def test_cores_hold_the_properties(profile: str, batch: int) -> None:
 
 
 @pytest.mark.parametrize("profile", WITHOUT_V3)
-def test_nodes_hold_the_properties(profile: str) -> None:
+def test_raft_properties_hold_for_members(profile: str) -> None:
     runs = [play(profile, seed, NODE_MILLISECONDS) for seed in range(NODE_RUNS)]
     assert sum(run.elections for run in runs) >= len(runs)
     assert sum(run.acknowledged for run in runs) > 4 * len(runs)
@@ -89,7 +89,7 @@ def test_nodes_hold_the_properties(profile: str) -> None:
 
 
 @pytest.mark.parametrize("profile", sorted(node_profiles.PROFILES.keys() - WITHOUT_V3))
-def test_what_clients_of_v3_see_follows_from_the_log(profile: str) -> None:
+def test_v3_responses_match_the_log(profile: str) -> None:
     runs = [play(profile, seed, NODE_MILLISECONDS) for seed in range(V3_RUNS)]
     assert observed_events(run.event_counts for run in runs) >= V3_EVENTS
 
@@ -101,8 +101,8 @@ def test_leases_hold_through_faults_that_outlast_them() -> None:
 
 
 @pytest.mark.parametrize("profile", WITHOUT_V3)
-def test_verdis_theorems_hold_at_each_step_of_nodes(profile: str) -> None:
+def test_verdi_theorems_hold_at_each_step_of_members(profile: str) -> None:
     runs = [watched.play(profile, seed, NODE_MILLISECONDS) for seed in range(WATCHED_RUNS)]
     assert sum(run.elections for run in runs) >= len(runs)
-    # Watching does not change what happens.
+    # Checking the theorems does not change the run.
     assert runs[0].steps == play(profile, 0, NODE_MILLISECONDS).steps

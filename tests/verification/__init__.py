@@ -1,1 +1,5 @@
-"""Evidence that the core is right: a port of the verified handlers, and Verdi's theorems."""
+"""This package checks the Raft core against Verdi, the formally verified Raft.
+
+It contains a port of Verdi's handlers (`reference`), its theorems as runtime checks (`theorems`), a
+model checker (`model`) and mutation tests (`mutation`).
+"""

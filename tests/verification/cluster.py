@@ -1,7 +1,7 @@
-"""A small sound cluster for tests of theorems, and ways to damage it.
+"""This module defines a small valid cluster for the theorem tests, and helpers to corrupt it.
 
-Server 1 led term 1; 2 leads term 3, elected by itself and 3, and has a snapshot; 1 has begun a
-campaign in term 4; 4 is a learner that is far behind.
+Server 1 led term 1 and has begun a campaign in term 4. Server 2 leads term 3 with the vote of
+server 3, and has a snapshot. Server 4 is a learner that is far behind.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ def entry(index: int, term: int, payload: str = "") -> Entry:
     return Entry(index, term, "client", index, payload)
 
 
-E1, E2, E3, E4 = entry(1, 1), entry(2, 1), entry(3, 3), entry(4, 3)
+E1 = entry(1, 1)
+E2 = entry(2, 1)
+E3 = entry(3, 3)
+E4 = entry(4, 3)
 VOTERS = frozenset({1, 2, 3})
 FIRST = Configuration(VOTERS)
 SECOND = Configuration(VOTERS, frozenset({4}))
@@ -96,13 +99,13 @@ SOUND = View(
 
 
 def server(node: int, view: View = SOUND, **changes: object) -> View:
-    """`view` with other fields of one server."""
+    """Returns `view` with fields of one server replaced."""
     servers = tuple(replace(s, **changes) if s.node == node else s for s in view.servers)
     return replace(view, servers=servers)
 
 
 def ghost(node: int, view: View = SOUND, **changes: object) -> View:
-    """`view` with other ghosts of one server."""
+    """Returns `view` with ghost variables of one server replaced."""
     pairs = zip(view.servers, view.ghosts, strict=True)
     return replace(
         view, ghosts=tuple(replace(g, **changes) if s.node == node else g for s, g in pairs)
@@ -110,5 +113,5 @@ def ghost(node: int, view: View = SOUND, **changes: object) -> View:
 
 
 def packet(source: int, target: int, message: Message, view: View = SOUND) -> View:
-    """`view` with one more message under way."""
+    """Returns `view` with one more message in flight."""
     return replace(view, in_flight=(*view.in_flight, Packet(source, target, message)))

@@ -1,17 +1,17 @@
-"""Is a history of concurrent operations linearizable? (Herlihy and Wing 1990)
+"""This module checks whether a concurrent history is linearizable (Herlihy and Wing 1990).
 
 The search is Wing and Gong's (1993), which tries every order that respects real time, with Lowe's
-(2017) memory of what was tried: a set of finished operations together with the state they led to is
-never entered twice. Linearizability is local, so each object (key) is searched on its own.
+(2017) memoization: it never visits the same set of finished operations with the same state
+twice. Linearizability is local, so each object (key) is searched on its own.
 
     def step(state, input, output):             # a register
         if input[0] == "write":
             return True, input[1]
-        return output in (None, state), state   # None: nobody knows what was read
+        return output in (None, state), state   # None: the value read is unknown
 
     history = [
         Operation("x", 0.0, 1.0, ("write", 5), "ok"),
-        Operation("x", 0.5, None, ("write", 6), None),    # no answer: it may come about or not
+        Operation("x", 0.5, None, ("write", 6), None),    # no response: it may take effect
         Operation("x", 2.0, 3.0, ("read",), 6),
     ]
     assert check(history, initial=0, step=step) is None
@@ -30,18 +30,18 @@ Input = TypeVar("Input")
 Output = TypeVar("Output")
 
 Step = Callable[[State, Input, Output | None], tuple[bool, State]]
-"""Whether `input` in this state can be answered by `output`, and the state then.
+"""A step function returns whether `output` is a valid response in this state, and the next state.
 
-The answer to an operation without one is None, which every state allows.
+An operation without a response has the output None, which every state allows.
 """
 
 
 class Operation(Struct, Generic[Input, Output], frozen=True):
-    """What one client did to the object `key`; times are of one clock, in any unit.
+    """Records one client operation on the object `key`. All times come from one clock.
 
-    `returned` is None if no answer came, or one that leaves open what happened (a timeout, a broken
-    connection): such an operation takes effect at any later time or never. Operations that
-    certainly had no effect (refused ones) are left out of a history.
+    `returned` is None if the outcome is unknown, as after a timeout or a broken connection. Such an
+    operation takes effect at any later time, or never. Operations that certainly had no effect are
+    left out of a history.
     """
 
     key: Hashable
@@ -52,8 +52,10 @@ class Operation(Struct, Generic[Input, Output], frozen=True):
 
 
 class Counterexample(Struct, Generic[Input, Output], frozen=True):
-    """Why the history of `key` is not linearizable: after its longest explanation, `explained` in
-    the order in which it took effect, nothing explains `stuck` any more."""
+    """Shows why the history of `key` is not linearizable.
+
+    `explained` is the longest valid order that was found, and `stuck` cannot follow it.
+    """
 
     key: Hashable
     explained: tuple[Operation[Input, Output], ...]
@@ -61,7 +63,7 @@ class Counterexample(Struct, Generic[Input, Output], frozen=True):
 
 
 class Undecided(Exception):
-    """The search has met more states than it was allowed to."""
+    """The search exceeded its state limit."""
 
 
 def check(
@@ -70,9 +72,9 @@ def check(
     step: Step[State, Input, Output],
     limit: int | None = None,
 ) -> Counterexample[Input, Output] | None:
-    """None if the history of each object is linearizable, else the first object's that is not.
+    """Returns a counterexample for the first object that is not linearizable, or None.
 
-    All objects begin as `initial`. Raises Undecided after `limit` states of one object.
+    Every object starts as `initial`. Raises Undecided after `limit` states for one object.
     """
     histories: dict[Hashable, list[Operation[Input, Output]]] = defaultdict(list)
     for operation in operations:
@@ -85,9 +87,12 @@ def check(
 
 
 class _Search(Generic[State, Input, Output]):
-    """Invocations and returns are a linked list in order of time; one that has found its place in
-    the order is taken out. Slot 2i + 1 is the invocation of operation i and 2i + 2 its return;
-    slot 0 is both ends of the list."""
+    """Searches the history of one object by backtracking.
+
+    Invocations and returns form a linked list in time order, and an operation is unlinked once it
+    is placed in the order. Slot 2i + 1 is the invocation of operation i, slot 2i + 2 is its return,
+    and slot 0 is the head of the circular list.
+    """
 
     def __init__(
         self,
@@ -110,9 +115,11 @@ class _Search(Generic[State, Input, Output]):
         self._previous = [0] * (2 * len(history) + 1)
         last = 0
         for _, _, slot in sorted(events):
-            self._next[last], self._previous[slot] = slot, last
+            self._next[last] = slot
+            self._previous[slot] = last
             last = slot
-        self._next[last], self._previous[0] = 0, last
+        self._next[last] = 0
+        self._previous[0] = last
 
     def run(self) -> Counterexample[Input, Output] | None:
         done = 0
@@ -138,9 +145,10 @@ class _Search(Generic[State, Input, Output]):
                 else:
                     slot = self._next[slot]
                 continue
-            # This one returned, so it must be somewhere in the order already: go back.
+            # This operation has returned, so it should already be in the order. Backtrack.
             if len(order) >= len(explained):
-                explained, stuck = [n for n, _ in order], number
+                explained = [n for n, _ in order]
+                stuck = number
             if not order:
                 return self._counterexample(explained, stuck)
             number, self._state = order.pop()
@@ -162,11 +170,13 @@ class _Search(Generic[State, Input, Output]):
         self._link(2 * number + 1)
 
     def _unlink(self, slot: int) -> None:
-        before, after = self._previous[slot], self._next[slot]
-        self._next[before], self._previous[after] = after, before
+        before = self._previous[slot]
+        after = self._next[slot]
+        self._next[before] = after
+        self._previous[after] = before
 
     def _link(self, slot: int) -> None:
-        """Undo the latest `_unlink`, whose slot still knows its neighbours."""
+        """Undoes the latest `_unlink`. The slot still points to its neighbours."""
         self._next[self._previous[slot]] = slot
         self._previous[self._next[slot]] = slot
 

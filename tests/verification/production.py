@@ -1,4 +1,4 @@
-"""Shows production servers to the theorems: Views made of `vard_http.raft`'s own state."""
+"""This module converts the state of `vard_http.raft` into the Views that the theorems check."""
 
 from __future__ import annotations
 
@@ -25,9 +25,11 @@ def running(
     state: Hashable = None,
     snapshot_state: Hashable = None,
 ) -> view.Server:
-    """A server as it is in memory. Its disk holds `stored`, and of this log all up to
-    `stored_index`; `state` and `snapshot_state` are digests of what it has applied and of what its
-    latest snapshot holds."""
+    """Returns the view of a running server.
+
+    Its disk holds `stored` and the log up to `stored_index`. `state` and `snapshot_state` are
+    digests of its state machine and of its latest snapshot.
+    """
     s = core.state
     return view.Server(
         node=s.me,
@@ -50,25 +52,26 @@ def running(
 def down(
     node: int, recovered: raft.Recovered, incarnation: int, snapshot_state: Hashable = None
 ) -> view.Server:
-    """A server that does not run: as it would come back. `incarnation` is already the next one."""
-    stored, meta = recovered.hard_state, recovered.snapshot
-    its_log = Log(meta, recovered.entries)
+    """Returns the view of a stopped server as it would restart, in the next `incarnation`."""
+    stored = recovered.hard_state
+    meta = recovered.snapshot
+    raft_log = Log(meta, recovered.entries)
     return view.Server(
         node=node,
         term=stored.term,
         voted_for=id_or_none(stored.vote),
         role=view.Role.FOLLOWER,
-        log=log(its_log),
+        log=log(raft_log),
         commit_index=max(stored.commit, meta.index),
         last_applied=meta.index,
-        configurations=configurations(its_log),
+        configurations=configurations(raft_log),
         snapshot=view.Snapshot(meta.index, meta.term, snapshot_state),
         incarnation=incarnation,
     )
 
 
 def packet(source: int, target: int, m: raft.AnyMessage) -> view.Packet | None:
-    """A message under way; None for kinds that the theorems do not speak of."""
+    """Converts a message in flight, or returns None if no theorem covers its type."""
     content: view.Message
     match m:
         case RequestVote():
@@ -90,16 +93,16 @@ def packet(source: int, target: int, m: raft.AnyMessage) -> view.Packet | None:
     return view.Packet(source, target, content)
 
 
-def log(its: Log) -> view.Log:
-    entries = tuple(its.slice(its.offset + 1, its.last_index + 1))
-    return view.Log(entries, its.offset, its.offset_term)
+def log(raft_log: Log) -> view.Log:
+    entries = tuple(raft_log.slice(raft_log.offset + 1, raft_log.last_index + 1))
+    return view.Log(entries, raft_log.offset, raft_log.offset_term)
 
 
-def configurations(its: Log) -> tuple[tuple[int, view.Configuration], ...]:
-    """All that a log knows of, oldest first."""
+def configurations(raft_log: Log) -> tuple[tuple[int, view.Configuration], ...]:
+    """Returns all configurations in a log, oldest first."""
     return tuple(
         (index, view.Configuration(frozenset(c.voters), frozenset(c.learners)))
-        for index, c in its._configurations
+        for index, c in raft_log._configurations
     )
 
 

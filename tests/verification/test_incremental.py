@@ -1,4 +1,4 @@
-"""The checker that remembers finds what the definitions find."""
+"""These tests check that the incremental checker finds what the theorem definitions find."""
 
 from __future__ import annotations
 
@@ -36,17 +36,18 @@ from tests.verification.theorems.view import (
 )
 
 SAMPLE_TRACES = TRACES[::5]
-"""Of each profile, and of both sizes."""
+"""The sample covers every profile and both cluster sizes."""
 
 LOG_THEOREMS = {"LogMatching", "Sorted", "UniqueIndices", "LeaderLogsContiguous"}
-"""Where these do not hold, what precedes an entry is not defined, nor what commits it."""
+"""If these fail, an entry's predecessors and its commitment are undefined."""
 
 
 @cache
 def recorded(number: int) -> tuple[tuple[View, ...], tuple[tuple[Packet, ...], ...]]:
-    """Each View of a run, from the first on, and what was sent before each."""
+    """Returns each View of a recorded run, and the packets sent before each."""
     run = Observed(load(SAMPLE_TRACES[number]))
-    views, sent = [run.view], [run.sent]
+    views = [run.view]
+    sent = [run.sent]
     for step in run.transitions():
         views.append(step.after)
         sent.append(run.sent)
@@ -83,7 +84,7 @@ def changed_logs(draw: st.DrawFn, log: Log) -> Log:
 
 @st.composite
 def changed_servers(draw: st.DrawFn, server: Server) -> Server:
-    """One field of it is different."""
+    """Draws a copy of `server` with one field changed."""
     some = draw(st.integers(-2, 2))
     term = max(0, server.term + some)
     configuration = Configuration(draw(small_sets) | {server.node}, draw(small_sets))
@@ -111,7 +112,7 @@ def changed_servers(draw: st.DrawFn, server: Server) -> Server:
 
 @st.composite
 def packets(draw: st.DrawFn, servers: tuple[Server, ...]) -> Packet:
-    """Something that one of them might say."""
+    """Draws a message that one of the servers might send."""
     source, target = (draw(st.sampled_from(servers)) for _ in range(2))
     log = draw(st.just(source.log) | changed_logs(source.log))
     start = draw(st.integers(log.start_index, max(log.start_index, log.last_index)))
@@ -135,7 +136,7 @@ def moments(draw: st.DrawFn) -> tuple[int, int]:
 
 @given(moments(), st.data())
 @settings(max_examples=300, deadline=None, derandomize=True)
-def test_on_one_view_it_agrees_with_the_definitions(
+def test_the_checker_agrees_with_the_definitions_on_one_view(
     moment: tuple[int, int], data: st.DataObject
 ) -> None:
     number, step = moment
@@ -155,10 +156,10 @@ def test_on_one_view_it_agrees_with_the_definitions(
 
 @given(moments(), st.data())
 @settings(max_examples=150, deadline=None, derandomize=True)
-def test_in_a_run_it_finds_all_that_the_definitions_find(
+def test_the_checker_finds_every_violation_of_the_definitions_in_a_run(
     moment: tuple[int, int], data: st.DataObject
 ) -> None:
-    """And more: it also remembers what is gone. What was sound it has not complained about."""
+    """The checker may find more, because it remembers the past. Valid steps must pass."""
     number, last = moment
     views, sent = recorded(number)
     checker = Checker()
@@ -172,7 +173,7 @@ def test_in_a_run_it_finds_all_that_the_definitions_find(
     servers = tuple(damaged if s is server else s for s in view.servers)
     after = advance(view, servers, view.in_flight)
     expected = set(STEPS.violated(Transition(view, after))) | set(
-        # Of what was sent before, the checker has made sure when it was sent.
+        # The checker already checked the earlier packets when they were sent.
         STATE.violated(replace(after, in_flight=()))
     )
     found = {name for name, _ in checker.violations([damaged])}
@@ -180,8 +181,8 @@ def test_in_a_run_it_finds_all_that_the_definitions_find(
 
 
 @pytest.mark.parametrize(("durable", "noticed"), [(1, False), (2, True)])
-def test_what_a_crash_undoes_is_not_remembered(durable: int, noticed: bool) -> None:
-    """A lone leader may lose what it told nobody, and then put something else in its place."""
+def test_entries_lost_in_a_crash_are_forgotten(durable: int, noticed: bool) -> None:
+    """A sole leader may lose an entry that it never sent, and then append a different one."""
     first, lost, other = (Entry(i, 1, "c", 1, what) for i, what in ((1, ""), (2, "x"), (2, "y")))
     server = recorded(0)[0][0].servers[0]
     had = replace(server, term=1, log=Log((first, lost)), durable=Durable(1, None, durable))
@@ -191,7 +192,7 @@ def test_what_a_crash_undoes_is_not_remembered(durable: int, noticed: bool) -> N
     assert ("LogMatching" in {name for name, _ in checker.violations([has])}) is noticed
 
 
-def test_it_raises_the_violation_with_its_name() -> None:
+def test_a_violation_names_its_theorem() -> None:
     server = recorded(0)[0][0].servers[0]
     checker = Checker()
     checker.observe([server])

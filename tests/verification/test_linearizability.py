@@ -1,4 +1,4 @@
-"""The linearizability checker knows good histories from bad ones, as trying all orders does."""
+"""These tests check the linearizability checker on known histories and against brute force."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ READ: Input = ("read", 0)
 
 
 def step(state: int, input: Input, output: int | None) -> tuple[bool, int]:
-    """A register with compare-and-swap; a swap answers with the value that was there."""
+    """Models a register with compare-and-swap. A swap returns the previous value."""
     match input:
         case ("write", value):
             return True, value
@@ -47,13 +47,13 @@ LINEARIZABLE = {
     "a read during a write sees the old value": [write(0, 9, 1), read(1, 2, 0)],
     "a read during a write sees the new value": [write(0, 9, 1), read(1, 2, 1)],
     "operations that touch are concurrent": [write(0, 1, 1), read(1, 2, 0)],
-    "a write without an answer comes about": [write(0, None, 1), read(1, 2, 1)],
-    "a write without an answer comes about late": [
+    "a write without a response takes effect": [write(0, None, 1), read(1, 2, 1)],
+    "a write without a response takes effect late": [
         write(0, None, 1),
         read(1, 2, 0),
         read(3, 4, 1),
     ],
-    "a write without an answer never comes about": [write(0, None, 1), read(1, 2, 0)],
+    "a write without a response never takes effect": [write(0, None, 1), read(1, 2, 0)],
     "one of two swaps wins": [swap(0, 9, 0, 1, 0), swap(0, 9, 0, 2, 1), read(10, 11, 1)],
     "the order of the writes is that of the reads": [
         write(0, 9, 1),
@@ -96,7 +96,7 @@ def test_not_linearizable(history: list[Op]) -> None:
     assert check(history, 0, step) is not None
 
 
-def test_the_counterexample_says_how_far_it_went() -> None:
+def test_the_counterexample_has_the_longest_valid_prefix() -> None:
     history = [write(0, 1, 1), read(2, 3, 1), read(4, 5, 0)]
     counterexample = check(history, 0, step)
     assert counterexample is not None
@@ -122,7 +122,7 @@ def test_a_search_can_be_limited() -> None:
 
 
 def test_a_long_history_takes_one_pass() -> None:
-    """Without memory of what was tried, the overlapping writes alone would take for ever."""
+    """Without memoization, the overlapping writes would take exponential time."""
     history = []
     for t in range(0, 3000, 3):
         history += [write(t, t + 2.5, t), write(t + 0.5, t + 2.6, t + 1), read(t + 2.7, t + 2.9, t)]
@@ -148,7 +148,7 @@ def operations(draw: st.DrawFn) -> Op:
 
 
 def explains(order: tuple[Op, ...]) -> bool:
-    """Whether an order respects time and every output."""
+    """Returns whether an order respects real time and every output."""
     for position, later in enumerate(order):
         for earlier in order[:position]:
             if later.returned is not None and later.returned < earlier.invoked:
@@ -162,13 +162,13 @@ def explains(order: tuple[Op, ...]) -> bool:
 
 
 def brute_force(history: list[Op]) -> bool:
-    """Try every order of all answered and any unanswered operations."""
-    answered = {n for n, operation in enumerate(history) if operation.returned is not None}
+    """Tries every order of all completed operations and any subset of the others."""
+    completed = {n for n, operation in enumerate(history) if operation.returned is not None}
     return any(
         explains(tuple(history[n] for n in order))
-        for length in range(len(answered), len(history) + 1)
+        for length in range(len(completed), len(history) + 1)
         for order in permutations(range(len(history)), length)
-        if answered <= set(order)
+        if completed <= set(order)
     )
 
 

@@ -1,4 +1,4 @@
-"""The theorems hold of production cores in simulated runs, and broken cores break them."""
+"""These tests check Verdi's theorems on simulated production cores, with and without bugs."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ MUTANT_SEEDS = 60
 @pytest.mark.parametrize("profile", PROFILES)
 def test_theorems_hold_of_production_cores(profile: str) -> None:
     runs = [watched.play(profile, seed, STEPS) for seed in range(SEEDS)]
-    # A run in which nothing happens shows nothing.
+    # A run in which nothing happens proves nothing.
     assert sum(run.checker.elections for run in runs) >= SEEDS
     assert sum(run.checker.last_committed for run in runs) > 5 * SEEDS
 
@@ -46,7 +46,7 @@ def test_theorems_hold_of_production_cores(profile: str) -> None:
 def test_a_broken_core_breaks_a_theorem(
     broken: Break, profile: str, theorems: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What the simulator's own checker finds first does not count here."""
+    """Failures that the simulator's own checker finds first do not count."""
     broken(monkeypatch)
     found = set()
     for seed in range(MUTANT_SEEDS):

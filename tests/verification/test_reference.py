@@ -1,4 +1,7 @@
-"""The reference does what the verified handlers did, in every recorded step; less would be seen."""
+"""These tests check that the reference port reproduces every step recorded from Verdi's handlers.
+
+They also check that the replay detects a broken handler and a changed recording.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ def test_every_recorded_step_is_repeated(path: Path) -> None:
     Replay(load(path)).run()
 
 
-def test_all_the_recordings_are_here() -> None:
+def test_all_recordings_are_present() -> None:
     assert len(TRACES) == 35
     assert sum(len(load(path).steps) for path in TRACES) == 25 * 300 + 10 * 400
 
@@ -84,7 +87,7 @@ def first_mismatch(trace: Trace, handlers: type[Handlers] = Handlers) -> str | N
 
 
 def another(value: Json) -> Json:
-    """Something of the same kind that is not the same."""
+    """Returns a different value of the same kind."""
     match value:
         case bool():
             return not value
@@ -100,7 +103,7 @@ def another(value: Json) -> Json:
 
 
 def change(*path: str | int) -> Callable[[Json], None]:
-    """What replaces one value in a step by another one."""
+    """Returns a function that changes the value at `path` in a step."""
 
     def apply(step: Json) -> None:
         for key in path[:-1]:
@@ -144,7 +147,7 @@ FIELDS = [
     ],
 )
 def test_a_changed_recording_is_noticed(damage: Callable[[Json], None], named: str) -> None:
-    """Step 1 of this run is the first delivery: a request for a vote, and its answer."""
+    """Step 1 of this run is the first delivery: a vote request and its reply."""
     trace = load(TRACES[0])
     damage(trace.steps[1])
     mismatch = first_mismatch(trace)

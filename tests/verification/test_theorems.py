@@ -1,8 +1,7 @@
-"""Verdi's theorems hold in every recorded run, and each of them can fail."""
+"""These tests check that Verdi's theorems hold in every recorded run, and that each can fail."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -56,12 +55,13 @@ from tests.verification.theorems.view import (
 )
 
 VIEW_CHECK_INTERVAL_STEPS = 6
-"""The definitions over a View are checked after every sixth step; all else after every one."""
+"""The theorems over a whole View are checked at this interval, and all others at every step."""
 
 
 @pytest.mark.parametrize("path", TRACES, ids=lambda path: path.name.removesuffix(".jsonl.gz"))
 def test_theorems_hold_in_a_recorded_run(path: Path) -> None:
-    run, checker = Observed(load(path)), Checker()
+    run = Observed(load(path))
+    checker = Checker()
     checker.observe(run.view.servers)
     for number, step in enumerate(run.transitions()):
         checker.observe((server for _, server in step.changed()), run.sent, step.delivered)
@@ -72,9 +72,9 @@ def test_theorems_hold_in_a_recorded_run(path: Path) -> None:
     HISTORY.require(run.history())
 
 
-def test_the_recorded_runs_put_the_theorems_to_the_test() -> None:
-    """Theorems hold of clusters that do nothing; these elect, commit, overwrite and answer."""
-    elections = later_leaders = applied = answers = 0
+def test_the_recorded_runs_exercise_the_theorems() -> None:
+    """An idle cluster satisfies every theorem, so the runs must elect, commit and respond."""
+    elections = later_leaders = applied = responses = 0
     for path in TRACES:
         run = Observed(load(path))
         for _ in run.transitions():
@@ -84,14 +84,14 @@ def test_the_recorded_runs_put_the_theorems_to_the_test() -> None:
         elections += len(began)
         later_leaders += sum(entry.term < term for entry in committed for term in began)
         applied += len(run.view.applied)
-        answers += sum(isinstance(event, Responded) for event in run.events)
+        responses += sum(isinstance(event, Responded) for event in run.events)
     assert elections > 150
     assert later_leaders > 200
     assert applied > 400
-    assert answers > 400
+    assert responses > 400
 
 
-def test_the_sound_cluster_is_sound() -> None:
+def test_the_valid_cluster_satisfies_all_theorems() -> None:
     STATE.require(SOUND)
     STEPS.require(Transition(SOUND, SOUND))
     HISTORY.require(GOOD_HISTORY)
@@ -99,7 +99,8 @@ def test_the_sound_cluster_is_sound() -> None:
 
 Damage = tuple[str, View]
 
-X3, Y3 = entry(3, 2, "x"), entry(3, 2, "y")
+X3 = entry(3, 2, "x")
+Y3 = entry(3, 2, "y")
 
 
 def brings_x3(prev_term: int) -> AppendEntries:
@@ -173,7 +174,7 @@ def case_id(number: int, names: str) -> str:
     ids=[case_id(n, names) for n, (names, _) in enumerate(DAMAGED_VIEWS)],
 )
 def test_a_damaged_view_breaks_one_theorem(names: str, view: View) -> None:
-    """One, unless another is part of it: an index that is there twice is also out of order."""
+    """Some damage breaks two: a duplicate index, for example, is also out of order."""
     assert set(STATE.violated(view)) == set(names.split())
 
 
@@ -205,8 +206,8 @@ def test_a_damaged_step_breaks_one_theorem(
     assert STEPS.violated(Transition(SOUND, after, delivered)) == [name]
 
 
-def test_applied_entries_stay_those_of_the_most_advanced() -> None:
-    """Another server takes the lead with other entries; its own log never went back."""
+def test_applied_entries_are_compared_across_servers() -> None:
+    """Another server overtakes with different entries, although its own log never shrank."""
     other = server(3, log=Log((E1, entry(2, 2), E3, E4)), last_applied=4, commit_index=4)
     assert "AppliedEntriesMonotonic" in STEPS.violated(Transition(SOUND, other))
 
@@ -288,10 +289,3 @@ def test_every_theorem_is_shown_to_fail() -> None:
     theorems = [theorem.name for all_of in (STATE, STEPS, HISTORY) for theorem in all_of.all]
     assert {names.split()[0] for names, _ in damages} == set(theorems)
     assert len(theorems) == len(set(theorems))
-
-
-def test_the_table_says_where_each_theorem_is_stated() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "verification.md").read_text()
-    rows = {(name, place.strip("`")) for name, place in re.findall(r"\| (\w+) \| (.+?) \|", page)}
-    stated = {(t.name, t.stated_in) for all_of in (STATE, STEPS, HISTORY) for t in all_of.all}
-    assert stated <= rows

@@ -1,7 +1,6 @@
-"""A simulated cluster of production cores under the eyes of the theorems.
+"""This module checks Verdi's theorems while the simulator runs production Raft cores.
 
-The simulator (tests/simulation) plays; after each handler of each core, each write and each message
-the incremental checker looks at what changed.
+The incremental checker examines what changed after every handler, write and message.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ from vard_http.raft import AnyMessage, Entry, Raft, ReadState, Ready, Recovered
 
 
 class ObservedRaft(Raft):
-    """A core that says when a handler is done."""
+    """Calls `on_step` after each handler."""
 
     on_step: Callable[[Packet | None], None] = staticmethod(lambda _: None)
 
@@ -53,7 +52,7 @@ class ObservedRaft(Raft):
 
 
 class ObservedCluster(Cluster):
-    """As the simulator's, and raises theorem.Violation."""
+    """Extends the simulated cluster to raise theorem.Violation."""
 
     def __init__(self, *arguments: object) -> None:
         self.theorems = Checker()
@@ -97,14 +96,15 @@ class ObservedCluster(Cluster):
 
     def readable(self, server: Server, state: ReadState) -> None:
         self.reads.append(ReadServed(state.context, state.index))
-        for complaint in stale_quorum_reads(self.reads):
-            raise Violation("NoStaleQuorumRead", complaint)
+        for detail in stale_quorum_reads(self.reads):
+            raise Violation("NoStaleQuorumRead", detail)
         super().readable(server, state)
 
     def _check_server(self, server: Server, delivered: Packet | None) -> None:
-        raft, disk = server.raft, server.disk
+        raft = server.raft
+        disk = server.disk
         assert raft is not None
-        # Between a handler and the turn's end the machine is behind what the core hands out.
+        # Until the Ready cycle ends, the state machine lags behind the core's `last_applied`.
         state = server.machine.digest if server.machine.index == raft.last_applied else None
         meta = disk.snapshot.meta
         snapshot = (
@@ -117,7 +117,7 @@ class ObservedCluster(Cluster):
 
 
 def stored_index(raft: Raft, disk: DurableState) -> int:
-    """Up to where the disk holds what is in memory; after that it may have what was replaced."""
+    """Returns the last index at which the disk matches the log in memory."""
     log = raft.state.log
     index = min(disk.last_index, log.last_index)
     while index > log.offset and not disk.holds(index, log.term_at(index) or 0):
@@ -131,13 +131,13 @@ def snapshot_state(snapshot: StoredSnapshot) -> int | None:
 
 @contextmanager
 def watching() -> Iterator[None]:
-    """Simulated cores that are started meanwhile are watched."""
+    """Makes the simulator start ObservedRaft cores while the context is active."""
     with patch.object(simulated, "Raft", ObservedRaft):
         yield
 
 
 def play(profile: str, seed: int, steps: int) -> ObservedCluster:
-    """As cores.play_cores, but raises what is found as it is: theorem.Violation for a theorem."""
+    """Runs like cores.play_cores, but lets exceptions such as theorem.Violation propagate."""
     with watching():
         cluster = ObservedCluster(seed, PROFILES[profile], Schedule(), False)
         cluster.start()

@@ -1,0 +1,1 @@
+"""These tests cover the parts of `vard-http dev` without starting a cluster."""

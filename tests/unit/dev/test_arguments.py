@@ -1,4 +1,4 @@
-"""Wrong arguments of `vard-http dev`."""
+"""These tests check the command-line arguments of `vard-http dev`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from vard_http.dev.session import main
 
 
 @pytest.mark.parametrize(
-    ("options", "complaint"),
+    ("options", "message"),
     [
         (["--nodes", "10"], "10 is not in the range 1<=x<=9"),
         (["--base-port", "65530"], "ports 65530 to 65553: 1 to 65535 are possible"),
@@ -19,19 +19,19 @@ from vard_http.dev.session import main
         (["--bad"], "No such option"),
     ],
 )
-def test_wrong_arguments_are_told_and_leave_nothing(
+def test_invalid_arguments_are_reported_and_leave_no_files(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
     options: list[str],
-    complaint: str,
+    message: str,
 ) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     assert main(["dev", *options]) == 2
-    assert complaint in capsys.readouterr().err
+    assert message in capsys.readouterr().err
     assert not list(tmp_path.iterdir())
 
 
-def test_help_tells_the_options(capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_lists_the_options(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["dev", "--help"]) == 0
     assert "--base-port PORT" in capsys.readouterr().out

@@ -1,4 +1,4 @@
-"""Words, and what they ask for."""
+"""These tests check the parsing of the commands that are typed into `vard-http dev`."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ def test_nodes_have_numbers_and_names(names: list[str], nodes: list[int]) -> Non
     assert select_nodes("kill", names, [1, 2, 3], leader=2) == nodes
 
 
-def test_healing_nobody_is_healing_all() -> None:
+def test_heal_needs_no_nodes() -> None:
     assert select_nodes("heal", [], [1, 2, 3], leader=None) == []
 
 
 @pytest.mark.parametrize(
-    ("word", "names", "complaint"),
+    ("word", "names", "message"),
     [
         ("kill", [], "kill which node"),
         ("kill", ["4"], "no node '4': there are 1, 2, 3"),
@@ -47,6 +47,6 @@ def test_healing_nobody_is_healing_all() -> None:
         ("cut", ["1"], "cut needs two nodes"),
     ],
 )
-def test_what_is_wrong_with_names_is_said(word: str, names: list[str], complaint: str) -> None:
-    with pytest.raises(CommandError, match=complaint):
+def test_invalid_node_names_are_reported(word: str, names: list[str], message: str) -> None:
+    with pytest.raises(CommandError, match=message):
         select_nodes(word, names, [1, 2, 3], leader=None)

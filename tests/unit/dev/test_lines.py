@@ -1,4 +1,4 @@
-"""Lines of logs, and lines about the cluster."""
+"""These tests check how `vard-http dev` formats log lines and the cluster's status."""
 
 from __future__ import annotations
 
@@ -40,19 +40,19 @@ def test_the_summary_of_a_ready_cluster(view: ClusterView) -> None:
     assert summary(view) == "ready; leader node1, term 2, commit index 7"
 
 
-def test_the_summary_names_who_is_missing(view: ClusterView) -> None:
+def test_the_summary_names_down_and_paused_nodes(view: ClusterView) -> None:
     view.nodes[3].set_process(Process.DOWN)
     assert summary(view) == ("2 of 3 healthy; leader node1, term 2, commit index 7; down: node3")
     view.nodes[2].set_process(Process.PAUSED)
     assert summary(view) == "NO LEADER; down: node3; paused: node2"
 
 
-def test_the_summary_names_who_is_partitioned(view: ClusterView) -> None:
+def test_the_summary_names_partitioned_nodes(view: ClusterView) -> None:
     view.matrix.partition([1])
     assert summary(view) == "NO LEADER; partitioned: node1"
 
 
-def test_a_row_tells_what_a_node_does_and_who_cannot_hear_it(view: ClusterView) -> None:
+def test_a_row_shows_the_role_and_the_cut_links(view: ClusterView) -> None:
     endpoint = Plan(3, 32379).endpoints[0]
     set_status(view, 1, 1, 1234, 12345678)
     assert row(view, endpoint) == (

@@ -1,4 +1,4 @@
-"""The matrix of links."""
+"""These tests check LinkMatrix, which records the links that are cut."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ def matrix() -> LinkMatrix:
     return LinkMatrix(5)
 
 
-def test_all_links_are_whole_at_first(matrix: LinkMatrix) -> None:
+def test_no_link_is_cut_initially(matrix: LinkMatrix) -> None:
     assert not any(matrix.is_cut(a, b) for a in matrix.nodes for b in matrix.nodes)
 
 
@@ -33,7 +33,7 @@ def test_a_cut_is_one_direction_and_both_ends_are_cut_from_each_other(matrix: Li
     assert matrix.cut_from(2) == [1]
 
 
-def test_healing_a_node_makes_its_links_whole_and_leaves_others(matrix: LinkMatrix) -> None:
+def test_healing_a_node_restores_only_its_links(matrix: LinkMatrix) -> None:
     matrix.partition([1])
     matrix.partition([2])
     matrix.cut(1, 3)
@@ -57,9 +57,9 @@ def test_healing_all(matrix: LinkMatrix) -> None:
         (3, [1, 2, 3, 4], False),
         (3, [4, 5], True),
     ],
-    ids=["minority", "majority", "majority, one of it down", "itself counts"],
+    ids=["minority", "majority", "majority, one of them down", "itself counts"],
 )
-def test_a_majority_is_of_all_nodes(
+def test_a_majority_is_counted_among_all_nodes(
     matrix: LinkMatrix, node: int, working: list[int], has: bool
 ) -> None:
     matrix.partition([1, 2])

@@ -1,4 +1,4 @@
-"""Ports, flags and command lines, and remembering the ports."""
+"""These tests check the ports, flags and environment that `vard-http dev` gives its nodes."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.ports import lease_port
+from tests.unit.dev.support import private_base_port
 from vard_http.dev.plan import Plan, PlanError, environment, reserve
 
 
@@ -19,40 +20,41 @@ def test_the_ports_of_the_nodes_are_a_step_apart() -> None:
         "http://127.0.0.1:22379",
         "http://127.0.0.1:32379",
     ]
-    assert endpoints[0].member_id == "ddd67b312462fd7b"  # as such a member printed it
+    # A real member with this URL printed this ID.
+    assert endpoints[0].member_id == "ddd67b312462fd7b"
     assert [e.peer_port for e in endpoints] == [12380, 22380, 32380]
 
 
-def test_a_node_listens_elsewhere_than_its_peers_are_told(tmp_path: Path) -> None:
+def test_a_node_advertises_the_proxy_and_listens_on_a_private_port(tmp_path: Path) -> None:
     plan = Plan(2, 1000)
     command = plan.command(plan.endpoints[1], tmp_path, ["--debug"])
     flags = dict(zip(command[4::2], command[5::2], strict=True))
     assert flags["--listen-peer-urls"] == "http://127.0.0.1:1012"
     assert flags["--initial-advertise-peer-urls"] == "http://127.0.0.1:1011"
     assert flags["--initial-cluster"] == ("node1=http://127.0.0.1:1001,node2=http://127.0.0.1:1011")
-    assert command[3] == "--debug"  # of two values the last one counts
+    assert command[3] == "--debug"  # the plan's own flags follow and override it
 
 
-def test_there_are_no_ports_beyond_the_last() -> None:
+def test_ports_above_65535_are_rejected() -> None:
     with pytest.raises(PlanError, match="ports 50000 to 70003: 1 to 65535 are possible"):
         Plan(3, 50000, 10000)
 
 
-def test_no_variable_sets_a_node_up() -> None:
+def test_configuration_variables_are_not_passed_to_nodes() -> None:
     given = {"PATH": "p", "ETCD_NAME": "n", "VARD_CLUSTER": "c", "NOTIFY_SOCKET": "s"}
     assert environment(given) == {"PATH": "p"}
 
 
-def reserved(wishes: Mapping[str, int], directory: Path) -> Plan:
-    """The plan alone; its ports are free again."""
-    plan, sockets = reserve(wishes, directory)
-    for each in sockets:
-        each.close()
+def reserved(requested: Mapping[str, int], directory: Path) -> Plan:
+    """Reserves a plan and releases its ports."""
+    plan, sockets = reserve(requested, directory)
+    for listener in sockets:
+        listener.close()
     return plan
 
 
 def test_ports_are_remembered_with_the_data(tmp_path: Path) -> None:
-    plan = reserved({"nodes": 2, "step": 7}, tmp_path)
+    plan = reserved({"nodes": 2, "step": 7, "base_port": private_base_port()}, tmp_path)
     assert reserved({}, tmp_path) == reserved({"nodes": 2}, tmp_path) == plan
     with pytest.raises(PlanError, match=r"made with --nodes 2 --base-port \d+ --port-step 7: "):
         reserve({"nodes": 3}, tmp_path)
@@ -65,8 +67,8 @@ def test_two_clusters_do_not_get_the_same_ports(tmp_path: Path) -> None:
     try:
         second = reserved({}, tmp_path / "2")
     finally:
-        for each in sockets:
-            each.close()
+        for listener in sockets:
+            listener.close()
     ports = [{e.client_port for e in plan.endpoints} for plan in (first, second)]
     assert not ports[0] & ports[1]
 

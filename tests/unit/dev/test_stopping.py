@@ -1,4 +1,4 @@
-"""The signals that end all."""
+"""This test checks how `vard-http dev` handles termination signals."""
 
 from __future__ import annotations
 
@@ -14,14 +14,15 @@ from vard_http.dev.session import Session, on_signals
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-async def test_the_first_signal_asks_for_the_end_and_the_second_for_it_at_once(
+async def test_the_first_signal_stops_the_nodes_and_the_second_kills_them(
     number: signal.Signals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    stop, hurried = asyncio.Event(), asyncio.Event()
-    monkeypatch.setattr(Session, "kill", lambda _: hurried.set())
+    stop = asyncio.Event()
+    killed = asyncio.Event()
+    monkeypatch.setattr(Session, "kill", lambda _: killed.set())
     on_signals(Session(Plan(0, 1000), tmp_path, "none", [], stop).request_stop)
     os.kill(os.getpid(), number)
     await asyncio.wait_for(stop.wait(), 60)
-    assert not hurried.is_set()
+    assert not killed.is_set()
     os.kill(os.getpid(), number)
-    await asyncio.wait_for(hurried.wait(), 60)
+    await asyncio.wait_for(killed.wait(), 60)

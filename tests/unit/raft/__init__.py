@@ -1,0 +1,1 @@
+"""These tests drive a single Raft core with hand-built messages."""

@@ -1,4 +1,4 @@
-"""Building blocks for the tests of the core: a server in any state, and what it says."""
+"""This module builds Raft cores in a given state and collects the messages that they send."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ THREE = Configuration((1, 2, 3))
 
 
 class ShortestTimeout:
-    """Always the shortest wait."""
+    """Replaces the random source, and always picks the shortest timeout."""
 
     def randrange(self, start: int, stop: int) -> int:
         return start
 
 
 def entries(*terms: int, start: int = 1) -> list[Entry]:
-    """Entries of these terms from index `start` on."""
+    """Returns entries with these terms, starting at index `start`."""
     return [Entry(start + i, term, NORMAL, b"x") for i, term in enumerate(terms)]
 
 
@@ -60,14 +60,14 @@ def server(
     settings: Settings = SETTINGS,
     now: int = 0,
 ) -> Raft:
-    """A server that has just started with this in its storage."""
+    """Returns a server that has just started with this durable state."""
     meta = snapshot or SnapshotMeta(0, 0, configuration)
     recovered = Recovered(HardState(term, vote, commit), meta, log)
     return Raft(me, recovered, settings, ShortestTimeout(), now)
 
 
 def drain_ready(raft: Raft) -> list[Ready]:
-    """Carry out all that the server wants done."""
+    """Runs a Ready cycle, marks every Ready as persisted, and returns them."""
     done = []
     while (ready := raft.ready()) is not None:
         raft.persisted(ready)
@@ -76,29 +76,29 @@ def drain_ready(raft: Raft) -> list[Ready]:
 
 
 def sent_messages(raft: Raft) -> list[tuple[int, AnyMessage]]:
-    """What the server sends in this turn, in order."""
+    """Runs a Ready cycle and returns the messages that it sends, in order."""
     return [sent for ready in drain_ready(raft) for sent in ready.appends + ready.messages]
 
 
 def sent_to(raft: Raft, target: int, kind: type[M]) -> list[M]:
-    """The messages of one kind to one server in this turn."""
+    """Runs a Ready cycle and returns the messages of one type for `target`."""
     return [m for to, m in sent_messages(raft) if to == target and isinstance(m, kind)]
 
 
 def reply_to(raft: Raft, source: int, message: AnyMessage, kind: type[M]) -> M:
-    """The one answer of this kind that the sender gets."""
+    """Delivers `message` and returns the single reply of this type."""
     raft.step(source, message)
     (reply,) = sent_to(raft, source, kind)
     return reply
 
 
 def time_out(raft: Raft) -> None:
-    """Let the election timer fire."""
+    """Fires the election timer."""
     raft.tick(raft.deadline())
 
 
 def elect(raft: Raft) -> None:
-    """Make the server leader by the votes of all others; its messages so far are dropped."""
+    """Makes the server leader with all votes, and discards its messages so far."""
     time_out(raft)
     for _ in range(2):
         for to, m in sent_messages(raft):
@@ -108,7 +108,7 @@ def elect(raft: Raft) -> None:
 
 
 def leader(me: int = 1, configuration: Configuration = THREE, **state: Any) -> Raft:
-    """A new leader that has sent its first entries and got no answer yet."""
+    """Returns a new leader that has sent its first entries and has no reply yet."""
     raft = server(me, configuration, **state)
     elect(raft)
     drain_ready(raft)

@@ -1,4 +1,4 @@
-"""Quorums and single steps of membership change (thesis 4.1, 4.2.1)."""
+"""These tests check quorums and single-server membership changes (thesis 4.1, 4.2.1)."""
 
 from __future__ import annotations
 
@@ -62,7 +62,9 @@ def test_quorum_value_is_what_a_majority_has_reached(
         ("update", 3, FIVE),
     ],
 )
-def test_changed(operation: Operation, node: int, after: Configuration) -> None:
+def test_a_change_produces_the_new_configuration(
+    operation: Operation, node: int, after: Configuration
+) -> None:
     assert changed(FIVE, Change(operation, node)) == after
 
 
@@ -74,6 +76,6 @@ def test_changed(operation: Operation, node: int, after: Configuration) -> None:
         (Configuration((1,), (2,)), Change("remove", 1)),
     ],
 )
-def test_refused_changes(before: Configuration, change: Change) -> None:
+def test_invalid_changes_are_rejected(before: Configuration, change: Change) -> None:
     with pytest.raises(ChangeRejected):
         changed(before, change)

@@ -1,4 +1,4 @@
-"""A leader turns to its last quorum first, and to the others with the notice."""
+"""These tests check that a leader sends to its last quorum first, and to the others in a flush."""
 
 from __future__ import annotations
 
@@ -26,20 +26,20 @@ any_work = pytest.mark.parametrize("work", WORK.values(), ids=list(WORK))
 
 
 def acknowledge(raft: Raft, *followers: int) -> None:
-    """They have all that there is."""
+    """Makes the followers acknowledge all entries and read rounds."""
     state = raft.state
     for follower in followers:
         reply = AppendEntriesReply(raft.term, True, state.log.last_index, 0, 0, state.reads.round)
         raft.step(follower, reply)
 
 
-def asked(raft: Raft) -> list[int]:
-    """Who is sent AppendEntries in this turn."""
+def append_targets(raft: Raft) -> list[int]:
+    """Runs a Ready cycle and returns the servers that are sent AppendEntries."""
     return [to for to, message in sent_messages(raft) if isinstance(message, AppendEntries)]
 
 
 def settled(configuration: Configuration = THREE) -> Raft:
-    """All have answered in the order of their ids, and have had a notice just now."""
+    """Returns a leader that has just flushed, and whose followers replied in ID order."""
     raft = leader(configuration=configuration)
     acknowledge(raft, *raft.state.peers())
     drain_ready(raft)
@@ -58,20 +58,20 @@ def settled(configuration: Configuration = THREE) -> Raft:
     ],
     ids=["three", "five", "two and a learner"],
 )
-def test_the_last_quorum_is_asked_at_once_and_the_others_with_the_notice(
+def test_the_last_quorum_is_served_immediately_and_the_others_at_the_flush(
     work: Callable[[Raft], object], configuration: Configuration, first: list[int], later: list[int]
 ) -> None:
     raft = settled(configuration)
     work(raft)
-    assert asked(raft) == first
+    assert append_targets(raft) == first
     assert raft.deadline() == raft.state.now + SETTINGS.notice_delay
     raft.tick(raft.deadline())
-    assert asked(raft) == later
+    assert append_targets(raft) == later
     assert raft.deadline() == raft.state.heartbeat_deadline
 
 
 @any_work
-def test_in_a_quiet_cluster_the_notice_comes_after_a_millisecond(
+def test_an_idle_cluster_flushes_after_a_millisecond(
     work: Callable[[Raft], object],
 ) -> None:
     raft = settled()
@@ -82,7 +82,7 @@ def test_in_a_quiet_cluster_the_notice_comes_after_a_millisecond(
 
 
 @any_work
-def test_a_follower_that_stops_answering_is_waited_for_once(work: Callable[[Raft], object]) -> None:
+def test_an_unresponsive_follower_delays_only_one_round(work: Callable[[Raft], object]) -> None:
     raft = settled()
     work(raft)
     drain_ready(raft)
@@ -92,10 +92,10 @@ def test_a_follower_that_stops_answering_is_waited_for_once(work: Callable[[Raft
     reads = [state for ready in drain_ready(raft) for state in ready.reads]
     assert raft.commit_index == 2 or reads == [ReadState(0, 1)]
     work(raft)
-    assert asked(raft) == [3]
+    assert append_targets(raft) == [3]
 
 
-def test_what_was_held_back_leaves_in_one_message() -> None:
+def test_deferred_entries_are_sent_in_one_message() -> None:
     raft = settled()
     for value in (b"a", b"b"):
         propose(raft, value)
@@ -106,13 +106,13 @@ def test_what_was_held_back_leaves_in_one_message() -> None:
     assert ([entry.data for entry in append.entries], append.leader_commit) == ([b"a", b"b"], 3)
 
 
-def test_a_follower_whose_client_writes_gets_the_entry_at_once() -> None:
+def test_a_follower_that_forwards_a_write_gets_the_entry_immediately() -> None:
     raft = settled()
     raft.step(3, Propose((Proposal(NORMAL, b"a"),)))
-    assert asked(raft) == [2, 3]
+    assert append_targets(raft) == [2, 3]
 
 
-def test_a_follower_whose_client_reads_gets_what_is_committed_at_once() -> None:
+def test_a_follower_that_requests_a_read_gets_committed_entries_immediately() -> None:
     raft = settled()
     propose(raft, b"a")
     drain_ready(raft)

@@ -1,4 +1,4 @@
-"""Elections: who stands, who votes for whom, who wins (thesis 3.4, 3.6.1, 4.2.3, 9.6)."""
+"""These tests check campaigns, votes and terms (thesis 3.4, 3.6.1, 4.2.3, 9.6)."""
 
 from __future__ import annotations
 
@@ -38,11 +38,11 @@ def hear_from(raft: Raft, leader: int, term: int) -> None:
     drain_ready(raft)
 
 
-# Standing
+# Campaigning
 
 
-def test_a_timeout_asks_first_and_changes_nothing() -> None:
-    """Pre-vote, thesis 9.6."""
+def test_a_timeout_starts_a_pre_vote_and_changes_no_durable_state() -> None:
+    """See thesis 9.6."""
     raft = server(term=3, vote=2, log=entries(1, 3))
     time_out(raft)
     (ready,) = drain_ready(raft)
@@ -52,7 +52,7 @@ def test_a_timeout_asks_first_and_changes_nothing() -> None:
     assert (raft.term, raft.state.role) == (3, Role.PRE_CANDIDATE)
 
 
-def test_with_a_majority_of_pre_votes_it_stands_in_the_next_term() -> None:
+def test_a_majority_of_pre_votes_starts_an_election_in_the_next_term() -> None:
     raft = server(term=3)
     time_out(raft)
     drain_ready(raft)
@@ -63,7 +63,7 @@ def test_with_a_majority_of_pre_votes_it_stands_in_the_next_term() -> None:
     assert raft.state.role is Role.CANDIDATE
 
 
-def test_without_pre_vote_it_stands_at_once() -> None:
+def test_without_pre_vote_a_timeout_starts_an_election() -> None:
     raft = server(settings=NO_PRE_VOTE)
     time_out(raft)
     assert (2, RequestVote(1, 0, 0)) in sent_messages(raft)
@@ -77,8 +77,8 @@ def test_the_first_election_may_come_after_little_more_than_two_heartbeats(
     assert raft.deadline() == 50 + after
 
 
-def test_with_a_majority_of_votes_it_leads_and_appends_a_no_op() -> None:
-    """Thesis 6.4: so that entries of earlier terms can be committed."""
+def test_an_elected_leader_appends_a_no_op() -> None:
+    """The no-op lets entries of earlier terms commit (thesis 6.4)."""
     raft = server(log=entries(1, 1), term=1)
     elect(raft)
     (ready, *_) = drain_ready(raft)
@@ -86,7 +86,7 @@ def test_with_a_majority_of_votes_it_leads_and_appends_a_no_op() -> None:
     assert raft.leader_id == 1
 
 
-def test_alone_it_leads_at_once() -> None:
+def test_a_sole_voter_elects_itself() -> None:
     raft = server(configuration=Configuration((1,)))
     time_out(raft)
     drain_ready(raft)
@@ -97,7 +97,7 @@ def test_alone_it_leads_at_once() -> None:
 @pytest.mark.parametrize(
     ("reply", "voter"),
     [
-        pytest.param(RequestVoteReply(1, False), 2, id="a refusal"),
+        pytest.param(RequestVoteReply(1, False), 2, id="a rejection"),
         pytest.param(RequestVoteReply(1, True), 4, id="the vote of a learner"),
         pytest.param(RequestVoteReply(1, True, pre_vote=True), 2, id="a late pre-vote"),
         pytest.param(RequestVoteReply(0, True), 2, id="a vote of an earlier term"),
@@ -121,7 +121,7 @@ def test_a_vote_counts_once() -> None:
 
 
 @pytest.mark.parametrize("me", [4, 5])
-def test_neither_learner_nor_stranger_stands(me: int) -> None:
+def test_learners_and_non_members_do_not_campaign(me: int) -> None:
     raft = server(me, Configuration((1, 2, 3), (4,)))
     time_out(raft)
     assert sent_messages(raft) == []
@@ -136,14 +136,14 @@ def test_a_failed_candidate_tries_again() -> None:
 
 
 def test_without_pre_vote_a_failed_candidate_leaves_others_the_time_to_win() -> None:
-    """Each attempt ends theirs, even if its log is too short to win."""
+    """Each attempt ends their campaigns, even if its log is too short to win."""
     raft = server(settings=NO_PRE_VOTE)
     time_out(raft)
     assert raft.deadline() - raft.state.now > SETTINGS.election_timeout
 
 
 @pytest.mark.parametrize("settings", [SETTINGS, NO_PRE_VOTE], ids=["pre-vote", "without"])
-def test_a_candidate_that_was_outbid_stands_again_soon(settings: Settings) -> None:
+def test_a_candidate_that_sees_a_higher_term_retries_soon(settings: Settings) -> None:
     raft = server(settings=settings)
     time_out(raft)
     raft.step(2, RequestVoteReply(7, False))
@@ -155,10 +155,10 @@ def test_a_candidate_that_was_outbid_stands_again_soon(settings: Settings) -> No
 
 
 @pytest.mark.parametrize(
-    ("term", "vote", "asked", "granted"),
+    ("term", "vote", "vote_request", "granted"),
     [
         pytest.param(2, NOBODY, RequestVote(2, 2, 2), True, id="free and up to date"),
-        pytest.param(2, 2, RequestVote(2, 2, 2), True, id="asked again by the same"),
+        pytest.param(2, 2, RequestVote(2, 2, 2), True, id="the same candidate again"),
         pytest.param(2, 3, RequestVote(2, 9, 2), False, id="voted for another"),
         pytest.param(2, 3, RequestVote(3, 2, 2), True, id="a new term frees the vote"),
         pytest.param(2, NOBODY, RequestVote(2, 1, 2), False, id="a shorter log"),
@@ -166,11 +166,13 @@ def test_a_candidate_that_was_outbid_stands_again_soon(settings: Settings) -> No
         pytest.param(3, NOBODY, RequestVote(2, 9, 3), False, id="an old term"),
     ],
 )
-def test_votes(term: int, vote: int, asked: RequestVote, granted: bool) -> None:
-    """Raft.v `handleRequestVote`, thesis 3.4 and 3.6.1."""
+def test_a_vote_depends_on_the_term_the_earlier_vote_and_the_log(
+    term: int, vote: int, vote_request: RequestVote, granted: bool
+) -> None:
+    """See Raft.v `handleRequestVote`, thesis 3.4 and 3.6.1."""
     raft = server(term=term, vote=vote, log=entries(1, 2))
-    reply = reply_to(raft, 2, asked, RequestVoteReply)
-    assert reply == RequestVoteReply(max(term, asked.term), granted)
+    reply = reply_to(raft, 2, vote_request, RequestVoteReply)
+    assert reply == RequestVoteReply(max(term, vote_request.term), granted)
     assert (raft.state.voted_for == 2) is granted
 
 
@@ -196,8 +198,10 @@ def test_a_vote_is_remembered_across_a_restart() -> None:
         pytest.param(1, False, 2, id="an old term"),
     ],
 )
-def test_pre_votes_bind_nobody(request_term: int, granted: bool, reply_term: int) -> None:
-    """Thesis 9.6: neither term nor vote change; a refusal tells the term."""
+def test_a_pre_vote_changes_neither_term_nor_vote(
+    request_term: int, granted: bool, reply_term: int
+) -> None:
+    """A rejection carries the voter's term (thesis 9.6)."""
     raft = server(term=2, vote=3)
     request = RequestVote(request_term, 0, 0, pre_vote=True)
     assert reply_to(raft, 2, request, RequestVoteReply) == RequestVoteReply(
@@ -206,7 +210,7 @@ def test_pre_votes_bind_nobody(request_term: int, granted: bool, reply_term: int
     assert (raft.term, raft.state.voted_for) == (2, 3)
 
 
-def test_a_refused_pre_candidate_learns_the_term() -> None:
+def test_a_rejected_pre_candidate_learns_the_term() -> None:
     raft = server(term=2)
     time_out(raft)
     drain_ready(raft)
@@ -215,8 +219,8 @@ def test_a_refused_pre_candidate_learns_the_term() -> None:
 
 
 @pytest.mark.parametrize("pre_vote", [True, False])
-def test_no_vote_while_a_leader_is_heard(pre_vote: bool) -> None:
-    """The lease of thesis 4.2.3: a removed server must not disturb."""
+def test_no_vote_is_granted_during_the_leader_lease(pre_vote: bool) -> None:
+    """The lease keeps a removed server from disrupting the cluster (thesis 4.2.3)."""
     raft = server(now=0)
     hear_from(raft, 3, 1)
     raft.tick(999)
@@ -234,7 +238,7 @@ def test_a_leader_gives_no_vote() -> None:
 
 
 def test_a_transfer_overrides_the_lease() -> None:
-    """Thesis 4.2.3: the leader itself asked for this election."""
+    """The leader itself requested this election (thesis 4.2.3)."""
     raft = server()
     hear_from(raft, 3, 1)
     request = RequestVote(2, 0, 0, transfer=True)
@@ -265,27 +269,27 @@ def test_a_candidate_follows_the_leader_of_its_term() -> None:
         (RequestVote(1, 9, 9, pre_vote=True), RequestVoteReply(4, False, pre_vote=True)),
     ],
 )
-def test_old_leaders_and_candidates_are_told_the_term(
+def test_stale_leaders_and_candidates_receive_the_current_term(
     message: AppendEntries | RequestVote, reply: AppendEntriesReply | RequestVoteReply
 ) -> None:
     raft = server(term=4)
     assert reply_to(raft, 2, message, type(reply)) == reply
 
 
-def test_timeout_now_stands_at_once() -> None:
-    """Thesis 3.10: without a pre-vote, and saying that the leader wants it."""
+def test_timeout_now_starts_an_election_immediately() -> None:
+    """It skips the pre-vote and marks the request as a transfer (thesis 3.10)."""
     raft = server(term=1)
     raft.step(3, TimeoutNow(1))
     assert sent_to(raft, 2, RequestVote) == [RequestVote(2, 0, 0, transfer=True)]
 
 
-def test_timeout_now_of_an_old_term_is_passed_over() -> None:
+def test_timeout_now_from_an_old_term_is_ignored() -> None:
     raft = server(term=2)
     raft.step(3, TimeoutNow(1))
     assert sent_messages(raft) == []
 
 
-def test_a_removed_server_stands_until_its_removal_is_committed() -> None:
+def test_a_removed_server_campaigns_until_its_removal_is_committed() -> None:
     """Thesis 4.2.2: its log may be the longest, but its own vote does not count."""
     removal = change_entry(2, 1, Configuration((2,)))
     log = [*entries(1), removal]
@@ -297,7 +301,7 @@ def test_a_removed_server_stands_until_its_removal_is_committed() -> None:
     assert raft.is_leader
 
 
-def test_a_removed_server_does_not_stand_once_that_is_committed() -> None:
+def test_a_removed_server_does_not_campaign_once_its_removal_is_committed() -> None:
     log = [*entries(1), change_entry(2, 1, Configuration((2, 3)))]
     raft = server(1, THREE, term=1, commit=2, log=log)
     drain_ready(raft)

@@ -1,4 +1,4 @@
-"""Words that no honest member could say: a leader passes over them, and goes on."""
+"""This test checks that a leader ignores messages that no correct member could send."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from vard_http.raft.messages import (
 )
 
 TERM = 2
-"""The one that the member leads."""
+"""The leader under test leads this term."""
 
 
 @pytest.mark.parametrize(
@@ -25,18 +25,20 @@ TERM = 2
     [
         pytest.param(AppendEntries(TERM, 0, 0, (), 0), id="another leads this term"),
         pytest.param(CommitIndex(TERM, 9), id="another commits in this term"),
-        pytest.param(TimeoutNow(TERM), id="another hands over"),
-        pytest.param(AppendEntriesReply(TERM, True, 1 << 40), id="more than there is"),
-        pytest.param(AppendEntriesReply(TERM, False, 1 << 40), id="refuses what was not sent"),
+        pytest.param(TimeoutNow(TERM), id="another transfers leadership"),
+        pytest.param(AppendEntriesReply(TERM, True, 1 << 40), id="acknowledges missing entries"),
+        pytest.param(AppendEntriesReply(TERM, False, 1 << 40), id="rejects what was not sent"),
         pytest.param(AppendEntriesReply(TERM, True, 1, 0, 0, 99), id="confirms a later read"),
-        pytest.param(InstallSnapshotReply(TERM, 0, 1 << 40), id="wants a chunk of nothing"),
+        pytest.param(
+            InstallSnapshotReply(TERM, 0, 1 << 40), id="requests a chunk without a snapshot"
+        ),
         pytest.param(AppendEntries(TERM + MAX_TERMS_AHEAD + 1, 0, 0, (), 0), id="far ahead"),
         pytest.param(
-            RequestVote(TERM + MAX_TERMS_AHEAD + 1, 9, 9, transfer=True), id="stands far ahead"
+            RequestVote(TERM + MAX_TERMS_AHEAD + 1, 9, 9, transfer=True), id="campaigns far ahead"
         ),
     ],
 )
-def test_a_leader_passes_over_what_cannot_be_true(message: AnyMessage) -> None:
+def test_a_leader_ignores_impossible_messages(message: AnyMessage) -> None:
     raft = leader(log=entries(1, 1), term=1)
     raft.step(2, message)
     raft.tick(raft.state.heartbeat_deadline)

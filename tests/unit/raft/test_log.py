@@ -1,4 +1,4 @@
-"""The log in memory: merging, cutting, compacting (thesis 3.5, 5.1)."""
+"""These tests check merging, truncation and compaction of the in-memory log (thesis 3.5, 5.1)."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ def terms(log: Log) -> list[int | None]:
         pytest.param((1, 2), 3, (), [1, 2], id="a heartbeat"),
     ],
 )
-def test_merge(own: tuple[int, ...], first: int, sent: tuple[int, ...], after: list[int]) -> None:
+def test_merge_truncates_only_at_a_conflict(
+    own: tuple[int, ...], first: int, sent: tuple[int, ...], after: list[int]
+) -> None:
     log = Log(START, entries(*own))
     log.merge(entries(*sent, start=first))
     assert terms(log) == after
@@ -43,7 +45,7 @@ def test_only_what_changed_becomes_unstable() -> None:
     assert log.durable_index == 3
 
 
-def test_a_cut_makes_the_durable_part_shorter() -> None:
+def test_truncation_lowers_the_durable_index() -> None:
     log = Log(START, entries(1, 1, 1))
     log.append(entries(1, start=4))
     log.merge(entries(2, start=2))
@@ -72,11 +74,11 @@ def test_conflict_hint(index: int, term: int, hint: tuple[int, int]) -> None:
 def test_up_to_date_compares_terms_then_lengths(
     last_index: int, last_term: int, up_to_date: bool
 ) -> None:
-    """Thesis 3.6.1, Raft.v `moreUpToDate`."""
+    """See thesis 3.6.1 and Raft.v `moreUpToDate`."""
     assert Log(START, entries(1, 1, 2)).is_up_to_date(last_index, last_term) is up_to_date
 
 
-def test_a_batch_is_cut_by_size_but_never_empty_for_it() -> None:
+def test_a_batch_is_limited_by_size_but_never_empty() -> None:
     log = Log(START, entries(1, 1, 1))
     assert log.batch(1, 2 * (ITEM_OVERHEAD_BYTES + 1)) == entries(1, 1)
     assert log.batch(2, 0) == entries(1, start=2)
@@ -106,13 +108,13 @@ def test_recovered_entries_may_begin_before_the_snapshot_ends() -> None:
 
 
 def test_the_latest_configuration_entry_is_in_force() -> None:
-    """Thesis 4.1: from the moment it is appended."""
+    """It takes effect as soon as it is appended (thesis 4.1)."""
     log = Log(START, entries(1))
     log.append([change_entry(2, 1, FOUR)])
     assert (log.configuration, log.configuration_index) == (FOUR, 2)
 
 
-def test_cutting_a_configuration_entry_restores_the_one_before() -> None:
+def test_truncating_a_configuration_entry_restores_the_previous_one() -> None:
     log = Log(START, [*entries(1), change_entry(2, 1, FOUR)])
     log.merge(entries(2, start=2))
     assert (log.configuration, log.configuration_index) == (THREE, 0)

@@ -1,4 +1,7 @@
-"""Changes of membership, hand-over, and stepping down (thesis 3.10, 6.2, chapter 4)."""
+"""These tests check membership changes, leadership transfer and stepping down.
+
+See thesis chapter 4 and sections 3.10 and 6.2.
+"""
 
 from __future__ import annotations
 
@@ -30,13 +33,13 @@ from vard_http.raft.state import Role
 
 
 def accept(raft: Raft, follower: int) -> None:
-    """The follower has the whole log."""
+    """Makes the follower acknowledge the whole log."""
     raft.step(follower, AppendEntriesReply(raft.term, True, raft.state.log.last_index))
     drain_ready(raft)
 
 
 def ready_to_change(configuration: Configuration = THREE) -> Raft:
-    """A leader that has committed an entry of its own term."""
+    """Returns a leader that has committed an entry of its own term."""
     raft = leader(configuration=configuration)
     for voter in configuration.voters[1:]:
         accept(raft, voter)
@@ -76,14 +79,14 @@ def test_one_change_at_a_time() -> None:
 
 
 def test_no_change_before_an_entry_of_the_own_term_is_committed() -> None:
-    """The bug of 2015 in single-server changes: see the next test for what it would do."""
+    """This prevents the membership bug of 2015, which the next test illustrates."""
     raft = leader(configuration=Configuration((1, 2, 3, 4)))
     with pytest.raises(ChangeRejected, match="own term"):
         raft.propose_change(Change("remove", 4))
 
 
 def test_quorums_of_two_leaders_overlap_although_their_changes_differ() -> None:
-    """1 adds 5 and reaches nobody; 2 leads and would remove 1; then 1 leads again with 5."""
+    """Leader 1 adds 5 without replicating that. Leader 2 must not be able to remove 1."""
     four = Configuration((1, 2, 3, 4))
     first = leader(1, four)
     for voter in (2, 3, 4):
@@ -91,8 +94,8 @@ def test_quorums_of_two_leaders_overlap_although_their_changes_differ() -> None:
     first.propose_change(Change("add", 5))
     second = leader(2, four, term=1, commit=1, log=entries(1))
     with pytest.raises(ChangeRejected):
-        # With it, {2, 3} would be a quorum of the new voters {2, 3, 4}, and {1, 4, 5} one of
-        # {1, 2, 3, 4, 5}: two decisions that no server has seen both of.
+        # Otherwise {2, 3} would be a quorum of the voters {2, 3, 4}, and {1, 4, 5} a quorum of {1,
+        # 2, 3, 4, 5}. The two have no server in common.
         second.propose_change(Change("remove", 1))
 
 
@@ -101,20 +104,20 @@ def test_only_the_leader_changes_membership() -> None:
         server().propose_change(Change("add", 4))
 
 
-def test_a_change_that_was_passed_on_and_must_not_be_made_is_dropped() -> None:
+def test_a_forwarded_change_that_is_not_allowed_is_dropped() -> None:
     raft = leader()
     assert raft.propose([Proposal(CONFIGURATION, encode_change(Change("add", 4)))])
     assert raft.configuration == THREE
 
 
-def test_a_follower_goes_back_when_a_change_is_cut_off() -> None:
+def test_a_follower_reverts_a_truncated_change() -> None:
     raft = server(term=1, log=[*entries(1), change_entry(2, 1, Configuration((1, 2, 3, 4)))])
     raft.step(2, AppendEntries(2, 1, 1, tuple(entries(2, start=2)), 0))
     assert raft.configuration == THREE
 
 
 def test_a_removed_leader_leads_until_that_is_committed() -> None:
-    """Thesis 4.2.2: and does not count itself."""
+    """It does not count itself towards the quorum (thesis 4.2.2)."""
     raft = ready_to_change()
     index = raft.propose_change(Change("remove", 1))
     drain_ready(raft)
@@ -124,7 +127,7 @@ def test_a_removed_leader_leads_until_that_is_committed() -> None:
     assert (raft.is_leader, raft.commit_index) == (False, index)
 
 
-def test_a_removed_leader_asks_the_most_advanced_voter_to_stand() -> None:
+def test_a_removed_leader_sends_timeout_now_to_the_most_up_to_date_voter() -> None:
     raft = ready_to_change()
     raft.propose_change(Change("remove", 1))
     propose(raft, b"x")
@@ -160,7 +163,7 @@ def test_a_leader_without_a_quorum_steps_down() -> None:
     assert (raft.state.role, raft.leader_id) == (Role.FOLLOWER, NOBODY)
 
 
-def test_any_answer_of_a_voter_counts_as_contact() -> None:
+def test_any_reply_from_a_voter_counts_as_contact() -> None:
     raft = leader()
     raft.tick(raft.state.now + 600)
     raft.step(2, AppendEntriesReply(1, False, 0))
@@ -168,7 +171,7 @@ def test_any_answer_of_a_voter_counts_as_contact() -> None:
     assert raft.is_leader
 
 
-def test_answers_of_learners_do_not_count_as_contact() -> None:
+def test_replies_from_learners_do_not_count_as_contact() -> None:
     raft = leader(configuration=Configuration((1, 2, 3), (4,)))
     raft.tick(raft.state.now + 600)
     raft.step(4, AppendEntriesReply(1, True, 1))
@@ -176,19 +179,19 @@ def test_answers_of_learners_do_not_count_as_contact() -> None:
     assert not raft.is_leader
 
 
-# Hand-over
+# Leadership transfer
 
 
-def hand_over(raft: Raft, to: int | None) -> int:
+def transfer(raft: Raft, to: int | None) -> int:
     target = raft.transfer_leadership(to)
     raft.tick(raft.state.now)
     return target
 
 
-def test_a_target_that_has_the_whole_log_is_told_to_stand() -> None:
+def test_a_target_with_the_whole_log_is_sent_timeout_now() -> None:
     """Thesis 3.10."""
     raft = ready_to_change()
-    assert hand_over(raft, 2) == 2
+    assert transfer(raft, 2) == 2
     assert sent_to(raft, 2, TimeoutNow) == [TimeoutNow(1)]
 
 
@@ -197,7 +200,7 @@ def test_a_target_that_lags_behind_catches_up_first() -> None:
     accept(raft, 2)
     propose(raft, b"a")
     drain_ready(raft)
-    hand_over(raft, 2)
+    transfer(raft, 2)
     assert sent_to(raft, 2, TimeoutNow) == []
     accept(raft, 2)
     raft.tick(raft.state.now)
@@ -208,30 +211,30 @@ def test_the_most_advanced_voter_is_chosen() -> None:
     raft = leader(configuration=Configuration((1, 2, 3), (4,)))
     accept(raft, 3)
     accept(raft, 4)
-    assert hand_over(raft, None) == 3
+    assert transfer(raft, None) == 3
 
 
 @pytest.mark.parametrize("target", [1, 4, 9])
 def test_only_another_voter_can_take_over(target: int) -> None:
     raft = leader(configuration=Configuration((1, 2, 3), (4,)))
-    assert hand_over(raft, target) == NOBODY
+    assert transfer(raft, target) == NOBODY
     assert raft.accepts_proposals
 
 
-def test_a_follower_hands_over_nothing() -> None:
+def test_a_follower_cannot_transfer_leadership() -> None:
     assert server().transfer_leadership() == NOBODY
 
 
-def test_proposals_wait_during_a_hand_over_which_is_given_up_in_time() -> None:
+def test_a_transfer_blocks_proposals_until_it_times_out() -> None:
     raft = ready_to_change()
-    hand_over(raft, 2)
+    transfer(raft, 2)
     assert not raft.propose([Proposal(0, b"a")])
     raft.tick(raft.state.now + 500)
     raft.tick(raft.state.now)
     assert raft.propose([Proposal(0, b"a")])
 
 
-def test_a_target_that_is_removed_ends_the_hand_over() -> None:
+def test_removing_the_target_aborts_the_transfer() -> None:
     raft = ready_to_change()
     raft.transfer_leadership(2)
     raft.propose_change(Change("remove", 2))

@@ -1,4 +1,4 @@
-"""Linearizable reads by ReadIndex (thesis 6.4)."""
+"""These tests check linearizable reads with ReadIndex (thesis 6.4)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def acknowledge(raft: Raft, follower: int, round: int) -> None:
 
 
 def settled(configuration: Configuration = THREE) -> Raft:
-    """A leader that has committed its no-op."""
+    """Returns a leader that has committed its no-op."""
     raft = leader(configuration=configuration)
     acknowledge(raft, 2, 0)
     drain_ready(raft)
@@ -38,7 +38,7 @@ def test_a_read_costs_one_round_of_heartbeats() -> None:
     assert served(raft) == [ReadState(7, 1)]
 
 
-def test_reads_of_one_turn_share_a_round() -> None:
+def test_reads_in_one_ready_cycle_share_a_round() -> None:
     raft = settled()
     raft.read_index(7)
     raft.read_index(8)
@@ -47,7 +47,7 @@ def test_reads_of_one_turn_share_a_round() -> None:
     assert served(raft) == [ReadState(7, 1), ReadState(8, 1)]
 
 
-def test_a_round_that_left_before_the_read_came_does_not_confirm_it() -> None:
+def test_a_round_sent_before_a_read_does_not_confirm_it() -> None:
     raft = settled()
     raft.read_index(7)
     drain_ready(raft)
@@ -65,7 +65,7 @@ def test_learners_confirm_nothing() -> None:
     assert served(raft) == []
 
 
-def test_a_refusal_confirms_leadership_too() -> None:
+def test_a_rejection_also_confirms_leadership() -> None:
     raft = settled()
     raft.read_index(7)
     drain_ready(raft)
@@ -92,13 +92,13 @@ def test_a_leader_that_steps_down_drops_its_reads() -> None:
     assert served(raft) == []
 
 
-def test_alone_a_read_is_confirmed_at_once() -> None:
+def test_a_sole_voter_confirms_a_read_immediately() -> None:
     raft = leader(configuration=Configuration((1,)))
     raft.read_index(7)
     assert served(raft) == [ReadState(7, 1)]
 
 
-def test_a_follower_asks_the_leader() -> None:
+def test_a_follower_requests_the_index_from_the_leader() -> None:
     raft = server(2)
     raft.step(1, AppendEntries(1, 0, 0, (), 0))
     drain_ready(raft)
@@ -108,7 +108,7 @@ def test_a_follower_asks_the_leader() -> None:
     assert served(raft) == [ReadState(7, 4)]
 
 
-def test_a_leader_answers_a_follower() -> None:
+def test_a_leader_replies_to_a_follower() -> None:
     raft = settled()
     raft.step(3, ReadIndex(7))
     drain_ready(raft)
@@ -116,12 +116,12 @@ def test_a_leader_answers_a_follower() -> None:
     assert sent_to(raft, 3, ReadIndexReply) == [ReadIndexReply(7, 1)]
 
 
-def test_nobody_to_ask() -> None:
+def test_read_index_fails_without_a_leader() -> None:
     assert not server().read_index(7)
 
 
-def test_an_answer_may_outlive_the_run_that_asked() -> None:
-    """So a `context` must not come again after a restart."""
+def test_a_reply_may_arrive_after_a_restart() -> None:
+    """This is why a `context` must not be reused after a restart."""
     restarted = server(3)
     restarted.step(1, ReadIndexReply(7, 1))
     assert served(restarted) == [ReadState(7, 1)]

@@ -1,4 +1,4 @@
-"""The order of a Ready, and coming back from storage."""
+"""These tests check the contents of a Ready, and the recovery from storage."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from vard_http.raft.messages import AppendEntries, AppendEntriesReply
 ONE_AND_LEARNER = Configuration((1,), (2,))
 
 
-def test_nothing_to_do_is_none() -> None:
+def test_an_idle_server_has_no_ready() -> None:
     assert server().ready() is None
 
 
@@ -26,8 +26,8 @@ def test_a_leader_replicates_before_its_own_write() -> None:
     assert ready.messages == []
 
 
-def test_a_lone_voter_speaks_only_once_its_term_is_durable() -> None:
-    """Otherwise it could come back and lead the same term again with other entries."""
+def test_a_sole_voter_sends_only_after_its_term_is_durable() -> None:
+    """Otherwise it could restart and lead the same term again with different entries."""
     raft = server(configuration=ONE_AND_LEARNER)
     time_out(raft)
     ready = raft.ready()
@@ -37,8 +37,8 @@ def test_a_lone_voter_speaks_only_once_its_term_is_durable() -> None:
     assert [type(message) for _, message in ready.messages] == [AppendEntries]
 
 
-def test_the_commit_index_is_written_along_now_and_then() -> None:
-    """It saves a start some replay; the log alone says what is true."""
+def test_the_commit_index_is_written_once_it_lags_too_far() -> None:
+    """The stored commit index only shortens replay, so it may lag."""
     raft = server(term=1)
     raft.step(
         2,
@@ -55,7 +55,7 @@ def test_the_commit_index_is_written_along_now_and_then() -> None:
 
 
 def test_the_commit_index_is_written_along_with_a_change_of_configuration() -> None:
-    """The change may take the quorum away: what was committed before must be known without one."""
+    """The change may cost the quorum, so earlier commits must be known without one."""
     raft = leader(configuration=Configuration((1,)))
     raft.propose_change(Change("learn", 2))
     drain_ready(raft)
@@ -65,14 +65,14 @@ def test_the_commit_index_is_written_along_with_a_change_of_configuration() -> N
     assert ready.hard_state == HardState(1, 1, 2)
 
 
-def test_the_commit_index_is_not_written_for_its_own_sake() -> None:
+def test_the_commit_index_alone_causes_no_write() -> None:
     raft = server(term=1, log=entries(*[1] * (MAX_COMMIT_LAG_ENTRIES + 2)))
     raft.step(2, AppendEntries(1, MAX_COMMIT_LAG_ENTRIES + 2, 1, (), MAX_COMMIT_LAG_ENTRIES + 2))
     (ready,) = drain_ready(raft)
     assert (ready.hard_state, len(ready.committed)) == (None, MAX_COMMIT_LAG_ENTRIES + 2)
 
 
-def test_a_restart_applies_again_what_no_snapshot_holds() -> None:
+def test_a_restart_reapplies_the_entries_after_the_snapshot() -> None:
     snapshot = SnapshotMeta(2, 1, Configuration((1, 2, 3)))
     raft = server(term=3, vote=2, commit=4, snapshot=snapshot, log=entries(1, 2, 3, start=3))
     (ready,) = drain_ready(raft)
@@ -86,9 +86,9 @@ def test_a_restart_takes_the_configuration_from_snapshot_and_log() -> None:
     assert raft.configuration == five
 
 
-def test_many_committed_entries_come_in_parts() -> None:
+def test_many_committed_entries_are_split_across_readies() -> None:
     log = entries(*[1] * 5000)
     raft = server(term=1, commit=5000, log=log)
-    handed = [ready.committed for ready in drain_ready(raft)]
-    assert [len(part) for part in handed] == [4096, 904]
-    assert [entry for part in handed for entry in part] == log
+    batches = [ready.committed for ready in drain_ready(raft)]
+    assert [len(batch) for batch in batches] == [4096, 904]
+    assert [entry for batch in batches for entry in batch] == log

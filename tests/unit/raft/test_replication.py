@@ -1,4 +1,4 @@
-"""AppendEntries from both ends, and the commit index (thesis 3.5, 3.6.2)."""
+"""These tests check AppendEntries on followers and leaders, and commitment (thesis 3.5, 3.6.2)."""
 
 from __future__ import annotations
 
@@ -36,23 +36,23 @@ def accept(raft: Raft, follower: int, index: int) -> None:
         pytest.param((3, 2), (2,), AppendEntriesReply(3, True, 4), id="at the end"),
         pytest.param((0, 0), (1, 1, 2), AppendEntriesReply(3, True, 3), id="all there already"),
         pytest.param((3, 2), (), AppendEntriesReply(3, True, 3), id="a heartbeat"),
-        pytest.param((2, 1), (), AppendEntriesReply(3, True, 2), id="vouches for no more"),
+        pytest.param((2, 1), (), AppendEntriesReply(3, True, 2), id="acknowledges only the match"),
         pytest.param((1, 1), (3,), AppendEntriesReply(3, True, 2), id="a conflict"),
         pytest.param((9, 3), (3,), AppendEntriesReply(3, False, 9, 3, 2), id="a gap"),
         pytest.param((3, 3), (3,), AppendEntriesReply(3, False, 3, 3, 2), id="another term"),
         pytest.param((3, 1), (3,), AppendEntriesReply(3, False, 3, 2, 1), id="an older term"),
     ],
 )
-def test_append_entries(
+def test_a_follower_accepts_or_rejects_append_entries(
     previous: tuple[int, int], sent: tuple[int, ...], reply: AppendEntriesReply
 ) -> None:
-    """Raft.v `handleAppendEntries`; a refusal says where to look next."""
+    """See Raft.v `handleAppendEntries`. A rejection carries a hint for the next probe."""
     raft = server(term=3, log=entries(1, 1, 2))
     new = tuple(entries(*sent, start=previous[0] + 1))
     assert reply_to(raft, 2, AppendEntries(3, *previous, new, 0), AppendEntriesReply) == reply
 
 
-def test_a_refusal_changes_nothing_but_the_term() -> None:
+def test_a_rejection_changes_only_the_term() -> None:
     raft = server(term=1, log=entries(1, 1))
     raft.step(2, AppendEntries(4, 5, 3, tuple(entries(4, start=6)), 6))
     (ready,) = drain_ready(raft)
@@ -92,8 +92,8 @@ def test_the_commit_index_never_goes_back() -> None:
     assert raft.commit_index == 2
 
 
-def test_entries_below_the_compaction_are_taken_for_equal() -> None:
-    """What is committed here is the leader's too, whether or not it is still in the log."""
+def test_compacted_entries_are_assumed_to_match() -> None:
+    """Committed entries match the leader's, even if they are no longer in the log."""
     raft = server(term=1, log=entries(1, 1, 1), commit=3)
     drain_ready(raft)
     raft.snapshot_taken(raft.applied_position(), keep=0)
@@ -112,7 +112,7 @@ def test_a_new_leader_probes_at_its_end() -> None:
     assert (message.prev_log_index, message.prev_log_term, len(message.entries)) == (2, 1, 1)
 
 
-def test_a_probe_is_sent_once_until_it_is_answered() -> None:
+def test_a_probe_is_not_repeated_before_its_reply() -> None:
     raft = leader()
     propose(raft, b"a")
     assert sent_to(raft, 2, AppendEntries) == []
@@ -135,7 +135,7 @@ def test_entries_are_pipelined_once_the_logs_agree() -> None:
         assert [entry.index for entry in message.entries] == [index]
 
 
-def test_no_more_than_so_many_messages_are_in_flight() -> None:
+def test_the_messages_in_flight_are_limited() -> None:
     raft = leader()
     accept(raft, 2, 1)
     drain_ready(raft)
@@ -148,7 +148,7 @@ def test_no_more_than_so_many_messages_are_in_flight() -> None:
     assert len([m for m in sent_to(raft, 2, AppendEntries) if m.entries]) == 1
 
 
-def test_no_more_than_so_many_bytes_are_in_flight() -> None:
+def test_the_bytes_in_flight_are_limited() -> None:
     raft = server(settings=structs.replace(SETTINGS, max_append_bytes=1, max_inflight_bytes=500))
     elect(raft)
     accept(raft, 2, 1)
@@ -158,15 +158,15 @@ def test_no_more_than_so_many_bytes_are_in_flight() -> None:
     assert [m.entries[0].index for m in sent_to(raft, 2, AppendEntries) if m.entries] == [5, 6]
 
 
-def test_a_sign_of_life_may_overtake_the_entries_on_their_way() -> None:
-    """It says nothing of the log that could be refused before they arrive."""
+def test_a_bare_heartbeat_may_overtake_the_entries_in_flight() -> None:
+    """It refers to index 0, so it cannot be rejected if it arrives before them."""
     raft = leader()
     accept(raft, 2, 1)
     propose(raft, b"large")
     drain_ready(raft)
     raft.tick(raft.state.heartbeat_deadline)
-    alive, in_order = sent_to(raft, 2, AppendEntries)
-    assert (alive.prev_log_index, alive.entries) == (0, ())
+    bare, in_order = sent_to(raft, 2, AppendEntries)
+    assert (bare.prev_log_index, bare.entries) == (0, ())
     assert (in_order.prev_log_index, in_order.entries) == (2, ())
     raft.step(2, AppendEntriesReply(raft.term, True, 0))
     assert sent_to(raft, 2, AppendEntries) == []
@@ -183,7 +183,7 @@ def test_a_probe_carries_nothing_large() -> None:
     assert [entry.index for entry in message.entries] == [1, 2]
 
 
-def test_a_follower_cuts_what_it_passes_on() -> None:
+def test_a_follower_splits_forwarded_proposals_by_size() -> None:
     raft = server(settings=structs.replace(SETTINGS, max_append_bytes=100))
     raft.step(2, AppendEntries(1, 0, 0, (), 0))
     drain_ready(raft)
@@ -214,7 +214,7 @@ def test_a_full_window_that_is_lost_is_noticed_at_the_next_heartbeat() -> None:
         pytest.param((0, 0), 0, id="an empty log"),
     ],
 )
-def test_a_refusal_moves_the_probe_back(hint: tuple[int, int], next_previous: int) -> None:
+def test_a_rejection_moves_the_probe_back(hint: tuple[int, int], next_previous: int) -> None:
     """Thesis 3.5; the leader's log has terms 1 1 3 3 3, then its no-op."""
     raft = leader(term=3, log=entries(1, 1, 3, 3, 3))
     raft.step(2, AppendEntriesReply(raft.term, False, 5, *hint))
@@ -223,7 +223,7 @@ def test_a_refusal_moves_the_probe_back(hint: tuple[int, int], next_previous: in
 
 
 @pytest.mark.parametrize("index", [1, 2, 4])
-def test_a_refusal_that_is_out_of_date_is_passed_over(index: int) -> None:
+def test_a_stale_rejection_is_ignored(index: int) -> None:
     raft = leader(term=1, log=entries(1, 1, 1))
     accept(raft, 2, 4)
     drain_ready(raft)
@@ -231,7 +231,7 @@ def test_a_refusal_that_is_out_of_date_is_passed_over(index: int) -> None:
     assert sent_to(raft, 2, AppendEntries) == []
 
 
-def test_entries_are_cut_by_size() -> None:
+def test_entries_are_batched_by_size() -> None:
     raft = server(settings=structs.replace(SETTINGS, max_append_bytes=2))
     elect(raft)
     drain_ready(raft)
@@ -258,7 +258,7 @@ def test_learners_do_not_commit() -> None:
 
 
 def test_entries_of_earlier_terms_are_not_committed_by_counting() -> None:
-    """Thesis figure 3.7: an entry of the leader's own term takes them along."""
+    """They commit only together with an entry of the leader's term (thesis figure 3.7)."""
     raft = leader(log=entries(1, 2), term=2)
     accept(raft, 2, 2)
     assert raft.commit_index == 0
@@ -280,7 +280,7 @@ def test_a_leader_counts_itself_only_when_its_entries_are_durable() -> None:
     assert raft.state.log.durable_index == 2
 
 
-def test_followers_are_told_a_little_later_what_is_committed() -> None:
+def test_followers_learn_the_commit_index_at_the_next_flush() -> None:
     """Raft.v moves a follower's commit index only with new entries."""
     raft = leader()
     accept(raft, 2, 1)
@@ -291,7 +291,7 @@ def test_followers_are_told_a_little_later_what_is_committed() -> None:
     assert raft.deadline() == raft.state.heartbeat_deadline
 
 
-def test_new_entries_tell_what_is_committed() -> None:
+def test_new_entries_carry_the_commit_index() -> None:
     raft = leader()
     accept(raft, 2, 1)
     propose(raft, b"a")
@@ -301,7 +301,7 @@ def test_new_entries_tell_what_is_committed() -> None:
     assert sent_to(raft, 2, CommitIndex) == []
 
 
-def test_a_follower_whose_clients_wait_is_told_at_once() -> None:
+def test_a_follower_with_waiting_clients_learns_the_commit_index_immediately() -> None:
     raft = leader()
     accept(raft, 2, 1)
     raft.step(2, Propose((Proposal(NORMAL, b"a"),)))
@@ -310,7 +310,7 @@ def test_a_follower_whose_clients_wait_is_told_at_once() -> None:
     assert sent_to(raft, 2, CommitIndex) == [CommitIndex(1, 2)]
 
 
-def test_a_follower_takes_the_commit_index_without_an_answer() -> None:
+def test_a_follower_does_not_reply_to_commit_index() -> None:
     raft = server(term=1, log=entries(1, 1))
     raft.step(2, CommitIndex(1, 2))
     assert raft.commit_index == 2
@@ -324,39 +324,39 @@ def test_an_old_commit_index_changes_nothing(term: int, commit: int) -> None:
     assert raft.commit_index == 1
 
 
-def test_a_follower_is_not_told_of_what_it_does_not_hold() -> None:
+def test_commit_index_is_not_sent_beyond_the_match_index() -> None:
     raft = leader()
     accept(raft, 2, 1)
     assert sent_to(raft, 3, CommitIndex) == []
 
 
-def test_committed_entries_are_handed_out_once_and_in_order() -> None:
+def test_committed_entries_are_delivered_once_and_in_order() -> None:
     raft = leader()
     propose(raft, b"a", b"b")
     drain_ready(raft)
     accept(raft, 2, 3)
-    handed = [entry.index for ready in drain_ready(raft) for entry in ready.committed]
-    assert handed == [1, 2, 3]
+    delivered = [entry.index for ready in drain_ready(raft) for entry in ready.committed]
+    assert delivered == [1, 2, 3]
     assert drain_ready(raft) == []
 
 
 # Proposals
 
 
-def test_a_follower_passes_proposals_on() -> None:
+def test_a_follower_forwards_proposals() -> None:
     raft = server()
     raft.step(2, AppendEntries(1, 0, 0, (), 0))
     drain_ready(raft)
     propose(raft, b"a")
-    ((to, passed_on),) = sent_messages(raft)
+    ((to, forwarded),) = sent_messages(raft)
     assert to == 2
     other = leader(2)
-    other.step(1, passed_on)
+    other.step(1, forwarded)
     (ready,) = drain_ready(other)
     assert ready.entries == [Entry(2, 1, 0, b"a")]
 
 
-def test_without_a_leader_nobody_takes_proposals() -> None:
+def test_proposals_are_rejected_without_a_leader() -> None:
     raft = server()
     assert not raft.accepts_proposals
     assert not raft.propose([])

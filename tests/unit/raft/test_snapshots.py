@@ -1,4 +1,4 @@
-"""Snapshots: chunks on their way, installing, compacting (thesis chapter 5)."""
+"""These tests check sending, installing and taking snapshots (thesis chapter 5)."""
 
 from __future__ import annotations
 
@@ -51,13 +51,13 @@ def test_chunks_are_taken_in_order_and_the_last_installs() -> None:
     assert (raft.last_applied, raft.commit_index, raft.state.snapshot.index) == (5, 5, 5)
 
 
-def test_the_first_chunk_begins_anew() -> None:
+def test_chunk_zero_restarts_the_transfer() -> None:
     raft = server(term=3)
     for number in (0, 1, 0):
         assert reply_to(raft, 2, chunk(number), InstallSnapshotReply).next_chunk == number + 1
 
 
-def test_who_begins_anew_promises_nothing_of_the_chunks_before() -> None:
+def test_a_restarted_transfer_drops_replies_about_earlier_chunks() -> None:
     raft = server(term=3)
     for number in (0, 1):
         raft.step(2, chunk(number))
@@ -67,7 +67,7 @@ def test_who_begins_anew_promises_nothing_of_the_chunks_before() -> None:
 
 
 @pytest.mark.parametrize("number", [2, 7])
-def test_a_chunk_out_of_turn_is_answered_with_the_one_that_is_wanted(number: int) -> None:
+def test_an_unexpected_chunk_gets_a_request_for_the_expected_one(number: int) -> None:
     raft = server(term=3)
     raft.step(2, chunk(0))
     drain_ready(raft)
@@ -83,7 +83,7 @@ def test_chunks_that_come_together_are_made_durable_one_by_one() -> None:
         assert ready.messages == [(2, InstallSnapshotReply(3, 5, number + 1))]
 
 
-def test_a_chunk_does_not_overtake_those_that_wait() -> None:
+def test_a_chunk_does_not_overtake_queued_chunks() -> None:
     raft = server(term=3)
     for number in (0, 1):
         raft.step(2, chunk(number))
@@ -95,7 +95,7 @@ def test_a_chunk_does_not_overtake_those_that_wait() -> None:
 
 
 def test_chunks_of_two_leaders_are_not_mixed() -> None:
-    """They may have cut the same state differently."""
+    """They may have split the same state into different chunks."""
     raft = server(term=3)
     raft.step(2, chunk(0))
     drain_ready(raft)
@@ -103,7 +103,7 @@ def test_chunks_of_two_leaders_are_not_mixed() -> None:
     assert reply == InstallSnapshotReply(4, 5, 0)
 
 
-def test_a_snapshot_of_what_is_committed_is_not_taken() -> None:
+def test_a_snapshot_below_the_commit_index_is_ignored() -> None:
     raft = server(term=3, log=entries(1, 1, 1, 1, 2, 2), commit=6)
     drain_ready(raft)
     assert reply_to(raft, 2, chunk(0), AppendEntriesReply) == AppendEntriesReply(3, True, 6)
@@ -116,7 +116,7 @@ def test_a_snapshot_that_the_log_reaches_commits_and_keeps_the_log() -> None:
     assert (raft.commit_index, raft.state.log.last_index) == (5, 6)
 
 
-def test_a_conflicting_log_gives_way() -> None:
+def test_a_snapshot_replaces_a_conflicting_log() -> None:
     log = [*entries(1, 1, 1, 1), change_entry(5, 1, FOUR), *entries(1, start=6)]
     raft = server(term=3, log=log)
     raft.step(2, chunk(0, last=True))
@@ -124,7 +124,7 @@ def test_a_conflicting_log_gives_way() -> None:
     assert raft.configuration == THREE
 
 
-def test_entries_may_follow_in_the_same_turn() -> None:
+def test_entries_may_follow_in_the_same_ready_cycle() -> None:
     raft = server(term=3)
     raft.step(2, chunk(0, last=True))
     raft.step(2, AppendEntries(3, 5, 2, tuple(entries(3, start=6)), 6))
@@ -146,14 +146,14 @@ def test_the_stored_commit_index_fits_the_snapshot_before_the_entries_are_there(
 
 
 def sending(match: int = 0) -> Raft:
-    """A leader whose log before 6 is compacted, and whose follower 2 turns out to need it."""
+    """Returns a leader whose follower 2 needs the compacted entries before index 6."""
     raft = leader(term=2, snapshot=META)
     raft.step(2, AppendEntriesReply(raft.term, False, 5, match, 0))
     return raft
 
 
 def next_chunks(raft: Raft, size: int = 1, whole: int = 100) -> list[int]:
-    """The chunks that leave for server 2, `size` bytes each, `whole` in all."""
+    """Returns the numbers of the chunks sent to server 2, of `whole` chunks of `size` bytes."""
     numbers = []
     while (ready := raft.ready()) is not None:
         raft.persisted(ready)
@@ -175,7 +175,7 @@ def test_a_follower_behind_the_compaction_gets_the_snapshot() -> None:
     assert raft.snapshots_in_use() == {5}
 
 
-def test_after_the_first_answer_chunks_are_pipelined_up_to_a_bound_in_bytes() -> None:
+def test_chunks_after_the_first_reply_are_pipelined_up_to_the_byte_limit() -> None:
     raft = sending()
     size = raft.state.settings.max_inflight_bytes // 4
     assert next_chunks(raft, size) == [0]
@@ -186,7 +186,7 @@ def test_after_the_first_answer_chunks_are_pipelined_up_to_a_bound_in_bytes() ->
 
 
 @pytest.mark.parametrize(("taken", "keep", "index"), [(0, 0, 6), (0, 1, 5), (1, 0, 5)])
-def test_a_snapshot_that_the_log_has_left_behind_gives_way_unless_it_is_being_taken(
+def test_an_outdated_snapshot_is_replaced_unless_its_transfer_has_progressed(
     taken: int, keep: int, index: int
 ) -> None:
     raft = sending()
@@ -211,7 +211,7 @@ def test_nothing_is_sent_after_the_last_chunk() -> None:
         assert next_chunks(raft) == []
 
 
-def test_an_answer_that_was_overtaken_draws_nothing() -> None:
+def test_a_reordered_reply_triggers_no_resend() -> None:
     raft = sending()
     next_chunks(raft)
     raft.step(2, next_chunk(1))
@@ -221,7 +221,7 @@ def test_an_answer_that_was_overtaken_draws_nothing() -> None:
     assert next_chunks(raft) == []
 
 
-def test_without_an_answer_one_chunk_is_repeated_and_what_is_wanted_then_follows() -> None:
+def test_a_timeout_resends_one_chunk_and_its_reply_resumes_the_transfer() -> None:
     raft = sending()
     next_chunks(raft)
     raft.step(2, next_chunk(1))
@@ -236,14 +236,14 @@ def test_without_an_answer_one_chunk_is_repeated_and_what_is_wanted_then_follows
     assert next_chunks(raft, whole=3) == [0, 1, 2]
 
 
-def test_heartbeats_go_on_meanwhile() -> None:
+def test_heartbeats_continue_during_a_transfer() -> None:
     raft = sending()
     drain_ready(raft)
     raft.tick(raft.deadline())
     assert sent_to(raft, 2, AppendEntries) == [AppendEntries(raft.term, 0, 0, (), 5)]
 
 
-def test_replication_goes_on_after_the_snapshot() -> None:
+def test_replication_resumes_after_the_snapshot() -> None:
     raft = sending()
     drain_ready(raft)
     raft.step(2, AppendEntriesReply(raft.term, True, 5))
@@ -252,7 +252,7 @@ def test_replication_goes_on_after_the_snapshot() -> None:
     assert [entry.index for entry in message.entries] == [6]
 
 
-# Taking one
+# Taking a snapshot
 
 
 def test_the_log_keeps_some_entries_before_a_snapshot() -> None:

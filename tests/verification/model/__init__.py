@@ -1,6 +1,7 @@
-"""A bounded model checker over the production core: `vard_http.raft.Raft`, not a model of it.
+"""This package is a bounded model checker that runs the production core, `vard_http.raft.Raft`.
 
-`server` is one server and what it does in one turn, `canonical` its hashable form, `world` a
-cluster at one moment, `properties` what must hold, `scopes` the bounds, `search` the breadth-first
-search, `story` a counterexample for a reader.
+`server` executes one event on one server, and `canonical` makes its state hashable. `world` holds a
+cluster state, and `choices` lists the events that can follow it. `properties` defines the
+invariants, and `scopes` the bounds. `search` explores the states breadth-first, and
+`counterexample` formats a failing path.
 """

@@ -1,8 +1,8 @@
-"""The hashable form of servers and messages, with the servers' names replaced by others.
+"""This module converts servers and messages to a hashable canonical form, with renamed servers.
 
-Two states with equal forms behave alike, whatever happens. So clocks are left out: a core compares
-times only with one another; the search lets timers fire at any moment, and moves a clock either by
-a few milliseconds or past the deadline in question. What remains of time is whether a lease holds.
+Two states with equal forms behave identically. Clocks are therefore left out: a core only compares
+times with each other, and the search fires timers at any moment by moving a clock a few
+milliseconds or past the relevant deadline. The form keeps only whether a lease holds.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from typing import Any
 
 import msgspec
 
-from tests.verification.model.server import Disk, Server
+from tests.verification.model.disk import Disk
+from tests.verification.model.server import Server
 from vard_http.raft import (
     CONFIGURATION,
     NOBODY,
@@ -32,10 +33,10 @@ from vard_http.raft.read_queue import ReadQueue
 from vard_http.raft.state import NEVER, State
 
 Names = tuple[int, ...]
-"""The new name of each server, by its old one; nobody stays nobody."""
+"""This maps each server's old ID to its new one. NOBODY maps to itself."""
 
 Form = Any
-"""Nested tuples of numbers, bytes and None."""
+"""A form consists of nested tuples of numbers, bytes and None."""
 
 CLOCK = {
     "now",
@@ -46,17 +47,17 @@ CLOCK = {
     "randomized_timeout",
     "last_flush",
 }
-"""Variables of `State` that say only when something happens."""
+"""These attributes of `State` determine only when something happens."""
 
 CONSTANT = {"settings", "rng"}
 TRANSIENT = {"flush_due"}
-"""Set anew before each use."""
+"""These attributes are set before each use."""
 
 packed = msgspec.msgpack.Encoder().encode
 
 
-def nodes(those: Sequence[int], names: Names) -> Form:
-    return tuple(sorted(names[node] for node in those))
+def nodes(items: Sequence[int], names: Names) -> Form:
+    return tuple(sorted(names[node] for node in items))
 
 
 def configuration(c: Configuration, names: Names) -> Form:
@@ -76,13 +77,13 @@ def entry(e: Entry, names: Names) -> Form:
     return e.index, e.term, e.kind, configuration(data.configuration, names), change
 
 
-def entries(those: Sequence[Entry], names: Names) -> Form:
-    return tuple(entry(e, names) for e in those)
+def entries(items: Sequence[Entry], names: Names) -> Form:
+    return tuple(entry(e, names) for e in items)
 
 
 @lru_cache(maxsize=100_000)
 def message(m: AnyMessage, names: Names) -> Form:
-    """Only entries and configurations speak of servers."""
+    """Returns a message's form. Only entries and configurations contain server IDs."""
     kind = type(m).__name__
     if isinstance(m, AppendEntries):
         rest = (m.prev_log_index, m.prev_log_term, m.leader_commit, m.read_round)
@@ -101,18 +102,18 @@ def _proposal(kind: int, data: bytes, names: Names) -> Form:
     return kind, change.operation, names[change.node], change.context
 
 
-def log(held: Log, names: Names) -> Form:
+def log(raft_log: Log, names: Names) -> Form:
     return (
-        held.offset,
-        held.offset_term,
-        held.unstable_from,
-        entries(held._entries, names),
-        tuple((index, configuration(c, names)) for index, c in held._configurations),
+        raft_log.offset,
+        raft_log.offset_term,
+        raft_log.unstable_from,
+        entries(raft_log._entries, names),
+        tuple((index, configuration(c, names)) for index, c in raft_log._configurations),
     )
 
 
 def progress(p: Progress, names: Names, now: int, timeout: int) -> Form:
-    """`sent_at` is a clock: a chunk that is lost is repeated as a duplicate is."""
+    """Omits the time `sent_at`, because resending a lost chunk is equivalent to a duplicate."""
     return (
         p.next_index,
         p.match_index,
@@ -186,7 +187,7 @@ def disk(d: Disk, names: Names) -> Form:
 
 
 def server(s: Server, names: Names) -> Form:
-    """What its snapshots hold follows from their lengths: all is checked to be committed."""
+    """Omits snapshot contents: they are checked to be committed, so their lengths suffice."""
     return (
         state(s.raft.state, names),
         disk(s.disk, names),
@@ -197,7 +198,7 @@ def server(s: Server, names: Names) -> Form:
 
 
 def signature(s: Server) -> Form:
-    """Something that does not depend on names, to sort servers by before they get new ones."""
+    """Returns a sort key that is independent of IDs, to order servers before renaming them."""
     state = s.raft.state
     return (
         state.current_term,

@@ -1,4 +1,4 @@
-"""What may happen next in a world, within the bounds of its scope."""
+"""This module enumerates the events that can happen next in a world, within a scope's bounds."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ TIMEOUT = Event("timeout")
 HEARTBEAT = Event("heartbeat")
 SILENCE = Event("silence")
 OVERDUE = Event("transfer overdue")
-FINISH_CYCLE = Event("turn")
+FINISH_CYCLE = Event("ready")
 CRASH = Event("crash")
 SNAPSHOT = Event("snapshot")
 
 
 class Choice(NamedTuple):
-    """One event at one server; `taken` is the packet it uses up, `left` what may come after."""
+    """Describes one event at one server. It consumes the packet `taken` and leaves `budget`."""
 
     node: int
     event: Event
@@ -32,47 +32,48 @@ class Choice(NamedTuple):
 
 
 def choices(space: StateSpace, scope: Scope, world: World) -> Iterator[Choice]:
-    """All that may happen, crashes within turns included.
+    """Yields every possible next event, including crashes within a Ready cycle.
 
-    A server that crashes starts again at once: being down for a while is no more than getting no
-    messages and no timers, which may happen to a server that is up too. Crashes are tried before
-    each write (with all sent that may be sent before it; any of that may be lost) and after the
-    turn. A crash between a write and the messages after it is one after the turn, those being lost.
+    A crashed server restarts immediately. Being down is equivalent to receiving no messages and no
+    timers, which can also happen to a running server. Crashes are tried before each write, when the
+    messages that may precede it have been sent, and after the cycle. A crash between a write and
+    the messages after it is equivalent to a crash after the cycle that loses those messages.
     """
     for choice in _events_and_holds(space, scope, world):
         yield choice
-        node, event, taken, left = choice
-        if left.crashes and not event.hold and event.kind != "crash":
+        node, event, taken, budget = choice
+        if budget.crashes and not event.hold and event.kind != "crash":
             readies = space.outcome(world.servers[node - 1], event).readies
-            spent = left._replace(crashes=left.crashes - 1)
+            spent = budget._replace(crashes=budget.crashes - 1)
             for ready in range(1, readies + 1):
                 yield Choice(node, replace(event, crash_at=ready), taken, spent)
 
 
 def _events_and_holds(space: StateSpace, scope: Scope, world: World) -> Iterator[Choice]:
-    """Whole turns, and such that are left open for more events."""
+    """Yields each event twice: with its Ready cycle, and with the cycle delayed for more events."""
     for choice in _events(space, scope, world):
         yield choice
-        if choice.budget.holds and choice.event.kind not in ("crash", "turn"):
+        if choice.budget.holds and choice.event.kind not in ("crash", "ready"):
             spent = choice.budget._replace(holds=choice.budget.holds - 1)
             yield choice._replace(event=replace(choice.event, hold=True), budget=spent)
 
 
 def _events(space: StateSpace, scope: Scope, world: World) -> Iterator[Choice]:
-    left = world.budget
+    budget = world.budget
     for node in range(1, len(world.servers) + 1):
         server = space.server(world, node)
-        for event, budget in _local(scope, world, server):
-            if budget is None:
-                yield Choice(node, event, None, left)
-            elif count := getattr(left, budget):
-                yield Choice(node, event, None, left._replace(**{budget: count - 1}))
+        for event, field in _local(scope, world, server):
+            if field is None:
+                yield Choice(node, event, None, budget)
+            elif count := getattr(budget, field):
+                yield Choice(node, event, None, budget._replace(**{field: count - 1}))
     yield from _deliveries(space, scope, world)
 
 
 def _local(scope: Scope, world: World, server: Server) -> Iterator[tuple[Event, str | None]]:
-    """What needs no message, and of what it uses one."""
-    raft, left = server.raft, world.budget
+    """Yields the events that need no message, each with the Budget field that it consumes."""
+    raft = server.raft
+    budget = world.budget
     if server.held:
         yield FINISH_CYCLE, None
     yield CRASH, "crashes"
@@ -81,7 +82,7 @@ def _local(scope: Scope, world: World, server: Server) -> Iterator[tuple[Event, 
     if raft.leader_id != NOBODY:
         yield Event("read", number=len(world.floors) + 1), "reads"
     if raft.leader_id != NOBODY and (raft.is_leader or scope.forward):
-        data = b"%d" % (scope.bounds.entries - left.entries + 1)
+        data = b"%d" % (scope.bounds.entries - budget.entries + 1)
         yield Event("propose", data=data), "entries"
     if not raft.is_leader:
         if raft.term < scope.terms:
@@ -99,8 +100,8 @@ def _local(scope: Scope, world: World, server: Server) -> Iterator[tuple[Event, 
 
 
 def _deliveries(space: StateSpace, scope: Scope, world: World) -> Iterator[Choice]:
-    """Any message may be the next to arrive, and arrive again."""
-    left = world.budget
+    """Yields a delivery of every message in flight, with and without leaving a duplicate."""
+    budget = world.budget
     for number in dict.fromkeys(world.network):
         source, target, message = space.packets[number]
         if (source, target) in scope.cut:
@@ -110,7 +111,7 @@ def _deliveries(space: StateSpace, scope: Scope, world: World) -> Iterator[Choic
         if isinstance(message, RequestVote) and not state.is_leader and state.lease_holds():
             events.append(Event("deliver", source, message, late=True))
         for event in events:
-            yield Choice(target, event, number, left)
-            if left.duplicates:
-                spent = left._replace(duplicates=left.duplicates - 1)
+            yield Choice(target, event, number, budget)
+            if budget.duplicates:
+                spent = budget._replace(duplicates=budget.duplicates - 1)
                 yield Choice(target, event, None, spent)

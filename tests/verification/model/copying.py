@@ -1,4 +1,4 @@
-"""Copies of a core, as many as a search has branches."""
+"""This module copies a Raft core, so that each branch of the search has its own."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ _OWN = (Raft, State, Log, Progress, ReadQueue)
 
 
 def copied(value: T) -> T:
-    """A copy of the core that shares with it only what never changes."""
+    """Returns a copy that shares only immutable objects with the original."""
     kind: Any = type(value)
     if isinstance(value, list | set | deque):
         return kind(value)  # type: ignore[no-any-return]
     if isinstance(value, dict):
-        return kind((key, copied(held)) for key, held in value.items())  # type: ignore[no-any-return]
+        return kind((key, copied(item)) for key, item in value.items())  # type: ignore[no-any-return]
     if isinstance(value, _OWN):
-        twin = copy(value)
+        duplicate = copy(value)
         for name in attributes(value):
-            setattr(twin, name, copied(getattr(value, name)))
-        return twin
+            setattr(duplicate, name, copied(getattr(value, name)))
+        return duplicate
     return value
 
 
 def attributes(value: object) -> Sequence[str]:
-    """The names of an object's variables."""
+    """Returns the names of an object's attributes."""
     return getattr(value, "__slots__", None) or list(vars(value))

@@ -1,4 +1,4 @@
-"""A path of a search, told for a reader."""
+"""This module formats a failing search path as readable text."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from vard_http.raft.messages import NOOP
 def format_counterexample(
     scope: Scope, space: StateSpace, path: Sequence[Choice], violation: Violation
 ) -> str:
-    """Each event, and what its server was like after it; the last event is the one that failed."""
+    """Lists each event and the server's state after it. The last event is the failing one."""
     script = Script(scope, space)
     lines = [f"{scope.name}: {scope.about}"]
     try:
@@ -44,36 +44,36 @@ def names(script: Script) -> range:
 
 
 def describe_event(node: int, event: Event) -> str:
-    """One event in a few words."""
-    what = {
+    """Returns a short description of an event."""
+    text = {
         "deliver": f"{event.source} -> {node}: {describe_message(event.message)}",
-        "timeout": f"{node} waits no longer for a leader",
+        "timeout": f"{node} reaches its election timeout",
         "heartbeat": f"{node} sends heartbeats",
-        "silence": f"{node} has led without an answer for an election timeout",
-        "transfer overdue": f"{node} waits no longer for its successor",
-        "turn": f"{node} ends its turn",
-        "crash": f"{node} crashes, and comes back",
+        "silence": f"{node} has received no reply for an election timeout",
+        "transfer overdue": f"{node} aborts its leadership transfer",
+        "ready": f"{node} runs its Ready cycle",
+        "crash": f"{node} crashes and restarts",
         "propose": f"a client gives {node} the entry {event.data.decode()!r}",
-        "read": f"a client asks {node} for read {event.number}",
-        "change": f"an operator tells {node}: {event.change}",
-        "transfer": f"{node} is to hand over to {event.source}",
+        "read": f"a client sends {node} read {event.number}",
+        "change": f"an operator sends {node} {event.change}",
+        "transfer": f"{node} starts a transfer to {event.source}",
         "snapshot": f"{node} takes a snapshot",
     }[event.kind]
     if event.late:
-        what += ", long after its leader was heard"
+        text += ", after its leader's lease expired"
     if event.hold:
-        what += "; its turn goes on"
+        text += "; its Ready cycle is delayed"
     if event.crash_at:
-        what += f"; it crashes before write {event.crash_at} of this turn, and comes back"
-    return what
+        text += f"; it crashes before write {event.crash_at} of this cycle and restarts"
+    return text
 
 
 def describe_message(message: object) -> str:
     if isinstance(message, AppendEntries):
-        held = " ".join(describe_entry(entry) for entry in message.entries)
+        entries = " ".join(describe_entry(entry) for entry in message.entries)
         return (
             f"AppendEntries(term {message.term}, after {message.prev_log_index}"
-            f" of term {message.prev_log_term}, [{held}], commit {message.leader_commit},"
+            f" of term {message.prev_log_term}, [{entries}], commit {message.leader_commit},"
             f" round {message.read_round})"
         )
     if isinstance(message, InstallSnapshot):
@@ -85,7 +85,7 @@ def describe_message(message: object) -> str:
 
 
 def describe_entry(entry: Entry) -> str:
-    """index.term:content"""
+    """Formats an entry as index.term:content."""
     if entry.kind == NOOP:
         content = "noop"
     elif entry.kind == CONFIGURATION:
@@ -99,16 +99,17 @@ def describe_entry(entry: Entry) -> str:
 
 
 def describe_server(server: Server) -> str:
-    state, disk = server.raft.state, server.disk
+    state = server.raft.state
+    disk = server.disk
     log = state.log
-    held = " ".join(
+    entries = " ".join(
         describe_entry(entry) for entry in log.slice(log.offset + 1, log.last_index + 1)
     )
     start = f"{log.offset}.{log.offset_term} | " if log.offset else ""
     text = (
         f"= {server.node}: {state.role.value}, term {state.current_term},"
         f" vote {state.voted_for or '-'}, leader {state.leader_id or '-'},"
-        f" log [{start}{held}], commit {state.commit_index}"
+        f" log [{start}{entries}], commit {state.commit_index}"
     )
     if (disk.hard_state.term, disk.last_index) != (state.current_term, log.last_index):
         text += f"; on disk term {disk.hard_state.term}, log up to {disk.last_index}"

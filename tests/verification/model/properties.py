@@ -1,16 +1,16 @@
-"""What must hold in every state, named as Verdi and the simulation name it.
+"""This module defines the invariants of every state, named as in Verdi and the simulation.
 
-Those of one server are checked within its step; those of the cluster from the facts that a step
-reports, and between pairs of logs.
+Invariants of one server are checked within its step. Those of the cluster are checked from the
+observations that a step reports, and between pairs of logs.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import msgspec
 
+from tests.verification.model.disk import Disk
 from vard_http.raft import AnyMessage, Configuration, Entry, Raft
 from vard_http.raft.configuration import is_quorum
 from vard_http.raft.log import Log
@@ -21,12 +21,9 @@ from vard_http.raft.messages import (
     RequestVoteReply,
 )
 
-if TYPE_CHECKING:
-    from tests.verification.model.server import Disk
-
 
 class Violation(Exception):
-    """A property does not hold: its name, and how."""
+    """An invariant failed. The message starts with its `name`."""
 
     def __init__(self, name: str, detail: str) -> None:
         super().__init__(f"{name}: {detail}")
@@ -34,16 +31,16 @@ class Violation(Exception):
 
 
 class Elected(msgspec.Struct, frozen=True):
-    """`node` has become leader of `term`."""
+    """Reports that `node` became the leader of `term`."""
 
     node: int
     term: int
 
 
 class Committed(msgspec.Struct, frozen=True):
-    """`node`, in `term`, counts `entries` as committed.
+    """Reports that `node` committed `entries` in `term`.
 
-    `leads` is the configuration in force if it is a leader; `disk` is its own at that moment.
+    `leads` is its configuration if it is the leader, and `disk` is its disk at that moment.
     """
 
     node: int
@@ -54,21 +51,21 @@ class Committed(msgspec.Struct, frozen=True):
 
 
 class Applied(msgspec.Struct, frozen=True):
-    """`node` has applied these entries."""
+    """Reports that `node` applied these entries."""
 
     node: int
     entries: tuple[Entry, ...]
 
 
 class Installed(msgspec.Struct, frozen=True):
-    """A snapshot has taken the place of the state: that of all these entries, in order."""
+    """Reports that `node` installed a snapshot that consists of these entries."""
 
     node: int
     content: tuple[Entry, ...]
 
 
 class Readable(msgspec.Struct, frozen=True):
-    """The read `context` may be served once `index` is applied."""
+    """Reports that the read `context` may be served once `index` is applied."""
 
     node: int
     context: int
@@ -78,13 +75,17 @@ class Readable(msgspec.Struct, frozen=True):
 Observation = Elected | Committed | Applied | Installed | Readable
 
 History = tuple[tuple[Entry, int], ...]
-"""Every entry ever committed, from index 1 on, and the term in which that happened first."""
+"""The history lists every committed entry from index 1, with the term of its first commit."""
 
 
 def check_durable(node: int, raft: Raft, disk: Disk) -> None:
-    """durability: at the end of a turn, what the core takes for durable is on disk, and no more.
-    commit_index_in_log: what it has applied is committed, and what is committed is there."""
-    state, log = raft.state, raft.state.log
+    """Checks a server at the end of a Ready cycle.
+
+    durability: The disk holds exactly what the core considers durable.
+    commit_index_in_log: Applied entries are committed, and committed entries are in the log.
+    """
+    state = raft.state
+    log = raft.state.log
     if not state.last_applied <= state.commit_index <= log.last_index:
         raise Violation(
             "commit_index_in_log",
@@ -105,13 +106,13 @@ def check_durable(node: int, raft: Raft, disk: Disk) -> None:
 
 
 def check_sent(node: int, disk: Disk, raft: Raft, target: int, m: AnyMessage) -> None:
-    """durability: a message leaves only after what it promises is on disk."""
+    """Checks that everything that a message implies is on disk (durability)."""
     durable = disk.hard_state
-    wish = isinstance(m, RequestVote | RequestVoteReply) and m.pre_vote
+    is_pre_vote = isinstance(m, RequestVote | RequestVoteReply) and m.pre_vote
     term: int = getattr(m, "term", 0)
-    if not wish and term > durable.term:
-        raise Violation("durability", f"{node} speaks of term {term} with {durable} on disk")
-    if wish or term < durable.term:
+    if not is_pre_vote and term > durable.term:
+        raise Violation("durability", f"{node} sends term {term} with {durable} on disk")
+    if is_pre_vote or term < durable.term:
         return
     voted = NOBODY
     if isinstance(m, RequestVote):
@@ -128,69 +129,78 @@ def check_sent(node: int, disk: Disk, raft: Raft, target: int, m: AnyMessage) ->
 
 
 def check_log_matching(a: Log, b: Log, names: tuple[int, int]) -> None:
-    """log_matching: two logs that agree on one position agree on all before it."""
+    """Checks that logs that agree at one index agree at all earlier ones (log_matching)."""
     first = max(a.offset, b.offset) + 1
     agreeing = False
     for index in range(min(a.last_index, b.last_index), first - 1, -1):
-        (own,), (other,) = a.slice(index, index + 1), b.slice(index, index + 1)
+        (own,) = a.slice(index, index + 1)
+        (other,) = b.slice(index, index + 1)
         agreeing = agreeing or own.term == other.term
         if agreeing and own != other:
             raise Violation("log_matching", f"{names[0]} has {own}, {names[1]} has {other}")
 
 
 def check_complete(node: int, term: int, log: Log, history: History) -> None:
-    """leader_completeness: a leader has all that was committed in earlier terms."""
+    """Checks that a leader has all entries committed in earlier terms (leader_completeness)."""
     for entry, committed_in in history:
         missing = entry.index > log.offset and log.term_at(entry.index) != entry.term
         if committed_in < term and missing:
             raise Violation("leader_completeness", f"{node} leads term {term} without {entry}")
 
 
-def check_quorum_holds(fact: Committed, disks: Iterable[tuple[int, Disk]]) -> None:
-    """committed_by_quorum, commits_own_term_only: when a leader may commit (thesis 3.6.2)."""
-    last = fact.entries[-1]
-    if fact.leads is None:
+def check_quorum_holds(observed: Committed, disks: Iterable[tuple[int, Disk]]) -> None:
+    """Checks that a leader commits only its own term's entry held by a quorum (thesis 3.6.2)."""
+    last = observed.entries[-1]
+    if observed.leads is None:
         return
-    if last.term != fact.term:
+    if last.term != observed.term:
         raise Violation(
-            "commits_own_term_only", f"{fact.node} leads term {fact.term} and commits {last}"
+            "commits_own_term_only",
+            f"{observed.node} leads term {observed.term} and commits {last}",
         )
-    held = [node for node, disk in disks if (fact.disk if node == fact.node else disk).holds(last)]
-    if not is_quorum(fact.leads, held):
+    held = [
+        node
+        for node, disk in disks
+        if (observed.disk if node == observed.node else disk).holds(last)
+    ]
+    if not is_quorum(observed.leads, held):
         raise Violation(
             "committed_by_quorum",
-            f"{fact.node} commits {last}, durable only on {held} of {fact.leads}",
+            f"{observed.node} commits {last}, durable only on {held} of {observed.leads}",
         )
 
 
-def extended(history: History, fact: Committed) -> History:
-    """state_machine_safety: nobody counts another entry as committed at an index."""
-    for entry in fact.entries:
+def extended(history: History, observed: Committed) -> History:
+    """Returns `history` with the new commits, which must not conflict (state_machine_safety)."""
+    for entry in observed.entries:
         if entry.index <= len(history):
             known = history[entry.index - 1][0]
             if known != entry:
                 raise Violation(
                     "state_machine_safety",
-                    f"{fact.node} holds {entry} for committed, another {known}",
+                    f"{observed.node} committed {entry}, but another server committed {known}",
                 )
         elif entry.index == len(history) + 1:
-            history = (*history, (entry, fact.term))
+            history = (*history, (entry, observed.term))
         else:
-            raise Violation("state_machine_safety", f"{fact.node} commits {entry} out of order")
+            raise Violation("state_machine_safety", f"{observed.node} commits {entry} out of order")
     return history
 
 
-def check_applied(fact: Applied, history: History) -> None:
-    """state_machine_safety: nobody applies what is not committed, or something else."""
-    for entry in fact.entries:
+def check_applied(observed: Applied, history: History) -> None:
+    """Checks that the applied entries are the committed ones (state_machine_safety)."""
+    for entry in observed.entries:
         if entry.index > len(history) or history[entry.index - 1][0] != entry:
-            raise Violation("state_machine_safety", f"{fact.node} applies {entry}, not committed")
+            raise Violation(
+                "state_machine_safety", f"{observed.node} applies {entry}, not committed"
+            )
 
 
-def check_installed(fact: Installed, history: History) -> None:
-    """state_machine_safety: a snapshot holds what was committed, in order."""
+def check_installed(observed: Installed, history: History) -> None:
+    """Checks that a snapshot is a prefix of the committed entries (state_machine_safety)."""
     known = tuple(entry for entry, _ in history)
-    if fact.content != known[: len(fact.content)]:
+    if observed.content != known[: len(observed.content)]:
         raise Violation(
-            "state_machine_safety", f"{fact.node} installs {fact.content}, committed is {known}"
+            "state_machine_safety",
+            f"{observed.node} installs {observed.content}, committed is {known}",
         )

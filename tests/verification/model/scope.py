@@ -1,9 +1,9 @@
-"""The bounds of one search, and how the cluster comes to where it starts."""
+"""This module defines a scope: the bounds and the initial state of one search."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import Any
 
 import msgspec
 
@@ -11,23 +11,23 @@ from tests.verification.model.world import Budget
 from vard_http.raft import Change, Configuration, Settings
 from vard_http.raft.state import NEVER
 
-if TYPE_CHECKING:
-    from tests.verification.model.script import Script
-
 
 class Scope(msgspec.Struct, frozen=True):
-    """`about` says what it is for. `members` is the first configuration, of which servers named in
-    `joiners` know nothing yet.
+    """Configures one search.
 
-    terms: no server goes beyond this one. bounds: how often each kind of event may happen.
-    wider: other bounds, for when there is time; `terms` of them in `wider_terms`.
-    changes: what an operator may ask for. forward: whether followers have clients too.
-    notice: whether followers are told of commits by a message of its own.
-    holds_back: whether a leader turns to its last quorum first. Else everybody is sent everything
-        at once, which takes fewer events to get anywhere.
-    cut: between whom nothing arrives once the search begins. chunks: pieces of a snapshot.
-    groups: names that may be swapped: those of servers that start alike.
-    prologue: plays what comes before the search; it uses nothing of `bounds`.
+    - about: Describes the purpose of the scope.
+    - members, joiners: The initial configuration, and the servers that start without knowing it.
+    - terms, bounds: The highest term, and how often each kind of event may happen.
+    - wider, wider_terms: The larger bounds that `--wide` selects.
+    - changes: The membership changes that an operator may request.
+    - forward: Followers also receive client writes.
+    - notice: Followers learn of commits through a separate CommitIndex message.
+    - holds_back: The leader defers messages to followers outside its last quorum. Otherwise it
+      sends everything immediately, which needs fewer events.
+    - cut: These links deliver nothing once the search begins.
+    - chunks: The number of chunks in a snapshot.
+    - groups: The groups of interchangeable servers, which start in the same state.
+    - prologue: Drives a Script through the events before the search. These use up no `bounds`.
     """
 
     name: str
@@ -47,17 +47,17 @@ class Scope(msgspec.Struct, frozen=True):
     holds_back: bool = False
     max_append_bytes: int = 1
     groups: tuple[tuple[int, ...], ...] = ((1, 2, 3),)
-    prologue: Callable[[Script], None] = lambda script: None
+    prologue: Callable[[Any], None] = lambda script: None
 
     @property
     def configurations(self) -> dict[int, Configuration]:
-        """What each server knows at first of who is in the cluster."""
+        """Returns each server's initial configuration."""
         members = self.members.voters + self.members.learners
         return dict.fromkeys(members, self.members) | dict.fromkeys(self.joiners, Configuration(()))
 
     @property
     def settings(self) -> Settings:
-        """A heartbeat takes a millisecond, so that no number of them lets a lease run out."""
+        """Returns settings with 1 ms heartbeats, so that heartbeats never make a lease expire."""
         return Settings(
             heartbeat_interval=1,
             election_timeout=1000,

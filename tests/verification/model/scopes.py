@@ -1,4 +1,4 @@
-"""The scopes: what each is for, and the bounds at which CI takes it."""
+"""This module lists the model checker's scopes, with the bounds that the tests use."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ FOUR = Configuration((1, 2, 3, 4))
 
 
 def elect_first(script: Script) -> None:
-    """1 leads term 1, and all have its first entry committed."""
+    """Makes server 1 the leader of term 1, with its first entry committed everywhere."""
     script.elect(1)
     script.settle()
     script.heartbeat(1)
@@ -19,7 +19,7 @@ def elect_first(script: Script) -> None:
 
 
 def leave_third_behind(script: Script) -> None:
-    """... and an entry more, of which 3 knows nothing."""
+    """Elects server 1, then commits one more entry that server 3 does not receive."""
     elect_first(script)
     script.propose(1, b"old")
     script.settle(1, 2)
@@ -27,14 +27,17 @@ def leave_third_behind(script: Script) -> None:
 
 
 def compacted(script: Script) -> None:
-    """... which 1 has in a snapshot only."""
+    """Leaves server 3 behind, then compacts the missing entry on server 1."""
     leave_third_behind(script)
     script.snapshot(1)
 
 
 def two_leaders(script: Script) -> None:
-    """1 leads four servers and adds a fifth, but nobody hears; then 3 and 4 elect 2 in term 2
-    (the bug of 2015, up to the second leader's change)."""
+    """Sets up the membership bug of 2015, up to the second leader's change.
+
+    Server 1 leads four servers and adds a fifth, but its messages are lost. Then servers 3 and 4
+    elect server 2 in term 2.
+    """
     elect_first(script)
     script.change(1, Change("add", 5))
     script.lose()
@@ -42,7 +45,7 @@ def two_leaders(script: Script) -> None:
 
 
 def between(*pairs: tuple[int, int]) -> frozenset[tuple[int, int]]:
-    """Both ways of each connection."""
+    """Returns both directions of each link."""
     return frozenset(way for a, b in pairs for way in ((a, b), (b, a)))
 
 
@@ -51,13 +54,13 @@ SCOPES = {
     for scope in (
         Scope(
             "election",
-            "three servers with empty logs stand for election, crash and vote again",
+            "three servers with empty logs campaign, crash and vote again",
             Budget(timeouts=2, crashes=1),
             wider=Budget(timeouts=3, crashes=1),
         ),
         Scope(
             "pre-vote",
-            "the same, asking first",
+            "three servers with empty logs campaign with pre-vote",
             Budget(timeouts=2),
             wider=Budget(timeouts=2, duplicates=1, crashes=1),
             wider_terms=1,
@@ -74,7 +77,7 @@ SCOPES = {
         ),
         Scope(
             "forwarding",
-            "followers pass on their clients' entries, and hear of the commit at once",
+            "followers forward proposals and learn of the commit immediately",
             Budget(timeouts=1, entries=1),
             wider=Budget(timeouts=1, entries=1, duplicates=1),
             forward=True,
@@ -146,14 +149,14 @@ SCOPES = {
         ),
         Scope(
             "transfer",
-            "leadership is handed over while an entry is on its way",
+            "leadership is transferred while an entry is in flight",
             Budget(transfers=1, entries=1),
             wider=Budget(transfers=1, entries=1, duplicates=1),
             prologue=elect_first,
         ),
         Scope(
-            "gathering",
-            "a turn takes in several messages before it writes anything",
+            "batching",
+            "one Ready cycle handles several messages before it writes anything",
             Budget(timeouts=2, holds=1),
             wider=Budget(timeouts=2, holds=2, crashes=1),
         ),

@@ -1,4 +1,4 @@
-"""Playing a part of a story by hand: what comes before a search, and its retelling after it."""
+"""This module drives a modelled cluster step by step, to set up a search or replay its result."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from vard_http.raft.messages import RequestVote
 
 
 class Script:
-    """A cluster that does what it is told; `steps` is what that was, `watch` is told of each.
+    """Applies scripted events to a cluster. `steps` records them, and `watch` receives each one.
 
-    A retelling needs the search's `space`, by which its packets are numbered.
+    A replay needs the search's `space`, because that assigns the packet numbers.
     """
 
     def __init__(self, scope: Scope, space: StateSpace | None = None) -> None:
@@ -54,8 +54,11 @@ class Script:
         self._apply_event(node, Event("snapshot"))
 
     def settle(self, *among: int) -> None:
-        """Deliver all messages among these servers, or all, and what comes of them; votes are
-        asked for late, so that no lease stands in the way. What others were sent stays."""
+        """Delivers all messages among these servers (default: all) until none is left.
+
+        Vote requests arrive after the leader's lease has expired. Messages to or from other servers
+        stay in flight.
+        """
         while self._deliver(among):
             pass
 
@@ -76,19 +79,19 @@ class Script:
         return None
 
     def lose(self) -> None:
-        """Lose all that is still on its way."""
+        """Drops all messages in flight."""
         self.world = self.world._replace(network=())
 
     def elect(self, node: int, *among: int) -> None:
-        """Make `node` leader by the votes of these servers, or of all; what it sends then stays."""
+        """Elects `node` with these servers' votes (default: all). Later messages stay in flight."""
         self.timeout(node)
         while not self.space.server(self.world, node).raft.is_leader:
             assert self._deliver(among)
 
     def replay(self, choice: Choice) -> None:
-        """Do what the search did."""
-        node, event, taken, left = choice
+        """Applies a choice that the search made."""
+        node, event, taken, budget = choice
         self.steps.append((node, event))
         outcome = self.space.outcome(self.world.servers[node - 1], event)
-        self.world = self.space.step(self.world, node, event, taken, left)
+        self.world = self.space.step(self.world, node, event, taken, budget)
         self.watch(node, event, outcome)

@@ -1,4 +1,4 @@
-"""Breadth-first search through all worlds of a scope: a counterexample is a shortest one."""
+"""This module searches a scope's worlds breadth-first, so it finds a shortest counterexample."""
 
 from __future__ import annotations
 
@@ -16,9 +16,12 @@ from tests.verification.model.world import World
 
 
 class SearchResult(msgspec.Struct, frozen=True):
-    """states: distinct worlds, equal ones under other names counted once. transitions: steps taken
-    from them. depth: the most steps that any of them needs. finished: no other world can be reached
-    within the bounds. violation, story: what did not hold, and how it came about."""
+    """Summarizes a search.
+
+    `states` counts distinct worlds up to renaming of servers, and `transitions` the steps between
+    them. `depth` is the largest distance from the start. `finished` is true if every world within
+    the bounds was visited. `violation` and `trace` describe a failure.
+    """
 
     states: int
     transitions: int
@@ -32,7 +35,7 @@ Progress = Callable[[SearchResult], None]
 
 
 def explore(scope: Scope, limit: int = 0, progress: Progress | None = None) -> SearchResult:
-    """Visit all worlds of `scope`, or `limit` of them unless that is 0."""
+    """Visits all worlds of `scope`, or at most about `limit` if that is not 0."""
     return _Search(scope, limit, progress).run()
 
 
@@ -58,45 +61,49 @@ class _Search:
             )
         frontier = self._admit([], self._script.world, -1, None)
         while frontier:
-            found: list[tuple[World, int]] = []
+            next_frontier: list[tuple[World, int]] = []
             for world, number in frontier:
                 for choice in choices(self._space, self._scope, world):
                     try:
-                        self._follow(found, world, number, choice)
+                        self._follow(next_frontier, world, number, choice)
                     except Violation as violation:
                         return self._refuted(number, choice, violation)
                 if self._limit and len(self._seen) >= self._limit:
                     return self._explored(False)
-            self._depth += bool(found)
-            frontier = found
+            self._depth += bool(next_frontier)
+            frontier = next_frontier
             if self._progress is not None:
                 self._progress(self._explored(False))
         return self._explored(True)
 
     def _follow(
-        self, found: list[tuple[World, int]], world: World, number: int, choice: Choice
+        self, next_frontier: list[tuple[World, int]], world: World, number: int, choice: Choice
     ) -> None:
-        node, event, taken, left = choice
+        node, event, taken, budget = choice
         outcome = self._space.outcome(world.servers[node - 1], event)
         if outcome.server.raft.term > self._scope.terms:
             return
-        after = self._space.step(world, node, event, taken, left)
-        # A step that changes nothing but what may still happen leads nowhere new. Nor does one that
-        # only uses up a message: it could be lost as well.
+        after = self._space.step(world, node, event, taken, budget)
+        # A step that only uses up budget leads nowhere new. Neither does one that only consumes a
+        # message, because the message could also have been lost.
         if after is not world:
             self._transitions += 1
-            self._admit(found, after, number, choice)
+            self._admit(next_frontier, after, number, choice)
 
     def _admit(
-        self, found: list[tuple[World, int]], world: World, parent: int, choice: Choice | None
+        self,
+        next_frontier: list[tuple[World, int]],
+        world: World,
+        parent: int,
+        choice: Choice | None,
     ) -> list[tuple[World, int]]:
         digest = self._space.digest(world)
         if digest not in self._seen:
             self._seen.add(digest)
             self._parents.append(parent)
             self._taken.append(choice)
-            found.append((world, len(self._parents) - 1))
-        return found
+            next_frontier.append((world, len(self._parents) - 1))
+        return next_frontier
 
     def _refuted(self, number: int, last: Choice, violation: Violation) -> SearchResult:
         path = [last]
@@ -110,8 +117,8 @@ class _Search:
         )
 
     def _explored(
-        self, finished: bool, violation: Violation | None = None, told: str = ""
+        self, finished: bool, violation: Violation | None = None, trace: str = ""
     ) -> SearchResult:
         return SearchResult(
-            len(self._seen), self._transitions, self._depth, finished, violation, told
+            len(self._seen), self._transitions, self._depth, finished, violation, trace
         )

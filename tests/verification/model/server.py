@@ -1,7 +1,7 @@
-"""One server: a core, its disk and its state machine; and what it does with one event.
+"""This module executes one event on one modelled server: a core, its disk and its state machine.
 
-A server's step depends on nothing but the server and the event, so the search takes each such step
-once and remembers its `Outcome`.
+A step depends only on the server and the event, so the search executes each such step once and
+caches its `Outcome`.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import Literal
 import msgspec
 
 from tests.verification.model.copying import copied
+from tests.verification.model.disk import Disk
 from tests.verification.model.properties import (
     Applied,
     Committed,
@@ -49,7 +50,7 @@ Kind = Literal[
     "heartbeat",
     "silence",
     "transfer overdue",
-    "turn",
+    "ready",
     "crash",
     "propose",
     "read",
@@ -60,18 +61,20 @@ Kind = Literal[
 
 
 class Event(msgspec.Struct, frozen=True):
-    """What happens to one server.
+    """Describes what happens to one server. The kinds are:
 
-    deliver: `message` from `source`; with `late`, after the lease of its leader has run out.
-    timeout: the election timer fires. heartbeat: that of the leader does.
-    silence: a leader's clock goes on by more than an election timeout.
-    transfer overdue: a leader's hand-over has taken too long.
-    turn: carry out what earlier events left. crash: lose all that is not durable, and come back.
-    propose: a client's entry, `data`. read: a client's read, numbered `number`.
-    change: an operator's `change`. transfer: hand leadership to `source`. snapshot: take one.
+    - deliver: `message` arrives from `source`; with `late`, after the leader's lease expired.
+    - timeout, heartbeat: The election timer or the heartbeat timer fires.
+    - silence: A leader's clock advances by more than an election timeout.
+    - transfer overdue: A leadership transfer times out.
+    - ready: The Ready cycle that `hold` delayed runs.
+    - crash: The server loses its volatile state and restarts.
+    - propose, read: A client writes `data`, or starts the read `number`.
+    - change, transfer: An operator requests `change`, or a transfer to `source`.
+    - snapshot: The server takes a snapshot.
 
-    hold: the turn does not end yet: more events come before anything is written or sent.
-    crash_at: crash before the write of the turn's so-and-so-many-th Ready; 0 for never.
+    With `hold`, nothing is written or sent until more events have arrived. If `crash_at` is n > 0,
+    the server crashes before it writes the n-th Ready.
     """
 
     kind: Kind
@@ -85,38 +88,12 @@ class Event(msgspec.Struct, frozen=True):
     crash_at: int = 0
 
 
-class Disk(msgspec.Struct, frozen=True):
-    """What survives a crash: hard state, entries `base + 1 ..`, snapshots whole and in part.
-
-    A snapshot holds all entries up to its index: that is the state of the machine here.
-    """
-
-    hard_state: HardState
-    meta: SnapshotMeta
-    base: int = 0
-    entries: tuple[Entry, ...] = ()
-    snapshots: tuple[tuple[Entry, ...], ...] = ((),)
-    partial: tuple[bytes, ...] = ()
-
-    @property
-    def last_index(self) -> int:
-        return self.base + len(self.entries)
-
-    def holds(self, entry: Entry) -> bool:
-        """Whether this entry is here, or a snapshot that covers its index."""
-        position = entry.index - self.base - 1
-        if position < 0 or entry.index <= self.meta.index:
-            return True
-        return position < len(self.entries) and self.entries[position] == entry
-
-    def content(self, index: int) -> tuple[Entry, ...]:
-        """What the snapshot at `index` holds."""
-        return next(content for content in self.snapshots if len(content) == index)
-
-
 class Server(msgspec.Struct, frozen=True, eq=False):
-    """`machine` is what it has applied, `held` whether a turn is half done, `spoken` the last term
-    it spoke of and its vote in that, as the others have heard it."""
+    """Holds one server's state.
+
+    `machine` lists its applied entries, and `held` is true while its Ready cycle is delayed.
+    `sent_vote` is the latest (term, candidate) vote that it sent.
+    """
 
     node: int
     raft: Raft
@@ -127,8 +104,11 @@ class Server(msgspec.Struct, frozen=True, eq=False):
 
 
 class Outcome(msgspec.Struct, frozen=True):
-    """What one step made: the server after it, what it sent, what there is to check in the cluster,
-    how many Readies it carried out, and what was wrong already, if anything was."""
+    """Holds a step's results.
+
+    These are the new server, its messages, the observations for cluster-wide checks, the number of
+    Ready objects that it executed, and any local violation.
+    """
 
     server: Server
     sent: tuple[tuple[int, AnyMessage], ...]
@@ -138,7 +118,7 @@ class Outcome(msgspec.Struct, frozen=True):
 
 
 class NoRandomness:
-    """A chance that leaves none: when a timer fires is the search's choice."""
+    """Removes randomness from the core, because the search decides when timers fire."""
 
     def randrange(self, start: int, stop: int) -> int:
         return start
@@ -149,7 +129,7 @@ _decode = msgspec.msgpack.Decoder(tuple[Entry, ...]).decode
 
 
 class ServerModel:
-    """Takes steps; `chunks` is how many pieces a snapshot is sent in; see Scope.holds_back."""
+    """Executes steps. Snapshots are sent in `chunks` chunks. See Scope for `holds_back`."""
 
     def __init__(self, settings: Settings, chunks: int, holds_back: bool) -> None:
         self.holds_back = holds_back
@@ -157,7 +137,7 @@ class ServerModel:
         self._chunks = chunks
 
     def first(self, node: int, configuration: Configuration) -> Server:
-        """A server that has never run before."""
+        """Returns a server that has never run."""
         disk = Disk(HardState(), SnapshotMeta(0, 0, configuration))
         return Server(node, self._started(node, disk), disk)
 
@@ -166,32 +146,32 @@ class ServerModel:
         return Raft(node, recovered, self._settings, NoRandomness(), now)
 
     def step(self, server: Server, event: Event) -> Outcome:
-        """What `event` makes of `server`, which itself stays as it is."""
-        turn = _Step(server, event.crash_at, self)
+        """Applies `event` to a copy of `server`."""
+        step = _Step(server, event.crash_at, self)
         violation = None
         try:
-            turn.take(event)
+            step.take(event)
         except Violation as found:
             violation = found
         except Exception as error:
             violation = Violation("the core fails", f"{type(error).__name__}: {error}")
         return Outcome(
-            turn.done(), tuple(turn.sent), tuple(turn.observations), turn.readies, violation
+            step.done(), tuple(step.sent), tuple(step.observations), step.readies, violation
         )
 
-    def restarted(self, turn: _Step) -> None:
-        """Come back with what is durable."""
-        turn.disk = disk = msgspec.structs.replace(turn.disk, partial=())
-        turn.raft = self._started(turn.node, disk, turn.raft.state.now)
-        turn.machine = disk.content(disk.meta.index)
-        if turn.raft.term < turn.sent_vote[0]:
+    def restarted(self, step: _Step) -> None:
+        """Restarts the server from its durable state."""
+        step.disk = disk = msgspec.structs.replace(step.disk, partial=())
+        step.raft = self._started(step.node, disk, step.raft.state.now)
+        step.machine = disk.content(disk.meta.index)
+        if step.raft.term < step.sent_vote[0]:
             raise Violation(
                 "terms_never_go_back",
-                f"{turn.node} spoke of term {turn.sent_vote[0]} and came back in {turn.raft.term}",
+                f"{step.node} sent term {step.sent_vote[0]} and restarted in {step.raft.term}",
             )
 
     def chunk(self, disk: Disk, raft: Raft, to: int, m: InstallSnapshot) -> InstallSnapshot:
-        """Fill in the data."""
+        """Returns the snapshot message `m` with its data filled in."""
         content = _encode(disk.content(m.meta.index))
         size = -(-len(content) // self._chunks)
         pieces = [content[start : start + size] for start in range(0, len(content), size)]
@@ -199,11 +179,11 @@ class ServerModel:
 
 
 class _Crashed(Exception):
-    """The process dies here."""
+    """The process crashed before a write."""
 
 
 class _Step:
-    """The variables of one step."""
+    """Holds the mutable state of one step."""
 
     def __init__(self, server: Server, crash_at: int, model: ServerModel) -> None:
         self.node = server.node
@@ -246,7 +226,8 @@ class _Step:
         self._process_ready()
 
     def _apply_event(self, event: Event) -> None:
-        raft, state = self.raft, self.raft.state
+        raft = self.raft
+        state = self.raft.state
         if event.kind != "deliver" or not event.late:
             raft.tick(self._time(event.kind))
         match event.kind:
@@ -288,7 +269,7 @@ class _Step:
             return
 
     def _snapshot(self) -> None:
-        """Copy the machine, store that, and forget the log before it."""
+        """Stores a snapshot of the state machine and compacts the log."""
         meta = self.raft.applied_position()
         contents = (*self.disk.snapshots, self.machine)
         self.disk = msgspec.structs.replace(self.disk, meta=meta, snapshots=contents)
@@ -296,7 +277,8 @@ class _Step:
         self._forget(meta.index)
 
     def _forget(self, index: int) -> None:
-        disk, used = self.disk, self.raft.snapshots_in_use()
+        disk = self.disk
+        used = self.raft.snapshots_in_use()
         self.disk = msgspec.structs.replace(
             disk,
             base=max(disk.base, index),
@@ -305,7 +287,7 @@ class _Step:
         )
 
     def _process_ready(self) -> None:
-        """Carry out what the core wants."""
+        """Executes the core's Ready objects."""
         self._forget_quorum()
         for _ in process_ready(self.raft, self):
             self._forget_quorum()
@@ -315,7 +297,7 @@ class _Step:
         for progress in self.raft.state.progress.values():
             progress.in_last_quorum |= not self._model.holds_back
 
-    # Its hands (turn.Hands)
+    # The methods below implement the Ready handler of vard_http/replica/ready.py.
 
     def replicate(self, appends: Sequence[tuple[int, AnyMessage]]) -> None:
         self._observe()
@@ -331,7 +313,8 @@ class _Step:
         return True
 
     def _write(self, ready: Ready) -> None:
-        disk, chunk = self.disk, ready.chunk
+        disk = self.disk
+        chunk = ready.chunk
         hard_state = ready.hard_state or disk.hard_state
         if chunk is not None:
             partial = (*(disk.partial if chunk.number else ()), chunk.data)
@@ -400,8 +383,9 @@ class _Step:
         self.observations.append(Readable(self.node, state.context, state.index))
 
     def _observe(self) -> None:
-        """Note what the whole cluster has a say in."""
-        raft, log = self.raft, self.raft.state.log
+        """Records the elections and commits that need a cluster-wide check."""
+        raft = self.raft
+        log = self.raft.state.log
         if raft.is_leader and self._led != raft.term:
             self._led = raft.term
             self.observations.append(Elected(self.node, raft.term))

@@ -1,4 +1,4 @@
-"""All states of small clusters hold Raft's properties, and the search itself can be trusted."""
+"""These tests run the model checker on every scope, and check the search itself."""
 
 from __future__ import annotations
 
@@ -23,23 +23,26 @@ from vard_http.raft.state import State
 
 WALKS = 60
 WALKED = [scope for name, scope in SCOPES.items() if name != "learner"]
-"""A promoted learner may complete a quorum of those who have an entry already: nobody accepts it
-then, and theorems/incremental.py looks only when somebody does."""
+"""The learner scope is excluded.
+
+A promotion can complete a quorum among servers that already have an entry. No server accepts the
+entry at that moment, and theorems/incremental.py checks for commits only when one does.
+"""
 
 MIN_STATES = 3000
-"""A search in which little happens shows little."""
+"""A search that visits fewer states than this proves little."""
 
 
 @pytest.mark.parametrize("scope", SCOPES.values(), ids=lambda scope: scope.name)
 def test_every_state_holds_the_properties(scope: Scope) -> None:
-    explored = explore(scope)
-    assert explored.violation is None, explored.trace
-    assert explored.finished
-    assert explored.states > MIN_STATES
+    result = explore(scope)
+    assert result.violation is None, result.trace
+    assert result.finished
+    assert result.states > MIN_STATES
 
 
 @pytest.mark.parametrize("scope", WALKED, ids=lambda scope: scope.name)
-def test_verdis_theorems_hold_along_random_walks(scope: Scope) -> None:
+def test_verdi_theorems_hold_along_random_walks(scope: Scope) -> None:
     walks = [Walk(scope, seed) for seed in range(WALKS)]
     for walk in walks:
         walk.play()
@@ -50,41 +53,43 @@ def small(**bounds: int) -> Scope:
     return Scope("small", "for a test", Budget(**bounds), terms=2)
 
 
-def test_names_make_no_difference_to_what_can_be_reached() -> None:
-    """The search with swapped names visits one state for up to six of the search without."""
+def test_symmetry_reduction_keeps_the_reachable_states() -> None:
+    """With three interchangeable servers, one state stands for up to six."""
     some = small(timeouts=1, crashes=1)
     every = replace(some, groups=())
-    by_names, without = explore(some), explore(every)
-    assert by_names.depth == without.depth
-    assert by_names.states < without.states <= 6 * by_names.states
+    reduced = explore(some)
+    without = explore(every)
+    assert reduced.depth == without.depth
+    assert reduced.states < without.states <= 6 * reduced.states
 
 
-def test_a_counterexample_is_as_short_with_swapped_names_as_without(
+def test_symmetry_reduction_keeps_the_counterexample_length(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     vote_for_shorter_log(monkeypatch)
     some = small(timeouts=2)
-    by_names, without = explore(some), explore(replace(some, groups=()))
-    assert by_names.violation is not None
+    reduced = explore(some)
+    without = explore(replace(some, groups=()))
+    assert reduced.violation is not None
     assert without.violation is not None
-    assert by_names.violation.name == without.violation.name == "leader_completeness"
-    assert by_names.depth == without.depth
+    assert reduced.violation.name == without.violation.name == "leader_completeness"
+    assert reduced.depth == without.depth
 
 
-def test_a_story_names_each_event_and_ends_with_what_is_wrong(
+def test_a_counterexample_lists_each_event_and_ends_with_the_violation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     vote_for_shorter_log(monkeypatch)
     lines = explore(SCOPES["election"]).trace.splitlines()
     assert lines[0] == f"election: {SCOPES['election'].about}"
-    assert lines[4].endswith("waits no longer for a leader")
+    assert lines[4].endswith("reaches its election timeout")
     assert "Candidate, term 1" in lines[5]
     assert lines[-1].strip().startswith("leader_completeness: ")
     events = [line for line in lines if line[:4].strip().isdigit()]
     assert len(events) == explore(SCOPES["election"]).depth
 
 
-def test_steps_leave_the_server_as_it_was() -> None:
+def test_a_step_does_not_mutate_its_server() -> None:
     scope = SCOPES["crash"]
     script = Script(scope)
     elect_first(script)
@@ -100,11 +105,11 @@ def test_a_copy_shares_nothing_that_changes() -> None:
     script = Script(SCOPES["replication"])
     elect_first(script)
     raft = script.space.server(script.world, 1).raft
-    twin = copied(raft)
-    twin.state.log._entries.clear()
-    twin.state.progress[2].record_sent(7, 1)
-    twin.state.progress[2].match_index = 0
-    twin.state.reads.round = 9
+    duplicate = copied(raft)
+    duplicate.state.log._entries.clear()
+    duplicate.state.progress[2].record_sent(7, 1)
+    duplicate.state.progress[2].match_index = 0
+    duplicate.state.reads.round = 9
     assert raft.state.log.last_index == 1
     assert not raft.state.progress[2].inflight
     assert raft.state.progress[2].match_index == 1
@@ -120,10 +125,10 @@ def test_a_copy_shares_nothing_that_changes() -> None:
     ],
     ids=["State", "Log", "Progress"],
 )
-def test_the_form_of_a_server_leaves_out_no_variable(kind: type, seen: int) -> None:
-    """A new variable of the core has to be added to the form, or to what it may leave out.
+def test_the_canonical_form_covers_every_attribute(kind: type, seen: int) -> None:
+    """A new attribute of the core must be added to the canonical form, or to its exclusions.
 
-    `State.is_leader` and `Log.last_index` follow from others.
+    `State.is_leader` and `Log.last_index` are derived from other attributes.
     """
     script = Script(SCOPES["replication"])
     elect_first(script)

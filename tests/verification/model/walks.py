@@ -1,7 +1,7 @@
-"""Verdi's theorems along random walks through a scope.
+"""This module checks Verdi's theorems along random walks through a scope.
 
-The search itself cannot hold them: their ghosts remember the whole past, and states with different
-pasts would never be equal. A walk has one past.
+The exhaustive search cannot check them: their ghost variables record the whole past, so states with
+different pasts would never be equal. A walk has only one past.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ MAX_STEPS = 80
 
 
 class Walk:
-    """One walk; `steps` counts what came after the prologue."""
+    """Runs one random walk. `steps` counts the events after the prologue."""
 
     def __init__(self, scope: Scope, seed: int) -> None:
         self._scope = scope
@@ -32,10 +32,11 @@ class Walk:
         self.steps = 0
 
     def play(self) -> None:
-        """Raises Violation, of the theorems or of the model's own properties."""
-        scope, script = self._scope, self._script
+        """Runs the walk. Raises the Violation of a theorem or of a model invariant."""
+        scope = self._scope
+        script = self._script
         nodes = range(1, len(script.world.servers) + 1)
-        self._checker.observe([self._shown(script.space.server(script.world, n)) for n in nodes])
+        self._checker.observe([self._view_of(script.space.server(script.world, n)) for n in nodes])
         script.watch = self._watch
         scope.prologue(script)
         while self.steps < MAX_STEPS:
@@ -56,12 +57,12 @@ class Walk:
             self._starts[node] += 1
         sent = [packet(node, target, message) for target, message in outcome.sent]
         self._checker.observe(
-            [self._shown(outcome.server)],
+            [self._view_of(outcome.server)],
             [p for p in sent if p is not None],
             delivered(node, event),
         )
 
-    def _shown(self, server: Server) -> view.Server:
+    def _view_of(self, server: Server) -> view.Server:
         disk = server.disk
         return running(
             server.raft,
@@ -74,5 +75,5 @@ class Walk:
 
 
 def delivered(node: int, event: Event) -> view.Packet | None:
-    """What the theorems see of the message that made a step."""
+    """Returns the theorems' view of the message that `event` delivers, if any."""
     return None if event.message is None else packet(event.source, node, event.message)

@@ -1,7 +1,7 @@
-"""A cluster at one moment, and the table of everything that worlds are made of.
+"""This module represents cluster states ("worlds") compactly and computes their successors.
 
-Servers and packets are interned: a world is a few small numbers, and equal parts of different
-worlds are one object. The steps of servers are remembered by (server, event).
+Servers and packets are interned, so a world is a few small numbers and worlds share their equal
+parts. Server steps are cached by (server, event).
 """
 
 from __future__ import annotations
@@ -35,17 +35,19 @@ from vard_http.raft import NOBODY, AnyMessage, AppendEntriesReply, Configuration
 from vard_http.raft.messages import InstallSnapshotReply, RequestVoteReply, TimeoutNow
 
 IGNORED_WHEN_STALE = AppendEntriesReply | InstallSnapshotReply | RequestVoteReply | TimeoutNow
-"""Messages that change nothing if their term is over, and are not answered either."""
+"""If its term is over, such a message changes nothing and gets no reply."""
 
 
 class Packet(NamedTuple):
+    """Holds a message in flight."""
+
     source: int
     target: int
     message: AnyMessage
 
 
 class Budget(NamedTuple):
-    """How often each of these may still happen."""
+    """Limits how many more times each kind of event may happen."""
 
     timeouts: int = 0
     heartbeats: int = 0
@@ -61,9 +63,10 @@ class Budget(NamedTuple):
 
 
 class World(NamedTuple):
-    """Servers and packets by number; the others are what no server knows.
+    """Holds a cluster state: interned servers and packets, plus ghost state.
 
-    leaders: of each term, from 1 on. floors: how much was committed when each read was asked.
+    `leaders` lists each term's leader, from term 1. `floors` lists the number of committed entries
+    at the start of each read.
     """
 
     servers: tuple[int, ...]
@@ -75,7 +78,7 @@ class World(NamedTuple):
 
 
 class StateSpace:
-    """All that worlds of one scope are made of; `groups` are the names that may be swapped."""
+    """Interns the servers and packets of one scope. `groups` lists interchangeable servers."""
 
     def __init__(self, model: ServerModel, groups: tuple[tuple[int, ...], ...], size: int) -> None:
         self._model = model
@@ -94,17 +97,17 @@ class StateSpace:
         self._history_forms: dict[tuple[History, Names], int] = {}
         self._matching: set[tuple[int, int]] = set()
 
-    def first(self, configurations: dict[int, Configuration], terms: int, left: Budget) -> World:
+    def first(self, configurations: dict[int, Configuration], terms: int, budget: Budget) -> World:
         servers = tuple(
             self._intern(self._model.first(node, c)) for node, c in sorted(configurations.items())
         )
-        return World(servers, (), (NOBODY,) * terms, (), (), left)
+        return World(servers, (), (NOBODY,) * terms, (), (), budget)
 
     def server(self, world: World, node: int) -> Server:
         return self.servers[world.servers[node - 1]]
 
     def outcome(self, number: int, event: Event) -> Outcome:
-        """What `event` makes of the server with this number."""
+        """Returns the cached result of `event` on the server with this number."""
         key = (number, event)
         if (known := self._outcomes.get(key)) is None:
             known = self._outcomes[key] = self._model.step(self.servers[number], event)
@@ -127,9 +130,13 @@ class StateSpace:
 
     # One step of a world
 
-    def step(self, world: World, node: int, event: Event, taken: int | None, left: Budget) -> World:
-        """The world after `event` at `node`, with packet number `taken` gone; the same world if
-        nothing changed but that. Raises Violation."""
+    def step(
+        self, world: World, node: int, event: Event, taken: int | None, budget: Budget
+    ) -> World:
+        """Returns the world after `event` at `node`, without the packet `taken`. Raises Violation.
+
+        It returns the same world object if nothing else changed.
+        """
         number = world.servers[node - 1]
         outcome = self.outcome(number, event)
         if outcome.violation is not None:
@@ -142,11 +149,12 @@ class StateSpace:
         floors = world.floors
         if event.kind == "read":
             floors = (*floors, len(world.history))
-        leaders, history = world.leaders, world.history
-        for fact in outcome.observations:
-            leaders, history = self._note(fact, servers, leaders, history, floors)
+        leaders = world.leaders
+        history = world.history
+        for observation in outcome.observations:
+            leaders, history = self._note(observation, servers, leaders, history, floors)
         self._logs_match(servers, node)
-        return World(servers, network, leaders, history, floors, left)
+        return World(servers, network, leaders, history, floors, budget)
 
     def _next_network(
         self,
@@ -156,7 +164,7 @@ class StateSpace:
         outcome: Outcome,
         taken: int | None,
     ) -> tuple[int, ...]:
-        """What is on its way. Whatever may not arrive at all need not be lost explicitly."""
+        """Returns the packets in flight. Loss needs no event, as a packet may just never arrive."""
         network = list(world.network)
         if taken is not None:
             network.remove(taken)
@@ -169,7 +177,7 @@ class StateSpace:
         return tuple(sorted(n for n in network if not self._is_obsolete(self.packets[n], servers)))
 
     def _is_obsolete(self, packet: Packet, servers: tuple[int, ...]) -> bool:
-        """Whether it can have no effect any more: terms on disk never go back."""
+        """Returns whether the packet can never have an effect, as durable terms never decrease."""
         message = packet.message
         if not isinstance(message, IGNORED_WHEN_STALE):
             return False
@@ -177,13 +185,13 @@ class StateSpace:
 
     def _note(
         self,
-        fact: Observation,
+        observation: Observation,
         servers: tuple[int, ...],
         leaders: tuple[int, ...],
         history: History,
         floors: tuple[int, ...],
     ) -> tuple[tuple[int, ...], History]:
-        match fact:
+        match observation:
             case Elected(node, term):
                 before = leaders[term - 1]
                 if before not in (NOBODY, node):
@@ -192,20 +200,20 @@ class StateSpace:
                 self._leaders_complete(servers, history)
             case Committed():
                 check_quorum_holds(
-                    fact, ((s.node, s.disk) for s in (self.servers[n] for n in servers))
+                    observation, ((s.node, s.disk) for s in (self.servers[n] for n in servers))
                 )
-                history = extended(history, fact)
+                history = extended(history, observation)
                 self._leaders_complete(servers, history)
             case Applied():
-                check_applied(fact, history)
+                check_applied(observation, history)
             case Installed():
-                check_installed(fact, history)
+                check_installed(observation, history)
             case Readable(node, context, index):
                 if index < floors[context - 1]:
                     raise Violation(
                         "linearizable_reads",
                         f"{node} may serve read {context} at {index},"
-                        f" but {floors[context - 1]} was committed before it was asked",
+                        f" but {floors[context - 1]} was committed before it started",
                     )
         return leaders, history
 
@@ -220,19 +228,19 @@ class StateSpace:
         for number in servers:
             if number == own or (own, number) in self._matching:
                 continue
-            a, b = self.servers[own], self.servers[number]
+            a = self.servers[own]
+            b = self.servers[number]
             check_log_matching(a.raft.state.log, b.raft.state.log, (a.node, b.node))
             self._matching.add((own, number))
 
     # Equal worlds
 
     def digest(self, world: World) -> bytes:
-        """Equal for worlds that differ in nothing but the names of servers (or by a collision of
-        128 bits, which nobody will see)."""
+        """Returns a 128-bit hash that is equal for worlds that differ only in their server IDs."""
         return min(self._form(world, names) for names in self._namings(world))
 
     def _namings(self, world: World) -> Iterator[Names]:
-        """Names in the order of signatures; all orders of those whose signatures are equal."""
+        """Yields the renamings that sort servers by signature, with every order of the ties."""
         if not self._groups:
             yield self._plain
             return

@@ -1,5 +1,6 @@
-"""Deliberate faults, one at a time, to show that the checks of this project can fail.
+"""This package injects deliberate bugs (mutants), to show that the project's checks can fail.
 
-`faults` breaks one rule each of the core, the storage, the node or the store; `table` says which
-checks must catch it; `checks` runs those. `python -m tests.verification.mutation` runs all of them.
+Each function in `faults` breaks one rule of the Raft core, the storage, the replica or the store.
+The tables list the checks that must catch each mutant, and `checks` runs them. `python -m
+tests.verification.mutation` runs every check of every mutant.
 """

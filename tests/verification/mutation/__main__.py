@@ -1,4 +1,7 @@
-"""Run every mutant against its checks: python -m tests.verification.mutation [NAME ...]."""
+"""This command runs mutants against all their checks and prints a table of the results.
+
+python -m tests.verification.mutation [NAME ...]
+"""
 
 from __future__ import annotations
 
@@ -13,8 +16,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python -m tests.verification.mutation", description=__doc__
     )
-    parser.add_argument("names", nargs="*", metavar="NAME", help="all, unless given")
-    parser.add_argument("--markdown", action="store_true", help="as in docs/verification.md")
+    parser.add_argument("names", nargs="*", metavar="NAME", help="default: all")
+    parser.add_argument("--markdown", action="store_true", help="omit the time column")
     options = parser.parse_args()
     chosen = [m for m in MUTANTS if not options.names or m.name in options.names]
     survivors = 0

@@ -1,4 +1,4 @@
-"""How the tables of mutants name a fault and the checks that must catch it."""
+"""This module provides shorthands for the mutant tables."""
 
 from __future__ import annotations
 
@@ -15,32 +15,35 @@ NODE_MILLISECONDS = 3000
 
 
 def caught(broken: Break, *checks: Check) -> Mutant:
+    """Returns a mutant that each of `checks` must catch."""
     return Mutant(broken, checks)
 
 
 def core(profile: str, *names: str, first: int = 0) -> Check:
-    """The simulation of cores."""
+    """Returns a check that simulates Raft cores."""
     return SimulationCheck(profile, names, first)
 
 
 def nodes(profile: str, *names: str, first: int = 0) -> Check:
-    """The simulation of whole nodes."""
+    """Returns a check that simulates complete members."""
     return SimulationCheck(profile, names, first, NODE_MILLISECONDS)
 
 
 def lease_faults(*names: str) -> Check:
-    """The simulation of whole nodes, long enough for a fault, an election and a lease."""
+    """Returns a member simulation that is long enough for a fault, an election and a lease."""
     return SimulationCheck("nodes-leases", names, 0, 2 * NODE_MILLISECONDS)
 
 
 def campaign(broken: Break, fault: str) -> Check:
-    """Real members that have the fault `broken` of `faults/leases.py`, under one kind of fault."""
+    """Returns a check that runs real members with the lease mutant `broken` under `fault`."""
     return CampaignCheck(broken.__name__, fault)
 
 
 def model(scope: str, *names: str) -> Check:
+    """Returns a check that runs the model checker."""
     return ModelCheck(scope, names)
 
 
 def unit(test: str) -> Check:
+    """Returns a check that runs one test below tests/unit."""
     return PytestCheck(f"unit/{test}")

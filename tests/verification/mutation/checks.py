@@ -1,4 +1,4 @@
-"""The checks that may catch a fault; each says how it did, or nothing."""
+"""This module defines the checks that can catch a mutant. Each returns a Catch, or None."""
 
 from __future__ import annotations
 
@@ -23,9 +23,12 @@ CORE_STEPS = 600
 CAMPAIGNS = 3
 CAMPAIGN_SECONDS = 20
 
+_STALE_MUTANT_ERRORS = ("AttributeError", "NameError", "TypeError")
+"""These errors suggest that a mutant uses a name or a signature that has since changed."""
+
 
 class Catch(msgspec.Struct, frozen=True):
-    """What caught a fault, as which property or test, and after how much."""
+    """Records the check that caught a mutant, the property or test that failed, and the effort."""
 
     by: str
     name: str
@@ -33,7 +36,7 @@ class Catch(msgspec.Struct, frozen=True):
 
 
 class Check(Protocol):
-    """`names` are the properties, or words of the failure, that may be the first to break."""
+    """Runs one check. `names` lists the properties or errors that may be the first to fail."""
 
     @property
     def names(self) -> tuple[str, ...]: ...
@@ -41,7 +44,7 @@ class Check(Protocol):
 
 
 class SimulationCheck(msgspec.Struct, frozen=True):
-    """The simulation of a profile, from seed `first` on."""
+    """Simulates a profile, starting at the seed `first`."""
 
     profile: str
     names: tuple[str, ...]
@@ -60,21 +63,21 @@ class SimulationCheck(msgspec.Struct, frozen=True):
 
 
 class ModelCheck(msgspec.Struct, frozen=True):
-    """The model checker, in CI's bounds of a scope."""
+    """Runs the model checker on a scope with its default bounds."""
 
     scope: str
     names: tuple[str, ...]
 
     def run(self) -> Catch | None:
-        explored = explore(SCOPES[self.scope])
-        if explored.violation is None:
+        result = explore(SCOPES[self.scope])
+        if result.violation is None:
             return None
-        after = f"{explored.states} states, depth {explored.depth}"
-        return Catch(f"model checker, {self.scope}", explored.violation.name, after)
+        after = f"{result.states} states, depth {result.depth}"
+        return Catch(f"model checker, {self.scope}", result.violation.name, after)
 
 
 class CampaignCheck(msgspec.Struct, frozen=True):
-    """The lock checker of a campaign on three real members, which all run `mutant`."""
+    """Checks the locks in a campaign on three real members that all run `mutant`."""
 
     mutant: str
     fault: str
@@ -92,7 +95,7 @@ class CampaignCheck(msgspec.Struct, frozen=True):
 
 
 class PytestCheck(msgspec.Struct, frozen=True):
-    """One test, named as pytest names it, from tests/ on."""
+    """Runs one test, given as a pytest node ID relative to tests/."""
 
     test: str
 
@@ -109,14 +112,20 @@ class PytestCheck(msgspec.Struct, frozen=True):
             return None
         if status != pytest.ExitCode.TESTS_FAILED:
             raise AssertionError(f"{self.test} did not run: {status!r}")
+        if failures.error in _STALE_MUTANT_ERRORS:
+            raise AssertionError(f"{self.test} fails with {failures.error}: is the mutant stale?")
         file, _, name = failures.first.partition("::")
         return Catch(f"test, {file.removeprefix('tests/')}", name.partition("[")[0], "1 test")
 
 
 class _Failures:
-    """A plugin that notes what fails."""
+    """This pytest plugin records the first failure."""
 
     first = ""
+    error = ""
+
+    def pytest_exception_interact(self, call: pytest.CallInfo) -> None:
+        self.error = self.error or call.excinfo.typename
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.failed and not self.first:

@@ -1,4 +1,4 @@
-"""Mutants of Raft's core: the fastest check of each comes first."""
+"""This module lists the mutants of the Raft core. Each mutant's fastest check comes first."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ELECTIONS = (
         elections.vote_twice,
         model("election", "votes_correct"),
         core("crashy", "votes_correct", "durability_order"),
-        model("gathering", "votes_correct"),
+        model("batching", "votes_correct"),
     ),
     caught(
         elections.vote_for_shorter_log,
@@ -81,7 +81,7 @@ DURABILITY = (
     caught(
         durability.write_only_the_last_entry,
         core("calm", "entries_contiguous"),
-        model("gathering", "durability"),
+        model("batching", "durability"),
     ),
     caught(
         durability.lose_the_last_entry_on_restart,
@@ -173,7 +173,7 @@ READS = (
     caught(reads.read_before_own_commit, core("snapshot", "linearizable_reads")),
     caught(
         reads.read_in_an_earlier_round,
-        unit("raft/test_reads.py::test_a_round_that_left_before_the_read_came_does_not_confirm_it"),
+        unit("raft/test_reads.py::test_a_round_sent_before_a_read_does_not_confirm_it"),
     ),
     caught(reads.read_with_one_acknowledgement_too_few, model("reads", "linearizable_reads")),
     caught(
@@ -210,13 +210,13 @@ MEMBERSHIP_CHANGES = (
     ),
     caught(
         membership.keep_a_change_that_was_cut_off,
-        unit("raft/test_log.py::test_cutting_a_configuration_entry_restores_the_one_before"),
+        unit("raft/test_log.py::test_truncating_a_configuration_entry_restores_the_previous_one"),
     ),
     caught(membership.removed_leader_never_campaigns, core("membership", "liveness")),
     caught(membership.removed_leader_leads_on, core("membership", "liveness", first=12)),
     caught(
         membership.transfer_without_the_lock,
-        unit(f"{MEMBERSHIP}::test_proposals_wait_during_a_hand_over_which_is_given_up_in_time"),
+        unit(f"{MEMBERSHIP}::test_a_transfer_blocks_proposals_until_it_times_out"),
     ),
     caught(
         membership.transfer_to_one_that_lags,

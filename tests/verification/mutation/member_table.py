@@ -1,4 +1,7 @@
-"""Mutants of what a member is beside the core: the fastest check of each comes first."""
+"""This module lists the mutants of the storage, the replica, the v2 store and the lessor.
+
+Each mutant's fastest check comes first.
+"""
 
 from __future__ import annotations
 

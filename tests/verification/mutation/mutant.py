@@ -1,4 +1,4 @@
-"""A fault, and the checks that must catch it."""
+"""This module defines a mutant: a deliberate bug and the checks that must catch it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Break = Callable[[pytest.MonkeyPatch], None]
 
 
 class Mutant(msgspec.Struct, frozen=True):
-    """`checks` must all catch it; the first is the fastest."""
+    """Pairs a bug with its checks. All of them must catch it, and the first is the fastest."""
 
     broken: Break
     checks: tuple[Check, ...]
@@ -24,11 +24,11 @@ class Mutant(msgspec.Struct, frozen=True):
 
     @property
     def fault(self) -> str:
-        """The fault in a sentence."""
+        """Returns the description of the bug, which is its function's docstring."""
         return " ".join((self.broken.__doc__ or "").split())
 
     def caught_by(self, check: Check) -> Catch | None:
-        """How `check` takes this fault; None if it does not notice it."""
+        """Runs `check` with the bug applied. Returns None if the check misses it."""
         with pytest.MonkeyPatch.context() as patch:
             self.broken(patch)
             return check.run()

@@ -1,4 +1,4 @@
-"""Every mutant, and the checks that must catch it."""
+"""This module combines the mutant tables."""
 
 from tests.verification.mutation.core_table import CORE_MUTANTS
 from tests.verification.mutation.member_table import MEMBER_MUTANTS

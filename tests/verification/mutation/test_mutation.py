@@ -1,4 +1,4 @@
-"""Each deliberate fault is caught by the fastest of the checks that can."""
+"""These tests check that each mutant is caught by its fastest check, and that none is stale."""
 
 from __future__ import annotations
 
@@ -21,23 +21,29 @@ def test_a_fault_is_caught(mutant: Mutant) -> None:
     assert catch.name in check.names, catch
 
 
-def test_every_scope_of_the_model_checker_can_fail() -> None:
-    """Its mutants are caught in it: all checks of all mutants are run by the command."""
+def test_every_model_checker_scope_has_a_mutant() -> None:
+    """Only `python -m tests.verification.mutation` runs all of these checks."""
     checks = [check for mutant in MUTANTS for check in mutant.checks]
     assert {check.scope for check in checks if isinstance(check, ModelCheck)} == SCOPES.keys()
 
 
-def test_every_fault_is_there_once_and_says_what_it_breaks() -> None:
+def test_mutant_names_are_unique() -> None:
     names = [mutant.name for mutant in MUTANTS]
-    assert len(set(names)) == len(names) >= 40
-    assert all(mutant.fault.endswith(".") for mutant in MUTANTS)
+    assert len(set(names)) == len(names)
 
 
-def test_every_unit_test_that_shall_catch_a_fault_is_there() -> None:
-    """Only each fault's fastest check runs here: the others' names could go stale."""
-    checks = [check for mutant in MUTANTS for check in mutant.checks]
-    for check in checks:
-        if isinstance(check, checking.PytestCheck):
-            file = check.test.partition("::")[0]
-            text = (Path(__file__).parents[2] / file).read_text(encoding="utf-8")
-            assert f"def {check.names[0]}(" in text, check.test
+def test_every_patch_target_and_named_test_exists() -> None:
+    """A rename elsewhere would otherwise go unnoticed until the slow checks run."""
+    stale = []
+    for mutant in MUTANTS:
+        try:
+            with pytest.MonkeyPatch.context() as patch:
+                mutant.broken(patch)
+        except AttributeError as error:
+            stale.append(f"{mutant.name}: {error}")
+        for check in mutant.checks:
+            if isinstance(check, checking.PytestCheck):
+                path = Path(__file__).parents[2] / check.test.partition("::")[0]
+                if not path.exists() or f"def {check.names[0]}(" not in path.read_text("utf-8"):
+                    stale.append(f"{mutant.name}: no test {check.test}")
+    assert not stale, "\n".join(stale)

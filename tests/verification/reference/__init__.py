@@ -1,1 +1,1 @@
-"""A literal port of Verdi Raft's handlers, and the replay that ties it to the verified code."""
+"""This package ports Verdi Raft's handlers literally, and replays recordings of the originals."""

@@ -1,4 +1,4 @@
-"""vard's state machine: keys and values (uwplse/verdi, theories/Systems/VarD.v `VarDHandler`)."""
+"""This module ports vard's key-value state machine (uwplse/verdi, theories/Systems/VarD.v)."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ Input = (
     | tuple[str, str, str | None, str | None]  # CAS key expected new
 )
 Output = tuple[str, str | None, str | None]
-"""VarD.v `Response`: the key, its value after the command, and before it; None where absent."""
+"""An output is the key with its new and old value, or None if absent (VarD.v `Response`)."""
 
 Data = tuple[tuple[str, str], ...]
-"""Keys with their values, in the order of keys."""
+"""The state is a sorted tuple of (key, value) pairs."""
 
 
 def handler(input: Input, data: Data) -> tuple[Output, Data]:
-    """VarD.v `VarDHandler`."""
+    """Applies one command and returns its output and the new state (VarD.v `VarDHandler`)."""
     values = dict(data)
     key = input[1]
     before = values.get(key)

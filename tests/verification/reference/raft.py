@@ -1,9 +1,10 @@
-"""Verdi Raft's handlers, literally (uwplse/verdi-raft, theories/Raft/Raft.v, commit a3375e8).
+"""This module ports Verdi Raft's handlers literally.
 
-Each function is the definition of the same name there, in Python's spelling: `handleAppendEntries`
-is `handle_append_entries`. As there, everything is a pure function from one state to the next, and
-logs and lists have their newest element first. Nothing here is optimised, shared with production
-code or better than the original: it is what the original says, to be held against its recordings.
+The source is theories/Raft/Raft.v in uwplse/verdi-raft, commit a3375e8. Each function has the name
+of its original in snake case: `handleAppendEntries` is `handle_append_entries`. As in the original,
+every handler is a pure function of the state, and logs and lists have their newest element first.
+Nothing is optimised, improved or shared with production code, so that the port can be compared with
+recordings of the original.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ Assoc = tuple[tuple[K, V], ...]
 
 
 class Entry(Struct, frozen=True):
-    """Raft.v `entry`."""
+    """Mirrors Raft.v's `entry`."""
 
     at: int
     client: str
@@ -63,15 +64,15 @@ class AppendEntriesReply(Struct, frozen=True):
 
 Message = RequestVote | RequestVoteReply | AppendEntries | AppendEntriesReply
 Sent = tuple[tuple[int, Message], ...]
-"""Messages with whom they are for, in the order they are sent."""
+"""These are (recipient, message) pairs in sending order."""
 
 
 class Timeout(Struct, frozen=True):
-    """Raft.v `Timeout`."""
+    """Mirrors Raft.v's `Timeout`."""
 
 
 class ClientRequest(Struct, frozen=True):
-    """Raft.v `ClientRequest`."""
+    """Mirrors Raft.v's `ClientRequest`."""
 
     client: str
     id: int
@@ -93,7 +94,7 @@ Outputs = tuple[NotLeader | ClientResponse, ...]
 
 
 class State(Struct, frozen=True):
-    """Raft.v `raft_data`; as it stands here it is `init_handlers`.
+    """Mirrors Raft.v's `raft_data`. The defaults are `init_handlers`.
 
     `electoral_victories` holds (term, voters, log), newest first.
     """
@@ -158,7 +159,7 @@ def max_term(entries: tuple[Entry, ...]) -> int:
 
 
 class Handlers:
-    """The handlers of one node, `me`, of a cluster of `nodes`."""
+    """Implements the handlers of the node `me` in a cluster of `nodes`."""
 
     def __init__(self, me: int, nodes: tuple[int, ...]) -> None:
         self.me = me
@@ -193,15 +194,15 @@ class Handlers:
         return entry is None or max_term(entries) != entry.term
 
     def handle_append_entries(self, state: State, m: AppendEntries) -> tuple[State, Message]:
-        refusal = AppendEntriesReply(state.current_term, m.entries, False)
+        rejection = AppendEntriesReply(state.current_term, m.entries, False)
         if state.current_term > m.term:
-            return state, refusal
+            return state, rejection
         if m.prev_log_index == 0:
             log = m.entries
         else:
             entry = find_at_index(state.log, m.prev_log_index)
             if entry is None or m.prev_log_term != entry.term:
-                return state, refusal
+                return state, rejection
             log = m.entries + remove_after_index(state.log, m.prev_log_index)
         new = self.have_new_entries(state, m.entries)
         state = self.advance_current_term(state, m.term)
@@ -354,7 +355,8 @@ class Handlers:
         return self._finish((), *self.handle_message(source, m, state))
 
     def handle_client_request(self, state: State, request: ClientRequest) -> Step:
-        client, id = request.client, request.id
+        client = request.client
+        id = request.id
         if state.type != "Leader":
             return (NotLeader(client, id),), state, ()
         index = max_index(state.log) + 1
@@ -381,7 +383,7 @@ class Handlers:
         return self._finish(*self.handle_input(input, state))
 
     def _finish(self, outputs: Outputs, state: State, sent: Sent) -> Step:
-        """How `RaftNetHandler` and `RaftInputHandler` end alike."""
+        """Runs the final steps that `RaftNetHandler` and `RaftInputHandler` share."""
         leader_out, state, leader_sent = self.do_leader(state)
         generic_out, state, generic_sent = self.do_generic_server(state)
         return outputs + leader_out + generic_out, state, sent + leader_sent + generic_sent

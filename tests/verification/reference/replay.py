@@ -1,4 +1,4 @@
-"""Plays a recorded run on the reference, and says where the two part."""
+"""This module replays a recorded run on the reference port and reports the first difference."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ from tests.verification.reference.trace import (
 )
 
 Packet = tuple[int, int, Message]
-"""Source, target, content."""
+"""A packet consists of its source, its target and its message."""
 
 
 class Mismatch(AssertionError):
-    """The recording and the reference differ: at which step, in what, expected and got."""
+    """The reference differs from the recording. The message names the step and the field."""
 
 
 class Replay:
-    """The cluster of one trace. `network` holds the packets under way by their numbers."""
+    """Replays one trace. `network` maps packet numbers to the packets in flight."""
 
     def __init__(
         self, trace: Trace, handlers: Callable[[int, tuple[int, ...]], Handlers] = Handlers
@@ -48,12 +48,12 @@ class Replay:
             self._compare_state(recorded, self.states[node])
 
     def run(self) -> None:
-        """Raises Mismatch."""
+        """Replays all steps. Raises Mismatch."""
         for step in self.trace.steps:
             self.step(step)
 
     def step(self, step: Json) -> Outputs:
-        """Play one step and compare all of it; returns what clients were told. Raises Mismatch."""
+        """Replays and compares one step, and returns its client outputs. Raises Mismatch."""
         self._where = f"{self.trace.name} step {step['step']}"
         node = step["node"]
         outputs, sent = self._play(step["event"], node)
@@ -101,7 +101,7 @@ class Replay:
         return {"packet": number, "src": source, "dst": target, "msg": message_json(content)}
 
     def _leave(self, event: Json, node: int) -> tuple[int, Message]:
-        """The packet that is delivered, which must be the one that was sent."""
+        """Removes the delivered packet from the network, and checks that it is the one sent."""
         self._compare("packet", event["packet"] in self.network, True)
         source, target, content = self.network.pop(event["packet"])
         self._compare("src", event["src"], source)

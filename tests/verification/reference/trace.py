@@ -1,4 +1,7 @@
-"""The recorded runs of the verified handlers, read and written (data/verdi-traces/README.md)."""
+"""This module loads recorded runs of Verdi's handlers and converts to and from their JSON.
+
+data/verdi-traces/README.md describes the format.
+"""
 
 from __future__ import annotations
 
@@ -27,11 +30,11 @@ from tests.verification.reference.raft import (
 TRACES = tuple(sorted((Path(__file__).parent.parent / "data" / "verdi-traces").glob("*.gz")))
 
 Json = Any
-"""What a line of a trace holds; the README of the traces says what is where."""
+"""This is any decoded value in a trace."""
 
 
 class Trace(Struct, frozen=True):
-    """One run: its header, and its steps in order."""
+    """Holds one run: its header and its steps in order."""
 
     name: str
     header: Json
@@ -151,9 +154,9 @@ STATE_FIELDS: dict[str, Callable[[State], Json]] = {
     # The recording leaves out the log of each victory.
     "electoralVictories": lambda s: [[t, list(voters)] for t, voters, _ in s.electoral_victories],
 }
-"""Each field of a recorded state, made of ours."""
+"""These functions compute each field of a recorded state from the reference's State."""
 
 
 def recorded_state(state: Json) -> Json:
-    """A recorded state in the shape that `STATE_FIELDS` makes."""
+    """Converts a recorded state to the shape that `STATE_FIELDS` produces."""
     return {**state, "stateMachine": [list(pair) for pair in state["stateMachine"].items()]}

@@ -1,4 +1,4 @@
-"""A replayed run as the theorems see it: a View after each step, and the history of its clients."""
+"""This module converts a replayed run into the Views and the history that the theorems check."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def vard_step(data: Hashable, input: Hashable) -> tuple[Hashable, Hashable]:
 
 
 VARD = Machine((), vard_step, lambda input: input[1], ())  # type: ignore[index]
-"""vard's state machine; its keys do not interact."""
+"""This is vard's state machine, whose keys are independent."""
 
 
 @cache
@@ -67,8 +67,11 @@ def message(m: raft.Message) -> view.Message:
 
 
 class Observed:
-    """One run of the reference, step by step. `view` is the latest View, `sent` what its step put
-    into the network, `events` the history."""
+    """Replays one run step by step.
+
+    `view` is the latest View, `sent` holds the packets of its step, and `events` is the client
+    history.
+    """
 
     def __init__(self, trace: Trace) -> None:
         self._replay = Replay(trace)
@@ -80,9 +83,10 @@ class Observed:
         self.events: list[Event] = []
 
     def transitions(self) -> Iterator[Transition]:
-        """Play the run; raises replay.Mismatch."""
+        """Replays the run and yields each step. Raises replay.Mismatch."""
         for step in self._replay.trace.steps:
-            event, node = step["event"], step["node"]
+            event = step["event"]
+            node = step["node"]
             delivered = self._packets.get(event["packet"]) if event["type"] == "deliver" else None
             if event["type"] == "client_request":
                 request = client_request(event)
@@ -107,6 +111,6 @@ class Observed:
         return tuple(self._packets.values())
 
     def history(self) -> History:
-        """What clients have seen so far, and what was applied."""
+        """Returns the client events and the applied entries so far."""
         applied = tuple(e for e in self.view.applied if isinstance(e, view.Entry))
         return History(tuple(self.events), applied, VARD)

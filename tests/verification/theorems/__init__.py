@@ -1,1 +1,5 @@
-"""Verdi Raft's theorems as predicates over a `View` of a cluster (docs/verification.md)."""
+"""This package checks Verdi Raft's theorems at run time, as predicates over a cluster `View`.
+
+Each theorem is a generator that yields a message for every violation. Names such as "cronies" (the
+voters of a candidate) and "ghost" (a proof-only variable) are Verdi's.
+"""

@@ -1,4 +1,4 @@
-"""Theorems of what is committed and applied."""
+"""This module states Verdi's theorems about committed and applied entries."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ THEOREMS: Theorems[View] = Theorems()
 
 
 class Past(Protocol):
-    """What was applied, and the state after each entry, where it was seen; a View has it."""
+    """Provides the applied entries and the state after each, where known. A View is a Past."""
 
     @property
     def applied(self) -> Sequence[AnyEntry]: ...
@@ -30,7 +30,10 @@ class Past(Protocol):
 
 
 def directly_committed(view: View) -> list[AnyEntry]:
-    """LeaderCompletenessInterface.v `directly_committed`: a quorum took it in the entry's term."""
+    """Returns the entries that a quorum accepted in the entry's own term.
+
+    This is `directly_committed` in LeaderCompletenessInterface.v.
+    """
     holders: dict[AnyEntry, set[int]] = defaultdict(set)
     led_with: dict[int, dict[int, Configuration]] = defaultdict(dict)
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
@@ -49,8 +52,11 @@ def directly_committed(view: View) -> list[AnyEntry]:
 def is_quorum_for(
     entry: AnyEntry, nodes: frozenset[int], led_with: Mapping[int, Configuration]
 ) -> bool:
-    """Whether `nodes` are a quorum of a configuration that was in force, in that leader's log, with
-    the entry there or later. (Whoever is elected by a later one has that change, so the entry.)"""
+    """Returns whether `nodes` form a quorum of a configuration of the entry's leader.
+
+    The configuration must have been in effect at the entry's index or later. A leader elected under
+    a later configuration has that change, and therefore the entry.
+    """
     return any(
         configuration.is_quorum(nodes)
         and not any(index < later <= entry.index for later in led_with)
@@ -59,7 +65,7 @@ def is_quorum_for(
 
 
 def commit_recorded(server: Server) -> tuple[AnyEntry, ...]:
-    """CommonDefinitions.v `commit_recorded`: what a server has and holds for committed."""
+    """Returns the entries that a server considers committed (CommonDefinitions.v)."""
     return server.log.before(max(server.commit_index, server.last_applied)).entries
 
 
@@ -69,7 +75,7 @@ def lacks(log: Log, entry: AnyEntry) -> bool:
 
 @THEOREMS.define("LeaderCompleteness", "Raft/LeaderCompletenessInterface.v")
 def leader_completeness(view: View) -> Violations:
-    """A leader has all that was committed in earlier terms, and all that precedes it."""
+    """A leader has every entry committed in earlier terms, and all of their predecessors."""
     committed = directly_committed(view)
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
         for term, log in ghost.leader_logs:
@@ -80,7 +86,7 @@ def leader_completeness(view: View) -> Violations:
 
 
 def preceding(view: View, committed: list[AnyEntry]) -> Iterator[AnyEntry]:
-    """`committed`: entries before a directly committed one in the same log."""
+    """Yields the entries that precede a directly committed one in the same log (`committed`)."""
     for server in view.servers:
         held = [entry.index for entry in committed if server.log.at(entry.index) == entry]
         yield from server.log.before(max(held, default=0)).entries
@@ -88,17 +94,17 @@ def preceding(view: View, committed: list[AnyEntry]) -> Iterator[AnyEntry]:
 
 @THEOREMS.define("CommitRecordedCommitted", "Raft/CommitRecordedCommittedInterface.v")
 def commit_recorded_committed(view: View) -> Violations:
-    """What a server holds for committed, is; this needs ghosts kept after every handler."""
+    """What a server considers committed is committed. This needs a View after every handler."""
     committed = directly_committed(view)
     logs = [Log(view.applied), *(server.log for server in view.servers)]
     for server in view.servers:
         recorded = commit_recorded(server)
         if recorded and not is_committed(recorded[-1], server.term, committed, logs):
-            yield f"{server.node} in term {server.term} holds {recorded[-1]} for committed"
+            yield f"{server.node} in term {server.term} wrongly commits {recorded[-1]}"
 
 
 def is_committed(entry: AnyEntry, term: int, directly: list[AnyEntry], logs: list[Log]) -> bool:
-    """LeaderCompletenessInterface.v `committed`."""
+    """Implements `committed` of LeaderCompletenessInterface.v."""
     return any(
         later.term <= term
         and later.index >= entry.index
@@ -109,8 +115,7 @@ def is_committed(entry: AnyEntry, term: int, directly: list[AnyEntry], logs: lis
 
 @THEOREMS.define("StateMachineSafety", "Raft/StateMachineSafetyInterface.v")
 def state_machine_safety(view: View) -> Violations:
-    """Nobody holds two different entries for committed at one index, whoever applied the first; and
-    no message that would still be heard brings another one."""
+    """Only one entry is ever committed at an index, and no current message would replace it."""
     committed = dict(enumerate(view.applied, start=1))
     for server in view.servers:
         for entry in commit_recorded(server):
@@ -122,17 +127,18 @@ def state_machine_safety(view: View) -> Violations:
 
 
 def overwrites(packet: Packet, server: Server) -> Violations:
-    """`state_machine_safety_nw`."""
-    m, log = packet.message, server.log
+    """Reports a packet that would replace committed entries (`state_machine_safety_nw`)."""
+    m = packet.message
+    log = server.log
     if not isinstance(m, AppendEntries) or m.term < server.term:
         return
-    brought = {entry.index: entry for entry in m.entries}
+    sent = {entry.index: entry for entry in m.entries}
     committed = max(server.commit_index, server.last_applied)
-    end = min(committed, max(brought, default=0))
-    kept = all(log.at(i) in (None, brought.get(i)) for i in range(m.prev_index + 1, end + 1))
+    end = min(committed, max(sent, default=0))
+    preserved = all(log.at(i) in (None, sent.get(i)) for i in range(m.prev_index + 1, end + 1))
     if m.prev_index <= committed and log.term_at(m.prev_index) not in (None, m.prev_term):
-        kept = False
-    if not kept:
+        preserved = False
+    if not preserved:
         yield f"{packet.source} sends {m}, but {server.node} has {committed} entries committed"
 
 
@@ -148,7 +154,7 @@ def last_applied_le_commit_index(view: View) -> Violations:
 
 @THEOREMS.define("StateMachineCorrect", "Raft/StateMachineCorrectInterface.v")
 def state_machine_correct(view: View) -> Violations:
-    """The state is that which the applied entries make, so equal where as many are applied."""
+    """Servers that have applied the same number of entries have the same state."""
     for server in view.servers:
         yield from other_state(view, server, server.last_applied, server.state)
 

@@ -1,4 +1,4 @@
-"""Theorems of elections: who may lead, and by whose votes."""
+"""This module states Verdi's theorems about votes and leaders."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def one_leader_per_term(view: View) -> Violations:
 
 @THEOREMS.define("OneLeaderLogPerTerm", "Raft/OneLeaderLogPerTermInterface.v")
 def one_leader_log_per_term(view: View) -> Violations:
-    """As OneLeaderPerTerm, but of all who ever led, and of what they began with."""
+    """Each term has only ever had one leader, with one initial log."""
     begun: dict[int, object] = {}
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
         for term, log in ghost.leader_logs:
@@ -30,7 +30,7 @@ def one_leader_log_per_term(view: View) -> Violations:
 
 @THEOREMS.define("VotesCorrect", "Raft/VotesCorrectInterface.v")
 def votes_correct(view: View) -> Violations:
-    """`one_vote_per_term`, and the vote that is stored is the one that was given."""
+    """A server votes once per term (`one_vote_per_term`), and stores the vote that it granted."""
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
         stored = server.stored
         given: dict[int, int] = {}
@@ -45,8 +45,10 @@ def votes_correct(view: View) -> Violations:
 
 @THEOREMS.define("CroniesCorrect", "Raft/CroniesCorrectInterface.v")
 def cronies_correct(view: View) -> Violations:
-    """Whoever counts on a vote was given it: `votes_received_cronies`, `cronies_votes`, `votes_nw`,
-    `votes_received_leaders`."""
+    """Every vote that a candidate counts was really granted.
+
+    This covers `votes_received_cronies`, `cronies_votes`, `votes_nw` and `votes_received_leaders`.
+    """
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
         for term, crony in sorted(ghost.cronies):
             if (term, server.node) not in view.ghost(crony).votes:
@@ -65,7 +67,10 @@ def cronies_correct(view: View) -> Violations:
 
 
 def won_election(view: View, leader: Server) -> Violations:
-    """Raft.v clears no votes of a leader; of one that has, the voters tell."""
+    """Checks that a quorum elected `leader`.
+
+    Unlike Raft.v, a production leader clears its received votes, so the voters' records are used.
+    """
     voters = leader.votes_received
     if voters is None:
         voters = view.voters_for(leader.term, leader.node) | {leader.node}

@@ -1,8 +1,8 @@
-"""Keeps the ghost variables: what `update_elections_data_*` of RaftRefinementInterface.v does.
+"""This module maintains the ghost variables, like `update_elections_data_*` in Verdi.
 
-There each handler says what it adds; here the difference between two Views does, so that nothing
-need be written into the code under test. Exact if a View is taken after every handler. If it is
-taken more rarely, ghosts know less than happened, and then CommitRecordedCommitted asks too much.
+In RaftRefinementInterface.v, each handler updates them. Here they are derived from the difference
+between two Views, so the code under test needs no instrumentation. They are exact if a View is
+taken after every handler. Otherwise they miss events, and CommitRecordedCommitted is too strict.
 """
 
 from __future__ import annotations
@@ -15,13 +15,16 @@ from tests.verification.theorems.view import AnyEntry, Ghost, Log, Packet, Role,
 
 
 def begin(servers: tuple[Server, ...]) -> View:
-    """The first View of a cluster; what its servers have voted and stored counts as done now."""
+    """Returns a cluster's first View. Existing votes and entries count as having happened now."""
     return advance(View((), ()), servers)
 
 
 def advance(before: View, servers: tuple[Server, ...], in_flight: tuple[Packet, ...] = ()) -> View:
-    """The View after `before`, of these servers and packets. Servers may join and leave; those who
-    leave must be kept in `servers` as long as their votes and entries are to count."""
+    """Returns the View that follows `before`, with these servers and packets.
+
+    Servers may join and leave. One that leaves must stay in `servers` for as long as its votes and
+    entries should count.
+    """
     known = {
         server.node: (server, ghost)
         for server, ghost in zip(before.servers, before.ghosts, strict=True)
@@ -38,7 +41,7 @@ def advance(before: View, servers: tuple[Server, ...], in_flight: tuple[Packet, 
 
 
 def _stored(ghost: Ghost, before: Server | None, server: Server) -> Ghost:
-    """Votes given, votes received, entries accepted."""
+    """Records the votes that a server granted or received, and the entries that it accepted."""
     if before is None or before.incarnation != server.incarnation:
         ghost = replace(ghost, pending=frozenset(), pending_votes=frozenset())
     ghost = _voted(ghost, server)
@@ -66,7 +69,7 @@ def _voted(ghost: Ghost, server: Server) -> Ghost:
 
 
 def is_given(vote: tuple[int, int], server: Server) -> bool:
-    """Whether a crash cannot undo it: it is durable, or a term is in which nobody will ask."""
+    """Returns whether a crash cannot undo the vote: it is durable, or a later term is."""
     stored = server.stored
     return vote[0] < stored.term or vote == (stored.term, stored.voted_for)
 
@@ -85,7 +88,7 @@ def _accepted(ghost: Ghost, before: Server | None, server: Server) -> Ghost:
 
 
 def added(before: Log, after: Log) -> list[AnyEntry]:
-    """The entries of `after` that `before` does not have."""
+    """Returns the entries of `after` that are not in `before`."""
     return [entry for entry in after.entries if before.at(entry.index) != entry]
 
 
@@ -105,7 +108,7 @@ def _elected(view: View, server: Server, ghost: Ghost) -> Ghost:
 
 
 def before_term(log: Log, term: int) -> Log:
-    """A leader's log when it was elected: production leaders add an entry in the same step."""
+    """Returns a leader's log at its election, without the no-op it appends in that step."""
     kept = len(log.entries)
     while kept and log.entries[kept - 1].term == term:
         kept -= 1
@@ -113,8 +116,9 @@ def before_term(log: Log, term: int) -> Log:
 
 
 def _applied(view: View) -> View:
-    """Note what was applied for the first time, and the states that are seen for the first time."""
-    applied, states = list(view.applied), list(view.states)
+    """Records newly applied entries and newly observed states."""
+    applied = list(view.applied)
+    states = list(view.states)
     for server in view.servers:
         for index in range(len(applied) + 1, server.last_applied + 1):
             entry = server.log.at(index)

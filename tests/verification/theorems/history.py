@@ -1,4 +1,4 @@
-"""Theorems over what clients saw: a history of events in the order in which they happened."""
+"""This module states Verdi's theorems about the history of client requests and responses."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from tests.verification.theorems.view import Entry
 HISTORY: Theorems[History] = Theorems()
 
 Request = tuple[str, int]
-"""CommonDefinitions.v `key`: a client and its number for a request."""
+"""A request is identified by its client and its number (CommonDefinitions.v `key`)."""
 
 
 class Invoked(Struct, frozen=True):
-    """A client asks; asking again with the same number is the same request."""
+    """A client sends a request. A retry has the same `id`."""
 
     client: str
     id: int
@@ -25,7 +25,7 @@ class Invoked(Struct, frozen=True):
 
 
 class Responded(Struct, frozen=True):
-    """A client is answered."""
+    """A client receives a response."""
 
     client: str
     id: int
@@ -33,19 +33,19 @@ class Responded(Struct, frozen=True):
 
 
 class Acknowledged(Struct, frozen=True):
-    """Some client learns something of the state after `index` entries, from a write or a read."""
+    """A write or read reveals the state after `index` entries to some client."""
 
     index: int
 
 
 class ReadInvoked(Struct, frozen=True):
-    """A client asks for a quorum read (thesis 6.4); `read` names it."""
+    """A client starts the quorum read with the ID `read` (thesis 6.4)."""
 
     read: Hashable
 
 
 class ReadServed(Struct, frozen=True):
-    """It is answered from the state after `index` entries."""
+    """The read is served from the state after `index` entries."""
 
     read: Hashable
     index: int
@@ -55,9 +55,9 @@ Event = Invoked | Responded | Acknowledged | ReadInvoked | ReadServed
 
 
 class Machine(Struct, frozen=True):
-    """A sequential state machine: `step` gives the output and the next state.
+    """Describes a sequential state machine. `step` returns the output and the next state.
 
-    `key` names the part of the state that an input concerns; different parts do not interact.
+    `key` returns the part of the state that an input affects. Different parts are independent.
     """
 
     initial: Hashable
@@ -67,7 +67,7 @@ class Machine(Struct, frozen=True):
 
 
 class History(Struct, frozen=True):
-    """The events; the entries that were applied, from index 1 on; and what they are applied to."""
+    """Holds the client events, the applied entries from index 1, and their state machine."""
 
     events: tuple[Event, ...]
     applied: tuple[Entry, ...]
@@ -75,8 +75,7 @@ class History(Struct, frozen=True):
 
 
 def deduplicate_log(entries: Iterable[Entry]) -> Iterator[Entry]:
-    """CommonDefinitions.v `deduplicate_log`: without requests that are not newer than the last
-    one of the same client."""
+    """Skips requests that are not newer than their client's last one (CommonDefinitions.v)."""
     latest: dict[str, int] = {}
     for entry in entries:
         if entry.id > latest.get(entry.client, -1):
@@ -93,12 +92,12 @@ def output_implies_applied(history: History) -> Violations:
     applied = {(entry.client, entry.id) for entry in history.applied}
     for event in responses(history):
         if (event.client, event.id) not in applied:
-            yield f"nothing applied stands behind {event}"
+            yield f"no applied entry explains {event}"
 
 
 @HISTORY.define("OutputCorrect", "Raft/OutputCorrectInterface.v")
 def output_correct(history: History) -> Violations:
-    """Each answer is what the applied entries, executed in order, give at that request."""
+    """Each response equals the result of executing the applied entries in order."""
     state = history.machine.initial
     correct: dict[Request, Hashable] = {}
     for entry in deduplicate_log(history.applied):
@@ -107,40 +106,42 @@ def output_correct(history: History) -> Violations:
     for event in responses(history):
         request = event.client, event.id
         if request in correct and correct[request] != event.output:
-            yield f"{event} is answered, {correct[request]} is correct"
+            yield f"{event} was returned, but {correct[request]} is correct"
 
 
 @HISTORY.define("InputBeforeOutput", "Raft/InputBeforeOutputInterface.v")
 def input_before_output(history: History) -> Violations:
-    asked: set[Request] = set()
+    invoked: set[Request] = set()
     for event in history.events:
         if isinstance(event, Invoked):
-            asked.add((event.client, event.id))
-        elif isinstance(event, Responded) and (event.client, event.id) not in asked:
-            yield f"nobody has asked for {event}"
+            invoked.add((event.client, event.id))
+        elif isinstance(event, Responded) and (event.client, event.id) not in invoked:
+            yield f"no client requested {event}"
 
 
 @HISTORY.define("CausalOrderPreserved", "Raft/CausalOrderPreservedInterface.v")
 def causal_order_preserved(history: History) -> Violations:
-    """Who is answered before another one asks is applied before it."""
+    """A request that completed before another one started is applied before it."""
     first: dict[Request, int] = {}
     for position, entry in enumerate(history.applied):
         first.setdefault((entry.client, entry.id), position)
-    asked: set[Request] = set()
-    answered = -1
+    invoked: set[Request] = set()
+    responded = -1
     for event in history.events:
         if isinstance(event, Responded):
-            answered = max(answered, first.get((event.client, event.id), -1))
-        elif isinstance(event, Invoked) and (event.client, event.id) not in asked:
-            asked.add((event.client, event.id))
-            if first.get((event.client, event.id), answered) < answered:
-                yield f"{event} is applied before a request that was answered before it"
+            responded = max(responded, first.get((event.client, event.id), -1))
+        elif isinstance(event, Invoked) and (event.client, event.id) not in invoked:
+            invoked.add((event.client, event.id))
+            if first.get((event.client, event.id), responded) < responded:
+                yield f"{event} is applied before a request that completed before it"
 
 
 @HISTORY.define("EndToEndLinearizability", "RaftProofs/EndToEndLinearizability.v")
 def end_to_end_linearizability(history: History) -> Violations:
-    """`raft_linearizable`: there is an order of all requests that respects real time and in which
-    a single state machine gives each answer. Found from the events alone."""
+    """Some order of the requests respects real time and explains every response.
+
+    This is `raft_linearizable`. It uses only the events, not the applied entries.
+    """
     machine = history.machine
 
     def step(state: Hashable, input: Hashable, output: Hashable) -> tuple[bool, Hashable]:
@@ -153,45 +154,47 @@ def end_to_end_linearizability(history: History) -> Violations:
 
 
 def operations(history: History) -> list[Operation[Hashable, Hashable]]:
-    """RaftLinearizableProofs.v `import`: from the first time a request is made to the first time it
-    is answered, in positions of the history."""
-    asked: dict[Request, tuple[int, Hashable]] = {}
-    answered: dict[Request, tuple[int, Hashable]] = {}
+    """Returns an operation per request, from its first invocation to its first response.
+
+    Times are positions in the history. This is `import` in RaftLinearizableProofs.v.
+    """
+    invoked: dict[Request, tuple[int, Hashable]] = {}
+    responded: dict[Request, tuple[int, Hashable]] = {}
     for time, event in enumerate(history.events):
         match event:
             case Invoked(client, id, payload):
-                asked.setdefault((client, id), (time, payload))
+                invoked.setdefault((client, id), (time, payload))
             case Responded(client, id, output):
-                answered.setdefault((client, id), (time, output))
+                responded.setdefault((client, id), (time, output))
     return [
-        Operation(history.machine.key(payload), time, *response_fields(answered, request, payload))
-        for request, (time, payload) in asked.items()
+        Operation(history.machine.key(payload), time, *response_fields(responded, request, payload))
+        for request, (time, payload) in invoked.items()
     ]
 
 
 def response_fields(
-    answered: dict[Request, tuple[int, Hashable]], request: Request, payload: Hashable
+    responded: dict[Request, tuple[int, Hashable]], request: Request, payload: Hashable
 ) -> tuple[int | None, Hashable, Hashable]:
-    time, output = answered.get(request, (None, None))
+    time, output = responded.get(request, (None, None))
     return time, payload, output
 
 
 @HISTORY.define("NoStaleQuorumRead", "thesis 6.4")
 def no_stale_quorum_read(history: History) -> Violations:
-    """A quorum read sees all that anybody had learnt of when it was asked for."""
+    """A quorum read sees everything that any client had seen when the read started."""
     return stale_quorum_reads(history.events)
 
 
 def stale_quorum_reads(events: Iterable[Event]) -> Violations:
     known = 0
-    asked: dict[Hashable, int] = {}
+    invoked: dict[Hashable, int] = {}
     for event in events:
         match event:
             case Acknowledged(index):
                 known = max(known, index)
             case ReadInvoked(read):
-                asked.setdefault(read, known)
+                invoked.setdefault(read, known)
             case ReadServed(read, index):
-                if index < asked.get(read, 0):
-                    yield f"{read} is served at {index}, but {asked[read]} was known before"
+                if index < invoked.get(read, 0):
+                    yield f"{read} is served at {index}, but {invoked[read]} was known before"
                 known = max(known, index)

@@ -1,13 +1,13 @@
-"""The same theorems for long runs: a checker that remembers what it has checked.
+"""This module checks the theorems incrementally, which is fast enough for long runs.
 
-The definitions over a View compare everything with everything. `Checker` is told what changed and
+The definitions over a View compare everything with everything. `Checker` receives what changed and
 checks that alone, in time that depends on the change: a run of n steps costs n, not n times the
-size of the cluster. It keeps its own ghosts, so nobody need build Views, and it also sees conflicts
-with what is gone again. On one View it finds what the definitions find (test_incremental.py).
+size of the cluster. It keeps its own ghosts, so callers need no Views, and it also sees conflicts
+with past states. On one View it finds what the definitions find (test_incremental.py).
 
     checker = Checker()
     checker.observe(servers)                        # all of them, once
-    checker.observe([server], sent, delivered)      # then whatever changed; raises Violation
+    checker.observe([server], sent, delivered)      # then only the changes; raises Violation
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from tests.verification.theorems.commitment import last_applied_le_commit_index,
 from tests.verification.theorems.elections import candidates_vote_for_selves
 from tests.verification.theorems.memory import Commits, Elections, Logs, NamedViolation, named
 from tests.verification.theorems.production import (
+    campaigning_learner,
     not_durable,
-    standing_learner,
     unfounded_message,
     unfounded_snapshot,
     unsafe_changes,
@@ -30,7 +30,7 @@ from tests.verification.theorems.view import Configuration, Ghost, Packet, Serve
 
 
 class Checker:
-    """Told of every change of a cluster. A server that leaves may just not change any more."""
+    """Checks every change of a cluster. A server that leaves simply stops changing."""
 
     def __init__(self) -> None:
         self.servers: dict[int, Server] = {}
@@ -39,8 +39,10 @@ class Checker:
         self._commits = Commits(self._elections, self._logs)
 
     def founded(self, term: int, configuration: Configuration) -> None:
-        """The cluster begins with entries of `term`, on which its members were told to agree:
-        nobody led that term, but a quorum that holds them has committed them."""
+        """Declares that the cluster is bootstrapped with entries of `term`.
+
+        That term has no leader, but its entries are committed once a quorum holds them.
+        """
         self._elections.led_with[term][1] = configuration
 
     def observe(
@@ -49,8 +51,10 @@ class Checker:
         sent: Iterable[Packet] = (),
         delivered: Packet | None = None,
     ) -> None:
-        """One step: the servers that are not as they were, and what was sent. `delivered` is the
-        message that made the step, if one did. Raises Violation."""
+        """Checks one step, given the changed servers and the sent packets. Raises Violation.
+
+        `delivered` is the message that caused the step, if any.
+        """
         for name, detail in self.violations(changed, sent, delivered):
             raise Violation(name, detail)
 
@@ -60,7 +64,7 @@ class Checker:
         sent: Iterable[Packet] = (),
         delivered: Packet | None = None,
     ) -> Iterator[NamedViolation]:
-        """As `observe`, but yields the name and the detail of each violation."""
+        """Works like `observe`, but yields the name and the detail of each violation."""
         pairs = [(self.servers.get(server.node), server) for server in changed]
         for before, after in pairs:
             self.servers[after.node] = after
@@ -80,15 +84,16 @@ class Checker:
             yield from self._packet(packet)
 
     def _alone(self, server: Server) -> Iterator[NamedViolation]:
-        """What concerns one server and what was committed before."""
-        view, commits = View((server,), (Ghost(),)), self._commits
+        """Checks one server against the commits recorded so far."""
+        view = View((server,), (Ghost(),))
+        commits = self._commits
         yield from named("CandidatesVoteForSelves", candidates_vote_for_selves(view))
         yield from named("LastAppliedLeCommitIndex", last_applied_le_commit_index(view))
         yield from named(
             "StateMachineCorrect", other_state(commits, server, server.last_applied, server.state)
         )
         yield from named("SnapshotIsAppliedPrefix", unfounded_snapshot(commits, server))
-        yield from named("LearnersNeverVote", standing_learner(server))
+        yield from named("LearnersNeverVote", campaigning_learner(server))
         if len(server.configurations) > 1:
             changes = unsafe_changes(server, commits.highest)
             yield from named("AdjacentQuorumsIntersect", changes)
@@ -99,8 +104,8 @@ class Checker:
         yield from self._commits.check_packet(packet, self.servers.values())
         yield from named("SnapshotIsAppliedPrefix", unfounded_message(self._commits, packet))
         if packet.source in self.servers:
-            complaints = not_durable(packet, self.servers[packet.source])
-            yield from named("SpokenIsDurable", complaints)
+            details = not_durable(packet, self.servers[packet.source])
+            yield from named("SpokenIsDurable", details)
 
 
 def _step(before: Server, after: Server, delivered: Packet | None) -> Iterator[NamedViolation]:

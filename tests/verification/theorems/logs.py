@@ -1,8 +1,7 @@
-"""Theorems of logs and of the entries under way.
+"""This module states Verdi's theorems about logs and entries in flight.
 
-An AppendEntries is a piece of a log: its entries come after (`prev_index`, `prev_term`) as those of
-a log come after its start. Of what lies at or before a start, nothing but its position is known,
-and nothing else is compared.
+An AppendEntries is treated as a piece of a log that starts after (`prev_index`, `prev_term`). Only
+the position of a log's start is known, so nothing before it is compared.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ THEOREMS: Theorems[View] = Theorems()
 
 
 def pieces(view: View) -> Iterator[tuple[str, Log]]:
-    """All that is or pretends to be part of a log, with a name for readers."""
+    """Yields every log and every AppendEntries as a Log, with a description."""
     for server in view.servers:
         yield f"the log of {server.node}", server.log
     for packet in view.in_flight:
@@ -40,7 +39,7 @@ def piece(m: AppendEntries) -> Log:
 
 @THEOREMS.define("LogMatching", "Raft/LogMatchingInterface.v")
 def log_matching(view: View) -> Violations:
-    """No gaps; and two logs that share an index and a term are equal up to there."""
+    """Logs have no gaps, and two logs that share an index and a term are equal up to there."""
     # Many messages carry the same entries.
     names = {log: name for name, log in pieces(view)}
     for log, name in names.items():
@@ -53,7 +52,7 @@ def log_matching(view: View) -> Violations:
 
 
 def gaps(log: Log) -> Iterator[int]:
-    """Positions between a log's start and end that it does not have."""
+    """Yields the indexes that are missing between a log's start and end."""
     present = {entry.index for entry in log.entries}
     if present and min(present) <= log.start_index:
         yield log.start_index
@@ -61,7 +60,7 @@ def gaps(log: Log) -> Iterator[int]:
 
 
 def first_disagreement(log: Log, other: Log) -> int | None:
-    """CommonDefinitions.v `entries_match`: the first position that breaks it."""
+    """Returns the first index that violates `entries_match` of CommonDefinitions.v, or None."""
     start = max(log.start_index, other.start_index)
     shared = min(log.last_index, other.last_index)
     while shared > start and log.term_at(shared) != other.term_at(shared):
@@ -83,7 +82,7 @@ def logs_sorted(view: View) -> Violations:
 
 
 def unsorted(log: Log) -> Iterator[tuple[int, int, AnyEntry]]:
-    """CommonDefinitions.v `sorted`, oldest first: indexes rise, terms do not fall."""
+    """Yields the entries whose index does not rise or whose term falls (`sorted` in Verdi)."""
     start = (log.start_index, log.start_term)
     positions = [start, *((entry.index, entry.term) for entry in log.entries)]
     for (before, entry), (index, term) in zip(
@@ -113,7 +112,7 @@ def no_entries_past_current_term(view: View) -> Violations:
 
 @THEOREMS.define("LeaderSublog", "Raft/LeaderSublogInterface.v")
 def leader_sublog(view: View) -> Violations:
-    """Nobody has an entry of a leader's term that it does not have itself."""
+    """A leader has every entry of its term that exists anywhere."""
     all_pieces = list(pieces(view))
     for leader in view.servers:
         if leader.role is Role.LEADER:
@@ -135,7 +134,7 @@ def foreign(leader: Server, log: Log) -> Iterator[AnyEntry]:
 
 @THEOREMS.define("LeaderLogsContiguous", "Raft/LeaderLogsContiguousInterface.v")
 def leader_logs_contiguous(view: View) -> Violations:
-    """CommonTheorems.v `contiguous_range_exact_lo`: from the start on there is one entry each."""
+    """A leader's log has one entry per index (CommonTheorems.v `contiguous_range_exact_lo`)."""
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
         for term, log in ghost.leader_logs:
             if not contiguous(log):
@@ -149,14 +148,15 @@ def contiguous(log: Log) -> bool:
 
 @THEOREMS.define("AppendEntriesReplySublog", "Raft/AppendEntriesReplySublogInterface.v")
 def append_entries_reply_sublog(view: View) -> Violations:
-    """What a follower says it has of a leader, that leader has."""
+    """A leader has every entry that a follower acknowledges in its term."""
     for packet in view.in_flight:
         for server in view.servers:
             yield from unknown_to_leader(packet, server)
 
 
 def unknown_to_leader(packet: Packet, leader: Server) -> Violations:
-    m, leads = packet.message, leader.role is Role.LEADER
+    m = packet.message
+    leads = leader.role is Role.LEADER
     held = m.index if isinstance(m, AppendEntriesReply) and m.success else 0
     if leads and leader.term == m.term and held > leader.log.last_index:
         yield f"{packet.source} acknowledges {held}, which leader {leader.node} has not"

@@ -1,4 +1,4 @@
-"""What the incremental checker remembers of elections, logs and commits, and checks against it."""
+"""This module holds the incremental checker's records of elections, logs and commits."""
 
 from __future__ import annotations
 
@@ -29,18 +29,18 @@ from tests.verification.theorems.view import (
 )
 
 NEVER = 1 << 62
-"""A term that does not come."""
+"""This term is never reached."""
 
 NamedViolation = tuple[str, str]
-"""The name of a theorem, and how it does not hold."""
+"""A named violation is a theorem's name and a description of the failure."""
 
 
-def named(name: str, complaints: Violations) -> Iterator[NamedViolation]:
-    return ((name, detail) for detail in complaints)
+def named(name: str, details: Violations) -> Iterator[NamedViolation]:
+    return ((name, detail) for detail in details)
 
 
 class Elections:
-    """Who voted for whom, who led which term from which log and with which configurations."""
+    """Records every vote, and each leader's initial log and configurations."""
 
     def __init__(self) -> None:
         self._voters: dict[tuple[int, int], set[int]] = defaultdict(set)
@@ -52,7 +52,8 @@ class Elections:
         self._elected_by: dict[tuple[int, int], Configuration] = {}
 
     def note(self, before: Server | None, server: Server) -> None:
-        stored, pending = server.stored, self._pending[server.node]
+        stored = server.stored
+        pending = self._pending[server.node]
         if before is not None and before.incarnation != server.incarnation:
             pending.clear()
         for term, vote in (server.term, server.voted_for), (stored.term, stored.voted_for):
@@ -80,7 +81,8 @@ class Elections:
             yield from self._check_leader(server)
 
     def _check_leader(self, server: Server) -> Iterator[NamedViolation]:
-        term, node = server.term, server.node
+        term = server.term
+        node = server.node
         other = self._leading.setdefault(term, node)
         if other != node:
             yield "OneLeaderPerTerm", f"{other} and {node} lead term {term}"
@@ -110,8 +112,10 @@ class Elections:
 
 
 class Logs:
-    """Which entry stands at an index and term, and which term before it: then all that precedes it
-    is known too (LogMatching by induction)."""
+    """Records the entry at each (index, term), and the term of its predecessor.
+
+    By induction, this determines all earlier entries (LogMatching).
+    """
 
     def __init__(self) -> None:
         self.known: dict[tuple[int, int], tuple[int, AnyEntry]] = {}
@@ -127,7 +131,8 @@ class Logs:
             self._leaders[server.term][server.node] = server
 
     def check(self, before: Server | None, server: Server) -> Iterator[NamedViolation]:
-        log, first = server.log, self.fresh[server.node]
+        log = server.log
+        first = self.fresh[server.node]
         if before is not None:
             # What was not durable then may be now.
             first = min(first, before.stored.last_index + 1)
@@ -143,7 +148,7 @@ class Logs:
                 yield "LeaderSublog", f"{server.node} leads its term without {entry}"
 
     def _led_and_added(self, before: Server | None, server: Server) -> bool:
-        """Whether it led this term already, and its log did not change but at its end."""
+        """Returns whether the server already led this term and has only appended entries."""
         if before is None or before.role is not Role.LEADER or before.term != server.term:
             return False
         return self.fresh[server.node] > before.log.last_index
@@ -159,7 +164,7 @@ class Logs:
     def _check_piece(
         self, name: str, log: Log, term: int, durable: int
     ) -> Iterator[NamedViolation]:
-        """Entries that are not durable are compared, but not remembered: a crash undoes them."""
+        """Checks part of a log. It records only durable entries, as a crash undoes the others."""
         if not log.entries:
             return
         for index in gaps(log):
@@ -186,17 +191,18 @@ class Logs:
     def _check_entry(
         self, name: str, entry: AnyEntry, previous: int, durable: bool
     ) -> Iterator[NamedViolation]:
-        position, fact = (entry.index, entry.term), (previous, entry)
+        position = (entry.index, entry.term)
+        record = (previous, entry)
         known = self.known.get(position)
-        if known is not None and known != fact:
+        if known is not None and known != record:
             yield "LogMatching", f"{name} has {entry} after term {previous}, another has {known}"
         elif durable and known is None:
-            self.known[position] = fact
+            self.known[position] = record
             self._of_term[entry.term][entry.index] = entry
 
 
 def first_difference(before: Server | None, server: Server) -> int:
-    """The first index of its log whose entry was not there before."""
+    """Returns the index of the first entry that the server's log did not have before."""
     log = server.log
     if before is None:
         return log.start_index + 1
@@ -214,7 +220,7 @@ def first_difference(before: Server | None, server: Server) -> int:
 
 
 class Commits:
-    """Who took which entry in its own term, so what is committed; and what was applied."""
+    """Records which servers accepted each entry in its term, and what was applied."""
 
     def __init__(self, elections: Elections, logs: Logs) -> None:
         self._elections = elections
@@ -244,7 +250,9 @@ class Commits:
             self.states[index - 1] = server.state
 
     def _accept(self, before: Server | None, server: Server) -> Iterator[NamedViolation]:
-        pending, log, first = self._pending[server.node], server.log, self._logs.fresh[server.node]
+        pending = self._pending[server.node]
+        log = server.log
+        first = self._logs.fresh[server.node]
         if before is not None and before.incarnation != server.incarnation:
             pending.clear()
         for index in [index for index in pending if index >= first]:
@@ -259,7 +267,7 @@ class Commits:
                 yield from self._commit(entry)
 
     def _commit(self, entry: AnyEntry) -> Iterator[NamedViolation]:
-        """If a quorum has it now, it is committed and with it all that precedes it."""
+        """Marks the entry and its predecessors as committed if a quorum now holds it."""
         holders = frozenset(self._holders[entry])
         if not is_quorum_for(entry, holders, self._elections.led_with[entry.term]):
             return
@@ -272,7 +280,7 @@ class Commits:
             before = self._predecessor(before)
 
     def _committed_in(self, entry: AnyEntry) -> int:
-        """The first term in which it is known to be committed."""
+        """Returns the first term in which the entry is known to be committed."""
         return self._committed[entry.index].get(entry, NEVER)
 
     def _predecessor(self, entry: AnyEntry) -> AnyEntry | None:
@@ -300,7 +308,7 @@ class Commits:
                     )
 
     def _check_recorded(self, before: Server | None, server: Server) -> Iterator[NamedViolation]:
-        """What it holds for committed and did not before, or has changed since."""
+        """Checks the entries that the server newly considers committed, or that have changed."""
         end = max(server.commit_index, server.last_applied)
         first = 1
         if before is not None and before.term <= server.term:
@@ -315,7 +323,7 @@ class Commits:
         if entries and self._committed_in(entries[-1]) > server.term:
             yield (
                 "CommitRecordedCommitted",
-                f"{server.node} in term {server.term} holds {entries[-1]} for committed",
+                f"{server.node} in term {server.term} wrongly commits {entries[-1]}",
             )
 
     def check_packet(self, packet: Packet, servers: Iterable[Server]) -> Iterator[NamedViolation]:

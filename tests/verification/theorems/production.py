@@ -1,5 +1,8 @@
-"""Theorems of what production code has and Raft.v has not: snapshots, changes of membership,
-learners, and a disk that is slower than a handler. "Thesis" is Ongaro's (2014)."""
+"""This module states theorems about features that Raft.v lacks.
+
+These are snapshots, membership changes, learners and asynchronous writes. "Thesis" refers to
+Ongaro's dissertation (2014).
+"""
 
 from __future__ import annotations
 
@@ -24,8 +27,7 @@ THEOREMS: Theorems[View] = Theorems()
 
 @THEOREMS.define("SnapshotIsAppliedPrefix", "thesis 5.1")
 def snapshot_is_applied_prefix(view: View) -> Violations:
-    """A snapshot covers what was applied, no more, at the term it had, and holds that state; a log
-    starts where applied entries end."""
+    """A snapshot has the term and state of an applied entry, and a log starts at one."""
     for server in view.servers:
         yield from unfounded_snapshot(view, server)
     for packet in view.in_flight:
@@ -33,7 +35,8 @@ def snapshot_is_applied_prefix(view: View) -> Violations:
 
 
 def unfounded_snapshot(past: Past, server: Server) -> Violations:
-    snapshot, log = server.snapshot, server.log
+    snapshot = server.snapshot
+    log = server.log
     if not snapshot.index <= server.last_applied:
         yield f"{server.node} applied {server.last_applied}, but has {snapshot}"
     if not log.start_index <= snapshot.index <= log.last_index:
@@ -57,8 +60,7 @@ def never_applied(past: Past, node: int, index: int, term: int) -> Violations:
 
 @THEOREMS.define("AdjacentQuorumsIntersect", "thesis 4.1")
 def adjacent_quorums_intersect(view: View) -> Violations:
-    """Every quorum of a configuration meets every quorum of the next one in any log; and a log has
-    only one change that nobody has committed yet."""
+    """Consecutive configurations have overlapping quorums, and at most one is uncommitted."""
     committed = max([len(view.applied), *(server.commit_index for server in view.servers)])
     for server in view.servers:
         yield from unsafe_changes(server, committed)
@@ -66,7 +68,7 @@ def adjacent_quorums_intersect(view: View) -> Violations:
 
 def unsafe_changes(server: Server, committed: int) -> Violations:
     for (_, old), (index, new) in pairwise(server.configurations):
-        # A server that has just joined begins with nobody.
+        # A server that has just joined starts with an empty configuration.
         if old.voters and not old.overlaps(new):
             yield f"{server.node} goes at {index} from {old} to {new}"
     open_changes = [i for i, _ in server.configurations if i > committed]
@@ -76,14 +78,14 @@ def unsafe_changes(server: Server, committed: int) -> Violations:
 
 @THEOREMS.define("LearnersNeverVote", "thesis 4.2.1")
 def learners_never_vote(view: View) -> Violations:
-    """Learners do not stand for election, and no election is won by their votes."""
+    """Learners do not campaign, and their votes win no election."""
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
-        yield from standing_learner(server)
+        yield from campaigning_learner(server)
         for term, voters, configuration in ghost.victories:
             yield from won_by_others(server.node, term, voters, configuration)
 
 
-def standing_learner(server: Server) -> Violations:
+def campaigning_learner(server: Server) -> Violations:
     if server.role is not Role.FOLLOWER and server.node in server.configuration.learners:
         yield f"learner {server.node} is a {server.role.value}"
 
@@ -97,8 +99,10 @@ def won_by_others(
 
 @THEOREMS.define("SpokenIsDurable", "thesis 3.8")
 def spoken_is_durable(view: View) -> Violations:
-    """A candidate that asks for votes and a follower that acknowledges entries have on disk what
-    they say. (That voters have, CroniesCorrect demands.)"""
+    """A vote request or an acknowledgement is sent only when the state behind it is durable.
+
+    CroniesCorrect requires the same of granted votes.
+    """
     stored = {server.node: server for server in view.servers}
     for packet in view.in_flight:
         if packet.source in stored:
@@ -106,14 +110,15 @@ def spoken_is_durable(view: View) -> Violations:
 
 
 def not_durable(packet: Packet, server: Server) -> Violations:
-    """In a later term its entries may be gone again, but then nobody counts what it said."""
-    m, durable = packet.message, server.stored
+    """Checks one packet. Once a later term is durable, the packet no longer counts."""
+    m = packet.message
+    durable = server.stored
     if isinstance(m, RequestVote | RequestVoteReply) and m.pre_vote:
         return
-    said_term_too_early = m.term > durable.term
-    stood_too_early = isinstance(m, RequestVote) and durable.voted_for != server.node
+    sent_term_too_early = m.term > durable.term
+    campaigned_too_early = isinstance(m, RequestVote) and durable.voted_for != server.node
     held = m.index if isinstance(m, AppendEntriesReply) and m.success else 0
     acknowledged_too_early = held > durable.last_index
     same_term = m.term == durable.term
-    if said_term_too_early or (same_term and (stood_too_early or acknowledged_too_early)):
+    if sent_term_too_early or (same_term and (campaigned_too_early or acknowledged_too_early)):
         yield f"{server.node} says {m} with {durable} on disk"

@@ -1,4 +1,4 @@
-"""All theorems over one View."""
+"""This module collects all theorems that are checked on a single View."""
 
 from __future__ import annotations
 

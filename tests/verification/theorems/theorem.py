@@ -1,4 +1,4 @@
-"""A theorem: a name, where it is stated, and what complains if it does not hold."""
+"""This module defines how a theorem is declared and checked."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from msgspec import Struct
 Subject = TypeVar("Subject")
 
 Violations = Iterator[str]
-"""One line for each way in which a theorem does not hold; nothing if it does."""
+"""A theorem yields one message for each violation, and nothing if it holds."""
 
 
 class Violation(AssertionError):
-    """A theorem does not hold; the first word of the message is its name."""
+    """A theorem failed. The message starts with the theorem's name."""
 
     def __init__(self, theorem: str, detail: str) -> None:
         super().__init__(f"{theorem}: {detail}")
@@ -22,8 +22,11 @@ class Violation(AssertionError):
 
 
 class Theorem(Struct, Generic[Subject], frozen=True):
-    """`stated_in` is a file of uwplse/verdi-raft below theories/, or a section of Ongaro's thesis
-    for what Verdi Raft does not have."""
+    """Pairs a theorem's name with its check.
+
+    `stated_in` is a file below theories/ in uwplse/verdi-raft, or a section of Ongaro's thesis for
+    features that Verdi Raft lacks.
+    """
 
     name: str
     stated_in: str
@@ -34,7 +37,7 @@ class Theorem(Struct, Generic[Subject], frozen=True):
 
 
 class Theorems(Generic[Subject]):
-    """All theorems about one kind of subject, in the order of their definition."""
+    """Collects the theorems about one kind of subject, in definition order."""
 
     def __init__(self, *parts: Theorems[Subject]) -> None:
         self.all: list[Theorem[Subject]] = [theorem for part in parts for theorem in part.all]
@@ -42,22 +45,22 @@ class Theorems(Generic[Subject]):
     def define(
         self, name: str, stated_in: str
     ) -> Callable[[Callable[[Subject], Violations]], Callable[[Subject], Violations]]:
-        """Decorates what yields the complaints."""
+        """Returns a decorator that registers a generator of violations as a theorem."""
 
         def add(
-            complaints: Callable[[Subject], Violations],
+            check: Callable[[Subject], Violations],
         ) -> Callable[[Subject], Violations]:
-            self.all.append(Theorem(name, stated_in, complaints))
-            return complaints
+            self.all.append(Theorem(name, stated_in, check))
+            return check
 
         return add
 
     def violated(self, subject: Subject) -> list[str]:
-        """The names of those that do not hold."""
+        """Returns the names of the theorems that fail."""
         return [theorem.name for theorem in self.all if not theorem.holds(subject)]
 
     def require(self, subject: Subject) -> None:
-        """Raises Violation for the first that does not hold."""
+        """Raises Violation for the first theorem that fails."""
         for theorem in self.all:
-            for complaint in theorem.violations(subject):
-                raise Violation(theorem.name, complaint)
+            for detail in theorem.violations(subject):
+                raise Violation(theorem.name, detail)

@@ -1,18 +1,17 @@
-"""What the theorems see of a cluster: one `View` is all its servers and messages at one moment.
+"""This module defines `View`, the state of all servers and messages that the theorems check.
 
-Verdi calls this a `network`. Whoever plays a cluster (the replay of recorded traces, the simulator,
-the model checker) builds Views; the theorems know nothing of how the cluster is made. Everything
-here is immutable and hashable, nodes are any integers, "nobody" is None, and terms and indexes
-count from 1.
+Verdi calls this a `network`. The trace replay, the simulator and the model checker each build
+Views, so the theorems are independent of the implementation. All types here are immutable and
+hashable. Node IDs are any integers, None means no node, and terms and indexes start at 1.
 
-Raft.v stores each step at once, production code does not. So a `Server` shows its memory, and
-beside it what of that is `durable`. Three rules for those who build Views of production servers:
+Raft.v persists every step immediately, but production code does not. A `Server` therefore has both
+its state in memory and the part that is `durable`. Views of production servers follow three rules:
 
-- A server that is down is shown as it would come back: a follower with its durable term, vote, log
-  and snapshot. `incarnation` counts its starts; within one incarnation nothing goes backward.
-- `entries` are the server's own entry objects, if they have `index` and `term` and compare by
-  value; they need not be copied into `Entry`, which adds what the theorems of outputs need.
-- `in_flight` holds what was sent and may still arrive; a message that is lost may stay in it.
+- A stopped server appears as it would restart: a follower with its durable term, vote, log and
+  snapshot. `incarnation` counts its starts, and nothing goes backward within one incarnation.
+- `entries` may be the server's own objects if they have `index` and `term` and compare by value.
+  Only the theorems about outputs need the extra fields of `Entry`.
+- `in_flight` holds the messages that may still arrive. A lost message may stay in it.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ from msgspec import Struct
 
 
 class AnyEntry(Hashable, Protocol):
-    """A log entry as far as the theorems of logs look into it; equality is by value."""
+    """Describes a log entry as the log theorems need it. Entries compare by value."""
 
     @property
     def index(self) -> int: ...
@@ -34,7 +33,7 @@ class AnyEntry(Hashable, Protocol):
 
 
 class Entry(Struct, frozen=True):
-    """Raft.v `entry`; `payload` is the client's input. `client` and `id` name the request."""
+    """Mirrors Raft.v's `entry`. `client` and `id` identify the request with the input `payload`."""
 
     index: int
     term: int
@@ -44,8 +43,10 @@ class Entry(Struct, frozen=True):
 
 
 class Log(Struct, frozen=True):
-    """Entries oldest first, after the position (`start_index`, `start_term`), which is (0, 0) for a
-    whole log and the last position that was compacted otherwise."""
+    """Holds entries, oldest first, after the position (`start_index`, `start_term`).
+
+    That position is the last compacted entry, or (0, 0) for a complete log.
+    """
 
     entries: tuple[AnyEntry, ...] = ()
     start_index: int = 0
@@ -53,44 +54,44 @@ class Log(Struct, frozen=True):
 
     @property
     def last_index(self) -> int:
-        """Raft.v `maxIndex`."""
+        """Returns the last index (Raft.v `maxIndex`)."""
         return self.entries[-1].index if self.entries else self.start_index
 
     @property
     def last_term(self) -> int:
-        """Raft.v `maxTerm`."""
+        """Returns the last term (Raft.v `maxTerm`)."""
         return self.entries[-1].term if self.entries else self.start_term
 
     def at(self, index: int) -> AnyEntry | None:
-        """Raft.v `findAtIndex`; for logs without gaps, which LogMatching demands."""
+        """Returns the entry at `index`, or None (Raft.v `findAtIndex`). It assumes no gaps."""
         position = index - self.start_index - 1
         return self.entries[position] if 0 <= position < len(self.entries) else None
 
     def term_at(self, index: int) -> int | None:
-        """The term of a position, None where it is not known any more or not yet."""
+        """Returns the term at `index`, or None if that entry is compacted or missing."""
         if index == self.start_index:
             return self.start_term
         entry = self.at(index)
         return None if entry is None else entry.term
 
     def before(self, index: int) -> Log:
-        """The part of it up to and with `index`."""
+        """Returns the log up to and including `index`."""
         kept = max(0, index - self.start_index)
         return Log(self.entries[:kept], self.start_index, self.start_term)
 
 
 class Configuration(Struct, frozen=True):
-    """Who votes, and who only listens."""
+    """Lists the voters and the learners."""
 
     voters: frozenset[int]
     learners: frozenset[int] = frozenset()
 
     def is_quorum(self, nodes: frozenset[int]) -> bool:
-        """Raft.v `wonElection`: more than half of the voters are among `nodes`."""
+        """Returns whether `nodes` include a majority of the voters (Raft.v `wonElection`)."""
         return 2 * len(self.voters & nodes) > len(self.voters)
 
     def overlaps(self, other: Configuration) -> bool:
-        """Whether each quorum of this one shares a voter with each quorum of the other."""
+        """Returns whether every quorum here shares a voter with every quorum of `other`."""
         shared = len(self.voters & other.voters)
         needed = len(self.voters) // 2 + 1 - len(self.voters - other.voters)
         needed_there = len(other.voters) // 2 + 1 - len(other.voters - self.voters)
@@ -98,10 +99,9 @@ class Configuration(Struct, frozen=True):
 
 
 class Snapshot(Struct, frozen=True):
-    """The position that the latest durable snapshot covers; index 0 if there is none.
+    """Describes the latest durable snapshot. Its index is 0 if there is none.
 
-    `state` is a digest of the state it holds: anything that is equal for equal states only, made
-    the same way as `Server.state`. None leaves it out of the comparison.
+    `state` is a digest of its content, computed like `Server.state`. None skips the comparison.
     """
 
     index: int = 0
@@ -110,7 +110,7 @@ class Snapshot(Struct, frozen=True):
 
 
 class Durable(Struct, frozen=True):
-    """What a crash at this moment would leave: term and vote, and the log up to `last_index`."""
+    """Describes what would survive a crash now: the term, the vote, and the log to `last_index`."""
 
     term: int
     voted_for: int | None
@@ -118,7 +118,7 @@ class Durable(Struct, frozen=True):
 
 
 class Role(Enum):
-    """Raft.v `serverType`, and the pre-candidate of thesis 9.6."""
+    """Lists the roles: Raft.v's `serverType`, plus the pre-candidate of thesis 9.6."""
 
     FOLLOWER = "Follower"
     PRE_CANDIDATE = "PreCandidate"
@@ -127,18 +127,18 @@ class Role(Enum):
 
 
 class Ghost(Struct, frozen=True):
-    """What proofs remember and no server does: RaftRefinementInterface.v `electionsData`.
+    """Holds the history that only the proofs need (RaftRefinementInterface.v `electionsData`).
 
-    Votes and entries count from the moment they are durable, or a later term is: until then they
-    are `pending`. `ghosts.advance` keeps it.
+    `ghosts.advance` maintains it. Votes and entries are pending until they, or a later term, are
+    durable.
 
-    votes: (term, candidate) of each vote given.
-    votes_with_log: the same with the voter's log at that moment.
-    cronies: (term, voter) of each vote received as candidate or leader of that term.
-    leader_logs: (term, log) of each election won; the log is that from before it.
-    victories: Raft.v `electoralVictories`, (term, voters, configuration).
-    led_with: (term, index, configuration) of each configuration in force while leading.
-    all_entries: (term, entry) of each entry, and the server's term when it took the entry.
+    - votes: (term, candidate) for each granted vote.
+    - votes_with_log: The same, with the voter's log at that moment.
+    - cronies: (term, voter) for each vote received as candidate or leader.
+    - leader_logs: (term, log before the election) for each election won.
+    - victories: (term, voters, configuration), like Raft.v's `electoralVictories`.
+    - led_with: (term, index, configuration) for each configuration in effect while leading.
+    - all_entries: (the server's term when it accepted the entry, entry) for each entry.
     """
 
     votes: frozenset[tuple[int, int]] = frozenset()
@@ -153,15 +153,15 @@ class Ghost(Struct, frozen=True):
 
 
 class Server(Struct, frozen=True):
-    """One server (Raft.v `raft_data`).
+    """Holds one server's state (Raft.v `raft_data`).
 
-    votes_received: who voted, or said that they would, in this campaign; None if the server does
-        not remember (production leaders do not).
-    configurations: (index, configuration) of all that its log and snapshot hold, oldest first; the
-        first is that of the log's start, the last is in force. Never empty.
-    leader: whom it believes to lead `term`.
-    state: digest of the state machine after `last_applied` entries; None if there is none to see.
-    durable: None if all of it is durable, as in Raft.v.
+    - votes_received: The votes or pre-votes of this campaign. None for production leaders, which
+      discard them.
+    - configurations: (index, configuration) from its snapshot and log, oldest first and never
+      empty. The last is in effect.
+    - leader: The leader of `term`, as far as this server knows.
+    - state: A digest of the state machine at `last_applied`, or None if unavailable.
+    - durable: None if everything is durable, as in Raft.v.
     """
 
     node: int
@@ -181,17 +181,17 @@ class Server(Struct, frozen=True):
 
     @property
     def configuration(self) -> Configuration:
-        """The one in force, committed or not (thesis 4.1)."""
+        """Returns the configuration in effect, committed or not (thesis 4.1)."""
         return self.configurations[-1][1]
 
     @property
     def stored(self) -> Durable:
-        """What is durable, spelled out."""
+        """Returns the durable state, even if `durable` is None."""
         return self.durable or Durable(self.term, self.voted_for, self.log.last_index)
 
 
 class RequestVote(Struct, frozen=True):
-    """Raft.v `RequestVote`; with `pre_vote` only a question (thesis 9.6)."""
+    """Mirrors Raft.v's `RequestVote`, with the `pre_vote` of thesis 9.6."""
 
     term: int
     candidate: int
@@ -201,7 +201,7 @@ class RequestVote(Struct, frozen=True):
 
 
 class RequestVoteReply(Struct, frozen=True):
-    """Raft.v `RequestVoteReply`."""
+    """Mirrors Raft.v's `RequestVoteReply`."""
 
     term: int
     granted: bool
@@ -209,7 +209,7 @@ class RequestVoteReply(Struct, frozen=True):
 
 
 class AppendEntries(Struct, frozen=True):
-    """Raft.v `AppendEntries`, entries oldest first."""
+    """Mirrors Raft.v's `AppendEntries`, but with the oldest entry first."""
 
     term: int
     leader: int
@@ -220,7 +220,7 @@ class AppendEntries(Struct, frozen=True):
 
 
 class AppendEntriesReply(Struct, frozen=True):
-    """Raft.v `AppendEntriesReply`; if `success`, the sender has the leader's log up to `index`."""
+    """Mirrors Raft.v's reply. With `success`, the sender has the leader's log up to `index`."""
 
     term: int
     success: bool
@@ -228,7 +228,7 @@ class AppendEntriesReply(Struct, frozen=True):
 
 
 class InstallSnapshot(Struct, frozen=True):
-    """A part of a snapshot that covers the position (`index`, `index_term`)."""
+    """Represents a chunk of the snapshot that ends at (`index`, `index_term`)."""
 
     term: int
     leader: int
@@ -240,7 +240,7 @@ Message = RequestVote | RequestVoteReply | AppendEntries | AppendEntriesReply | 
 
 
 class Packet(Struct, frozen=True):
-    """A message under way. Kinds that `Message` does not name are left out of Views."""
+    """Holds a message in flight. Views omit the types that are not in `Message`."""
 
     source: int
     target: int
@@ -248,10 +248,10 @@ class Packet(Struct, frozen=True):
 
 
 class View(Struct, frozen=True):
-    """A cluster at one moment, in the order of node ids. `ghosts` are in the order of `servers`.
+    """Holds a cluster's state at one moment. `servers` and `ghosts` are ordered by node ID.
 
-    `applied` is the history of the replicated state, whatever became of those who applied it: the
-    entry that was first applied at each index, from 1 on, and `states` the digest after each.
+    `applied` lists the entry that was first applied at each index, from 1, even if its server has
+    since crashed. `states` lists the state digest after each of them.
     """
 
     servers: tuple[Server, ...]
@@ -261,13 +261,13 @@ class View(Struct, frozen=True):
     states: tuple[Hashable, ...] = ()
 
     def ghost(self, node: int) -> Ghost:
-        """Of the server with this id; an empty one if there is no such server."""
+        """Returns the ghost variables of `node`, which are empty if it does not exist."""
         for server, ghost in zip(self.servers, self.ghosts, strict=True):
             if server.node == node:
                 return ghost
         return Ghost()
 
     def voters_for(self, term: int, candidate: int) -> frozenset[int]:
-        """Who has durably voted for `candidate` in `term`."""
+        """Returns the servers that durably voted for `candidate` in `term`."""
         pairs = zip(self.servers, self.ghosts, strict=True)
         return frozenset(server.node for server, g in pairs if (term, candidate) in g.votes)

@@ -1,1 +1,4 @@
-"""The faults by where they are. Each takes a MonkeyPatch; its docstring says what is broken."""
+"""This package holds the mutants, grouped by component.
+
+Each function applies one bug through a MonkeyPatch, and its docstring describes the bug.
+"""

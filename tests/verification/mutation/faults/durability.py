@@ -1,4 +1,4 @@
-"""Faults of the order between disk and network, and of what a server comes back with."""
+"""These mutants break the order of writes and messages, or the recovery after a restart."""
 
 from __future__ import annotations
 
@@ -10,48 +10,49 @@ from vard_http.raft.state import Recovered, State
 
 
 def send_before_write(patch: pytest.MonkeyPatch) -> None:
-    """Everything is sent at once, promises included."""
+    """All messages are sent before the write, including those that depend on it."""
     original = Raft.ready
 
     def ready(raft: Raft) -> Ready | None:
-        made = original(raft)
-        if made is not None:
-            made.appends, made.messages = made.appends + made.messages, []
-        return made
+        result = original(raft)
+        if result is not None:
+            result.appends = result.appends + result.messages
+            result.messages = []
+        return result
 
     patch.setattr(Raft, "ready", ready)
 
 
 def lead_before_term_is_durable(patch: pytest.MonkeyPatch) -> None:
-    """An only voter replicates to learners in a term that it may forget."""
+    """A sole voter replicates to learners before its term is durable."""
     original = Raft.ready
 
     def ready(raft: Raft) -> Ready | None:
-        made = original(raft)
-        if made is not None and raft.is_leader:
-            early = [sent for sent in made.messages if isinstance(sent[1], AppendEntries)]
-            made.messages = [sent for sent in made.messages if sent not in early]
-            made.appends += early
-        return made
+        result = original(raft)
+        if result is not None and raft.is_leader:
+            early = [sent for sent in result.messages if isinstance(sent[1], AppendEntries)]
+            result.messages = [sent for sent in result.messages if sent not in early]
+            result.appends += early
+        return result
 
     patch.setattr(Raft, "ready", ready)
 
 
 def write_only_the_last_entry(patch: pytest.MonkeyPatch) -> None:
-    """Of the entries of a turn only the last is handed out to be stored."""
+    """Only the last entry of each Ready is persisted."""
     original = Raft.ready
 
     def ready(raft: Raft) -> Ready | None:
-        made = original(raft)
-        if made is not None:
-            made.entries = made.entries[-1:]
-        return made
+        result = original(raft)
+        if result is not None:
+            result.entries = result.entries[-1:]
+        return result
 
     patch.setattr(Raft, "ready", ready)
 
 
 def lose_the_last_entry_on_restart(patch: pytest.MonkeyPatch) -> None:
-    """A server comes back without the last entry of its log."""
+    """A server restarts without the last entry of its log."""
     original = State.__init__
 
     def initialize(state: State, me: int, recovered: Recovered, *rest: object) -> None:
@@ -64,7 +65,7 @@ def lose_the_last_entry_on_restart(patch: pytest.MonkeyPatch) -> None:
 
 
 def commit_all_on_restart(patch: pytest.MonkeyPatch) -> None:
-    """A server that comes back takes its whole log for committed."""
+    """A restarted server treats its whole log as committed."""
     original = State.__init__
 
     def initialize(state: State, *arguments: object) -> None:
@@ -75,7 +76,7 @@ def commit_all_on_restart(patch: pytest.MonkeyPatch) -> None:
 
 
 def apply_nothing_again_on_restart(patch: pytest.MonkeyPatch) -> None:
-    """A server that comes back takes for applied all that was committed, snapshot or not."""
+    """A restarted server does not reapply the committed entries after its snapshot."""
     original = State.__init__
 
     def initialize(state: State, *arguments: object) -> None:

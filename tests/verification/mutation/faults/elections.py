@@ -1,4 +1,4 @@
-"""Faults of voting, of terms, and of what a server remembers of either."""
+"""These mutants break voting and terms."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from vard_http.raft.state import Role, State
 
 
 def vote_twice(patch: pytest.MonkeyPatch) -> None:
-    """A vote in a term does not keep a server from giving another."""
+    """A server votes more than once in a term."""
     original = election.handle_request_vote
 
     def handle_request_vote(state: State, candidate: int, m: RequestVote) -> None:
@@ -40,12 +40,12 @@ def vote_twice(patch: pytest.MonkeyPatch) -> None:
 
 
 def vote_for_shorter_log(patch: pytest.MonkeyPatch) -> None:
-    """Any log is good enough for a leader."""
+    """A server votes for a candidate regardless of its log."""
     patch.setattr(raft_log.Log, "is_up_to_date", lambda *_: True)
 
 
 def vote_by_length(patch: pytest.MonkeyPatch) -> None:
-    """A log is as good as another if it is as long, whatever its last term."""
+    """Voters compare logs by length and ignore the last term."""
 
     def is_up_to_date(log: raft_log.Log, last_index: int, last_term: int) -> bool:
         return last_index >= log.last_index
@@ -58,8 +58,12 @@ def forget_vote(patch: pytest.MonkeyPatch) -> None:
     original = Raft._hard_state
 
     def hard_state(raft: Raft, entries: Sequence[Entry]) -> HardState | None:
-        kept = original(raft, entries)
-        return None if kept is None else HardState(kept.term, NOBODY, kept.commit)
+        state_to_store = original(raft, entries)
+        return (
+            None
+            if state_to_store is None
+            else HardState(state_to_store.term, NOBODY, state_to_store.commit)
+        )
 
     patch.setattr(Raft, "_hard_state", hard_state)
 
@@ -75,7 +79,7 @@ def forget_term(patch: pytest.MonkeyPatch) -> None:
 
 
 def forget_vote_on_restart(patch: pytest.MonkeyPatch) -> None:
-    """The vote is stored, but not looked at again."""
+    """The vote is stored, but ignored after a restart."""
     original = State.__init__
 
     def initialize(state: State, *arguments: object) -> None:
@@ -98,7 +102,7 @@ def forget_vote_within_a_term(patch: pytest.MonkeyPatch) -> None:
 
 
 def count_minority(patch: pytest.MonkeyPatch) -> None:
-    """Half of the voters pass for a majority in elections."""
+    """Half of the voters count as a majority in elections."""
 
     def is_half(configuration: Configuration, nodes: set[int]) -> bool:
         return 2 * len(set(configuration.voters) & nodes) >= len(configuration.voters)
@@ -107,7 +111,7 @@ def count_minority(patch: pytest.MonkeyPatch) -> None:
 
 
 def count_rejections(patch: pytest.MonkeyPatch) -> None:
-    """A candidate counts every answer as a vote."""
+    """A candidate counts every reply as a granted vote."""
     original = election.handle_request_vote_reply
 
     def handle_request_vote_reply(state: State, voter: int, m: RequestVoteReply) -> None:
@@ -129,7 +133,7 @@ def count_old_votes(patch: pytest.MonkeyPatch) -> None:
 
 
 def count_pre_votes(patch: pytest.MonkeyPatch) -> None:
-    """A candidate counts late answers to its question whether it should stand as votes."""
+    """A candidate counts late pre-votes as votes."""
     original = election.handle_request_vote_reply
 
     def handle_request_vote_reply(state: State, voter: int, m: RequestVoteReply) -> None:
@@ -140,7 +144,7 @@ def count_pre_votes(patch: pytest.MonkeyPatch) -> None:
 
 
 def pre_vote_takes_the_vote(patch: pytest.MonkeyPatch) -> None:
-    """Saying that one would vote for a server counts as having done so, in the current term."""
+    """Granting a pre-vote uses up the vote of the current term."""
     original = election.handle_request_vote
 
     def handle_request_vote(state: State, candidate: int, m: RequestVote) -> None:
@@ -152,7 +156,7 @@ def pre_vote_takes_the_vote(patch: pytest.MonkeyPatch) -> None:
 
 
 def pre_vote_raises_the_term(patch: pytest.MonkeyPatch) -> None:
-    """A question whether one would vote takes everybody to the term that it is about."""
+    """A pre-vote request moves its receivers to the proposed term."""
     original = dispatch.should_adopt_term
 
     def term_counts(state: State, message: HandledMessage) -> bool:
@@ -174,7 +178,7 @@ def campaign_in_the_same_term(patch: pytest.MonkeyPatch) -> None:
 
 
 def obey_old_leaders(patch: pytest.MonkeyPatch) -> None:
-    """A follower takes entries of a leader whose term is over."""
+    """A follower accepts entries from the leader of an earlier term."""
     original = Raft.step
 
     def step(raft: Raft, source: int, m: AnyMessage) -> None:
@@ -187,7 +191,7 @@ def obey_old_leaders(patch: pytest.MonkeyPatch) -> None:
 
 
 def no_lease(patch: pytest.MonkeyPatch) -> None:
-    """Any timeout is an election, and voters listen to it even while their leader lives."""
+    """Every timeout starts an election, and voters take part even if their leader is alive."""
     patch.setattr(State, "lease_holds", lambda _: False)
     original = election.campaign
 
@@ -198,5 +202,5 @@ def no_lease(patch: pytest.MonkeyPatch) -> None:
 
 
 def lead_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
-    """A leader that nobody answers goes on leading."""
+    """A leader that gets no replies does not step down."""
     patch.setattr(core, "check_quorum", lambda _: None)

@@ -1,4 +1,4 @@
-"""Faults of the lessor: decisions without a quorum, outside their term, or on a stale state."""
+"""These mutants make the lessor decide without a quorum, outside its term, or on stale state."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def revoke_after_a_pause(patch: pytest.MonkeyPatch) -> None:
 
 
 def renew_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
-    """A member that believes it leads answers keepalives without asking the others."""
+    """A member that believes it leads confirms keepalives without checking with a quorum."""
 
     def answer(self, questions, done):
         term = self._current_term()

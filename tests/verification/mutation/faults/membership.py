@@ -1,4 +1,4 @@
-"""Faults of configuration changes, learners and hand-over."""
+"""These mutants break membership changes, learners and leadership transfer."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def change_at_any_time(patch: pytest.MonkeyPatch) -> None:
 
 
 def change_before_own_commit(patch: pytest.MonkeyPatch) -> None:
-    """A new leader changes the configuration at once (the single-server bug of 2015)."""
+    """A new leader changes the configuration immediately (the single-server bug of 2015)."""
 
     def propose_change(state: State, change: Change) -> int:
         if state.log.configuration_index > state.commit_index:
@@ -55,25 +55,25 @@ def change_before_own_commit(patch: pytest.MonkeyPatch) -> None:
 
 
 def change_several_servers(patch: pytest.MonkeyPatch) -> None:
-    """An added server takes the place of another, in one step."""
+    """Adding a server removes another one in the same step."""
 
     def changed_two(configuration: Configuration, change: Change) -> Configuration:
         after = changed(configuration, change)
         added = set(after.voters) - set(configuration.voters)
-        kept = set(after.voters) - {max(configuration.voters)} if added else set(after.voters)
-        return Configuration(tuple(sorted(kept)), after.learners)
+        voters = set(after.voters) - {max(configuration.voters)} if added else set(after.voters)
+        return Configuration(tuple(sorted(voters)), after.learners)
 
     patch.setattr(membership, "changed", changed_two)
 
 
 def change_when_committed(patch: pytest.MonkeyPatch) -> None:
-    """A configuration is in force once it is committed, not once it is in the log."""
+    """A configuration takes effect when it is committed, not when it is appended."""
     patch.setattr(
         State,
         "configuration",
         property(lambda state: state.log.configuration_at(state.commit_index)),
     )
-    commit_with_the_old_configuration(patch)  # commitment asks the log itself
+    commit_with_the_old_configuration(patch)  # the commit rule reads the log directly
 
 
 def commit_with_the_old_configuration(patch: pytest.MonkeyPatch) -> None:
@@ -81,30 +81,30 @@ def commit_with_the_old_configuration(patch: pytest.MonkeyPatch) -> None:
     original = replication.advance_commit_index
 
     def advance_commit_index(state: State) -> None:
-        held = state.log._configurations
-        before = [pair for pair in held if pair[0] <= state.commit_index]
+        saved = state.log._configurations
+        before = [pair for pair in saved if pair[0] <= state.commit_index]
         state.log._configurations = before
         original(state)
-        state.log._configurations = held
+        state.log._configurations = saved
 
     patch.setattr(core, "advance_commit_index", advance_commit_index)
     patch.setattr(dispatch, "advance_commit_index", advance_commit_index)
 
 
 def keep_a_change_that_was_cut_off(patch: pytest.MonkeyPatch) -> None:
-    """Cutting the log back does not bring back the configuration from before."""
+    """Truncating the log does not restore the previous configuration."""
     original = raft_log.Log._truncate
 
     def truncate(log: raft_log.Log, index: int) -> None:
-        held = list(log._configurations)
+        saved = list(log._configurations)
         original(log, index)
-        log._configurations = held
+        log._configurations = saved
 
     patch.setattr(raft_log.Log, "_truncate", truncate)
 
 
 def removed_leader_never_campaigns(patch: pytest.MonkeyPatch) -> None:
-    """A server that its own, uncommitted, last entry removes leaves elections to the others."""
+    """A server whose removal is still uncommitted does not campaign."""
     patch.setattr(
         State, "promotable", property(lambda state: state.me in state.configuration.voters)
     )
@@ -116,12 +116,12 @@ def removed_leader_leads_on(patch: pytest.MonkeyPatch) -> None:
 
 
 def transfer_without_the_lock(patch: pytest.MonkeyPatch) -> None:
-    """A leader takes new entries while it hands over, so that its successor lags behind again."""
+    """A leader accepts proposals during a transfer, so the target falls behind again."""
     patch.setattr(Raft, "accepts_proposals", property(lambda raft: raft.state.leader_id != NOBODY))
 
 
 def transfer_to_one_that_lags(patch: pytest.MonkeyPatch) -> None:
-    """A leader tells its successor to stand before that has the whole log."""
+    """A leader sends TimeoutNow before the target has the whole log."""
 
     def continue_transfer(state: State) -> None:
         if state.transferee != NOBODY:

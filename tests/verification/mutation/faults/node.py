@@ -1,4 +1,4 @@
-"""Faults of the node: the order of a turn, whom it answers, and with what."""
+"""These mutants break the replica: the order of the Ready cycle and the responses to clients."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from vard_http.v2.store import Store, StoreError, Sync
 
 
 def respond_before_the_write(patch: pytest.MonkeyPatch) -> None:
-    """A turn goes on while its write has yet to begin."""
+    """The Ready cycle continues before its write has started."""
     original = StorageWriter.persist
 
     def write(writer: StorageWriter, ready: Ready, written: WrittenCallback) -> bool:
@@ -30,22 +30,22 @@ def respond_before_the_write(patch: pytest.MonkeyPatch) -> None:
 
 
 def send_before_the_write(patch: pytest.MonkeyPatch) -> None:
-    """What promises durability leaves together with the entries for others."""
+    """Messages that depend on the write are sent before it."""
     original = Raft.ready
 
     def ready(raft: Raft) -> Ready | None:
-        made = original(raft)
-        if made is not None:
-            early = [(to, m) for to, m in made.messages if not isinstance(m, InstallSnapshot)]
-            made.messages = [sent for sent in made.messages if sent not in early]
-            made.appends += early
-        return made
+        result = original(raft)
+        if result is not None:
+            early = [(to, m) for to, m in result.messages if not isinstance(m, InstallSnapshot)]
+            result.messages = [sent for sent in result.messages if sent not in early]
+            result.appends += early
+        return result
 
     patch.setattr(Raft, "ready", ready)
 
 
 def ignore_storage_errors(patch: pytest.MonkeyPatch) -> None:
-    """An error of the storage is passed over."""
+    """A storage error is ignored."""
     original = StorageWriter.persist
 
     def write(writer: StorageWriter, ready: Ready) -> None:
@@ -58,19 +58,19 @@ def ignore_storage_errors(patch: pytest.MonkeyPatch) -> None:
 
 
 def apply_what_is_only_written(patch: pytest.MonkeyPatch) -> None:
-    """Entries are applied, clients answered and watchers told once this node has them on disk."""
+    """Entries are applied as soon as this member has persisted them, before they commit."""
     original = turn.finish_ready
 
-    def finish(raft: Raft, ready: Ready, hands: turn.ReadyHandler) -> None:
-        assert isinstance(hands, ReplicaReadyHandler)
-        ready.committed = [entry for entry in ready.entries if entry.index > hands.applied]
-        original(raft, ready, hands)
+    def finish(raft: Raft, ready: Ready, handler: turn.ReadyHandler) -> None:
+        assert isinstance(handler, ReplicaReadyHandler)
+        ready.committed = [entry for entry in ready.entries if entry.index > handler.applied]
+        original(raft, ready, handler)
 
     patch.setattr(turn, "finish_ready", finish)
 
 
 def report_a_rejected_command_as_success(patch: pytest.MonkeyPatch) -> None:
-    """Whoever asked for what is refused hears that it was done."""
+    """The client of a rejected command gets a success response."""
 
     original = ServerMachine.apply
 
@@ -82,7 +82,7 @@ def report_a_rejected_command_as_success(patch: pytest.MonkeyPatch) -> None:
 
 
 def count_a_change_of_members_twice(patch: pytest.MonkeyPatch) -> None:
-    """A change of members is applied twice."""
+    """A membership change is applied twice."""
     original = members.apply_change
 
     def apply_change(store: Store, change: Change) -> None:
@@ -103,7 +103,7 @@ def read_before_it_is_applied(patch: pytest.MonkeyPatch) -> None:
 
 
 def read_with_an_older_confirmation(patch: pytest.MonkeyPatch) -> None:
-    """A read joins a batch that was asked about before the read came."""
+    """A read joins a batch whose ReadIndex request was sent before the read arrived."""
 
     def add(reads: LinearizableReads, done: object, now: float) -> None:
         if reads._batches:
@@ -116,13 +116,13 @@ def read_with_an_older_confirmation(patch: pytest.MonkeyPatch) -> None:
 
 
 def number_reads_from_one(patch: pytest.MonkeyPatch) -> None:
-    """Reads have the numbers of an earlier run's, answers to which may still be on their way."""
+    """Read IDs restart from zero, although replies to an earlier run may be in flight."""
     original = LinearizableReads.__init__
     patch.setattr(LinearizableReads, "__init__", lambda reads, first: original(reads, 0))
 
 
 def number_requests_from_one(patch: pytest.MonkeyPatch) -> None:
-    """Requests have the numbers of an earlier run's, which may still be committed."""
+    """Request IDs restart from zero, although an earlier run's requests may still commit."""
     original = PendingProposals.__init__
     patch.setattr(
         PendingProposals, "__init__", lambda pending, me, now_ms: original(pending, me, 0)
@@ -130,7 +130,7 @@ def number_requests_from_one(patch: pytest.MonkeyPatch) -> None:
 
 
 def respond_to_the_oldest_request(patch: pytest.MonkeyPatch) -> None:
-    """An applied entry answers the oldest request, whoever sent it."""
+    """An applied entry completes the oldest pending request instead of its own."""
 
     def pop(
         pending: PendingProposals, number: bytes, none: PendingProposal | None = None
@@ -141,7 +141,7 @@ def respond_to_the_oldest_request(patch: pytest.MonkeyPatch) -> None:
 
 
 def propose_timed_out_requests(patch: pytest.MonkeyPatch) -> None:
-    """What has timed out is proposed all the same when there is a leader again."""
+    """Requests that have timed out are still proposed once there is a leader."""
 
     def overdue(proposals: Proposals, before: float) -> list[PendingProposal]:
         return list(proposals.pending.pop_expired(before))
@@ -150,7 +150,7 @@ def propose_timed_out_requests(patch: pytest.MonkeyPatch) -> None:
 
 
 def propose_again_what_was_sent(patch: pytest.MonkeyPatch) -> None:
-    """What was given to the core is given to it once more."""
+    """Each proposal is submitted to the core twice."""
     original = Raft.propose
 
     def propose(raft: Raft, proposals: Sequence[Proposal]) -> bool:
@@ -160,11 +160,12 @@ def propose_again_what_was_sent(patch: pytest.MonkeyPatch) -> None:
 
 
 def expire_by_the_local_clock(patch: pytest.MonkeyPatch) -> None:
-    """Each node expires keys by its own clock when it is told to, not by the leader's."""
+    """Each member expires keys by its own clock instead of the leader's."""
     original = ReplicaReadyHandler.apply_pending
 
     def go_on(execution: ReplicaReadyHandler) -> None:
-        clock, apply = execution._replica.clock, ServerMachine.apply
+        clock = execution._replica.clock
+        apply = ServerMachine.apply
 
         def expire(machine: ServerMachine, index: int, command: Command) -> object:
             mine = Sync(clock.time_ns()) if type(command) is Sync else command
@@ -178,7 +179,7 @@ def expire_by_the_local_clock(patch: pytest.MonkeyPatch) -> None:
 
 
 def expire_on_every_node(patch: pytest.MonkeyPatch) -> None:
-    """Keys go when a node looks at them, without an entry in the log."""
+    """Each member deletes expired keys locally, without a log entry."""
     original = RaftLoop._step_inputs
 
     def take_in(loop: RaftLoop, now: float) -> None:

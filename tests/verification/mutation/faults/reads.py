@@ -1,4 +1,4 @@
-"""Faults of linearizable reads."""
+"""These mutants break linearizable reads."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from vard_http.raft.state import State
 
 
 def read_without_round(patch: pytest.MonkeyPatch) -> None:
-    """A leader answers reads without asking whether it still is one."""
+    """A leader serves reads without confirming its leadership."""
 
     def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
         if state.is_leader:
@@ -23,7 +23,7 @@ def read_without_round(patch: pytest.MonkeyPatch) -> None:
 
 
 def read_before_own_commit(patch: pytest.MonkeyPatch) -> None:
-    """A new leader answers reads from a commit index that may lag behind its predecessor's."""
+    """A new leader serves reads at a commit index that may lag behind its predecessor's."""
 
     def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
         if state.is_leader:
@@ -35,12 +35,12 @@ def read_before_own_commit(patch: pytest.MonkeyPatch) -> None:
 
 
 def read_in_an_earlier_round(patch: pytest.MonkeyPatch) -> None:
-    """A read joins a round whose heartbeats have left before it came."""
+    """A read joins a round whose heartbeats were sent before it arrived."""
     patch.setattr(ReadQueue, "close_round", lambda _: None)
 
 
 def read_with_one_acknowledgement_too_few(patch: pytest.MonkeyPatch) -> None:
-    """A leader's own word confirms a read."""
+    """A leader confirms a read with only its own acknowledgement."""
 
     def confirm_reads(state: State) -> None:
         for read in state.reads.take_confirmed(state.reads.round):
@@ -51,12 +51,12 @@ def read_with_one_acknowledgement_too_few(patch: pytest.MonkeyPatch) -> None:
 
 
 def read_at_the_wrong_index(patch: pytest.MonkeyPatch) -> None:
-    """A follower's read is answered with what it is known to hold, not with the commit index."""
+    """A follower's read gets the follower's match index instead of the commit index."""
 
-    def answer(state: State, read: PendingRead) -> None:
+    def respond_to_read(state: State, read: PendingRead) -> None:
         progress = state.progress.get(read.node, Progress(1, 0))
         behind = PendingRead(read.number, read.node, read.context, progress.match_index)
         original(state, behind if read.node != state.me else read)
 
     original = read_index.respond_to_read
-    patch.setattr(read_index, "respond_to_read", answer)
+    patch.setattr(read_index, "respond_to_read", respond_to_read)

@@ -1,4 +1,4 @@
-"""Faults of replication, commitment and application."""
+"""These mutants break the replication, commitment and application of entries."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def count_itself_before_the_write(patch: pytest.MonkeyPatch) -> None:
 
 
 def count_what_was_sent(patch: pytest.MonkeyPatch) -> None:
-    """A leader takes entries for replicated once they have left."""
+    """A leader treats entries as replicated as soon as it has sent them."""
     original = replication.build_append
 
     def append_message(state: State, progress: Progress, *, entries: bool = True) -> AppendEntries:
@@ -54,7 +54,7 @@ def count_what_was_sent(patch: pytest.MonkeyPatch) -> None:
 
 
 def count_rejected_entries(patch: pytest.MonkeyPatch) -> None:
-    """A leader takes a refusal for an acknowledgement."""
+    """A leader treats a rejection as an acknowledgement."""
     original = replication.handle_append_entries_reply
 
     def handle_append_entries_reply(state: State, follower: int, m: AppendEntriesReply) -> None:
@@ -64,7 +64,7 @@ def count_rejected_entries(patch: pytest.MonkeyPatch) -> None:
 
 
 def acknowledge_all_that_is_there(patch: pytest.MonkeyPatch) -> None:
-    """A follower acknowledges its whole log, also what it has not compared with the leader's."""
+    """A follower acknowledges its whole log, including entries that it has not compared."""
     original = replication.handle_append_entries
 
     def handle_append_entries(state: State, leader: int, m: AppendEntries) -> None:
@@ -80,7 +80,7 @@ def acknowledge_all_that_is_there(patch: pytest.MonkeyPatch) -> None:
 
 
 def truncate_always(patch: pytest.MonkeyPatch) -> None:
-    """A follower cuts its log at every AppendEntries, so that an old one removes entries."""
+    """A follower truncates on every AppendEntries, so a delayed one removes entries."""
 
     def merge(log: raft_log.Log, entries: Sequence[Entry]) -> None:
         if entries:
@@ -92,7 +92,7 @@ def truncate_always(patch: pytest.MonkeyPatch) -> None:
 
 
 def heartbeats_truncate(patch: pytest.MonkeyPatch) -> None:
-    """A follower's log ends where a heartbeat says that the leader's previous entry is."""
+    """A follower truncates its log after a heartbeat's previous index."""
     original = replication.handle_append_entries
 
     def handle_append_entries(state: State, leader: int, m: AppendEntries) -> None:
@@ -105,7 +105,7 @@ def heartbeats_truncate(patch: pytest.MonkeyPatch) -> None:
 
 
 def replace_committed_entries(patch: pytest.MonkeyPatch) -> None:
-    """A follower that is sent an old probe takes the log to end there."""
+    """A delayed probe makes a follower truncate committed entries."""
     original = replication.handle_append_entries
 
     def handle_append_entries(state: State, leader: int, m: AppendEntries) -> None:
@@ -120,7 +120,7 @@ def replace_committed_entries(patch: pytest.MonkeyPatch) -> None:
 
 
 def commit_past_match(patch: pytest.MonkeyPatch) -> None:
-    """A follower commits all that the leader has, whether or not its own log agrees so far."""
+    """A follower adopts the leader's commit index beyond the point where the logs match."""
     original = replication.handle_append_entries
 
     def handle_append_entries(state: State, leader: int, m: AppendEntries) -> None:
@@ -131,7 +131,7 @@ def commit_past_match(patch: pytest.MonkeyPatch) -> None:
 
 
 def commit_index_goes_back(patch: pytest.MonkeyPatch) -> None:
-    """A follower believes an old commit index."""
+    """A follower adopts a lower commit index from a delayed message."""
 
     def handle_commit_index(state: State, m: CommitIndex) -> None:
         state.commit_index = min(m.commit, state.log.last_index)
@@ -155,7 +155,7 @@ def skip_previous_check(patch: pytest.MonkeyPatch) -> None:
 
 
 def keep_conflicting_entries(patch: pytest.MonkeyPatch) -> None:
-    """A follower keeps what it has at an index, whatever the leader sends for that."""
+    """A follower keeps its entries even if they conflict with the leader's."""
 
     def merge(log: raft_log.Log, entries: Sequence[Entry]) -> None:
         log.append([entry for entry in entries if entry.index > log.last_index])
@@ -166,25 +166,25 @@ def keep_conflicting_entries(patch: pytest.MonkeyPatch) -> None:
 def ignore_rejections(patch: pytest.MonkeyPatch) -> None:
     """A leader does not step back for a follower whose log is shorter."""
 
-    def refused(*_: object) -> None: ...
+    def handle_rejection(*_: object) -> None: ...
 
-    patch.setattr(replication, "handle_append_rejected", refused)
+    patch.setattr(replication, "handle_append_rejected", handle_rejection)
 
 
 def step_back_below_one(patch: pytest.MonkeyPatch) -> None:
-    """A leader steps back one entry at each refusal, beyond the first if need be."""
+    """A leader steps back one entry per rejection, even beyond the start of the log."""
 
-    def refused(state: State, progress: Progress, m: AppendEntriesReply) -> None:
+    def handle_rejection(state: State, progress: Progress, m: AppendEntriesReply) -> None:
         if progress.mode != "snapshot":
             following = progress.next_index - 2
             progress.become_probe(following)
             progress.next_index = following
 
-    patch.setattr(replication, "handle_append_rejected", refused)
+    patch.setattr(replication, "handle_append_rejected", handle_rejection)
 
 
 def apply_twice(patch: pytest.MonkeyPatch) -> None:
-    """The last entry of a turn is handed out again with the next."""
+    """The last committed entry of one Ready is repeated in the next."""
 
     def newly_committed(raft: Raft) -> list[Entry]:
         state = raft.state
@@ -198,11 +198,12 @@ def apply_twice(patch: pytest.MonkeyPatch) -> None:
 
 
 def apply_before_commit(patch: pytest.MonkeyPatch) -> None:
-    """Entries are handed out as soon as they are in the log."""
+    """Entries are applied as soon as they are in the log."""
 
     def newly_committed(raft: Raft) -> list[Entry]:
         state = raft.state
-        start, state.last_applied = state.last_applied + 1, state.log.last_index
+        start = state.last_applied + 1
+        state.last_applied = state.log.last_index
         return state.log.slice(start, state.log.last_index + 1)
 
     patch.setattr(Raft, "_newly_committed", newly_committed)

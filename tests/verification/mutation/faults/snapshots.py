@@ -1,4 +1,4 @@
-"""Faults of snapshots and compaction in the core."""
+"""These mutants break snapshots and compaction in the Raft core."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from vard_http.raft.state import State
 
 
 def take_chunks_in_any_order(patch: pytest.MonkeyPatch) -> None:
-    """The chunk that arrives is the chunk that is stored."""
+    """A follower stores chunks in the order in which they arrive."""
     original = snapshots.handle_install_snapshot
 
     def handle_install_snapshot(state: State, leader: int, m: InstallSnapshot) -> None:
@@ -33,7 +33,7 @@ def snapshot_with_the_wrong_term(patch: pytest.MonkeyPatch) -> None:
 
 
 def snapshot_with_the_latest_configuration(patch: pytest.MonkeyPatch) -> None:
-    """A snapshot names the configuration in force instead of that at its position."""
+    """A snapshot names the latest configuration instead of the one at its index."""
     original = Raft.applied_position
 
     def applied_position(raft: Raft) -> SnapshotMeta:
@@ -55,13 +55,14 @@ def install_without_truncating(patch: pytest.MonkeyPatch) -> None:
 
 
 def install_what_is_old(patch: pytest.MonkeyPatch) -> None:
-    """A snapshot is installed although more than it holds is committed here."""
+    """A snapshot is installed even though it is older than the local commit index."""
 
     def handle_install_snapshot(state: State, leader: int, m: InstallSnapshot) -> None:
         if state.commit_index < m.meta.index:
             original(state, leader, m)
             return
-        commit, state.commit_index = state.commit_index, 0
+        commit = state.commit_index
+        state.commit_index = 0
         original(state, leader, m)
         state.commit_index = state.commit_index or commit
 
@@ -70,7 +71,7 @@ def install_what_is_old(patch: pytest.MonkeyPatch) -> None:
 
 
 def forget_more_than_the_snapshot_holds(patch: pytest.MonkeyPatch) -> None:
-    """Compaction takes an entry more than the snapshot holds."""
+    """Compaction removes one entry more than the snapshot covers."""
 
     def snapshot_taken(state: State, meta: SnapshotMeta, keep: int) -> None:
         state.snapshot = meta
@@ -80,7 +81,7 @@ def forget_more_than_the_snapshot_holds(patch: pytest.MonkeyPatch) -> None:
 
 
 def append_after_the_compaction(patch: pytest.MonkeyPatch) -> None:
-    """A follower whose entries are compacted is sent those after them instead of the snapshot."""
+    """A follower that needs compacted entries is sent later entries instead of a snapshot."""
 
     def become_snapshot(progress: Progress, snapshot: SnapshotMeta) -> None:
         progress.next_index = snapshot.index + 1

@@ -1,4 +1,4 @@
-"""Faults of the storage: what it makes durable, what it gives back, what it trusts."""
+"""These mutants break what the storage persists, recovers and verifies."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def commit_at_the_next_write(patch: pytest.MonkeyPatch) -> None:
 
 
 def continue_after_a_failed_write(patch: pytest.MonkeyPatch) -> None:
-    """A write that failed is reported, and the next one is tried all the same."""
+    """A failed write is reported, but later writes are still attempted."""
     patch.setattr(Database, "_fail", lambda _, message: StorageFailed(message))
 
 
@@ -70,7 +70,7 @@ def lose_the_hard_state(patch: pytest.MonkeyPatch) -> None:
 
 
 def keep_the_conflicting_suffix(patch: pytest.MonkeyPatch) -> None:
-    """Entries that are replaced stay beside those that replace them."""
+    """Overwritten entries stay in the table next to their replacements."""
 
     def truncate(log: LogTable, connection: sqlite3.Connection, index: int) -> None:
         connection.execute("DELETE FROM log WHERE last = ?", (index,))
@@ -79,7 +79,7 @@ def keep_the_conflicting_suffix(patch: pytest.MonkeyPatch) -> None:
 
 
 def cut_whole_rows(patch: pytest.MonkeyPatch) -> None:
-    """Where a row is divided, its head goes with its tail."""
+    """Truncating inside a row deletes the whole row."""
 
     def truncate(log: LogTable, connection: sqlite3.Connection, index: int) -> None:
         connection.execute("DELETE FROM log WHERE last >= ?", (index,))
@@ -88,11 +88,12 @@ def cut_whole_rows(patch: pytest.MonkeyPatch) -> None:
 
 
 def replace_what_is_committed(patch: pytest.MonkeyPatch) -> None:
-    """An append may replace entries that are committed."""
+    """An append may replace committed entries."""
     original = LogTable.append
 
     def append(log: LogTable, entries: Sequence[Entry], hard_state: HardState | None) -> None:
-        commit, log.commit_index = log.commit_index, 0
+        commit = log.commit_index
+        log.commit_index = 0
         original(log, entries, hard_state)
         log.commit_index = log.commit_index or commit
 
@@ -131,7 +132,7 @@ def compact_what_is_in_no_snapshot(patch: pytest.MonkeyPatch) -> None:
 
 
 def install_beside_the_old_log(patch: pytest.MonkeyPatch) -> None:
-    """An installed snapshot leaves a log that it contradicts."""
+    """Installing a snapshot keeps a log that conflicts with it."""
 
     def replace_by(
         log: LogTable,
@@ -147,7 +148,7 @@ def install_beside_the_old_log(patch: pytest.MonkeyPatch) -> None:
 
 
 def count_an_unfinished_snapshot(patch: pytest.MonkeyPatch) -> None:
-    """A snapshot counts from its first chunk on."""
+    """A snapshot is marked complete after its first chunk."""
     original = Snapshots.write
 
     def write(snapshots: Snapshots, snapshot: Snapshot, data: bytes) -> None:
@@ -160,7 +161,7 @@ def count_an_unfinished_snapshot(patch: pytest.MonkeyPatch) -> None:
 
 
 def take_received_chunks_in_any_order(patch: pytest.MonkeyPatch) -> None:
-    """A chunk is stored after those that are there, whatever its number."""
+    """A received chunk is appended regardless of its number."""
 
     def receive_chunk(storage: Storage, meta: SnapshotMeta, number: int, data: bytes) -> None:
         if storage._received is None:

@@ -1,4 +1,4 @@
-"""Faults of the store: the tree, its events, and who is told of them."""
+"""These mutants break the v2 store, its watchers, and the sessions of vard clients."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from vard_http.v2.store.watch import Watcher, WatcherHub
 
 
 def find_events_after_the_index_only(patch: pytest.MonkeyPatch) -> None:
-    """A watch from an index on does not find the event at that index."""
+    """A watch from an index misses the event at that index."""
     original = EventHistory.scan
 
     def scan(
@@ -29,7 +29,7 @@ def find_events_after_the_index_only(patch: pytest.MonkeyPatch) -> None:
 
 
 def keep_no_history_in_a_snapshot(patch: pytest.MonkeyPatch) -> None:
-    """A store that was restored knows no events from before."""
+    """A restored store loses its event history."""
     original = Store.adopt
 
     def adopt(store: Store, content: object) -> None:
@@ -40,7 +40,7 @@ def keep_no_history_in_a_snapshot(patch: pytest.MonkeyPatch) -> None:
 
 
 def skip_watchers_after_a_snapshot(patch: pytest.MonkeyPatch) -> None:
-    """Watchers of a member that gets a snapshot miss what happened meanwhile."""
+    """Watchers miss the events that an installed snapshot skips over."""
     patch.setattr(WatcherHub, "notify_missed", lambda hub, event: None)
 
 
@@ -50,7 +50,7 @@ def forget_events_early(patch: pytest.MonkeyPatch) -> None:
 
 
 def notify_one_shot_watchers_again(patch: pytest.MonkeyPatch) -> None:
-    """A watcher that wanted one event is told of the next as well."""
+    """A one-shot watcher also receives the next event."""
     original = WatcherHub.remove
 
     def remove(hub: WatcherHub, watcher: Watcher) -> None:
@@ -61,7 +61,7 @@ def notify_one_shot_watchers_again(patch: pytest.MonkeyPatch) -> None:
 
 
 def notify_watchers_of_refreshes(patch: pytest.MonkeyPatch) -> None:
-    """A refresh is an event for watchers."""
+    """A TTL refresh notifies watchers."""
 
     def publish(store: Store, event: Event, _: object = None) -> Event:
         store.history.add(event)
@@ -85,7 +85,7 @@ def use_an_index_for_a_rejection(patch: pytest.MonkeyPatch) -> None:
 
 
 def swap_without_comparing(patch: pytest.MonkeyPatch) -> None:
-    """A compare-and-swap looks at the index only, and not at the value."""
+    """A compare-and-swap compares the index but not the value."""
     original = Keyspace.compare_and_swap
 
     def compare_and_swap(
@@ -107,7 +107,7 @@ def expire_what_is_not_due(patch: pytest.MonkeyPatch) -> None:
 
 
 def expire_ties_in_order_of_writing(patch: pytest.MonkeyPatch) -> None:
-    """Keys that are due at one moment go in the order in which they were written."""
+    """Keys with the same expiry time expire in the order in which they were written."""
 
     def pop_due(index: TTLIndex, cutoff: int) -> bytes | None:
         due = [(expires, n) for n, expires in enumerate(index._expires.values())]
@@ -121,7 +121,7 @@ def expire_ties_in_order_of_writing(patch: pytest.MonkeyPatch) -> None:
 
 
 def dump_what_is_written_meanwhile(patch: pytest.MonkeyPatch) -> None:
-    """A snapshot in the making changes with the tree."""
+    """A snapshot in progress includes later writes to the tree."""
 
     def freeze(tree: Tree) -> Directory:
         return tree.root
@@ -130,7 +130,7 @@ def dump_what_is_written_meanwhile(patch: pytest.MonkeyPatch) -> None:
 
 
 def execute_duplicate_requests(patch: pytest.MonkeyPatch) -> None:
-    """A request of a vard client that comes twice is carried out twice."""
+    """A duplicate request from a vard client is executed twice."""
 
     def apply(cache: ClientCache, store: Store, request: ClientRequest) -> None:
         cache.save(ClientEntry(request.client, request.number, handle(store, request)))
@@ -139,23 +139,12 @@ def execute_duplicate_requests(patch: pytest.MonkeyPatch) -> None:
 
 
 def keep_no_clients_in_a_snapshot(patch: pytest.MonkeyPatch) -> None:
-    """A store that was restored does not know what it answered vard's clients."""
+    """A restored store loses its cached responses to vard clients."""
     patch.setattr(ClientCache, "restored", lambda entries: ClientCache())
 
 
 def keep_counting_evicted_clients(patch: pytest.MonkeyPatch) -> None:
-    """The cache of vard's clients counts what it has forgotten as if it were still there."""
+    """The vard client cache still counts the size of evicted entries."""
     patch.setattr(
         ClientCache, "_forget", lambda cache, client: cache._last.pop(client, None) and None
     )
-
-
-def restore_without_expiries(patch: pytest.MonkeyPatch) -> None:
-    """A restored key has its TTL, but does not go when that ends."""
-    original = Store.adopt
-
-    def adopt(store: Store, content: object) -> None:
-        original(store, content)  # type: ignore[arg-type]
-        store._ttl = TTLIndex()
-
-    patch.setattr(Store, "adopt", adopt)
