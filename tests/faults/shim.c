@@ -73,7 +73,7 @@ static char directory[4096];
 static size_t directory_length;
 static struct file *files;
 static struct change *oldest, *newest;
-static uint64_t chance;
+static uint64_t random_state;
 static int trash;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
@@ -201,10 +201,10 @@ static void record_name(enum kind kind, const char *path, const char *other) {
 /* Undoing unsynced changes */
 
 static uint64_t draw(void) {
-    chance ^= chance << 13;
-    chance ^= chance >> 7;
-    chance ^= chance << 17;
-    return chance;
+    random_state ^= random_state << 13;
+    random_state ^= random_state >> 7;
+    random_state ^= random_state << 17;
+    return random_state;
 }
 
 static void undo(struct change *change) {
@@ -251,7 +251,7 @@ static void redo(struct change *change) {
 /* Name changes survive in their original order; data survives in any order the policy allows. */
 static void cut(void) {
     uint64_t names = 0, changes = 0, number = 0;
-    chance = (uint64_t)control->cut_seed * 2654435761u + 88172645463325252u;
+    random_state = (uint64_t)control->cut_seed * 2654435761u + 88172645463325252u;
     for (struct change *each = oldest; each; each = each->next)
         if (each->file) changes++; else names++;
     uint64_t names_kept = control->cut_policy == DROP_ALL ? 0 : draw() % (names + 1);

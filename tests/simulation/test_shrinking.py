@@ -19,7 +19,9 @@ from tests.verification.mutation.faults.replication import commit_by_counting
 from vard_http.replica import ServerReplica
 from vard_http.replica.reads import ReadCallback
 
-PRINT_TRACE = "from tests.simulation.run import play; print(play('{}', 7, {}, whole=True).story)"
+PRINT_TRACE = (
+    "from tests.simulation.run import play; print(play('{}', 7, {}, full_trace=True).trace)"
+)
 
 
 @pytest.mark.parametrize(("profile", "steps"), [("chaos", 300), ("nodes-chaos", 600)])
