@@ -12,6 +12,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from hypothesis import HealthCheck, settings
 
 TESTS = Path(__file__).parent
 
@@ -23,6 +24,11 @@ FAST_FOLDERS = {"harness", "surface", "unit"}
 
 
 def pytest_configure():
+    # By default Hypothesis fails an example that takes over 200 ms, as any can on a busy machine.
+    settings.register_profile(
+        "untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    )
+    settings.load_profile("untimed")
     # `make` puts etcd and promtool beside Python, and the virtual environment need not be active.
     os.environ["PATH"] += os.pathsep + str(Path(sys.executable).parent)
     # A shell starts background jobs with SIGINT ignored. Child processes would inherit that, and

@@ -91,7 +91,14 @@ class Node:
         return {}
 
     def is_primary(self) -> bool:
-        """Whether Patroni holds the leader's lock and its PostgreSQL takes writes."""
+        """Returns whether Patroni holds the leader lock and its PostgreSQL accepts writes."""
+        # Patroni reports "primary" as soon as it has the lock, before the promotion has finished.
+        try:
+            return self._holds_leader_lock() and self.sql("SELECT pg_is_in_recovery()") == "f"
+        except Failed:
+            return False
+
+    def _holds_leader_lock(self) -> bool:
         connection = HTTPConnection("127.0.0.1", self._rest.port, timeout=2)
         with contextlib.suppress(OSError), contextlib.closing(connection):
             connection.request("GET", "/primary")
