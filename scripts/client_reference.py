@@ -1,6 +1,6 @@
-"""`python -m tests.packaging.reference`: writes docs/reference.md from the clients' docstrings.
+"""`python -m scripts.client_reference` writes docs/reference.md from the clients' docstrings.
 
-`make docs` does so each time: the page is not kept in the repository.
+`make docs` runs it every time, so the page is not in the repository.
 """
 
 from __future__ import annotations
@@ -20,24 +20,24 @@ from vard_http.client.v3.clients import Txn
 
 HEAD: Final = """# Reference of the Python clients
 
-Made from the docstrings. How to use the clients is told for [v3](client-v3.md) and
+This page is generated from the docstrings. There are guides for [v3](client-v3.md) and
 [v2](client.md).
 """
-_MADE: Final = {"v3": (Txn, Kept, Mirror)}
-"""What the clients make, and nobody else."""
-_LONGEST: Final = 88
+_RETURNED_CLASSES: Final = {"v3": (Txn, Kept, Mirror)}
+"""No package exports these classes, but the clients return instances of them."""
+_MAX_SIGNATURE_COLUMNS: Final = 88
 
 
 def write(page: Path) -> None:
-    """The whole page."""
+    """Writes the page."""
     page.write_text("\n".join([HEAD, *_section("v3", v3), *_section("v2", client)]))
 
 
 def _section(title: str, module: ModuleType) -> Iterator[str]:
-    """What a client's package exports: classes, then errors."""
+    """Yields the Markdown for the classes and then the errors that a package exports."""
     exported = {name: each for name, each in vars(module).items() if inspect.isclass(each)}
     errors = {name: each for name, each in exported.items() if issubclass(each, Exception)}
-    exported |= {each.__name__: each for each in _MADE.get(title, ())}
+    exported |= {each.__name__: each for each in _RETURNED_CLASSES.get(title, ())}
     yield f"## {title}\n"
     for name in sorted(exported.keys() - errors.keys()):
         if name.removeprefix("Async") in exported.keys() - {name}:
@@ -52,14 +52,17 @@ def _section(title: str, module: ModuleType) -> Iterator[str]:
     yield ""
 
 
-def _members(name: str, of: type) -> Iterator[str]:
-    """The constructor, methods and properties, inherited ones too, in the order of the code."""
-    ours = [base for base in of.__mro__ if base.__module__.startswith("vard_http.")]
-    made = (vars(base).get("__init__") for base in ours)
-    record = of if hasattr(of, "__match_args__") else None
-    found: dict[str, Any] = {name: next((each for each in made if each and each.__doc__), record)}
+def _members(name: str, cls: type) -> Iterator[str]:
+    """Yields the Markdown for a class's constructor, methods and properties, with inherited
+    ones."""
+    ours = [base for base in cls.__mro__ if base.__module__.startswith("vard_http.")]
+    constructors = (vars(base).get("__init__") for base in ours)
+    record = cls if hasattr(cls, "__match_args__") else None
+    found: dict[str, Any] = {
+        name: next((each for each in constructors if each and each.__doc__), record)
+    }
     for base in reversed(ours):
-        found |= {member: getattr(of, member) for member in vars(base) if member[0] != "_"}
+        found |= {member: getattr(cls, member) for member in vars(base) if member[0] != "_"}
     for member, value in found.items():
         doc = inspect.getdoc(value)
         if isinstance(value, property):
@@ -70,27 +73,27 @@ def _members(name: str, of: type) -> Iterator[str]:
             continue
         head = f"#### {member}\n\n" if member != name else ""
         yield f"{head}```python\n{shown}\n```\n"
-        if value is not of:
+        if value is not cls:
             yield f"{doc or ''}\n"
 
 
 def _signature(name: str, value: Any) -> str:
-    """On one line, or with a line for each parameter where that is too long."""
+    """Formats a signature on one line, or with one line a parameter if that is too long."""
     signature = inspect.signature(value)
-    kept = [each for each in signature.parameters.values() if each.name != "self"]
-    line = name + _plain(str(signature.replace(parameters=kept)))
-    if len(line) <= _LONGEST:
+    public = [each for each in signature.parameters.values() if each.name != "self"]
+    line = name + _plain(str(signature.replace(parameters=public)))
+    if len(line) <= _MAX_SIGNATURE_COLUMNS:
         return line
-    behind = line[line.rindex(")") :]
-    parameters = [_plain(str(each)) for each in kept]
-    named = next((at for at, each in enumerate(kept) if each.kind is each.KEYWORD_ONLY), None)
+    tail = line[line.rindex(")") :]
+    parameters = [_plain(str(each)) for each in public]
+    named = next((at for at, each in enumerate(public) if each.kind is each.KEYWORD_ONLY), None)
     if named is not None:
         parameters.insert(named, "*")
-    return "\n".join([f"{name}(", *(f"    {each}," for each in parameters), behind])
+    return "\n".join([f"{name}(", *(f"    {each}," for each in parameters), tail])
 
 
 def _plain(signature: str) -> str:
-    """Annotations without quotes, and without the T of a type that stands for another."""
+    """Removes the quotes around annotations, and the suffix T of type variables."""
     text = re.sub(r"ForwardRef\(('[^']*')\)", r"\1", signature)
     text = re.sub(r"(: |-> )'([^']*)'", r"\1\2", text)
     return re.sub(r"\b([A-Z][a-z]+)T\b", r"\1", text)

@@ -1,1 +1,1 @@
-"""Black-box tools: real server processes and a client that sees every byte."""
+"""This package starts real server processes for tests, and has byte-exact clients for them."""

@@ -1,4 +1,4 @@
-"""Several members of one cluster, each a real process."""
+"""This module runs a cluster in which each member is a real process."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from tests.harness.wire import Connection, ConnectionEnded, Deadline
 
 
 class NoLeader(RuntimeError):
-    """No running member calls itself the leader within the time given."""
+    """No running member became the leader before the timeout."""
 
 
 class Cluster:
-    """`size` members named n1, n2, … that know each other from the start."""
+    """A Cluster has `size` members named n1, n2, …, bootstrapped with --initial-cluster."""
 
     def __init__(self, kind: Kind, size: int, extra_flags: Sequence[str] = ()) -> None:
         endpoints = [Endpoint(f"n{number}") for number in range(1, size + 1)]
@@ -55,9 +55,9 @@ class Cluster:
         return [server for server in self.servers if server.alive]
 
     def leader(self, timeout: float = PATIENCE) -> Server:
-        """The member that calls itself leader and is named by /v2/members/leader.
+        """Returns the member that reports itself as the leader.
 
-        Raises NoLeader. Paused members are asked too, and count as silent.
+        Raises NoLeader. A paused member counts as one that knows no leader.
         """
         deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
@@ -70,14 +70,14 @@ class Cluster:
         raise NoLeader(f"none within {timeout:g} s")
 
     def followers(self) -> list[Server]:
-        """All running members but the leader."""
+        """Returns all running members except the leader."""
         leader = self.leader()
         return [server for server in self.alive() if server is not leader]
 
 
 @contextlib.contextmanager
 def running_cluster(kind: Kind, size: int, extra_flags: Sequence[str] = ()) -> Iterator[Cluster]:
-    """A fresh cluster for the length of a `with` block."""
+    """Runs a new cluster for the duration of a `with` block."""
     cluster = _start(kind, size, extra_flags)
     try:
         yield cluster
@@ -86,22 +86,22 @@ def running_cluster(kind: Kind, size: int, extra_flags: Sequence[str] = ()) -> I
 
 
 def leader_name(server: Server) -> str | None:
-    """The name of the leader this member knows of, None without one or without an answer."""
+    """Returns the name of the member's leader, or None if it has none or does not respond."""
     try:
         with Connection(server.port, timeout=1.0) as connection:
-            answer = connection.request("GET", "/v2/members/leader")
-            if answer.status == 404:
+            response = connection.request("GET", "/v2/members/leader")
+            if response.status == 404:
                 return _leader_by_v3(connection)
     except (OSError, ConnectionEnded, Deadline, MalformedResponse):
         return None
-    if answer.status != 200:
+    if response.status != 200:
         return None
-    name = json.loads(answer.body)["name"]
+    name = json.loads(response.body)["name"]
     return str(name)
 
 
 def _leader_by_v3(connection: Connection) -> str | None:
-    """As `leader_name`, of an etcd without the v2 API."""
+    """Does the work of `leader_name` for an etcd without the v2 API."""
     status, listed = (
         json.loads(connection.request("POST", f"/v3/{path}", None, b"{}").body)
         for path in ("maintenance/status", "cluster/member/list")
@@ -122,4 +122,4 @@ def _start(kind: Kind, size: int, extra_flags: Sequence[str]) -> Cluster:
             raise
         else:
             return cluster
-    raise StartFailed("leased ports were taken by somebody else five times")
+    raise StartFailed("leased ports were in use five times")

@@ -1,4 +1,4 @@
-"""`vard-http gateway` as a child process, in front of a server of the v3 API."""
+"""This module runs servers that provide the v2 API on top of a v3 store."""
 
 from __future__ import annotations
 
@@ -14,21 +14,22 @@ from tests.harness.v3 import put
 PREFIX = "/legacy"
 
 Behind = Literal["etcd", "vard", "members"]
-"""What keeps the keys of v2's clients: an etcd or a vard_http behind gateways, or vard_http's
-`members` themselves, with --v2-data. Which etcd that is, the PATH says."""
+"""The v3 store is an "etcd" or a "vard" behind `vard-http gateway`, or that of the "members"
+themselves, which run with --v2-data.
+"""
 
 V2_DATA = f"--v2-data=v3:{PREFIX}"
 
 
 class Gateway(Server):
-    """A gateway to the etcd at `endpoints`."""
+    """A Gateway is a `vard-http gateway` process in front of `endpoints`."""
 
     def __init__(self, endpoints: Sequence[str], extra_flags: Sequence[str] = ()) -> None:
         super().__init__("vard", extra_flags=extra_flags)
         self._endpoints = endpoints
 
     def command(self) -> list[str]:
-        """The command line."""
+        """Returns the gateway's command line."""
         own = self.endpoint.client_url
         flags = [f"--endpoints={','.join(self._endpoints)}", f"--prefix={PREFIX}"]
         flags += [f"--listen-client-urls={own}", f"--advertise-client-urls={own}"]
@@ -37,26 +38,26 @@ class Gateway(Server):
 
 @contextmanager
 def running_gateways(kind: Kind, number: int = 1) -> Iterator[tuple[Server, list[Gateway]]]:
-    """A fresh server with only the v3 API, and gateways to it.
+    """Runs a new v3-only server and `number` gateways to it.
 
-    The first thing that is written through a single gateway has index 4, as in a fresh etcd.
+    The first write through a single gateway gets index 4, as in a new etcd.
     """
     with ExitStack() as stack:
-        behind = stack.enter_context(start_server(kind, ["--enable-v2=false"]))
-        put(behind, "elsewhere", "")
-        yield behind, _start(stack, [behind.endpoint.client_url], number)
+        upstream = stack.enter_context(start_server(kind, ["--enable-v2=false"]))
+        put(upstream, "elsewhere", "")
+        yield upstream, _start(stack, [upstream.endpoint.client_url], number)
 
 
 @contextmanager
 def running_gateway(kind: Kind) -> Iterator[Gateway]:
-    """One of `running_gateways`."""
+    """Runs a new v3-only server and one gateway to it."""
     with running_gateways(kind) as (_, (gateway,)):
         yield gateway
 
 
 @contextmanager
 def v2_on_v3(behind: Behind) -> Iterator[Server]:
-    """One server of v2 whose keys are those of a fresh v3 store; the first write has index 4."""
+    """Runs one v2 server on a new v3 store. Its first write gets index 4."""
     if behind != "members":
         with running_gateway(behind) as gateway:
             yield gateway
@@ -70,7 +71,7 @@ def v2_on_v3(behind: Behind) -> Iterator[Server]:
 
 @contextmanager
 def v2_on_three(behind: Behind) -> Iterator[tuple[Cluster, Sequence[Server]]]:
-    """Three members, and who serves v2 from their v3 store: three gateways, or they themselves."""
+    """Runs three members, and yields them with the three servers that provide their v2 API."""
     flags = [V2_DATA] if behind == "members" else ["--enable-v2=false"]
     with ExitStack() as stack:
         kind: Kind = "etcd" if behind == "etcd" else "vard"
@@ -82,7 +83,7 @@ def v2_on_three(behind: Behind) -> Iterator[tuple[Cluster, Sequence[Server]]]:
 
 
 def _start(stack: ExitStack, urls: Sequence[str], number: int) -> list[Gateway]:
-    """Gateways that begin with different ones of the URLs."""
+    """Starts gateways, each of which prefers a different one of the URLs."""
     gateways = [Gateway([*urls[n % len(urls) :], *urls[: n % len(urls)]]) for n in range(number)]
     for gateway in gateways:
         stack.enter_context(gateway).spawn()

@@ -1,4 +1,4 @@
-"""Reading HTTP/1.x answers from bytes, without a socket and without tidying anything up."""
+"""This module parses HTTP/1.x responses without I/O, and preserves their exact form."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ _CHUNK_SIZE = re.compile(rb"[0-9a-fA-F]+")
 
 
 class MalformedResponse(Exception):
-    """The bytes received are no HTTP/1.x answer."""
+    """The received bytes are not an HTTP/1.x response."""
 
 
 class Framing(Enum):
-    """How the end of an answer's body is known."""
+    """Framing says how the end of a response's body is marked."""
 
     NONE = "none"
     LENGTH = "length"
@@ -25,7 +25,7 @@ class Framing(Enum):
 
 @dataclass(frozen=True)
 class Head:
-    """Status line and header fields, in the order and spelling received."""
+    """A Head holds the status line and the header fields, in the order and spelling received."""
 
     version: str
     status: int
@@ -33,14 +33,14 @@ class Head:
     headers: tuple[tuple[str, str], ...]
 
     def get(self, name: str) -> str | None:
-        """The first field of that name in any case, or None."""
+        """Returns the first field of that name, ignoring case, or None."""
         wanted = name.lower()
         return next((value for key, value in self.headers if key.lower() == wanted), None)
 
 
 @dataclass(frozen=True)
 class Response:
-    """A complete answer. `chunks` holds the sizes of the chunks as sent, empty if not chunked."""
+    """A Response is complete. `chunks` holds the size of each chunk, if the body was chunked."""
 
     head: Head
     framing: Framing
@@ -55,10 +55,10 @@ class Response:
 
 @dataclass
 class ResponseParser:
-    """One answer in the making: `feed` it bytes, look at `head`, `body` and `finished`.
+    """Parses one response incrementally: call `feed`, then read `head`, `body` and `finished`.
 
-    `method` is that of the request: the answer to a HEAD has no body. Bytes that follow the
-    answer are kept in `leftover`. Raises MalformedResponse.
+    `method` is the request's, because a response to HEAD has no body. Bytes after the response are
+    left in `leftover`. Raises MalformedResponse.
     """
 
     method: str
@@ -86,21 +86,21 @@ class ResponseParser:
             self._buffer.clear()
 
     def feed_eof(self) -> None:
-        """The server has closed. Ends a body that is delimited by closing."""
+        """Records that the server closed the connection, which ends a body without a length."""
         self.at_eof = True
         if self.head is not None and self.framing is Framing.CLOSE:
             self.finished = True
 
     def response(self) -> Response:
-        """The answer, once `finished`."""
+        """Returns the response once it is `finished`."""
         if self.head is None or not self.finished:
-            raise MalformedResponse(f"incomplete answer: {self.describe()}")
+            raise MalformedResponse(f"incomplete response: {self.describe()}")
         return Response(
             self.head, self.framing, bytes(self.body), tuple(self.chunks), tuple(self.interim)
         )
 
     def describe(self) -> str:
-        """What was received so far, for messages."""
+        """Describes what was received so far, for error messages."""
         return f"head={self.head} body={bytes(self.body)!r} unparsed={bytes(self._buffer)!r}"
 
     def _advance(self) -> bool:

@@ -1,4 +1,4 @@
-"""Loopback ports that no other test run on this machine takes at the same time."""
+"""This module leases loopback ports, so that concurrent test processes never pick the same one."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _LOCKS = Path(tempfile.gettempdir()) / f"vard-http-test-ports-{os.getuid()}"
 
 @dataclass
 class PortLease:
-    """One port, ours until `release` or the end of this process (a lock on a file says so)."""
+    """A PortLease reserves a port with a file lock, until `release` or the end of this process."""
 
     port: int
     _lock: int
@@ -31,7 +31,7 @@ class PortLease:
 
 
 def lease_port() -> PortLease:
-    """A port that nobody listens on and no other test run has leased."""
+    """Returns a port that is neither in use nor leased."""
     _LOCKS.mkdir(exist_ok=True)
     for _ in range(1000):
         lease = _try_lease(random.randint(FIRST_PORT, LAST_PORT))

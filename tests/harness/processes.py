@@ -1,4 +1,4 @@
-"""Real servers as child processes: etcd, or vard_http started with the same flags."""
+"""This module runs etcd or vard_http as a process, with the same flags for both."""
 
 from __future__ import annotations
 
@@ -33,23 +33,23 @@ _LIVE: set[Server] = set()
 
 
 class EtcdMissing(RuntimeError):
-    """The reference server is not installed."""
+    """No `etcd` is on the PATH."""
 
 
 class StartFailed(RuntimeError):
-    """A server process ended or stayed silent instead of becoming ready; carries its log."""
+    """A server exited or timed out before it was ready. The message includes its log."""
 
 
 class ServerDied(RuntimeError):
-    """A server process ended by itself; carries its log."""
+    """A server exited unexpectedly. The message includes its log."""
 
 
 class AddressInUse(StartFailed):
-    """Somebody else took the port between its lease and its use."""
+    """Another program bound a port after it was leased."""
 
 
 class Endpoint:
-    """The name and the two leased ports of one member."""
+    """An Endpoint holds the name and the two leased ports of one member."""
 
     def __init__(self, name: str = "default") -> None:
         self.name = name
@@ -70,7 +70,7 @@ class Endpoint:
 
     @property
     def member_id(self) -> str:
-        """The id as printed, without leading zeros (contract 3)."""
+        """Returns the ID as etcd prints it, without leading zeros (v2 contract 3)."""
         digest = hashlib.sha1((self.peer_url + TOKEN).encode()).digest()
         return f"{int.from_bytes(digest[:8]):x}"
 
@@ -80,11 +80,13 @@ class Endpoint:
 
 
 class Server:
-    """One member: a process, its ports and its data directory.
+    """A Server is one member: a process, its ports and its data directory.
 
-    It dies with the thread that called `start`, so start servers from the main thread. `limits`
-    are its resource limits (setrlimit: soft and hard) from the next start on, `module` is what
-    Python runs if it is ours.
+    A process that is not forked by fork_server.py is killed when the thread that started it exits,
+    so start servers from the main thread.
+
+    `limits` (soft and hard, for setrlimit) and `module` (what Python runs) apply from the next
+    start.
     """
 
     def __init__(
@@ -121,7 +123,7 @@ class Server:
 
     @property
     def port(self) -> int:
-        """The client port."""
+        """Returns the client port."""
         return self.endpoint.client_port
 
     @property
@@ -133,39 +135,39 @@ class Server:
         return self._process is not None and self._process.poll() is None
 
     def connect(self) -> Connection:
-        """A new connection to the client port. Raises ServerDied if the process has ended."""
+        """Opens a connection to the client port. Raises ServerDied if the process has exited."""
         try:
             return Connection(self.port)
         except OSError as error:
             if self.alive:
                 raise
-            raise ServerDied(self._obituary()) from error
+            raise ServerDied(self._exit_report()) from error
 
     def log(self) -> str:
-        """All that the process wrote to stdout and stderr, over all its starts."""
+        """Returns the process's stdout and stderr, over all its starts."""
         path = self.directory / "log"
         return path.read_text(errors="replace") if path.exists() else ""
 
     def command(self) -> list[str]:
-        """The command line; the two kinds differ in the program only."""
+        """Returns the command line, in which etcd and vard_http differ only in the program."""
         program = [_etcd()] if self.kind == "etcd" else [sys.executable, "-m", self.module]
-        own = self.endpoint
+        endpoint = self.endpoint
         flags = {
-            "name": own.name,
+            "name": endpoint.name,
             "data-dir": str(self.directory / "data"),
-            "listen-client-urls": own.client_url,
-            "advertise-client-urls": own.client_url,
-            "listen-peer-urls": own.peer_url,
-            "initial-advertise-peer-urls": own.peer_url,
+            "listen-client-urls": endpoint.client_url,
+            "advertise-client-urls": endpoint.client_url,
+            "listen-peer-urls": endpoint.peer_url,
+            "initial-advertise-peer-urls": endpoint.peer_url,
             "initial-cluster": self._initial_cluster,
             "initial-cluster-token": TOKEN,
             "initial-cluster-state": self._initial_cluster_state,
         }
         named = [part for name, value in flags.items() for part in (f"--{name}", value)]
-        given = ["--enable-v2", *named, *self.extra_flags]
+        arguments = ["--enable-v2", *named, *self.extra_flags]
         if self.kind == "etcd" and etcd_release() >= (3, 6):
-            given = [flag for flag in given if not flag.startswith("--enable-v2")]
-        return [*program, *given]
+            arguments = [flag for flag in arguments if not flag.startswith("--enable-v2")]
+        return [*program, *arguments]
 
     def spawn(self) -> None:
         """Starts the process and does not wait for it."""
@@ -196,7 +198,7 @@ class Server:
         self.wait_ready(timeout, fresh=fresh)
 
     def wait_ready(self, timeout: float = PATIENCE, *, fresh: bool = False) -> None:
-        """Waits for a leader and, if `fresh`, for the end of the cluster's bookkeeping writes."""
+        """Waits for a leader and, if `fresh`, until the members have published themselves."""
         deadline = time.monotonic() + timeout
         while not is_ready(self.port, self.members, fresh=fresh):
             if not self.alive:
@@ -206,17 +208,17 @@ class Server:
             time.sleep(0.01)
 
     def kill(self) -> None:
-        """SIGKILL, and waits for the end."""
+        """Sends SIGKILL and waits for the process to exit."""
         self.signal(signal.SIGKILL)
         self.wait_end()
 
     def terminate(self, timeout: float = PATIENCE) -> int:
-        """SIGTERM, waits for the end and returns the exit status."""
+        """Sends SIGTERM and returns the exit status."""
         self.signal(signal.SIGTERM)
         return self.wait_end(timeout)
 
     def pause(self) -> None:
-        """SIGSTOP, and waits until all threads have stopped: it keeps its connections only."""
+        """Sends SIGSTOP and waits until all threads have stopped. Connections stay open."""
         self.signal(signal.SIGSTOP)
         if isinstance(self._process, ForkedProcess):
             self._process.wait_until_stopped()
@@ -224,15 +226,15 @@ class Server:
             os.waitid(os.P_PID, self.pid, os.WSTOPPED)
 
     def resume(self) -> None:
-        """SIGCONT."""
+        """Sends SIGCONT."""
         self.signal(signal.SIGCONT)
 
     def signal(self, number: signal.Signals) -> None:
-        """Sends a signal and waits for nothing."""
+        """Sends a signal without waiting."""
         self._running().send_signal(number)
 
     def wait_end(self, timeout: float = PATIENCE) -> int:
-        """Waits until the process has ended; returns its exit status, or minus the signal."""
+        """Waits for the process to exit, and returns its status or the negated signal number."""
         return self._running().wait(timeout)
 
     def restart(self, timeout: float = PATIENCE) -> None:
@@ -242,7 +244,7 @@ class Server:
         self.start(timeout)
 
     def close(self) -> None:
-        """Ends the process and removes its data and leases."""
+        """Kills the process, removes its data and releases its ports."""
         if self.alive:
             self.kill()
         _LIVE.discard(self)
@@ -257,19 +259,19 @@ class Server:
     def _start_failure(self, what: str) -> StartFailed:
         in_use = "address already in use" in self.log().lower()
         failure = AddressInUse if in_use else StartFailed
-        return failure(f"{self.kind} {self.endpoint.name} {what}; {self._last_words()}")
+        return failure(f"{self.kind} {self.endpoint.name} {what}; {self._log_tail()}")
 
-    def _obituary(self) -> str:
+    def _exit_report(self) -> str:
         status = self._running().returncode
-        return f"{self.kind} {self.endpoint.name} ended with status {status}; {self._last_words()}"
+        return f"{self.kind} {self.endpoint.name} ended with status {status}; {self._log_tail()}"
 
-    def _last_words(self) -> str:
+    def _log_tail(self) -> str:
         lines = self.log().splitlines()
         return "its log ends:\n" + "\n".join(lines[-40:])
 
 
 def start_server(kind: Kind, extra_flags: Sequence[str] = ()) -> Server:
-    """A fresh single-member server that serves, to be closed by `with`. Raises StartFailed."""
+    """Starts a new single-member cluster, to be closed by `with`. Raises StartFailed."""
     for _ in range(5):
         server = Server(kind, extra_flags=extra_flags)
         try:
@@ -281,7 +283,7 @@ def start_server(kind: Kind, extra_flags: Sequence[str] = ()) -> Server:
             raise
         else:
             return server
-    raise StartFailed("every leased port was taken by somebody else")
+    raise StartFailed("every leased port was in use")
 
 
 def _url(lease: PortLease) -> str:
@@ -297,9 +299,9 @@ def _etcd() -> str:
 
 @functools.cache
 def etcd_release() -> tuple[int, int]:
-    """Such as (3, 4), of the etcd on the PATH; from 3.6 on it has no v2 API."""
-    told = subprocess.run([_etcd(), "--version"], capture_output=True, text=True, check=True)
-    major, minor, *_ = told.stdout.partition("etcd Version: ")[2].split(".")
+    """Returns the version of the etcd on the PATH, such as (3, 4). 3.6 removed the v2 API."""
+    result = subprocess.run([_etcd(), "--version"], capture_output=True, text=True, check=True)
+    major, minor, *_ = result.stdout.partition("etcd Version: ")[2].split(".")
     return int(major), int(minor)
 
 

@@ -1,4 +1,4 @@
-"""Whether a server has joined its cluster and serves clients."""
+"""This module checks whether a server has joined its cluster and serves clients."""
 
 from __future__ import annotations
 
@@ -10,11 +10,12 @@ from tests.harness.wire import Connection, ConnectionEnded, Deadline
 
 
 def is_ready(port: int, members: int, *, fresh: bool) -> bool:
-    """Whether the server knows a leader and, if `fresh`, its etcd index rests at 2N+1 (contract 3).
+    """Returns whether the server knows a leader and, if `fresh`, has finished bootstrapping.
 
-    Asks endpoints that move no counter of /v2/stats/store and propose nothing, so that the first
-    request of a test finds the server as nobody had touched it. A server that has no
-    /v2/members yet is asked for the etcd index itself, and one without the v2 API how it is.
+    A new cluster of N members settles at etcd index 2N+1 (v2 contract 3). The requests used here
+    propose nothing and change no counter of /v2/stats/store, so a test finds the server untouched.
+
+    A server without /v2/members is judged by its etcd index, and one without v2 by /health.
     """
     try:
         with Connection(port, timeout=1.0) as connection:
@@ -29,7 +30,7 @@ def is_ready(port: int, members: int, *, fresh: bool) -> bool:
 
 
 def _has_settled(connection: Connection, members: int) -> bool:
-    """All members have published their names, and the cluster version, written last, is known."""
+    """Returns whether all members are published and the cluster version, written last, is set."""
     listed = _json(connection.request("GET", "/v2/members")).get("members", [])
     published = [member for member in listed if member.get("clientURLs")]
     version = _json(connection.request("GET", "/version")).get("etcdcluster", "not_decided")

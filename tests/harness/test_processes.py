@@ -1,4 +1,4 @@
-"""The process harness, tried on etcd."""
+"""These tests check the process harness against etcd, and the fork server against vard_http."""
 
 from __future__ import annotations
 
@@ -83,12 +83,12 @@ def test_a_cluster_settles_at_2n_plus_1_and_names_its_leader() -> None:
         assert cluster.leader() is not leader
 
 
-@pytest.mark.etcd
-def test_no_server_outlives_a_killed_test_run(tmp_path: Path) -> None:
+@pytest.mark.parametrize("kind", [pytest.param("etcd", marks=pytest.mark.etcd), "vard"])
+def test_no_server_outlives_a_killed_test_run(kind: str, tmp_path: Path) -> None:
     program = (
         "from tests.harness.processes import start_server\n"
         "import os, signal\n"
-        "print(start_server('etcd').pid, flush=True)\n"
+        f"print(start_server({kind!r}).pid, flush=True)\n"
         "os.kill(os.getpid(), signal.SIGKILL)\n"
     )
     run = subprocess.run(
@@ -112,3 +112,10 @@ def _is_running(pid: int) -> bool:
     except (ProcessLookupError, FileNotFoundError):
         return False
     return state != "Z"
+
+
+def test_a_forked_member_reports_its_exit_status() -> None:
+    with Server("vard", extra_flags=["--no-such-flag"]) as server:
+        server.spawn()
+        assert server.wait_end() == 2
+        assert "no-such-flag" in server.log()

@@ -1,4 +1,4 @@
-"""How long tests wait: where 20 processes want each core, a start of a member takes 20 seconds."""
+"""This module holds the one timeout that tests use when they wait for something to happen."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import os
 from typing import Final
 
 PATIENCE: Final = 60.0
-"""Seconds for what should come at once; only a test that fails takes them."""
+"""A busy machine can need 20 seconds to start a member. Only a failing test waits this long."""
 
 
 def with_load(seconds: float) -> float:

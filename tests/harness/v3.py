@@ -1,4 +1,4 @@
-"""Asking a server's v3 API, by its JSON gateway."""
+"""This module calls a server's v3 API through its JSON gateway."""
 
 from __future__ import annotations
 
@@ -11,37 +11,37 @@ from tests.harness.processes import Server
 
 
 def encoded(text: str) -> str:
-    """Bytes as the gateway takes them."""
+    """Returns the text in base64, which is how the gateway represents bytes."""
     return b64encode(text.encode()).decode()
 
 
 def ask(server: Server, path: str, *, token: str = "", **message: Any) -> dict[str, Any]:
-    """The answer to a request below /v3/."""
+    """Posts `message` to /v3/`path` and returns the decoded response."""
     headers = {"Authorization": token} if token else None
     with server.connect() as connection:
         response = connection.request("POST", f"/v3/{path}", headers, orjson.dumps(message))
-    answer: dict[str, Any] = orjson.loads(response.body)
-    if "code" in answer:
-        answer["error"] = answer["message"]  # etcd 3.6 has the text only there
-    return answer
+    result: dict[str, Any] = orjson.loads(response.body)
+    if "code" in result:
+        result["error"] = result["message"]  # etcd 3.6 has the text only there
+    return result
 
 
 def put(server: Server, key: str, value: str, **more: Any) -> int:
-    """Set a key; its revision."""
-    answer = ask(server, "kv/put", key=encoded(key), value=encoded(value), **more)
-    assert "error" not in answer, answer
-    return int(answer["header"]["revision"])
+    """Sets a key and returns the new revision."""
+    result = ask(server, "kv/put", key=encoded(key), value=encoded(value), **more)
+    assert "error" not in result, result
+    return int(result["header"]["revision"])
 
 
 def get(server: Server, key: str, **more: Any) -> str | None:
-    """The value of a key; None if there is none."""
-    answer = ask(server, "kv/range", key=encoded(key), **more)
-    assert "error" not in answer, answer
-    return b64decode(answer["kvs"][0].get("value", "")).decode() if "kvs" in answer else None
+    """Returns the value of a key, or None if the key does not exist."""
+    result = ask(server, "kv/range", key=encoded(key), **more)
+    assert "error" not in result, result
+    return b64decode(result["kvs"][0].get("value", "")).decode() if "kvs" in result else None
 
 
 def add_users(server: Server) -> None:
-    """Have user u, who may use the key a, and root; both names are their passwords."""
+    """Adds root and the user u, which may read and write the key a. Each password is the name."""
     for user, role in (("root", "root"), ("u", "r")):
         ask(server, "auth/user/add", name=user, password=user)
         ask(server, "auth/role/add", name=role)
@@ -50,11 +50,11 @@ def add_users(server: Server) -> None:
 
 
 def protect(server: Server) -> None:
-    """Let only users in, after `add_users`."""
+    """Adds the users of `add_users` and enables authentication."""
     add_users(server)
     assert "error" not in ask(server, "auth/enable")
 
 
 def log_in(server: Server, user: str) -> str:
-    """A token."""
+    """Authenticates a user of `add_users` and returns the token."""
     return str(ask(server, "auth/authenticate", name=user, password=user)["token"])

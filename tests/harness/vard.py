@@ -1,4 +1,4 @@
-"""A blocking client of vard's protocol, made after what vard's own one sends."""
+"""This module is a blocking client of vard's protocol that sends what vard's own client sends."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.harness.wire import ConnectionEnded
 
 
 class VardClient:
-    """One connection to 127.0.0.1:port. `client` is the id, a new one unless it is given."""
+    """A VardClient is one connection to 127.0.0.1:port. `client` is its ID, random by default."""
 
     def __init__(
         self,
@@ -47,11 +47,11 @@ class VardClient:
             self.socket.sendall(data)
 
     def read(self) -> str:
-        """The next answer. Raises ConnectionEnded, TimeoutError."""
+        """Returns the next response. Raises ConnectionEnded or TimeoutError."""
         return self._exactly(int.from_bytes(self._exactly(4), "little")).decode()
 
     def ask(self, text: str) -> str:
-        """Send a request and read an answer."""
+        """Sends a request and returns the response."""
         self.send(text)
         return self.read()
 
@@ -69,17 +69,18 @@ class VardClient:
 
 
 def ask_leader(ports: Sequence[int], client: str, text: str, patience: float = PATIENCE) -> str:
-    """The answer to a request by whoever leads, sent again until there is one."""
+    """Sends a request to each port in a loop until the leader responds, and returns the
+    response."""
     deadline = time.monotonic() + patience
     while True:
         for port in ports:
             try:
                 with VardClient(port, client, timeout=2.0) as connection:
-                    answer = connection.ask(text)
+                    response = connection.ask(text)
             except (OSError, ConnectionEnded):
                 continue
-            if not answer.startswith("NotLeader "):
-                return answer
+            if not response.startswith("NotLeader "):
+                return response
         if time.monotonic() > deadline:
-            raise TimeoutError(f"no answer to {text!r}")
+            raise TimeoutError(f"no response to {text!r}")
         time.sleep(0.02)

@@ -1,4 +1,4 @@
-"""A blocking HTTP/1.1 client that sends exactly the bytes it is given."""
+"""This module is a blocking HTTP/1.1 client that sends exactly the bytes it is given."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ FORM = "application/x-www-form-urlencoded"
 
 
 class ConnectionEnded(Exception):
-    """The server closed the connection before the answer was complete."""
+    """The server closed the connection before the response was complete."""
 
 
 class Deadline(Exception):
-    """The server did not send what was waited for in time."""
+    """The expected bytes did not arrive before the timeout."""
 
 
 def request_bytes(
@@ -28,7 +28,7 @@ def request_bytes(
     body: bytes | None = None,
     host: str = "127.0.0.1",
 ) -> bytes:
-    """An HTTP/1.1 request whose target is sent unchanged.
+    """Builds an HTTP/1.1 request without escaping its target.
 
     `Host` and `Content-Length` are added unless given; PUT and POST without a body send length 0.
     """
@@ -47,7 +47,7 @@ def request_bytes(
 
 
 class Connection:
-    """One TCP connection to 127.0.0.1:port. Answers are read strictly in order."""
+    """A Connection is one TCP connection to 127.0.0.1:port. Responses are read in order."""
 
     def __init__(self, port: int, timeout: float = PATIENCE) -> None:
         self.timeout = timeout
@@ -74,7 +74,7 @@ class Connection:
             return
 
     def half_close(self) -> None:
-        """Tells the server that no more bytes will come."""
+        """Closes the sending side of the connection."""
         try:
             self._socket.shutdown(socket.SHUT_WR)
         except OSError:
@@ -87,16 +87,16 @@ class Connection:
         headers: Mapping[str, str] | None = None,
         body: bytes | None = None,
     ) -> Response:
-        """Sends one request and reads its answer."""
+        """Sends one request and reads its response."""
         self.send(request_bytes(method, target, headers, body))
         return self.read(method)
 
     def read(self, method: str, timeout: float | None = None) -> Response:
-        """Reads one complete answer. Raises ConnectionEnded, Deadline or MalformedResponse."""
+        """Reads one complete response. Raises ConnectionEnded, Deadline or MalformedResponse."""
         return Incoming(self, method).wait_end(timeout)
 
     def read_to_end(self, timeout: float | None = None) -> bytes:
-        """All bytes until the server closes. Raises Deadline if it does not."""
+        """Reads until the server closes the connection. Raises Deadline if it does not."""
         deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
         data = self._leftover
         self._leftover = b""
@@ -108,14 +108,14 @@ class Connection:
         return data
 
     def read_until_quiet(self, quiet: float) -> bytes:
-        """All bytes until the server closes or sends nothing for `quiet` seconds."""
+        """Reads until the server closes the connection or sends nothing for `quiet` seconds."""
         data = self.take_leftover()
         while piece := self.receive(quiet):
             data += piece
         return data
 
     def receive(self, timeout: float) -> bytes | None:
-        """The next piece; b"" at the end of the connection, None if nothing came in time."""
+        """Returns the next bytes, b"" at the end of the connection, or None on a timeout."""
         poll = select.poll()  # select() knows no descriptors above 1023
         poll.register(self._socket, select.POLLIN)
         if not poll.poll(max(timeout, 0) * 1000):
@@ -129,7 +129,7 @@ class Connection:
         return data
 
     def take_leftover(self) -> bytes:
-        """Bytes received after the last answer that was read."""
+        """Removes and returns the bytes received after the last complete response."""
         data, self._leftover = self._leftover, b""
         return data
 
@@ -138,7 +138,7 @@ class Connection:
 
 
 class Incoming:
-    """An answer that is being received, possibly for long (a watch)."""
+    """An Incoming is a response that is still being received, such as that of a watch."""
 
     def __init__(self, connection: Connection, method: str) -> None:
         self.connection = connection
@@ -147,12 +147,12 @@ class Incoming:
 
     @property
     def body(self) -> bytes:
-        """The de-chunked body so far."""
+        """Returns the body received so far, without chunk framing."""
         return bytes(self.parser.body)
 
     @property
     def finished(self) -> bool:
-        """Whether the server has ended the answer as its framing demands."""
+        """Returns whether the response is complete."""
         return self.parser.finished
 
     def wait_head(self, timeout: float | None = None) -> Head:
@@ -163,14 +163,14 @@ class Incoming:
         return self.parser.head
 
     def wait_end(self, timeout: float | None = None) -> Response:
-        """Waits for the complete answer."""
+        """Waits for the complete response."""
         deadline = self._deadline(timeout)
         while not self.parser.finished:
             self._wait(deadline)
         return self.parser.response()
 
     def pump(self, timeout: float = 0.0) -> bool:
-        """Takes in what arrives within `timeout` seconds; False if nothing did."""
+        """Reads what arrives within `timeout` seconds, and returns False if nothing did."""
         if self.parser.finished or self.parser.at_eof:
             return False
         data = self.connection.receive(timeout)
@@ -196,7 +196,7 @@ class Incoming:
 
 
 def open_watch(port: int, target: str | bytes, timeout: float = PATIENCE) -> Incoming:
-    """Opens a GET on a connection of its own and returns once the header fields are there."""
+    """Sends a GET on a new connection and returns once the response head has arrived."""
     connection = Connection(port, timeout)
     connection.send(request_bytes("GET", target))
     incoming = Incoming(connection, "GET")

@@ -1,4 +1,4 @@
-"""What a release is made of: an sdist, a wheel built from it, and an environment with the wheel."""
+"""This module builds the sdist and the wheel, and installs the wheel into a new environment."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ _NOT_SOURCE = shutil.ignore_patterns(
 
 
 def build(source: Path, to: Path) -> tuple[Path, Path]:
-    """Builds the sdist of a copy of `source`, and the wheel from the sdist; returns their paths.
+    """Builds the sdist of a copy of `source`, then the wheel from the sdist, and returns both.
 
-    With the setuptools of the running environment, so nothing is downloaded. Raises
+    It uses the running environment's setuptools, so nothing is downloaded. Raises
     CalledProcessError.
     """
     copy = to / "source"
@@ -36,25 +36,25 @@ def build(source: Path, to: Path) -> tuple[Path, Path]:
 
 
 def install(wheel: Path, directory: Path, *, download: bool) -> Path:
-    """A fresh environment with the wheel; returns the folder of its commands.
+    """Installs the wheel into a new virtual environment and returns its bin directory.
 
-    Its dependencies are downloaded, or else those of the running environment are lent to it.
-    Raises CalledProcessError.
+    Dependencies are downloaded if `download` is set, and otherwise shared with the running
+    environment. Raises CalledProcessError.
     """
     _run(sys.executable, "-m", "venv", "--without-pip", str(directory))
     commands = directory / "bin"
     if not download:
         (site,) = directory.glob("lib/python*/site-packages")
-        lent = [path for path in sys.path if path.endswith("-packages")]
-        (site / "lent.pth").write_text("\n".join(lent))
+        shared = [path for path in sys.path if path.endswith("-packages")]
+        (site / "shared.pth").write_text("\n".join(shared))
     pip = ("-m", "pip", "--python", str(commands / "python"), "install", "-q")
-    alone = () if download else ("--no-deps", "--no-index")
-    _run(sys.executable, *pip, *alone, str(wheel))
+    offline_flags = () if download else ("--no-deps", "--no-index")
+    _run(sys.executable, *pip, *offline_flags, str(wheel))
     return commands
 
 
 def names(distribution: Path) -> set[str]:
-    """The files in an sdist, without the folder that all are in, or in a wheel."""
+    """Returns the paths in a wheel, or in an sdist without its top directory."""
     if distribution.suffix == ".whl":
         with zipfile.ZipFile(distribution) as wheel:
             return set(wheel.namelist())
@@ -64,7 +64,7 @@ def names(distribution: Path) -> set[str]:
 
 
 class InstalledServer(Server):
-    """One member, run by the command that the wheel installed."""
+    """An InstalledServer is a member that is run by the command which the wheel installed."""
 
     def __init__(self, commands: Path) -> None:
         super().__init__("vard")
@@ -76,12 +76,12 @@ class InstalledServer(Server):
 
 
 def output(commands: Path, name: str, *arguments: str) -> str:
-    """What an installed command prints, run elsewhere than in the project."""
+    """Runs an installed command outside the project directory and returns its output."""
     return _run(str(commands / name), *arguments, cwd=commands)
 
 
-def try_out(commands: Path, say: Callable[[str], None] = lambda line: None) -> None:
-    """Write and read a key by what the wheel installed, server and client."""
+def try_out(commands: Path, report: Callable[[str], None] = lambda line: None) -> None:
+    """Writes and reads a key with the installed server and the installed vardctl."""
     with InstalledServer(commands) as server:
         server.start()
         with server.connect() as connection:
@@ -89,19 +89,19 @@ def try_out(commands: Path, say: Callable[[str], None] = lambda line: None) -> N
             written = connection.request("PUT", "/v2/keys/message", form, b"value=hello")
             read = connection.request("GET", "/v2/keys/message")
         url = server.endpoint.client_url
-        shown = output(commands, "vardctl", "--endpoints", url, "get", "/message")
-    for answer in (written, read):
-        say(answer.body.decode().rstrip())
-        assert answer.status in (200, 201)
+        printed = output(commands, "vardctl", "--endpoints", url, "get", "/message")
+    for response in (written, read):
+        report(response.body.decode().rstrip())
+        assert response.status in (200, 201)
     assert b'"value":"hello"' in read.body
-    assert shown == "hello\n"
+    assert printed == "hello\n"
 
 
 def _run(*command: str, cwd: Path | None = None) -> str:
-    """Its standard output; what it says in failing is shown."""
-    apart = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-    done = subprocess.run(command, cwd=cwd, env=apart, capture_output=True, text=True)
-    if done.returncode:
-        print(done.stdout, done.stderr, sep="\n", file=sys.stderr)
-    done.check_returncode()
-    return done.stdout
+    """Runs a command and returns its standard output. If it fails, all output is printed."""
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+    result = subprocess.run(command, cwd=cwd, env=environment, capture_output=True, text=True)
+    if result.returncode:
+        print(result.stdout, result.stderr, sep="\n", file=sys.stderr)
+    result.check_returncode()
+    return result.stdout

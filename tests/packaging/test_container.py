@@ -1,4 +1,4 @@
-"""The image and the compose file, by what can be checked without a container runtime."""
+"""These tests check the Dockerfile and the compose file, as far as possible without Docker."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from vard_http.config import check_bootstrap, load
 
 DOCKERFILE = (ROOT / "Dockerfile").read_text().replace("\\\n", " ")
 COMPOSE = yaml.safe_load((ROOT / "config" / "compose.yaml").read_text())
-NODES = ("node1", "node2", "node3")
+MEMBERS = ("node1", "node2", "node3")
 
 
 def variables_of_the_image() -> dict[str, str]:
@@ -32,15 +32,15 @@ def settings_of(service: dict[str, Any]) -> dict[str, str]:
     return variables_of_the_image() | own
 
 
-def test_what_the_image_copies_is_there_and_not_ignored() -> None:
+def test_the_files_that_the_image_copies_exist_and_are_not_ignored() -> None:
     rules = (ROOT / ".dockerignore").read_text().split()
-    kept = [rule[1:] for rule in rules if rule.startswith("!")]
+    included = [rule[1:] for rule in rules if rule.startswith("!")]
     copies = re.findall(r"^COPY (?!--from)(.+) \S+$", DOCKERFILE, re.MULTILINE)
     sources = [source for line in copies for source in line.split()]
     assert {"LICENSE", "pyproject.toml", "vard_http"} <= set(sources)
     for source in sources:
         assert (ROOT / source).exists()
-        assert any(fnmatch(source, pattern) for pattern in kept)
+        assert any(fnmatch(source, pattern) for pattern in included)
 
 
 def test_the_base_is_pinned_by_digest() -> None:
@@ -49,7 +49,7 @@ def test_the_base_is_pinned_by_digest() -> None:
     assert re.search(r"^ARG BASE=python:[\w.-]+@sha256:[0-9a-f]{64}$", DOCKERFILE, re.MULTILINE)
 
 
-def test_the_image_is_run_by_a_user_and_a_group_of_its_own_by_number() -> None:
+def test_the_image_runs_as_a_dedicated_numeric_user_and_group() -> None:
     (number,) = re.findall(r"^USER ([1-9]\d*):\1$", DOCKERFILE, re.MULTILINE)
     made = re.findall(r"groupadd --gid (\d+) .* useradd --uid (\d+) --gid (\d+) ", DOCKERFILE)
     assert made == [(number,) * 3]
@@ -59,43 +59,43 @@ def test_the_commands_and_the_compose_file_publish_ports_to_this_machine_only() 
     pages = (DOCKERFILE, (ROOT / "docs" / "running.md").read_text())
     published = [port for page in pages for port in re.findall(r"docker run -p (\S+)", page)]
     assert len(published) == 2
-    published += [port for one in COMPOSE["services"].values() for port in one["ports"]]
+    published += [port for entry in COMPOSE["services"].values() for port in entry["ports"]]
     assert [port for port in published if not port.startswith("127.0.0.1:")] == []
 
 
 def test_the_tests_run_with_the_versions_that_the_image_installs() -> None:
     lines = (ROOT / "constraints.txt").read_text().splitlines()
     pinned = {re.sub(r"[-_.]+", "-", line.partition("==")[0]).lower(): line for line in lines}
-    needed = [one for one in metadata.requires("vard-http") or () if "extra ==" not in one]
-    for name in (re.split(r"[<>=]", one)[0].lower() for one in needed):
+    needed = [entry for entry in metadata.requires("vard-http") or () if "extra ==" not in entry]
+    for name in (re.split(r"[<>=]", entry)[0].lower() for entry in needed):
         assert pinned[name].endswith(f"=={metadata.version(name)}"), "`make lint` installs it"
 
 
-def test_the_variables_of_the_image_are_a_member_that_starts() -> None:
+def test_the_variables_of_the_image_are_a_valid_configuration() -> None:
     config = load([], variables_of_the_image())
-    alone = "listening on all addresses but"  # what it advertises is for this machine only
-    assert [one for one in config.warnings if not one.startswith(alone)] == []
+    expected = "listening on all addresses but"  # the image advertises only localhost
+    assert [entry for entry in config.warnings if not entry.startswith(expected)] == []
     check_bootstrap(config)
 
 
-@pytest.mark.parametrize("name", NODES)
-def test_each_node_of_the_compose_file_is_a_member_of_the_three(name: str) -> None:
+@pytest.mark.parametrize("name", MEMBERS)
+def test_each_service_of_the_compose_file_is_a_member_of_the_cluster(name: str) -> None:
     config = load([], settings_of(COMPOSE["services"][name]))
     assert config.name == name
-    assert tuple(config.initial_cluster) == NODES
+    assert tuple(config.initial_cluster) == MEMBERS
     assert config.initial_cluster[name] == config.initial_advertise_peer_urls
     assert config.warnings == ()
 
 
-def test_prometheus_scrapes_each_node_of_the_compose_file() -> None:
+def test_prometheus_scrapes_each_member_of_the_compose_file() -> None:
     scraped = yaml.safe_load((ROOT / "config" / "prometheus" / "prometheus.yml").read_text())
     (job,) = scraped["scrape_configs"]
     (static,) = job["static_configs"]
-    assert static["targets"] == [f"{node}:2379" for node in NODES]
+    assert static["targets"] == [f"{member}:2379" for member in MEMBERS]
 
 
 def test_the_files_that_the_compose_file_mounts_are_there() -> None:
-    mounts = [one for service in COMPOSE["services"].values() for one in service["volumes"]]
+    mounts = [entry for service in COMPOSE["services"].values() for entry in service["volumes"]]
     files = [mount.partition(":")[0] for mount in mounts if mount.startswith(".")]
     assert len(files) == 3
     for file in files:
@@ -107,7 +107,7 @@ def health_check(url: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True)
 
 
-def test_the_health_check_of_the_image_tells_a_healthy_member_from_others() -> None:
+def test_the_health_check_passes_only_for_a_healthy_member() -> None:
     with start_server("vard", ["--quota-backend-bytes=1000"]) as server:
         url = f"{server.endpoint.client_url}/health"
         assert health_check(url).returncode == 0

@@ -1,4 +1,4 @@
-"""The sdist and the wheel hold what they need, and the wheel serves where only it is installed."""
+"""These tests check the contents of the sdist and the wheel, and that the installed wheel works."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
 
 @pytest.fixture(scope="module")
 def commands(built: tuple[Path, Path], tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of what the wheel installed."""
+    """Returns the bin directory of an environment with the wheel installed."""
     return install(built[1], tmp_path_factory.mktemp("installed") / "venv", download=False)
 
 
@@ -52,11 +52,11 @@ def test_the_metadata_name_the_licence_and_the_version(commands: Path) -> None:
 
 
 @pytest.mark.parametrize("command", ["vard-http", "vardctl"])
-def test_an_installed_command_tells_its_version(command: str, commands: Path) -> None:
+def test_an_installed_command_prints_its_version(command: str, commands: Path) -> None:
     assert __version__ in output(commands, command, "--version")
 
 
-def test_the_installed_server_and_client_keep_a_key(commands: Path) -> None:
+def test_the_installed_server_and_client_store_a_key(commands: Path) -> None:
     try_out(commands)
 
 

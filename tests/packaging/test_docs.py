@@ -1,4 +1,4 @@
-"""The documentation is true: examples print what it says, names exist, links lead somewhere."""
+"""The examples in the docs work as shown, and the files that the docs name exist."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ INTERNALS = tuple(
 )
 JSON = {"Content-Type": "application/json"}
 ROOT_USER = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}
-CLOSED = (
+ENABLE_AUTH = (
     ("PUT", "/v2/auth/users/root", b'{"user":"root","password":"secret"}'),
     ("PUT", "/v2/auth/enable", None),
     (
@@ -32,12 +32,12 @@ CLOSED = (
         b'{"role":"guest","revoke":{"kv":{"read":["/*"],"write":["/*"]}}}',
     ),
 )
-"""What makes a member ask for a user: root's password is `secret`."""
+"""These requests enable v2 authentication and revoke the guest's permissions."""
 
 
-@pytest.mark.skipif(shutil.which("curl") is None, reason="the examples are curl's")
+@pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl")
 @pytest.mark.parametrize("page", PAGES)
-def test_the_examples_of_a_page_print_what_it_says(page: str) -> None:
+def test_the_examples_of_a_page_print_the_documented_output(page: str) -> None:
     text = (ROOT / page).read_text()
     with start_server("vard") as server:
         for example in find_examples(text):
@@ -46,46 +46,46 @@ def test_the_examples_of_a_page_print_what_it_says(page: str) -> None:
             assert output_matches(example.output, output), report
 
 
-def test_what_is_open_without_a_user_is_what_the_page_on_security_says() -> None:
+def test_only_the_documented_endpoints_are_open_without_credentials() -> None:
     text = (DOCS / "security.md").read_text()
     listed = re.search(r"^\| (.*) \| open, as in etcd \| open, as in etcd \|$", text, re.MULTILINE)
     assert listed is not None
     with start_server("vard") as server:
         with server.connect() as connection:
-            for method, path, body in CLOSED:
-                answer = connection.request(method, path, JSON | ROOT_USER, body)
-                assert answer.status in (200, 201), answer
-        answers = {path: _without_a_user(server, path) for path in map(bytes.decode, ENDPOINTS)}
-    open_to_all = {path for path, status in answers.items() if status < 400}
+            for method, path, body in ENABLE_AUTH:
+                response = connection.request(method, path, JSON | ROOT_USER, body)
+                assert response.status in (200, 201), response
+        statuses = {path: _without_a_user(server, path) for path in map(bytes.decode, ENDPOINTS)}
+    open_to_all = {path for path, status in statuses.items() if status < 400}
     assert {path.rstrip("/") for path in open_to_all} == set(re.findall(r"`(/.*?)`", listed[1]))
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="certificates are openssl's")
-def test_the_commands_for_tls_make_a_member_that_its_client_can_ask(tmp_path: Path) -> None:
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")
+def test_the_documented_tls_commands_work(tmp_path: Path) -> None:
     text = (DOCS / "security.md").read_text().partition("\n## TLS\n")[2].partition("\n## ")[0]
     blocks = re.findall(r"(?:^    .*\n)+", text, re.MULTILINE)
     clients, peers = lease_port(), lease_port()
-    for typed, here in (
+    for documented, local in (
         ("10.0.0.1", "127.0.0.1"),
         (":2379", f":{clients.port}"),
         (":2380", f":{peers.port}"),
         ("vard-http ", f"exec {sys.executable} -m vard_http "),
         ("curl ", "curl -sSf --retry 60 --retry-delay 1 --retry-all-errors "),
     ):
-        blocks = [block.replace(typed, here) for block in blocks]
+        blocks = [block.replace(documented, local) for block in blocks]
     certificates, member, client = blocks
     subprocess.run(["bash", "-ec", certificates], cwd=tmp_path, check=True, capture_output=True)
     with (tmp_path / "log").open("wb") as log:
         started = ["bash", "-c", member]
         process = subprocess.Popen(started, cwd=tmp_path, stdout=log, stderr=log)
     try:
-        asked = subprocess.run(["bash", "-c", client], cwd=tmp_path, capture_output=True)
+        result = subprocess.run(["bash", "-c", client], cwd=tmp_path, capture_output=True)
     finally:
         process.terminate()
         process.wait()
         clients.release()
         peers.release()
-    assert asked.stdout == b'{"health":"true"}', (asked.stderr, (tmp_path / "log").read_text())
+    assert result.stdout == b'{"health":"true"}', (result.stderr, (tmp_path / "log").read_text())
 
 
 def _without_a_user(server: Server, path: str) -> int:
@@ -104,6 +104,6 @@ def test_source_files_named_in_a_page_exist(page: str) -> None:
 
 @pytest.mark.smoke
 @pytest.mark.parametrize("page", ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"])
-def test_the_links_of_a_page_beside_the_site_lead_to_files(page: str) -> None:
+def test_the_links_of_top_level_pages_lead_to_files(page: str) -> None:
     links = re.findall(r"\]\((?!https?:)([^)#]+)", (ROOT / page).read_text())
     assert [link for link in links if not (ROOT / link).exists()] == []

@@ -1,4 +1,4 @@
-"""The example file has every setting that does something, and what is commented out can be used."""
+"""The example configuration file lists every effective setting with a valid value."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
 
 
 def settings() -> dict[str, str]:
-    """All that is or could be set in the file, by the names of the flags, as flags have it."""
+    """Returns the file's settings, including those commented out, as flag names and values."""
     text = (ROOT / "config" / "vard-http.example.yaml").read_text()
     uncommented = re.sub(r"^# ((  )?[a-z0-9-]+:( \S+)?)$", r"\1", text, flags=re.MULTILINE)
     found: dict[str, str] = {}
@@ -34,5 +34,5 @@ def test_the_example_has_every_setting_that_has_an_effect() -> None:
 
 
 @pytest.mark.parametrize("setting", ACTIVE, ids=lambda one: one.name)
-def test_a_value_of_the_example_is_one_that_its_flag_takes(setting: Setting) -> None:
+def test_each_value_of_the_example_is_valid(setting: Setting) -> None:
     setting.kind.parse(settings()[setting.name])

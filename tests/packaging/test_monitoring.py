@@ -1,4 +1,4 @@
-"""Alerts and the dashboard ask for what /metrics has, and each alert has its runbook."""
+"""The alerts and the dashboard query metrics that exist, and each alert has a runbook."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DASHBOARD = ROOT / "config" / "grafana" / "dashboards" / "vard-http.json"
 DATASOURCE = ROOT / "config" / "grafana" / "provisioning" / "datasources" / "prometheus.yaml"
 ALERTS_TEST = Path(__file__).parent / "data" / "alerts_test.yml"
 
-_OF_PROMETHEUS = {"up", "and", "or", "unless", "bool", "offset", "by", "without", "on", "ignoring"}
+_PROMQL_WORDS = {"up", "and", "or", "unless", "bool", "offset", "by", "without", "on", "ignoring"}
 _SAMPLES = {"histogram": ("_bucket", "_sum", "_count"), "counter": ("_total", ""), "gauge": ("",)}
 
 
@@ -40,20 +40,20 @@ def dashboard_expressions() -> Iterator[str]:
 
 
 def metrics_in(expression: str) -> set[str]:
-    """What is left of a PromQL expression without matchers, ranges, groupings and functions.
+    """Returns the metric names in a PromQL expression.
 
-    >>> sorted(metrics_in('sum by (le) (rate(a_bucket{job="b"}[5m])) / on (job) up offset 1h'))
-    ['a_bucket']
+    It removes matchers, ranges, groupings and functions, so that of `sum by (le)
+    (rate(a_bucket{job="b"}[5m])) / on (job) up offset 1h` only `a_bucket` remains.
     """
     text = re.sub(r"label_values\((.*), \w+\)", r"\1", expression)
     text = re.sub(r"\{[^}]*\}|\[[^]]*\]|offset \w+", " ", text)
     text = re.sub(r"\b(by|without|on|ignoring|group_left|group_right)\s*\([^)]*\)", " ", text)
-    return set(re.findall(r"\b[a-z_]\w*\b(?!\s*\()", text)) - _OF_PROMETHEUS
+    return set(re.findall(r"\b[a-z_]\w*\b(?!\s*\()", text)) - _PROMQL_WORDS
 
 
 @pytest.fixture(scope="module")
 def samples() -> set[str]:
-    """The names of the samples that a member may show."""
+    """Returns the names of the samples that a member can export."""
     with start_server("vard") as server, server.connect() as connection:
         text = connection.request("GET", "/metrics").body.decode()
     return {
@@ -64,17 +64,17 @@ def samples() -> set[str]:
 
 
 @pytest.mark.parametrize("rule", alerts(), ids=lambda rule: rule["alert"])
-def test_an_alert_asks_for_what_a_member_shows(rule: dict[str, Any], samples: set[str]) -> None:
+def test_an_alert_queries_exported_metrics(rule: dict[str, Any], samples: set[str]) -> None:
     assert metrics_in(rule["expr"]) - samples == set()
 
 
-def test_the_dashboard_asks_for_what_a_member_shows(samples: set[str]) -> None:
-    asked = set[str]().union(*map(metrics_in, dashboard_expressions()))
-    assert len(asked) > 25
-    assert asked - samples == set()
+def test_the_dashboard_queries_exported_metrics(samples: set[str]) -> None:
+    queried = set[str]().union(*map(metrics_in, dashboard_expressions()))
+    assert len(queried) > 25
+    assert queried - samples == set()
 
 
-def test_each_panel_of_the_dashboard_asks_the_provisioned_source() -> None:
+def test_each_panel_uses_the_provisioned_data_source() -> None:
     (source,) = yaml.safe_load(DATASOURCE.read_text())["datasources"]
     panels = [panel for panel in json.loads(DASHBOARD.read_text())["panels"] if "targets" in panel]
     assert {panel["datasource"]["uid"] for panel in panels} == {source["uid"]}
@@ -88,7 +88,7 @@ def test_each_alert_has_a_runbook_and_each_runbook_an_alert() -> None:
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="needs Debian's prometheus")
-def test_prometheus_makes_of_series_the_alerts_that_are_expected() -> None:
+def test_promtool_fires_the_expected_alerts() -> None:
     command = ["promtool", "test", "rules", str(ALERTS_TEST)]
-    done = subprocess.run(command, capture_output=True, text=True)
-    assert done.returncode == 0, done.stdout + done.stderr
+    result = subprocess.run(command, capture_output=True, text=True)
+    assert result.returncode == 0, result.stdout + result.stderr

@@ -1,4 +1,4 @@
-"""The site of `make docs`, read from disk as people do who have no server for it."""
+"""`make docs` builds a complete, self-contained site without broken links."""
 
 from __future__ import annotations
 
@@ -16,15 +16,17 @@ from tests.packaging.distributions import ROOT
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Built strictly, so that every bad link fails."""
-    place = tmp_path_factory.mktemp("site")
-    shutil.copy(ROOT / "mkdocs.yml", place)
-    shutil.copytree(ROOT / "docs", place / "docs")
-    client_reference.write(place / "docs" / "reference.md")
+    """Builds the site in strict mode, in which a broken link is an error."""
+    directory = tmp_path_factory.mktemp("site")
+    shutil.copy(ROOT / "mkdocs.yml", directory)
+    shutil.copytree(ROOT / "docs", directory / "docs")
+    client_reference.write(directory / "docs" / "reference.md")
     program = Path(sys.executable).with_name("zensical")
-    done = subprocess.run([program, "build", "--strict"], cwd=place, capture_output=True, text=True)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return place / "site"
+    result = subprocess.run(
+        [program, "build", "--strict"], cwd=directory, capture_output=True, text=True
+    )
+    assert result.returncode == 0, result.stdout + result.stderr
+    return directory / "site"
 
 
 def test_it_has_every_page_and_loads_nothing_from_elsewhere(site: Path) -> None:
@@ -35,7 +37,7 @@ def test_it_has_every_page_and_loads_nothing_from_elsewhere(site: Path) -> None:
     assert {url for page in pages for url in loaded.findall((site / page).read_text())} == set()
 
 
-def test_the_reference_has_what_the_clients_do(site: Path) -> None:
+def test_the_reference_lists_the_methods_of_the_clients(site: Path) -> None:
     text = (site / "reference.html").read_text()
     assert {
         name for name in ("create_in_order", "fencing_index", "attempts") if name not in text

@@ -1,4 +1,4 @@
-"""The unit file is one that systemd takes, and it lets the service do little."""
+"""systemd accepts the unit file, and the unit confines the service."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from vard_http.config import load
 UNIT = ROOT / "config" / "vard-http.service"
 EXAMPLE = ROOT / "config" / "vard-http.example.yaml"
 WORST_EXPOSURE = 15
-"""Tenths of systemd's points, of which 100 is a service that may do everything."""
+"""This is systemd's exposure score in tenths; an unconfined service scores 100."""
 
 needs_systemd = pytest.mark.skipif(
     shutil.which("systemd-analyze") is None, reason="needs Debian's systemd"
@@ -26,7 +26,7 @@ needs_systemd = pytest.mark.skipif(
 
 @pytest.fixture
 def installed(tmp_path: Path) -> Path:
-    """The unit with a program that is there."""
+    """Returns a copy of the unit whose ExecStart names a program that exists."""
     text = UNIT.read_text()
     command = re.search(r"^ExecStart=(\S+)", text, re.MULTILINE)
     assert command is not None
@@ -42,15 +42,15 @@ def analyze(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 @needs_systemd
 def test_systemd_finds_nothing_wrong_with_the_unit(installed: Path) -> None:
-    done = analyze("verify", "--man=no", str(installed))
-    assert (done.returncode, done.stderr) == (0, "")
+    result = analyze("verify", "--man=no", str(installed))
+    assert (result.returncode, result.stderr) == (0, "")
 
 
 @needs_systemd
-def test_the_service_is_exposed_to_little(installed: Path) -> None:
+def test_the_exposure_score_is_low(installed: Path) -> None:
     limit = f"--threshold={WORST_EXPOSURE}"
-    done = analyze("security", "--offline=yes", limit, str(installed))
-    assert done.returncode == 0, done.stdout
+    result = analyze("security", "--offline=yes", limit, str(installed))
+    assert result.returncode == 0, result.stdout
 
 
 def test_the_example_file_keeps_its_data_where_the_unit_may_write() -> None:

@@ -1,1 +1,2 @@
-"""What requests may cost, counted and not timed: a guard against slow growth of the hot path."""
+"""This package counts what a request costs (calls, SQL statements, system calls), without
+timing."""

@@ -1,4 +1,5 @@
-"""python -m tests.perf: count, and show what has changed; with --record make that the budget."""
+"""`python -m tests.perf` prints the counts beside budget.json; with --record it updates the
+file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Counts what one member does for a fixed script of requests."""
+"""This module counts the function calls and SQL statements of one member for fixed requests."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ RARE_HEARTBEATS: Final = Settings(heartbeat_interval=1000, election_timeout=10_0
 
 
 class Script(NamedTuple):
-    """`request` is sent on all of so many connections at once, round after round."""
+    """A Script sends `request` on each of `connections` connections concurrently, in rounds."""
 
     connections: int
     request: Callable[[int], bytes]
@@ -66,36 +66,39 @@ V3_SCRIPTS: Final[dict[str, tuple[str, Message]]] = {
     "gRPC Range, 64 at once": ("Range", RangeRequest(key=b"k", serializable=True)),
     "gRPC Txn, 64 at once": ("Txn", swap(b"k", bytes(100), Compare(key=b"none"), reads=True)),
 }
-"""Each call has a deadline of its own."""
+"""Each call has a different grpc-timeout, as a real client's calls do."""
 
 
 class Counts(NamedTuple):
-    """Per request: calls of functions in Python and in C, and SQLite's statements."""
+    """Counts holds the Python and C function calls and the SQL statements per request."""
 
     calls: float
     statements: float
 
 
 async def count_all() -> dict[str, Counts]:
-    """The counts of every script, by its name."""
-    async with running_replica(RARE_HEARTBEATS) as node, client_handler(make_service(node)) as site:
-        counts = {name: await _count(node, site, script) for name, script in SCRIPTS.items()}
+    """Returns the counts of every script, by its name."""
+    async with (
+        running_replica(RARE_HEARTBEATS) as replica,
+        client_handler(make_service(replica)) as handler,
+    ):
+        counts = {name: await _count(replica, handler, script) for name, script in SCRIPTS.items()}
         for name, script in V3_SCRIPTS.items():
-            async with server_of(node) as server:
+            async with server_of(replica) as server:
                 counts[name] = await _count_v3(V3Client(server=server), *script)
     return counts
 
 
-async def _count(node: ServerReplica, site: RequestHandler, script: Script) -> Counts:
-    clients = [Client(site) for _ in range(script.connections)]
+async def _count(replica: ServerReplica, handler: RequestHandler, script: Script) -> Counts:
+    clients = [Client(handler) for _ in range(script.connections)]
     # The first round fills the caches, as the first requests of a client do.
     await _round(clients, script)
     rounds = []
     for _ in range(REQUESTS // script.connections):
-        with _counted_statements(node.storage) as sql, _calls() as calls:
+        with _counted_statements(replica.storage) as sql, _calls() as calls:
             await _round(clients, script)
         rounds.append((calls[0] / script.connections, sql[0] / script.connections))
-    # The least: what time makes due in between depends on how busy the machine is.
+    # The minimum leaves out timers, whose number depends on the machine's load.
     return Counts(*(round(min(each), 3) for each in zip(*rounds, strict=True)))
 
 
@@ -110,15 +113,16 @@ async def _count_v3(client: V3Client, method: str, request: Message) -> Counts:
         calls.append(frame(DATA, END_STREAM, stream, body))
     client.send(frame(WINDOW_UPDATE, 0, 0, (1 << 30).to_bytes(4, "big")))
 
-    async def ask(first: int) -> None:
+    async def run_round(first: int) -> None:
         client.send(*calls[2 * first : 2 * first + 128])
         await until(lambda: client.grpc.http2.output.completed_responses == first + 64)
 
-    await ask(0)
-    # On a busy machine the calls of a round would be cut into several turns.
+    await run_round(0)
+    # On a busy machine the calls of a round would be split over several iterations of the event
+    # loop.
     with patch("vard_http.v3.rpc.grpc_connection.BURST_SECONDS", 60.0), _calls() as counted:
         for first in range(64, REQUESTS + 64, 64):
-            await ask(first)
+            await run_round(first)
     client.close()
     return Counts(round(counted[0] / REQUESTS, 1), 0.0)
 
@@ -133,7 +137,7 @@ async def _round(clients: list[Client], script: Script) -> None:
 
 @contextmanager
 def _calls() -> Iterator[list[int]]:
-    """Count the calls that code of the package makes, callbacks into it included."""
+    """Counts the calls made by the package's code, including callbacks into it."""
     counted = [0]
 
     def note(frame: FrameType, event: str, argument: object) -> None:
@@ -149,7 +153,7 @@ def _calls() -> Iterator[list[int]]:
 
 @contextmanager
 def _counted_statements(storage: Storage) -> Iterator[list[int]]:
-    """Only the storage's thread may set a trace: beside a statement, that would wait for ever."""
+    """Counts SQL statements. The trace is set on the storage thread, as another could deadlock."""
     counted, trace = [0], storage._database._connection.set_trace_callback
 
     def note(statement: str) -> None:
@@ -168,10 +172,10 @@ def _counted_statements(storage: Storage) -> Iterator[list[int]]:
 
 
 def read_budget() -> dict[str, Counts]:
-    """What was recorded."""
+    """Returns the recorded counts."""
     return {name: Counts(*counts) for name, counts in json.loads(BUDGET.read_text()).items()}
 
 
 def record(counts: dict[str, Counts]) -> None:
-    """Make `counts` the budget."""
+    """Writes `counts` to budget.json."""
     BUDGET.write_text(json.dumps(counts, indent=4) + "\n")

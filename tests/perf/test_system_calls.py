@@ -1,4 +1,4 @@
-"""A write on one connection costs each member so many system calls and not more."""
+"""A write on one connection costs each member a bounded number of system calls."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ REQUESTS: Final = 300
 LEADER: Final = {"fdatasync": 1.1, "write": 4.2, "pwrite64": 2.4}
 FOLLOWER: Final = {"fdatasync": 1.1, "write": 1.3, "pwrite64": 2.4}
 HEARTBEATS: Final = 20
-"""Writes a second that the leader's heartbeats to two followers cost, with or without requests."""
+"""The leader's heartbeats to two followers cost this many writes a second."""
 
 _CALL: Final = re.compile(r"\d+ +(\w+)\(")
 _WAKES: Final = re.compile(r" write\(\d+, .*, 8(\) += 8| <unfinished \.\.\.>)$")
@@ -44,8 +44,8 @@ def traced(server: Server, report: Path) -> Iterator[None]:
     command += ["-p", str(server.pid)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
         assert tracer.stderr is not None
-        if "attached" not in (said := tracer.stderr.readline()):
-            pytest.skip(f"strace cannot attach here: {said}")
+        if "attached" not in (message := tracer.stderr.readline()):
+            pytest.skip(f"strace cannot attach here: {message}")
         yield
         tracer.send_signal(signal.SIGINT)
 
@@ -56,9 +56,9 @@ def put(connection: Connection, number: int) -> None:
 
 
 def counts(report: Path) -> Counter[str]:
-    """Calls by name, but for the writes of 8 bytes by which a thread wakes the event loop.
+    """Counts calls by name, except the 8-byte writes with which a thread wakes the event loop.
 
-    Those depend on how busy the machine is.
+    The number of those depends on the machine's load.
     """
     lines = report.read_text(errors="replace").splitlines()
     called = (_CALL.match(line) for line in lines if not _WAKES.search(line))
@@ -67,14 +67,14 @@ def counts(report: Path) -> Counter[str]:
 
 @pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")
 @pytest.mark.parametrize("role", ["leader", "follower"])
-def test_a_write_keeps_to_its_system_calls(cluster: Cluster, role: str, tmp_path: Path) -> None:
+def test_a_write_stays_within_its_system_calls(cluster: Cluster, role: str, tmp_path: Path) -> None:
     leader, (follower, other) = cluster.leader(), cluster.followers()
     server, budget = (leader, LEADER) if role == "leader" else (follower, FOLLOWER)
     report = tmp_path / "strace"
     with leader.connect() as connection:
         put(connection, 0)
         if server is follower:
-            other.pause()  # else tracing makes it late, and it syncs many writes at once
+            other.pause()  # or the traced follower would lag and batch its syncs
         began = time.monotonic()
         with traced(server, report):
             for number in range(REQUESTS):
