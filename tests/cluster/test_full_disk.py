@@ -132,7 +132,7 @@ def test_a_member_without_a_free_byte_serves_reads_restarts_and_goes_on(disk: Pa
         assert attempt(server, "PUT", "more").status == 500
         (disk / "ballast").unlink()
         wait_until(lambda: attempt(server, "PUT", "more").status < 300, "a write succeeds")
-        assert server.log().count("the disk has room again") == 1
+        assert server.log().count("disk space is available again") == 1
         assert "Traceback" not in server.log()
         server.restart()
         assert (value_of(server, "more"), v3.get(server, "k0")) == ("", VALUE)

@@ -183,7 +183,7 @@ def test_clients_that_reset_their_connections_leave_no_trace(server: Server) -> 
             client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             client.sendall(requests[number % len(requests)])
     wait_until(lambda: watchers(server) == 0, "the watches are forgotten")
-    assert "an answer failed" not in server.log()
+    assert "response callback failed" not in server.log()
 
 
 def watchers(server: Server) -> int:

@@ -12,7 +12,7 @@ from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server
 from tests.harness.wire import open_watch
 from vard_http.raft import Settings
-from vard_http.replica.snapshotter import CATCH_UP_ENTRIES
+from vard_http.replica.settings import CATCH_UP_ENTRIES
 
 SNAPSHOT_COUNT = 500
 ENOUGH = CATCH_UP_ENTRIES + 2 * SNAPSHOT_COUNT

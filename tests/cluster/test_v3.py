@@ -14,7 +14,7 @@ from tests.cluster.transfers import begun_by, run
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import start_server
 from tests.harness.v3 import ask, encoded, get, put
-from vard_http.replica.snapshotter import CATCH_UP_ENTRIES
+from vard_http.replica.settings import CATCH_UP_ENTRIES
 
 SNAPSHOT_COUNT = 500
 

@@ -6,7 +6,7 @@ from typing import cast
 
 from vard_http.net.render import DateClock
 from vard_http.replica import ServerReplica
-from vard_http.replica.proposals import Callback
+from vard_http.replica.callbacks import Callback
 from vard_http.replica.quota import Quota
 from vard_http.replica.reads import ReadCallback
 from vard_http.replica.settings import ReplicaSettings

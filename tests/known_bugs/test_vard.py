@@ -28,7 +28,7 @@ from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import Crashes, after_restart, values
 from tests.known_bugs.members import GET, send_raw, single_member, write
 from tests.unit.httpapi.support import listening, make_service, running_replica
-from tests.unit.peer.test_members import Server
+from tests.unit.peer.support import Server
 from tests.unit.raft.support import THREE, drain_ready, leader, server
 from tests.unit.replica.support import put, until
 from vard_http.peer.outbound import MAX_BUFFER_BYTES
@@ -167,7 +167,7 @@ async def test_v6_a_large_packet_crashes_the_server() -> None:
     """
     large = AppendEntries(1, 0, 0, (Entry(1, 1, NORMAL, b"x" * (10 * MIB)),), 0)
     async with pair() as (one, two):
-        await one.say(2)
+        await one.send_probe(2)
         await two.received.get()
         one.transport.send([(2, large)])
         assert await asyncio.wait_for(two.received.get(), PATIENCE) == (1, large)
@@ -180,7 +180,7 @@ async def test_v7_after_a_failed_send_nothing_is_sent_any_more() -> None:
     """
     chunk = AppendEntries(1, 0, 0, (Entry(1, 1, NORMAL, b"x" * MIB),), 0)
     async with pair() as (one, two):
-        await one.say(2)
+        await one.send_probe(2)
         await two.received.get()
         peer = one.transport.peers[2]
         # Nothing is read until the event loop runs again, so the buffer fills up.
@@ -190,7 +190,7 @@ async def test_v7_after_a_failed_send_nothing_is_sent_any_more() -> None:
         async with asyncio.timeout(PATIENCE):
             message: AnyMessage = chunk
             while message == chunk:
-                await one.say(2)
+                await one.send_probe(2)
                 _, message = await two.received.get()
 
 

@@ -55,8 +55,8 @@ class Transport:
         make_context: Callable[[], ssl.SSLContext] = ssl.create_default_context,
     ) -> None:
         """`make_context` is called for each connection to an https URL."""
-        self.on_removed: Callable[[], None] = lambda: None
-        self.on_reply: Callable[[int, AnyMessage], None] = lambda source, message: None
+        self._on_removed: Callable[[], None] = lambda: None
+        self._on_reply: Callable[[int, AnyMessage], None] = lambda source, message: None
         self._cluster_id = cluster_id
         self._me = me
         self._make_context = make_context
@@ -68,6 +68,17 @@ class Transport:
         self.received_bytes: dict[int, int] = {}
         """By sender, over all connections."""
         self._closing: set[asyncio.Task[None]] = set()
+
+    def register_callbacks(
+        self, *, on_reply: Callable[[int, AnyMessage], None], on_removed: Callable[[], None]
+    ) -> None:
+        """Sets the receivers of what peers send back. The replica calls this when it is created.
+
+        `on_reply` receives the peer's id and each message that arrives on an outbound connection.
+        `on_removed` is called when a peer reports that this member was removed from the cluster.
+        """
+        self._on_reply = on_reply
+        self._on_removed = on_removed
 
     def set_peers(self, urls: Mapping[int, Sequence[str]], removed: Collection[int] = ()) -> None:
         """These servers, of which this one may be one, are the members; `removed` were once.
@@ -106,8 +117,8 @@ class Transport:
             node,
             urls,
             self._handshake_for,
-            lambda: self.on_removed(),
-            lambda message: self.on_reply(node, message),
+            lambda: self._on_removed(),
+            lambda message: self._on_reply(node, message),
             self._make_context,
         )
 

@@ -1,5 +1,13 @@
-"""A member at work; see `replica`."""
+"""This package runs one member of a cluster: it connects Raft to storage, peers and state machine.
 
+`replica.Replica` is the interface that the APIs use, and `start.start_replica` builds one from the
+configuration. `loop` decides when the member works, and `ready` in which order it persists, sends
+and applies what the Raft core produces.
+"""
+
+from vard_http.replica.callbacks import Callback as Callback
+from vard_http.replica.callbacks import await_callback as await_callback
+from vard_http.replica.callbacks import run_callback as run_callback
 from vard_http.replica.errors import DiskFull as DiskFull
 from vard_http.replica.errors import MemberConflict as MemberConflict
 from vard_http.replica.errors import MemberRemoved as MemberRemoved
@@ -12,6 +20,5 @@ from vard_http.replica.metrics import REQUEST_BUCKETS_SECONDS as REQUEST_BUCKETS
 from vard_http.replica.metrics import Histogram as Histogram
 from vard_http.replica.metrics import Latency as Latency
 from vard_http.replica.metrics import Rate as Rate
-from vard_http.replica.proposals import await_callback as await_callback
 from vard_http.replica.start import ServerReplica as ServerReplica
 from vard_http.replica.start import start_replica as start_replica

@@ -1,53 +1,74 @@
-"""Proposals of other servers, and changes of members, are looked at before they are appended."""
+"""This module validates forwarded proposals and membership changes before they enter the log.
 
-from __future__ import annotations
+An entry that members cannot apply would stop all of them, so the check has to come first.
+"""
 
 from collections import deque
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Sequence
 
 import msgspec
 import structlog
 
-from vard_http import raft
-from vard_http.raft import CONFIGURATION, NORMAL, Change, Proposal, Propose
+from vard_http.raft import (
+    CONFIGURATION,
+    NORMAL,
+    Change,
+    Proposal,
+    Propose,
+    Raft,
+    decode_change,
+    encode_change,
+)
+from vard_http.replica.leadership import Leadership
 from vard_http.replica.membership import filter_admissible
-from vard_http.statemachine import REQUEST_NUMBER_BYTES, UnknownCommand, decode_change_context
-
-if TYPE_CHECKING:
-    from vard_http.replica.replica import Replica
-    from vard_http.statemachine import Machine
+from vard_http.statemachine import (
+    REQUEST_NUMBER_BYTES,
+    Machine,
+    UnknownCommand,
+    decode_change_context,
+)
 
 log = structlog.get_logger("node")
 
 
 class Admission:
-    """Lets into the log what every member can apply, and changes that fit the members as they are.
+    """Admits only commands that every member can apply, and membership changes that are not stale.
 
-    `patience` is for how many seconds proposals of others are kept through a change of leader:
-    theirs is the time-out.
+    Proposals that peers forward during an election are held for up to `hold_seconds`. After that
+    they are dropped, and the member that forwarded them times them out.
     """
 
-    def __init__(self, replica: Replica[Machine], hold_seconds: float) -> None:
-        self._replica = replica
-        self._machine = replica.machine
-        self._raft = replica.raft
+    def __init__(
+        self,
+        *,
+        me: int,
+        raft: Raft,
+        machine: Machine,
+        leadership: Leadership,
+        schedule: Callable[[], None],
+        hold_seconds: float,
+    ) -> None:
+        self._me = me
+        self._raft = raft
+        self._machine = machine
+        self._leadership = leadership
+        self._schedule = schedule
         self._hold_seconds = hold_seconds
         self.changes: list[Proposal] = []
-        """This member's, until the next `offer`."""
+        """This member's own membership changes wait here for the next `flush`."""
         self.forwarded: deque[tuple[float, Propose]] = deque()
-        """What others passed on while there was no leader, and when."""
+        """Proposals of peers wait here for a leader, each with the time of its arrival."""
 
     def propose_change(self, change: Change) -> None:
-        """Have a change of members made; it is lost if there is no leader who can make it now."""
-        self.changes.append(Proposal(CONFIGURATION, raft.encode_change(change)))
-        self._replica.schedule()
+        """Queues a membership change. It is dropped if no leader can accept it right away."""
+        self.changes.append(Proposal(CONFIGURATION, encode_change(change)))
+        self._schedule()
 
     def receive(self, source: int, message: Propose, now: float) -> None:
-        """Another server passes proposals on."""
+        """Handles proposals that the peer `source` has forwarded, and drops the invalid ones."""
         proposals = [proposal for proposal in message.proposals if self._is_valid(proposal)]
         if len(proposals) < len(message.proposals):
-            log.warning("a peer proposed what is no command", peer=f"{source:x}")
+            log.warning("dropped an invalid proposal from a peer", peer=f"{source:x}")
         message = Propose(tuple(self._filter_admissible(proposals)))
         if self._raft.accepts_proposals:
             self._raft.step(source, message)
@@ -55,32 +76,35 @@ class Admission:
             self.forwarded.append((now, message))
 
     def flush(self, now: float) -> None:
-        """Give the core what it takes."""
-        waiting = self.forwarded
-        while waiting and now - waiting[0][0] > self._hold_seconds:
-            waiting.popleft()
-        in_reach = self._replica.leadership.leader_reachable
-        while waiting and in_reach:
-            self._raft.step(self._replica.me, waiting.popleft()[1])
+        """Passes the queued proposals and changes to the Raft core if the leader is reachable."""
+        forwarded = self.forwarded
+        while forwarded and now - forwarded[0][0] > self._hold_seconds:
+            forwarded.popleft()
+        reachable = self._leadership.leader_reachable
+        while forwarded and reachable:
+            _, message = forwarded.popleft()
+            self._raft.step(self._me, message)
         if self.changes:
-            if in_reach:
+            if reachable:
                 self._raft.propose(self._filter_admissible(self.changes))
+            # Reconfiguration validates and proposes a dropped change again.
             self.changes = []
 
     def _is_valid(self, proposal: Proposal) -> bool:
-        """Whether this is a command or a change: in the log, anything else would end members."""
+        """Returns whether `proposal` is a well-formed command or membership change."""
         try:
             if proposal.kind == NORMAL:
                 self._machine.check(proposal.data[REQUEST_NUMBER_BYTES:])
             else:
-                decode_change_context(raft.decode_change(proposal.data).context)
+                decode_change_context(decode_change(proposal.data).context)
         except (UnknownCommand, ValueError, msgspec.MsgspecError, RecursionError):
             return False
         return proposal.kind in (NORMAL, CONFIGURATION)
 
     def _filter_admissible(self, proposals: Sequence[Proposal]) -> Sequence[Proposal]:
-        """What a leader may append of what was proposed; others leave that to the leader."""
-        if not self._raft.is_leader or all(p.kind == NORMAL for p in proposals):
+        """Returns the proposals that a leader may append. A follower leaves this to the leader."""
+        if not self._raft.is_leader or all(proposal.kind == NORMAL for proposal in proposals):
             return proposals
-        changed_at = None if self._raft.change_pending else self._machine.cluster.changed_at
-        return filter_admissible(proposals, changed_at, self._raft.is_in_sync)
+        # Raft allows one membership change at a time.
+        basis = None if self._raft.change_pending else self._machine.cluster.changed_at
+        return filter_admissible(proposals, basis, self._raft.is_in_sync)

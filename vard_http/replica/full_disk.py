@@ -1,157 +1,191 @@
-"""What a member does from a write that finds no room on the disk until one succeeds again.
+"""This module keeps a member running from the moment its disk is full until a write succeeds.
 
-The write was rolled back, so it can be repeated. It is first repeated at once, after a checkpoint,
-which lets the write-ahead log reuse its file. If that fails too, the disk is full:
+The failed write was rolled back, so it can be retried. The first retry is immediate and follows a
+checkpoint, which lets SQLite's write-ahead log reuse its file. If that retry also fails, the member
+behaves as follows:
 
 | | the only voter | a member of a larger cluster |
 | --- | --- | --- |
-| the core | is not stepped; it still leads | is not stepped; it gives up leading and following |
-| messages of peers | are dropped | are dropped; the leader sends them again later |
+| Raft core | is not stepped; stays leader | is not stepped; stops leading or following |
+| peer messages | are dropped | are dropped; the leader resends them later |
 | writes | fail with DiskFull | fail with DiskFull |
 | linearizable reads | are served | fail with DiskFull |
-| other reads | are served | are served, from the state that it has |
+| other reads | are served | are served from the member's current state |
 
-Between two attempts the storage is free for reads. The write that was cut short stays in the core's
-log, so its clients, who were told of an error, may see it take effect later, as after a timeout.
+Reads can use the storage between two retries. The entries of the failed write stay in the core's
+log, so a client that received an error may see its write take effect later, as after a timeout.
 """
 
 import math
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import structlog
 
-from vard_http.raft import ReadState, Ready, suspension
+from vard_http.peer import Transport
+from vard_http.raft import Raft, ReadState, Ready, suspension
+from vard_http.replica.admission import Admission
+from vard_http.replica.callbacks import run_callback
+from vard_http.replica.clock import Clock
 from vard_http.replica.errors import DiskFull
-from vard_http.replica.proposals import run_callback
-from vard_http.replica.reads import READ_BATCH_SECONDS
-from vard_http.replica.ready import ReplicaReadyHandler, StorageWriter
-from vard_http.storage import StorageFull
-
-if TYPE_CHECKING:
-    from vard_http.replica.replica import Replica
-    from vard_http.statemachine import Machine
+from vard_http.replica.leadership import Leadership
+from vard_http.replica.metrics import Metrics
+from vard_http.replica.proposals import Proposals
+from vard_http.replica.quota import Quota
+from vard_http.replica.reads import READ_BATCH_SECONDS, LinearizableReads
+from vard_http.replica.ready_handler import ReplicaReadyHandler
+from vard_http.replica.writer import StorageWriter
+from vard_http.storage import Storage, StorageFull
 
 log = structlog.get_logger("node")
 
 RETRY_SECONDS: Final = 0.5
 
 RecoveredCallback = Callable[[Ready | None, float, BaseException | None], None]
-"""Gets the Ready that is durable now, for how many seconds the disk was full, and None; or last an
-error that is final."""
+"""A RecoveredCallback receives the retried Ready, the seconds for which the disk was full, and
+None if the write has succeeded or else the fatal error that ended the retries."""
 
 
 class FullDiskHandler:
-    """Takes the place of the turns while it is `active`."""
+    """A FullDiskHandler replaces the normal Ready cycle while it is `active`."""
 
     def __init__(
         self,
-        replica: "Replica[Machine]",
-        execution: ReplicaReadyHandler,
+        *,
+        clock: Clock,
+        raft: Raft,
+        storage: Storage,
         writer: StorageWriter,
+        quota: Quota,
+        transport: Transport,
+        metrics: Metrics,
+        leadership: Leadership,
+        admission: Admission,
+        proposals: Proposals,
+        reads: LinearizableReads,
+        handler: ReplicaReadyHandler,
         wake: Callable[[], None],
-        recovered: RecoveredCallback,
     ) -> None:
-        """`wake` has `turn` called soon, whether or not a turn was scheduled during a write."""
+        """`wake` requests a call of `run_cycle`, even if a cycle was requested during a write."""
         self.active = False
         self.since: float | None = None
-        """When the disk was found full, in monotonic() seconds; None if it is not."""
+        """This is the monotonic() time at which the disk was found full, or None if it is not."""
         self.next_attempt = 0.0
-        self._replica = replica
-        self._execution = execution
+        self._clock = clock
+        self._raft = raft
+        self._storage = storage
         self._writer = writer
+        self._quota = quota
+        self._transport = transport
+        self._metrics = metrics
+        self._leadership = leadership
+        self._admission = admission
+        self._proposals = proposals
+        self._reads = reads
+        self._handler = handler
         self._wake = wake
-        self._on_recovered = recovered
         self._ready: Ready | None = None
+        self._on_recovered: RecoveredCallback = lambda ready, seconds, error: None
 
-    def recover(self, ready: Ready | None) -> None:
-        """A write has found no room: that of `ready`, or without one a write between turns."""
-        self.active, self._ready = True, ready
+    def recover(self, ready: Ready | None, on_recovered: RecoveredCallback) -> None:
+        """Retries a write that raised StorageFull, and calls `on_recovered` when retrying ends.
+
+        `ready` is None if the write was not that of a Ready, for example a slice of a snapshot.
+        """
+        self.active = True
+        self._ready = ready
+        self._on_recovered = on_recovered
         self._retry_write()
 
     def run_cycle(self, now: float) -> None:
-        """Answer all who wait, and try the write again if that is due."""
-        replica = self._replica
-        if self._execution.unapplied:
-            self._execution.apply_pending()
-        if self._execution.unapplied and not self._execution.pending_snapshot:
-            self._wake()
-        replica.admission.changes.clear()
-        for waiting in replica.proposals.pop_expired(math.inf):
-            replica.metrics.proposals_failed += 1
-            run_callback(waiting.done, DiskFull())
+        """Completes or fails all waiting requests, and retries the write if a retry is due."""
+        handler = self._handler
+        if handler.unapplied:
+            handler.apply_pending()
+        if handler.unapplied and not handler.pending_snapshot:
+            self._wake()  # A long command has more slices.
+        self._admission.changes.clear()
+        for proposal in self._proposals.pop_expired(math.inf):
+            self._metrics.proposals_failed += 1
+            run_callback(proposal.done, DiskFull())
         self._serve_reads(now)
         if now >= self.next_attempt:
             self._retry_write()
 
+    def stop(self) -> None:
+        """Stops retrying. The result of a retry that is in progress is ignored."""
+        self.active = False
+
     def _serve_reads(self, now: float) -> None:
-        replica, reads = self._replica, self._replica.reads
-        if not replica.is_leader:
+        """Serves the waiting linearizable reads on the only voter, and fails them elsewhere."""
+        reads = self._reads
+        if not self._raft.is_leader:
             for read in list(reads.pop_expired(math.inf)):
-                replica.metrics.reads_failed += 1
+                self._metrics.reads_failed += 1
                 run_callback(read.done, DiskFull())
             return
-        # Only the one voter still leads here, and nothing is committed without it.
+        # A member that still leads here is the only voter. Nothing can be committed without it,
+        # so its commit index is current and needs no confirmation by a quorum.
         for context in list(reads.contexts_to_request(now + READ_BATCH_SECONDS, math.inf)):
-            reads.confirm(ReadState(context, replica.raft.commit_index))
-        for read in list(reads.pop_ready(self._execution.applied)):
+            reads.confirm(ReadState(context, self._raft.commit_index))
+        for read in list(reads.pop_ready(self._handler.applied)):
             run_callback(read.done, None)
 
     def _retry_write(self) -> None:
         self._writer.run(partial(self._write, self._ready), self._on_retry_done)
 
     def _write(self, ready: Ready | None) -> None:
-        self._replica.storage.checkpoint()
+        self._storage.checkpoint()
         if ready is not None:
             self._writer.persist(ready)
-
-    def stop(self) -> None:
-        """Do nothing more, not even when an attempt that is under way ends."""
-        self.active = False
 
     def _on_retry_done(self, error: BaseException | None) -> None:
         if not self.active:
             return
         try:
             if error is None:
-                error = self._execution.resume_install()
+                error = self._handler.resume_install()
             if isinstance(error, StorageFull):
                 self._wait_for_space(error)
                 return
         except Exception as failure:
             error = failure
         seconds = 0.0
+        # `since` is still None if the immediate retry has succeeded.
         if error is None and self.since is not None:
-            seconds = self._replica.clock.monotonic() - self.since
-            self._replica.quota.disk_full = False
-            log.info("the disk has room again: this member resumes", seconds=round(seconds, 1))
-        ready, self._ready = self._ready, None
-        self.active, self.since = False, None
+            seconds = self._clock.monotonic() - self.since
+            self._quota.disk_full = False
+            log.info("disk space is available again: resuming", seconds=round(seconds, 1))
+        ready = self._ready
+        self._ready = None
+        self.active = False
+        self.since = None
         self._on_recovered(ready, seconds, error)
 
     def _wait_for_space(self, error: StorageFull) -> None:
-        replica = self._replica
-        now = replica.clock.monotonic()
+        """Sets the time of the next retry. After the first failure it also suspends the member."""
+        now = self._clock.monotonic()
         self.next_attempt = now + RETRY_SECONDS
         if self.since is None:
             self.since = now
-            replica.quota.disk_full = True
-            log.error(
-                "the disk is full: this member writes nothing until there is room", cause=str(error)
-            )
+            self._quota.disk_full = True
+            log.error("the disk is full: suspending writes until space is freed", cause=str(error))
             self._suspend()
         self._wake()
 
     def _suspend(self) -> None:
-        replica, state = self._replica, self._replica.raft.state
+        """Withdraws the member from the cluster, or prepares the only voter to serve reads."""
+        state = self._raft.state
         if suspension.leads_alone(state):
-            # After a start, the end of the log is not known to be committed, and reads need it.
-            earlier = []
+            # After a restart, the tail of the log is not yet known to be committed, but reads
+            # must see it. The entries are taken from the Ready so that they are applied once.
+            committed = []
             if self._ready is not None:
-                earlier, self._ready.committed = self._ready.committed, []
-            self._execution.apply([*earlier, *suspension.commit_alone(state)])
+                committed = self._ready.committed
+                self._ready.committed = []
+            self._handler.apply([*committed, *suspension.commit_alone(state)])
         else:
-            replica.transport.send(suspension.withdraw(state))
-        if state.leader_id != replica.leadership.leader:
-            replica.leadership.record_change()
+            self._transport.send(suspension.withdraw(state))
+        if state.leader_id != self._leadership.leader:
+            self._leadership.record_change()

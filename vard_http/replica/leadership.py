@@ -1,93 +1,112 @@
-"""Who leads, as far as this member knows, and the hand-over to another."""
+"""This module tracks which member is the leader, and transfers leadership to another member."""
 
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import Final
 
 import structlog
 
 from vard_http.config.identity import format_id
-from vard_http.raft import NOBODY
+from vard_http.peer import Transport
+from vard_http.raft import NOBODY, Raft
+from vard_http.replica.clock import Clock
 from vard_http.replica.errors import ReplicaError
-
-if TYPE_CHECKING:
-    from vard_http.replica.replica import Replica
-    from vard_http.statemachine import Machine
+from vard_http.replica.metrics import Metrics
 
 log = structlog.get_logger("node")
 
+_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
+
 
 class Leadership:
-    """Notices each change of the leader after the turn in which it came about.
+    """Records each leader change at the end of the Ready cycle in which it happened."""
 
-    `elected` is when the latest leader was noticed, in monotonic() seconds, `noticed` the same in
-    nanoseconds since 1970. `observers` are called after each change, also when there is none.
-    """
-
-    def __init__(self, replica: "Replica[Machine]") -> None:
-        self.elected_at = 0.0
-        self.elected_at_ns = replica.clock.time_ns()
-        self.observers: list[Callable[[], None]] = []
+    def __init__(
+        self,
+        *,
+        me: int,
+        clock: Clock,
+        raft: Raft,
+        transport: Transport,
+        metrics: Metrics,
+        schedule: Callable[[], None],
+        election_timeout: float,
+    ) -> None:
         self.leader = NOBODY
-        self._replica = replica
-        self._raft = replica.raft
-        self._election_timeout = replica.settings.election_timeout
+        self.elected_at = 0.0
+        """This member learned of the latest leader at this monotonic() time."""
+        self.elected_at_ns = clock.time_ns()
+        """This is the same moment in nanoseconds since 1970."""
+        self._me = me
+        self._clock = clock
+        self._raft = raft
+        self._transport = transport
+        self._metrics = metrics
+        self._schedule = schedule
+        self._election_timeout = election_timeout
+        self._observers: list[Callable[[], None]] = []
         self._transferred: asyncio.Future[None] | None = None
+
+    def add_observer(self, observer: Callable[[], None]) -> None:
+        """Calls `observer` after every leader change, including the loss of the leader."""
+        self._observers.append(observer)
 
     @property
     def leader_reachable(self) -> bool:
-        """Whether proposals can be passed on; those sent towards a dead leader would be lost."""
-        raft, replica = self._raft, self._replica
+        """Returns whether proposals can reach a leader. Those sent to a dead leader are lost."""
+        raft = self._raft
         leader = raft.leader_id
-        return raft.accepts_proposals and (
-            leader == replica.me or replica.transport.can_send(leader)
-        )
+        return raft.accepts_proposals and (leader == self._me or self._transport.can_send(leader))
 
     def record_change(self) -> None:
-        """The core follows another leader, or none."""
+        """Records that the Raft core has a different leader, or none, and notifies observers."""
         raft = self._raft
-        lost, self.leader = self.leader, raft.leader_id
-        now = self._replica.clock.time_ns()
-        silence = 0
-        if self.leader == NOBODY and lost != raft.state.me:
-            silence = raft.state.now - raft.state.leader_contact
-        self._replica.metrics.leaders.append((now - silence * 1_000_000, raft.term, self.leader))
+        previous = self.leader
+        self.leader = raft.leader_id
+        now = self._clock.time_ns()
+        changed_at = now
+        if self.leader == NOBODY and previous != raft.state.me:
+            # The loss of a leader is dated to the last message from it.
+            silent_ms = raft.state.now - raft.state.leader_contact
+            changed_at -= silent_ms * _NANOSECONDS_PER_MILLISECOND
+        self._metrics.leaders.append((changed_at, raft.term, self.leader))
         if self.leader != NOBODY:
-            self._replica.metrics.leader_changes += 1
-            self.elected_at = self._replica.clock.monotonic()
+            self._metrics.leader_changes += 1
+            self.elected_at = self._clock.monotonic()
             self.elected_at_ns = now
-        others = self.leader != NOBODY and not raft.is_leader
-        if others and self._transferred is not None and not self._transferred.done():
+        peer_leads = self.leader != NOBODY and not raft.is_leader
+        if peer_leads and self._transferred is not None and not self._transferred.done():
             self._transferred.set_result(None)
-        for observer in self.observers:
+        for observer in self._observers:
             observer()
         log.info("leader", id=format_id(self.leader), term=raft.term)
 
     async def transfer(self, to: int | None = None) -> bool:
-        """Have another voter lead, the most advanced one unless named.
+        """Transfers leadership to the voter `to`, by default to the one with the longest log.
 
-        Whether it does so within an election timeout; False too if this member does not lead, or
-        hears from none who could.
+        Returns whether that succeeded within an election timeout. Returns False immediately if this
+        member is not the leader, or has no contact with a suitable voter.
         """
         raft = self._raft
         if not raft.is_leader or raft.transfer_leadership(to) == NOBODY:
             return False
         if self._transferred is None or self._transferred.done():
             self._transferred = asyncio.get_running_loop().create_future()
-        self._replica.schedule()
-        handed_over = asyncio.shield(self._transferred)
+        self._schedule()
+        # Concurrent callers share the future, so the timeout of one must not cancel it.
+        transferred = asyncio.shield(self._transferred)
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(handed_over, self._election_timeout)
+            await asyncio.wait_for(transferred, self._election_timeout)
         return to in (None, raft.leader_id) and not raft.is_leader
 
     def timeout_error(self, started: float) -> ReplicaError:
-        """What is told to who has waited since `started`, with etcd's cause (contract 11)."""
+        """Returns etcd's timeout error for a request that began at `started` (v2 contract 11)."""
         cause = b"etcdserver: request timed out"
         if self.elected_at - 2 * self._election_timeout < started < self.elected_at:
             cause += b", possibly due to previous leader failure"
         elif self.leader != NOBODY and not self._raft.is_leader:
-            since = self._replica.transport.active_since(self.leader)
-            if since is None or since > started:
+            connected_since = self._transport.active_since(self.leader)
+            if connected_since is None or connected_since > started:
                 cause += b", possibly due to connection lost"
         return ReplicaError(cause)

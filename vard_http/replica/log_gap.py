@@ -12,8 +12,8 @@ from typing import Final
 
 import structlog
 
+from vard_http.replica.callbacks import await_callback
 from vard_http.replica.errors import ReplicaError
-from vard_http.replica.proposals import await_callback
 from vard_http.replica.start import ServerReplica
 from vard_http.statemachine import ApplierCommand, UnsupportedByCluster
 from vard_http.v3.mvcc.commands import KIND_V3, encode_command

@@ -1,156 +1,167 @@
-"""When a member works: in turns, whenever something has come in or the time for something is there.
+"""This module is the main loop of a member. It runs a Ready cycle when input or a timer is due.
 
-A turn collects every input that is waiting, steps the core (`raft.Raft`) with it, and carries out
-what the core wants, in the order that `turn` tells. Batches come from this shape: while one turn
-runs, the inputs of the next one gather.
+A cycle steps the Raft core with all queued input, then processes the core's output in the order
+that `ready` defines. Batching follows from this: the input of the next cycle accumulates while the
+current one runs.
 
-| state | how it comes about | what may happen in it |
+| state | entered when | what happens in it |
 | --- | --- | --- |
-| idle | all is done | an input or the alarm schedules a turn |
-| scheduled | `schedule` | inputs gather until the event loop comes to the turn |
-| at work | `_run_cycle`, `_written` | the steps of `turn`; clients are called back, and may
-propose |
-| writing | a thread writes what the core wants | inputs gather, reads are served, time-outs |
-| | | told; the core is not stepped: a leader whose disk is stuck is silent, and is replaced |
-| disk full | a write finds no room | `full_disk` answers clients and repeats the write |
-| stopped | `stop`, or an error in a turn | nothing: no answer, no message, no write |
+| idle | no work is left | input or the timer schedules a cycle |
+| scheduled | a cycle is requested | input accumulates until the event loop starts the cycle |
+| running | `_run_cycle`, `_on_written` | the steps of `ready`; client callbacks may propose |
+| writing | the storage thread has a job | input accumulates, reads are served, requests time out |
+| disk full | a write raises StorageFull | `full_disk` responds to clients and retries the write |
+| stopped | `stop`, or an error in a cycle | nothing: no response, no message and no write |
 
-What must never happen: that a turn runs while a thread writes or after an error; that a stranger's
-bytes raise within a turn: they are refused before (`admission`).
+The core is not stepped during a write. So a leader whose disk hangs sends no heartbeats, and the
+others replace it.
+
+Two rules must hold. No cycle runs during a write or after an error. And untrusted input never
+raises inside a cycle, because `admission` rejects it first.
 """
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from vard_http.raft import AnyMessage, AppendEntries, AppendEntriesReply, Propose, Ready
+from vard_http.peer import Transport
+from vard_http.raft import AnyMessage, AppendEntries, AppendEntriesReply, Propose, Raft, Ready
+from vard_http.replica.admission import Admission
+from vard_http.replica.callbacks import run_callback
+from vard_http.replica.clock import Clock
 from vard_http.replica.full_disk import FullDiskHandler
-from vard_http.replica.proposals import run_callback
-from vard_http.replica.ready import ReplicaReadyHandler, StorageWriter, finish_ready, process_ready
-from vard_http.replica.settings import DeadlineTimer
-from vard_http.statemachine import MORE_DUE
+from vard_http.replica.leadership import Leadership
+from vard_http.replica.metrics import Metrics, Traffic
+from vard_http.replica.proposals import Proposals
+from vard_http.replica.quota import Quota
+from vard_http.replica.reads import LinearizableReads
+from vard_http.replica.ready import finish_ready, process_ready
+from vard_http.replica.ready_handler import ReplicaReadyHandler
+from vard_http.replica.reconfiguration import Reconfiguration
+from vard_http.replica.scheduler import CycleScheduler
+from vard_http.replica.settings import ReplicaSettings
+from vard_http.replica.snapshotter import Snapshotter
+from vard_http.replica.timer import DeadlineTimer
+from vard_http.replica.writer import StorageWriter
+from vard_http.statemachine import MORE_DUE, Machine
 from vard_http.storage import StorageFull
 
-if TYPE_CHECKING:
-    from vard_http.replica.replica import Replica
-    from vard_http.replica.snapshotter import Snapshotter
-    from vard_http.statemachine import Machine
-
 READ_RETRY_SECONDS: Final = 0.5
+"""A ReadIndex request is repeated if it has had no reply for this long."""
+
 HOUSEKEEPING_INTERVAL_SECONDS: Final = 1.0
+"""Round-trip times, free disk space and storage maintenance are checked at this interval."""
+
 TIMEOUT_CHECK_INTERVAL_SECONDS: Final = 0.1
-"""How often time-outs are looked for."""
+"""Waiting requests are checked for timeouts at this interval."""
 
 LEADER_TICK_INTERVAL_SECONDS: Final = 0.5
-"""How often a leader asks the machine what is due."""
+"""A leader proposes the state machine's due commands, such as key expiry, at this interval."""
 
 STALL_THRESHOLD_SECONDS: Final = 0.1
-"""What a turn takes beyond that does not count on the core's clock."""
+"""The time that a cycle takes beyond this does not count on the Raft core's clock."""
 
 CYCLE_BUDGET_SECONDS: Final = 0.02
-"""A turn that takes longer lets others have the event loop in between."""
+"""A cycle that has run for this long yields to the event loop before its next Ready."""
 
 
 class RaftLoop:
-    """Runs the turns of `replica`, and whatever else uses its storage in between.
+    """A RaftLoop runs a member's Ready cycles, and storage maintenance between them.
 
-    `finished` ends with the first error in a turn.
+    The first error in a cycle stops the loop and becomes the exception of the `finished` future.
     """
 
     def __init__(
-        self, replica: "Replica[Machine]", applied: int, snapshotting: "Snapshotter"
+        self,
+        *,
+        settings: ReplicaSettings,
+        clock: Clock,
+        raft: Raft,
+        machine: Machine,
+        scheduler: CycleScheduler,
+        writer: StorageWriter,
+        handler: ReplicaReadyHandler,
+        full_disk: FullDiskHandler,
+        snapshotter: Snapshotter,
+        quota: Quota,
+        transport: Transport,
+        traffic: Traffic,
+        metrics: Metrics,
+        leadership: Leadership,
+        admission: Admission,
+        proposals: Proposals,
+        reads: LinearizableReads,
+        reconfiguration: Reconfiguration,
+        finished: asyncio.Future[None],
     ) -> None:
-        """The replica's machine holds the state after entry `applied`."""
-        self._loop = asyncio.get_running_loop()
-        self._replica = replica
-        self._raft = replica.raft
-        self._clock = replica.clock
-        self._snapshotting = snapshotting
-        self.writer = StorageWriter(replica.storage, replica.metrics)
-        self.handler = ReplicaReadyHandler(
-            replica, applied, snapshotting, self.writer, self._on_written
-        )
-        self._full_disk = FullDiskHandler(
-            replica, self.handler, self.writer, self._wake, self._on_disk_recovered
-        )
-        self.finished: asyncio.Future[None] = self._loop.create_future()
+        self._settings = settings
+        self._clock = clock
+        self._raft = raft
+        self._machine = machine
+        self._scheduler = scheduler
+        self._writer = writer
+        self._handler = handler
+        self._full_disk = full_disk
+        self._snapshotter = snapshotter
+        self._quota = quota
+        self._transport = transport
+        self._traffic = traffic
+        self._metrics = metrics
+        self._leadership = leadership
+        self._admission = admission
+        self._proposals = proposals
+        self._reads = reads
+        self._reconfiguration = reconfiguration
+        self._finished = finished
+
         self.stopped = False
-        self.next_leader_tick = 0.0
-        """When to ask the machine again what is due, as leader."""
         self._inbox: list[tuple[int, AnyMessage]] = []
-        self._timer = DeadlineTimer(self._clock, self._on_timer)
-        self._scheduled = False
+        self._timer = DeadlineTimer(clock, self._on_timer)
         self._next_timeout_check = 0.0
         self._next_housekeeping = 0.0
         self._cycle_started = 0.0
         self._stalled_seconds = 0.0
-        """Seconds of long turns, in which nothing was received; see `raft_time_ms`."""
+        """This is the total time in which no message could be received; see `raft_time_ms`."""
 
-    def schedule(self) -> None:
-        """Have a turn run once all inputs that are here already have been noted."""
-        if not self._scheduled:
-            self._scheduled = True
-            self._start_if_idle()
-
-    def _start_if_idle(self) -> None:
-        """Have the scheduled turn run, unless a thread writes: then it begins after that."""
-        if self._scheduled and not self.writer.busy:
-            self._loop.call_soon(self._run_cycle)
-
-    def _wake(self) -> None:
-        """Have a turn run, now that the thread has ended its job."""
-        self._scheduled = True
-        self._start_if_idle()
-
-    def _on_timer(self) -> None:
-        """Something is due: while a thread writes only to tell those who have waited too long."""
-        if not self.writer.busy:
-            self.schedule()
-        elif not self.stopped:
-            self._expire_requests(self._clock.monotonic())
-            self._timer.set_if_idle(TIMEOUT_CHECK_INTERVAL_SECONDS)
+        scheduler.register_cycle(self._run_cycle)
+        handler.register_written_callback(self._on_written)
 
     def receive(self, source: int, message: AnyMessage) -> None:
-        """A message from another server."""
+        """Queues a message from the peer `source` for the next cycle."""
         self._inbox.append((source, message))
-        self.schedule()
+        self._scheduler.schedule()
 
     def stop(self) -> None:
-        """No turn runs from here on."""
+        """Stops the loop permanently."""
         self.stopped = True
         self._full_disk.stop()
         self._timer.cancel()
 
     def raft_time_ms(self) -> int:
-        """The core's clock, in milliseconds. It stands still during long turns.
+        """Returns the time of the Raft core's clock, which pauses during long cycles.
 
-        Messages arrive only between turns: without this, a member would hold an election after a
-        long one, as if the leader had sent nothing meanwhile.
+        Messages arrive only between cycles. Without the pause, a member would start an election
+        after a long cycle, as if the leader had been silent.
         """
         return int((self._clock.monotonic() - self._stalled_seconds) * 1000)
 
     @property
     def is_ready_leader(self) -> bool:
-        """Whether this member leads, and its machine has all that earlier leaders decided."""
+        """Returns whether this member is the leader and has applied all earlier terms' entries."""
         raft = self._raft
         return (
             raft.is_leader
             and raft.applied_position().term == raft.term
-            and not self.handler.unapplied
+            and not self._handler.unapplied
         )
 
-    def _fail(self, error: BaseException) -> None:
-        """Stop: half a turn leaves core, disk and machine out of step.
-
-        Nothing may be acknowledged from here on.
-        """
-        self.stopped = True
-        if not self.finished.done():
-            self.finished.set_exception(error)
+    # The stages of a cycle, in order.
 
     def _run_cycle(self) -> None:
-        if self.stopped or self.writer.busy or not self._scheduled:
+        scheduler = self._scheduler
+        # The state may have changed since this call was queued on the event loop.
+        if self.stopped or self._writer.busy or not scheduler.scheduled:
             return
-        self._scheduled = False
+        scheduler.scheduled = False
         self._cycle_started = self._clock.monotonic()
         try:
             if self._full_disk.active:
@@ -161,156 +172,181 @@ class RaftLoop:
         except Exception as error:
             self._fail(error)
 
-    def _run_full_disk_cycle(self, now: float) -> None:
-        self._inbox.clear()
-        self._snapshotting.fail_jobs(StorageFull("the disk of this member is full"))
-        self._full_disk.run_cycle(now)
-        self._timer.set(self._full_disk.next_attempt)
-
-    def _on_disk_recovered(
-        self, ready: Ready | None, seconds: float, error: BaseException | None
-    ) -> None:
-        """The disk has taken what it had no room for, or has failed for good."""
-        # Messages were dropped meanwhile: their absence must not start an election.
-        self._stalled_seconds += seconds
-        self._cycle_started = self._clock.monotonic()
-        if ready is not None:
-            self._on_written(ready, error)
-        elif error is not None:
-            self._fail(error)
-        self._wake()
-
     def _step_inputs(self, now: float) -> None:
-        """Step the core with all inputs that are waiting."""
+        """Steps the Raft core with the time, and with all queued messages, proposals and reads."""
         if now >= self._next_timeout_check:
             self._expire_requests(now)
-        replica, raft = self._replica, self._raft
+        raft = self._raft
+        admission = self._admission
         raft.tick(self.raft_time_ms())
-        inbox, self._inbox = self._inbox, []
+        inbox = self._inbox
+        self._inbox = []
         for source, message in inbox:
             if type(message) is AppendEntries:
-                received = replica.transport.received_bytes.get(source, 0)
-                replica.traffic.record_received(source, message, received, now)
+                received_bytes = self._transport.received_bytes.get(source, 0)
+                self._traffic.record_received(source, message, received_bytes, now)
             elif type(message) is AppendEntriesReply:
-                replica.traffic.record_reply(source, message, now)
+                self._traffic.record_reply(source, message, now)
             if type(message) is Propose:
-                replica.admission.receive(source, message, now)
+                admission.receive(source, message, now)
             else:
                 raft.step(source, message)
-        if now >= self.next_leader_tick and raft.is_leader:
+        if now >= self._scheduler.next_leader_tick and raft.is_leader:
             self._leader_tick(now)
-        replica.proposals.flush()
-        if replica.admission.forwarded or replica.admission.changes:
-            replica.admission.flush(now)
+        self._proposals.flush()
+        if admission.forwarded or admission.changes:
+            admission.flush(now)
         if now >= self._next_housekeeping:
             self._next_housekeeping = now + HOUSEKEEPING_INTERVAL_SECONDS
-            replica.metrics.record_round_trips(replica.transport.peers)
-            replica.quota.refresh()
-            self._snapshotting.tick(now)
-        if replica.reads:
-            for context in replica.reads.contexts_to_request(now, now - READ_RETRY_SECONDS):
+            self._metrics.record_round_trips(self._transport.peers)
+            self._quota.refresh()
+            self._snapshotter.tick(now)
+        if self._reads:
+            for context in self._reads.contexts_to_request(now, now - READ_RETRY_SECONDS):
                 raft.read_index(context)
 
-    def _leader_tick(self, now: float) -> None:
-        """As leader, propose what is due, once the machine has all that earlier leaders decided.
-
-        The beat goes on without anything to expire: what comes in lives at least until its next
-        stroke, as with etcd.
-        """
-        if self.is_ready_leader:
-            self.next_leader_tick = now + LEADER_TICK_INTERVAL_SECONDS
-            replica = self._replica
-            led = now - replica.leadership.elected_at
-            for command in replica.machine.due_commands(self._clock.time_ns(), led):
-                replica.propose_as_leader(command, self._on_due_command_applied)
-
-    def _on_due_command_applied(self, outcome: object) -> None:
-        if outcome is MORE_DUE:
-            self.next_leader_tick = 0.0
-            self.schedule()
-
     def _process_ready(self) -> None:
-        """Do what the core wants done, until it wants nothing more."""
+        """Processes the core's output until none is left, a write starts or the budget is spent."""
         started = self._clock.monotonic()
-        if self.handler.unapplied:
-            self.handler.apply_pending()
-        for _ in process_ready(self._raft, self.handler):
+        if self._handler.unapplied:
+            self._handler.apply_pending()
+        for _ in process_ready(self._raft, self._handler):
             if self._clock.monotonic() - started > CYCLE_BUDGET_SECONDS:
-                self.schedule()
+                self._scheduler.schedule()
                 break
-        if self.writer.busy:
+        if self._writer.busy:
+            # Requests must time out even if the write hangs.
             self._timer.set_if_idle(TIMEOUT_CHECK_INTERVAL_SECONDS)
         else:
             self._end_cycle()
 
     def _on_written(self, ready: Ready, error: BaseException | None) -> None:
-        """A thread has made `ready` durable, or not; go on with the turn."""
+        """Resumes the cycle after the storage thread has persisted `ready`, or has failed to."""
         if self.stopped:
             return
         if isinstance(error, StorageFull):
-            self._full_disk.recover(ready)
+            self._full_disk.recover(ready, self._on_disk_recovered)
             return
         if error is not None:
             self._fail(error)
             return
         try:
-            finish_ready(self._raft, ready, self.handler)
-            # With messages a turn follows at once, and finds what more there is.
+            finish_ready(self._raft, ready, self._handler)
+            # Queued messages have already scheduled a cycle, which will process the rest.
             if ready.more and not self._inbox:
                 self._process_ready()
             else:
                 self._end_cycle()
         except Exception as failure:
             self._fail(failure)
-        self._start_if_idle()
-
-    def _on_maintenance_done(self, error: BaseException | None) -> None:
-        """A thread has done a slice of a snapshot, or not."""
-        if isinstance(error, StorageFull):
-            if not self.stopped:
-                self._full_disk.recover(None)
-        elif error is not None:
-            self._fail(error)
-        self._wake()
+        self._scheduler.start_if_idle()
 
     def _end_cycle(self) -> None:
-        """Serve reads, notice a change of leader, and see to what is due off the hot path."""
-        replica = self._replica
+        """Serves reads, records a leader change, starts background work and sets the timer."""
+        scheduler = self._scheduler
+        reads = self._reads
         state = self._raft.state
-        if state.log.configuration.learners and replica.reconfiguration.auto_promote():
-            self.schedule()
-        if replica.reads:
-            for read in list(replica.reads.pop_ready(self.handler.applied)):
+        if state.log.configuration.learners and self._reconfiguration.auto_promote():
+            scheduler.schedule()
+        if reads:
+            for read in list(reads.pop_ready(self._handler.applied)):
                 run_callback(read.done, None)
-            if replica.reads.due(self._cycle_started):
-                self.schedule()
-        if state.leader_id != replica.leadership.leader:
-            replica.leadership.record_change()
-        waits = replica.proposals.queued or replica.admission.forwarded
-        if waits and replica.leadership.leader_reachable:
-            self.schedule()
-        if replica.machine.sweep():
-            self.schedule()
-        if self.handler.pending_snapshot is not None:
-            self._full_disk.recover(None)
-        elif self.handler.unapplied:
-            self.schedule()
-        elif self._snapshotting.due:
-            self.writer.run(self._snapshotting.run_slice, self._on_maintenance_done)
-        took = self._clock.monotonic() - self._cycle_started
-        if took > STALL_THRESHOLD_SECONDS:
-            self._stalled_seconds += took - STALL_THRESHOLD_SECONDS
+            if reads.due(self._cycle_started):
+                scheduler.schedule()
+        if state.leader_id != self._leadership.leader:
+            self._leadership.record_change()
+        # Proposals that were held back for lack of a leader can be sent now.
+        has_proposals = self._proposals.queued or self._admission.forwarded
+        if has_proposals and self._leadership.leader_reachable:
+            scheduler.schedule()
+        if self._machine.sweep():
+            scheduler.schedule()
+        if self._handler.pending_snapshot is not None:
+            # The disk was too full to restore a received snapshot.
+            self._full_disk.recover(None, self._on_disk_recovered)
+        elif self._handler.unapplied:
+            # A snapshot must not be taken in the middle of a long command.
+            scheduler.schedule()
+        elif self._snapshotter.due:
+            self._writer.run(self._snapshotter.run_slice, self._on_maintenance_done)
+        duration = self._clock.monotonic() - self._cycle_started
+        if duration > STALL_THRESHOLD_SECONDS:
+            self._stalled_seconds += duration - STALL_THRESHOLD_SECONDS
         self._timer.set(self._raft.deadline() / 1000 + self._stalled_seconds)
 
+    # Periodic work.
+
+    def _on_timer(self) -> None:
+        """Schedules a cycle. During a write, when no cycle can run, it only times out requests."""
+        if not self._writer.busy:
+            self._scheduler.schedule()
+        elif not self.stopped:
+            self._expire_requests(self._clock.monotonic())
+            self._timer.set_if_idle(TIMEOUT_CHECK_INTERVAL_SECONDS)
+
     def _expire_requests(self, now: float) -> None:
-        """Give up on what has waited for too long."""
+        """Fails the proposals and reads that have exceeded the request timeout."""
         self._next_timeout_check = now + TIMEOUT_CHECK_INTERVAL_SECONDS
-        replica = self._replica
-        before = now - replica.settings.request_timeout
-        late = replica.proposals.pop_expired(before)
-        replica.metrics.proposals_failed += len(late)
-        for waiting in late:
-            run_callback(waiting.done, replica.leadership.timeout_error(waiting.started))
-        for read in list(replica.reads.pop_expired(before)):
-            replica.metrics.reads_failed += 1
-            run_callback(read.done, replica.leadership.timeout_error(read.started))
+        before = now - self._settings.request_timeout
+        expired = self._proposals.pop_expired(before)
+        self._metrics.proposals_failed += len(expired)
+        for proposal in expired:
+            run_callback(proposal.done, self._leadership.timeout_error(proposal.started))
+        for read in list(self._reads.pop_expired(before)):
+            self._metrics.reads_failed += 1
+            run_callback(read.done, self._leadership.timeout_error(read.started))
+
+    def _leader_tick(self, now: float) -> None:
+        """Proposes the state machine's due commands, once earlier terms' entries are applied.
+
+        The tick keeps its rhythm even when nothing can expire. So, as in etcd, a new key lives at
+        least until the next tick.
+        """
+        if self.is_ready_leader:
+            self._scheduler.next_leader_tick = now + LEADER_TICK_INTERVAL_SECONDS
+            leader_seconds = now - self._leadership.elected_at
+            for command in self._machine.due_commands(self._clock.time_ns(), leader_seconds):
+                self._proposals.propose_as_leader(command, self._on_due_command_applied)
+
+    def _on_due_command_applied(self, outcome: object) -> None:
+        if outcome is MORE_DUE:
+            self._scheduler.schedule_leader_tick()
+
+    def _on_maintenance_done(self, error: BaseException | None) -> None:
+        """Resumes the loop after the storage thread has run a slice of the snapshotter's work."""
+        if isinstance(error, StorageFull):
+            if not self.stopped:
+                self._full_disk.recover(None, self._on_disk_recovered)
+        elif error is not None:
+            self._fail(error)
+        self._scheduler.wake()
+
+    # Failures.
+
+    def _run_full_disk_cycle(self, now: float) -> None:
+        self._inbox.clear()
+        self._snapshotter.fail_jobs(StorageFull("the disk of this member is full"))
+        self._full_disk.run_cycle(now)
+        self._timer.set(self._full_disk.next_attempt)
+
+    def _on_disk_recovered(
+        self, ready: Ready | None, seconds: float, error: BaseException | None
+    ) -> None:
+        """Resumes the loop after a full disk, or stops it if the storage has failed."""
+        # Messages were dropped while the disk was full. Their absence must not start an election.
+        self._stalled_seconds += seconds
+        self._cycle_started = self._clock.monotonic()
+        if ready is not None:
+            self._on_written(ready, error)
+        elif error is not None:
+            self._fail(error)
+        self._scheduler.wake()
+
+    def _fail(self, error: BaseException) -> None:
+        """Stops the loop, so that nothing more is acknowledged.
+
+        After half a cycle, the Raft core, the disk and the state machine may disagree.
+        """
+        self.stopped = True
+        if not self._finished.done():
+            self._finished.set_exception(error)

@@ -1,54 +1,89 @@
-"""This member among the others: it says who it is, follows who they are, and leaves."""
+"""This module manages this member's own place in the cluster.
+
+It publishes the member's name and client URLs through the log, updates the peer transport when the
+membership changes, and shuts the member down after its removal.
+"""
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
 import structlog
 
+from vard_http.peer import Transport
+from vard_http.raft import Raft
+from vard_http.replica.clock import Clock
 from vard_http.replica.errors import DiskFull, ReplicaError
-
-if TYPE_CHECKING:
-    from vard_http.replica.replica import Replica
-    from vard_http.statemachine import Machine
+from vard_http.replica.metrics import Traffic
+from vard_http.replica.proposals import Proposals
+from vard_http.replica.reconfiguration import Reconfiguration
+from vard_http.replica.scheduler import CycleScheduler
+from vard_http.replica.settings import ReplicaSettings
+from vard_http.statemachine import Machine
 
 log = structlog.get_logger("node")
 
 REMOVAL_GRACE_SECONDS: Final = 1.0
-"""For how long a removed member still answers those who asked it before, as in etcd."""
+"""As in etcd, a removed member keeps running for this long to finish the requests in flight."""
 
 FULL_DISK_RETRY_SECONDS: Final = 0.5
 
 
 class Presence:
-    """Keeps the transport in step with what the machine says of the members.
+    """Publishes this member, and keeps the transport in sync with the state machine's members."""
 
-    `published` ends when the cluster has heard of this member's name and client URLs, or when
-    this is the only voter and its disk is too full to record them.
-    """
-
-    def __init__(self, replica: "Replica[Machine]") -> None:
-        self._replica = replica
+    def __init__(
+        self,
+        *,
+        me: int,
+        settings: ReplicaSettings,
+        clock: Clock,
+        raft: Raft,
+        machine: Machine,
+        transport: Transport,
+        traffic: Traffic,
+        scheduler: CycleScheduler,
+        proposals: Proposals,
+        reconfiguration: Reconfiguration,
+        get_applied: Callable[[], int],
+        finished: asyncio.Future[None],
+    ) -> None:
+        """`get_applied` returns the applied index. `finished` is completed after a removal."""
+        self._me = me
+        self._settings = settings
+        self._clock = clock
+        self._raft = raft
+        self._machine = machine
+        self._transport = transport
+        self._traffic = traffic
+        self._scheduler = scheduler
+        self._proposals = proposals
+        self._reconfiguration = reconfiguration
+        self._get_applied = get_applied
+        self._finished = finished
         self._loop = asyncio.get_running_loop()
         self.published: asyncio.Future[None] = self._loop.create_future()
-        self.known_cluster = replica.machine.cluster
-        replica.transport.on_removed = self._on_removed
+        """This completes when the cluster has recorded this member's name and client URLs.
+
+        It also completes if this member is the only voter and its disk is too full to record them.
+        """
+        self.known_cluster = machine.cluster
+        """This is the membership that `update_peers` saw last."""
 
     def publish(self) -> None:
-        """Tell the cluster who this is, until it has heard."""
-        replica = self._replica
-        settings, now = replica.settings, replica.clock.time_ns()
-        command = replica.machine.publish_command(
-            now, replica.me, settings.name, settings.client_urls
+        """Proposes this member's name and client URLs, and retries until they are applied."""
+        settings = self._settings
+        command = self._machine.publish_command(
+            self._clock.time_ns(), self._me, settings.name, settings.client_urls
         )
-        replica.propose(command, self._on_published)
+        self._proposals.propose(command, self._on_published)
 
     def _on_published(self, outcome: object) -> None:
         if isinstance(outcome, DiskFull):
             self._loop.call_later(FULL_DISK_RETRY_SECONDS, self.publish)
-            # The only voter has the latest state without a write, and so can serve reads.
-            replica = self._replica
-            current = replica.is_leader and replica.applied >= replica.raft.commit_index
-            if current and not self.published.done():
+            # The only voter has the latest state without a write, so it can serve reads.
+            is_current = self._raft.is_leader and self._get_applied() >= self._raft.commit_index
+            if is_current and not self.published.done():
                 self.published.set_result(None)
         elif isinstance(outcome, ReplicaError):
             log.warning("publishing failed", cause=str(outcome))
@@ -57,23 +92,25 @@ class Presence:
             self.published.set_result(None)
 
     def update_peers(self) -> None:
-        """Know the peers by what the machine says of the members now."""
-        replica, cluster = self._replica, self._replica.machine.cluster
+        """Gives the transport the current members, and schedules the exit of a removed member."""
+        cluster = self._machine.cluster
         self.known_cluster = cluster
-        replica.traffic.retain_members(cluster.members)
-        peers = {member.id: member.peer_urls for member in cluster.members.values()}
-        replica.transport.set_peers(peers, cluster.removed)
-        if replica.me in cluster.removed:
+        self._traffic.retain_members(cluster.members)
+        peer_urls = {member.id: member.peer_urls for member in cluster.members.values()}
+        self._transport.set_peers(peer_urls, cluster.removed)
+        if self._me in cluster.removed:
             self._loop.call_later(REMOVAL_GRACE_SECONDS, self.leave)
+        # The change may make a command due, such as the one that sets the cluster version.
+        self._scheduler.schedule_leader_tick()
 
-    def _on_removed(self) -> None:
-        """A peer says that this member was removed; the log may not tell it any more."""
-        self._replica.reconfiguration.on_removed()
+    def on_removed(self) -> None:
+        """Handles a peer's report that this member was removed; the entry may never arrive here."""
+        self._reconfiguration.on_removed()
         self._loop.call_later(REMOVAL_GRACE_SECONDS, self.leave)
 
     def leave(self) -> None:
-        """Stop as a removed member."""
-        if not self._replica.finished.done():
+        """Logs etcd's messages for a removed member, and signals that the replica has finished."""
+        if not self._finished.done():
             log.error("the member has been permanently removed from the cluster")
             log.info("the data-dir used by this member must be removed.")
-            self._replica.finished.set_result(None)
+            self._finished.set_result(None)

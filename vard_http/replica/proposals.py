@@ -1,58 +1,31 @@
-"""What this member's clients propose, on its way to the log and back to them."""
+"""This module tracks the commands that this member's clients propose, until they are applied.
 
-from __future__ import annotations
+Each command gets a request number, which is stored at the start of its log entry. When the entry is
+applied, the number leads back to the client's callback.
+"""
 
-import asyncio
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any, Final
 
 import msgspec
-import structlog
 
-from vard_http.raft import NORMAL, Proposal
+from vard_http.raft import NORMAL, Proposal, Raft
+from vard_http.replica.callbacks import Callback, run_callback
+from vard_http.replica.clock import Clock
 from vard_http.replica.errors import NotLeader
-from vard_http.statemachine import REQUEST_NUMBER_BYTES
+from vard_http.replica.leadership import Leadership
+from vard_http.statemachine import REQUEST_NUMBER_BYTES, Machine
 
-if TYPE_CHECKING:
-    from vard_http.replica.replica import Replica
-    from vard_http.statemachine import Machine
+COUNTER_BITS: Final = 48
+_COUNTER_MASK: Final = (1 << COUNTER_BITS) - 1
+_MEMBER_ID_MASK: Final = 0xFFFF
 
-log = structlog.get_logger("node")
-
-Callback = Callable[[Any], None]
-"""Gets what the machine made of a command, or a ReplicaError."""
-
-_COUNTER_BITS = 48
-_COUNTER_MASK = (1 << _COUNTER_BITS) - 1
-
-
-def run_callback(done: Callback, outcome: object) -> None:
-    """Tell a client; what goes wrong with that is logged."""
-    try:
-        done(outcome)
-    except Exception:
-        # A client's connection may break in any way; the replicas must not differ for it.
-        log.exception("an answer failed")
-
-
-async def await_callback(start: Callable[[Callback], None]) -> Any:
-    """What `start` calls back with, at once or later; raised if it is an error."""
-    told: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-
-    def done(outcome: Any) -> None:
-        if told.done():
-            return  # whoever asked has gone
-        if isinstance(outcome, Exception):
-            told.set_exception(outcome)
-        else:
-            told.set_result(outcome)
-
-    start(done)
-    return await told
+BatchSource = Callable[[], Iterable[tuple[Any, Callback]]]
+"""A BatchSource returns the commands that it has batched since the last call, with callbacks."""
 
 
 class PendingProposal(msgspec.Struct, gc=False):
-    """A proposal on its way; times are time.monotonic() seconds."""
+    """A PendingProposal waits to be applied. `started` is in monotonic() seconds."""
 
     command: Any
     done: Callback
@@ -60,7 +33,7 @@ class PendingProposal(msgspec.Struct, gc=False):
 
 
 class _LeaderProposal(msgspec.Struct):
-    """A proposal that only this member may append, in `term`, and only while it is `valid`."""
+    """A _LeaderProposal may be appended only by this member, in `term`, and while it is `valid`."""
 
     proposal: Proposal
     term: int
@@ -68,110 +41,133 @@ class _LeaderProposal(msgspec.Struct):
 
 
 class PendingProposals(dict[bytes, PendingProposal]):
-    """Waiting proposals by request number, oldest first.
+    """Maps request numbers to the proposals that wait to be applied, oldest first.
 
-    A request number is unique in the cluster, and over restarts: 16 bits of the member's id, then a
-    counter of 48 bits. An entry's data begins with it.
+    A request number is unique across the cluster and across restarts. It consists of 16 bits of the
+    member's id and a 48-bit counter.
     """
 
     __slots__ = ("_next", "_prefix")
 
     def __init__(self, me: int, first: int) -> None:
-        """The counter begins at `first`, to be drawn anew at each start.
+        """The counter starts at `first`, which must be chosen at random on every start.
 
-        A date would not do: a machine without a clock of its own starts with the same one again
-        and again, and would take entries of its last run for this one's.
+        A timestamp would not work. A host without a real-time clock boots with the same date each
+        time, and the member would mistake entries of its previous run for its current requests.
         """
-        self._prefix = (me & 0xFFFF) << _COUNTER_BITS
+        self._prefix = (me & _MEMBER_ID_MASK) << COUNTER_BITS
         self._next = first
 
     def add(self, command: Any, done: Callback, now: float) -> bytes:
-        """Remember a proposal; returns its request number."""
-        self._next = count = self._next + 1 & _COUNTER_MASK
-        key = (self._prefix | count).to_bytes(REQUEST_NUMBER_BYTES, "big")
-        self[key] = PendingProposal(command, done, now)
-        return key
+        """Registers a proposal and returns its request number."""
+        counter = (self._next + 1) & _COUNTER_MASK
+        self._next = counter
+        number = (self._prefix | counter).to_bytes(REQUEST_NUMBER_BYTES, "big")
+        self[number] = PendingProposal(command, done, now)
+        return number
 
     def pop_expired(self, before: float) -> Iterator[PendingProposal]:
-        """Take those that started before the given time."""
+        """Removes and yields the proposals that started no later than `before`."""
         while self:
-            number, waiting = next(iter(self.items()))
-            if waiting.started > before:
+            number, proposal = next(iter(self.items()))
+            if proposal.started > before:
                 return
             del self[number]
-            yield waiting
+            yield proposal
 
 
 class Proposals:
-    """What waits until there is a leader in reach to take it."""
+    """Queues proposals until a leader is reachable, then passes them to the Raft core."""
 
-    def __init__(self, replica: Replica[Machine], first_number: int) -> None:
-        self.pending = PendingProposals(replica.me, first_number)
+    def __init__(
+        self,
+        *,
+        me: int,
+        first_number: int,
+        clock: Clock,
+        raft: Raft,
+        machine: Machine,
+        leadership: Leadership,
+        schedule: Callable[[], None],
+    ) -> None:
+        self.pending = PendingProposals(me, first_number)
         self.queued: list[Proposal] = []
-        """What this member's clients ask for, until the core takes it."""
+        """These proposals have not been passed to the Raft core yet."""
         self._leader_only: list[_LeaderProposal] = []
-        self.more: Callable[[], Iterable[tuple[Any, Callback]]] = tuple
-        """What gathers elsewhere until it is asked for: commands, and who waits for them."""
-        self._replica = replica
-        self._machine = replica.machine
-        self._raft = replica.raft
+        self._batch_source: BatchSource = tuple  # This returns no commands.
+        self._clock = clock
+        self._raft = raft
+        self._machine = machine
+        self._leadership = leadership
+        self._schedule = schedule
+
+    def register_batch_source(self, source: BatchSource) -> None:
+        """Proposes the commands that `source` returns in each cycle, replacing any earlier source.
+
+        The v3 API uses this to combine all Puts that arrive between two cycles into few entries.
+        """
+        self._batch_source = source
 
     def propose(self, command: Any, done: Callback) -> None:
-        """Have `command` committed and applied; `done` gets its outcome, or a ReplicaError.
+        """Proposes `command`. `done` receives its outcome once it is applied, or a ReplicaError.
 
-        Raises NotYetKnown for what some member could not apply.
+        Raises UnsupportedByCluster if some member could not apply the command.
         """
         self.queued.append(self._register(command, done))
-        self._replica.schedule()
+        self._schedule()
 
     def propose_as_leader(
         self, command: Any, done: Callback, valid: Callable[[], bool] | None = None
     ) -> None:
-        """As `propose`, for a decision of the current term's leader: it is never forwarded.
+        """Proposes a decision of the current leader. Unlike `propose`, it is never forwarded.
 
-        `done` gets NotLeader unless this member appends the command itself in this term, and
-        `valid` returns true just before that.
+        `done` receives NotLeader unless this member appends the command itself in the current term,
+        and `valid` returns true immediately before that.
         """
         proposal = self._register(command, done)
         self._leader_only.append(_LeaderProposal(proposal, self._raft.term, valid))
-        self._replica.schedule()
-
-    def _collect_batches(self) -> None:
-        for command, done in self.more():
-            self.queued.append(self._register(command, done))
-
-    def _register(self, command: Any, done: Callback) -> Proposal:
-        data = self._machine.encode(command)
-        number = self.pending.add(command, done, self._replica.clock.monotonic())
-        return Proposal(NORMAL, number + data)
+        self._schedule()
 
     def flush(self) -> None:
-        """Give the core what it takes."""
+        """Passes the queued proposals to the Raft core, if it can accept them now."""
         self._collect_batches()
-        if (
-            self.queued
-            and self._replica.leadership.leader_reachable
-            and self._raft.propose(self.queued)
-        ):
+        if self.queued and self._leadership.leader_reachable and self._raft.propose(self.queued):
             self.queued = []
         if self._leader_only:
             self._flush_leader_only()
 
+    def pop_expired(self, before: float) -> list[PendingProposal]:
+        """Removes and returns the proposals that started no later than `before`."""
+        self._collect_batches()
+        expired = list(self.pending.pop_expired(before))
+        if expired:
+            # A proposal that timed out in the queue must not be sent later.
+            self.queued = [
+                proposal
+                for proposal in self.queued
+                if proposal.data[:REQUEST_NUMBER_BYTES] in self.pending
+            ]
+        return expired
+
+    def _collect_batches(self) -> None:
+        for command, done in self._batch_source():
+            self.queued.append(self._register(command, done))
+
+    def _register(self, command: Any, done: Callback) -> Proposal:
+        """Adds `command` to `pending`, and returns it encoded behind its request number."""
+        data = self._machine.encode(command)
+        number = self.pending.add(command, done, self._clock.monotonic())
+        return Proposal(NORMAL, number + data)
+
     def _flush_leader_only(self) -> None:
         raft = self._raft
-        queued, self._leader_only = self._leader_only, []
-        for one in queued:
-            number = one.proposal.data[:REQUEST_NUMBER_BYTES]
+        queue = self._leader_only
+        self._leader_only = []
+        for item in queue:
+            number = item.proposal.data[:REQUEST_NUMBER_BYTES]
             if number not in self.pending:
-                continue  # it has timed out in the queue
-            leads = raft.is_leader and raft.term == one.term
-            if not (leads and (one.valid is None or one.valid()) and raft.propose((one.proposal,))):
+                continue  # It timed out in the queue.
+            still_leader = raft.is_leader and raft.term == item.term
+            may_append = still_leader and (item.valid is None or item.valid())
+            if not (may_append and raft.propose((item.proposal,))):
                 run_callback(self.pending.pop(number).done, NotLeader())
-
-    def pop_expired(self, before: float) -> list[PendingProposal]:
-        """Take those that started before the given time: nobody waits for them any more."""
-        self._collect_batches()
-        late = list(self.pending.pop_expired(before))
-        if late:
-            self.queued = [p for p in self.queued if p.data[:REQUEST_NUMBER_BYTES] in self.pending]
-        return late

@@ -1,16 +1,21 @@
-"""Changes of members that this member's clients ask for: from the request to its end."""
+"""This module executes the requests of clients to add, remove, update and promote members."""
 
 import asyncio
 import contextlib
 import random
-from typing import TYPE_CHECKING, Final
+from collections.abc import Awaitable, Callable
+from typing import Final
 
 import structlog
 
 from vard_http.config.identity import format_id, member_id
-from vard_http.raft import Change, ChangeRefused, Operation
+from vard_http.peer import Transport
+from vard_http.raft import Change, ChangeRefused, Operation, Raft
+from vard_http.replica.admission import Admission
+from vard_http.replica.clock import Clock
 from vard_http.replica.errors import MembershipError, ReplicaError
 from vard_http.replica.membership import check_add, check_remove, validate
+from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import (
     ChangeContext,
     Machine,
@@ -19,145 +24,170 @@ from vard_http.statemachine import (
     encode_change_context,
 )
 
-if TYPE_CHECKING:
-    from vard_http.replica.replica import Replica
-
 log = structlog.get_logger("membership")
 
-_NOT_IN_SYNC: Final = "etcdserver: can only promote a learner member which is in sync with leader"
-
 HEALTH_INTERVAL_SECONDS: Final = 5.0
-"""For how long a member must have been connected to count as healthy (etcd's HealthInterval)."""
+"""A member counts as healthy once it has been connected for this long (etcd's HealthInterval)."""
 
 RETRY_SECONDS: Final = 0.2
+"""A change that is not applied within this time is validated and proposed again."""
 
 PROMOTE_TIMEOUT_SECONDS: Final = 3.0
-"""For how long a leader elsewhere may find that a learner is not in sync: it drops the change."""
+"""A promotion fails after this long: a remote leader silently drops it while the learner lags."""
+
+_NOT_IN_SYNC: Final = "etcdserver: can only promote a learner member which is in sync with leader"
+_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
+_REQUEST_ID_BITS: Final = 63
 
 
 class Reconfiguration:
-    """Adding, removing and updating members, whoever leads.
+    """Changes the membership of the cluster. It works on followers as well as on the leader.
 
-    A change is validated against the members as they stand after all that was acknowledged
-    before, and proposed on that basis. The leader drops it if the members have changed meanwhile,
-    or if another change is on its way: then it is validated and proposed again.
+    A change is validated against the membership after a linearizable read, and the proposal records
+    which membership that was. The leader drops the change if the membership has changed since, or
+    if another change is in progress. It is then validated and proposed again.
 
-    All raise MembershipError: MemberConflict, MemberRemoved, MemberUnknown, or else if the guard
-    (contract 13.2, step 3) refuses or no answer came in time.
+    `add`, `remove`, `update` and `promote` raise MemberConflict, MemberRemoved or MemberUnknown.
+    They raise a plain MembershipError after a timeout, or if the strict reconfiguration check
+    rejects the change (v2 contract 13.2, step 3).
     """
 
-    def __init__(self, replica: "Replica[Machine]", *, strict: bool) -> None:
-        self._replica = replica
-        self._strict = strict
+    def __init__(
+        self,
+        *,
+        me: int,
+        settings: ReplicaSettings,
+        clock: Clock,
+        raft: Raft,
+        machine: Machine,
+        transport: Transport,
+        admission: Admission,
+        read_barrier: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._me = me
+        self._settings = settings
+        self._strict = settings.strict_reconfig_check
+        self._clock = clock
+        self._raft = raft
+        self._machine = machine
+        self._transport = transport
+        self._admission = admission
+        self._read_barrier = read_barrier
         self._waiting: dict[int, asyncio.Future[None]] = {}
+        """This maps request ids to the futures that complete when their changes are applied."""
         self._own_removal: asyncio.Future[None] | None = None
-        """Who waits here for the removal of this very member."""
+        """This is the future of a request to remove this member itself."""
 
     async def add(self, peer_urls: tuple[str, ...], *, learner: bool = False) -> Member:
-        """A new member, which has not started yet.
+        """Adds a member that has not started yet, and returns it.
 
-        It becomes a learner, whom no quorum counts, so that the members there are can commit that.
-        Unless it shall be a `learner` until `promote`, the leader then makes it a voter at once.
+        It always joins as a learner, which no quorum counts, so that the existing members can
+        commit the change. The leader then promotes it immediately, unless `learner` is true.
         """
-        seconds = self._replica.clock.time_ns() // 1_000_000_000
+        seconds = self._clock.time_ns() // _NANOSECONDS_PER_SECOND
         added = Member(member_id(peer_urls, str(seconds)), peer_urls, learner=learner)
         if self._strict:
-            check_add(self._replica.cluster, self._connected, learner=learner)
+            check_add(self._machine.cluster, self._connected, learner=learner)
         await self._change("learn", added.id, peer_urls, learner=learner)
         return added
 
     async def remove(self, member: int) -> None:
-        """Remove a member for ever; it may be this one."""
+        """Removes a member permanently. It may be this member."""
         if self._strict:
-            replica = self._replica
-            reached = replica.transport.active_since(member) is not None
-            reachable = reached or member == replica.me
-            check_remove(replica.cluster, member, self._connected, reachable=reachable)
+            reachable = self._transport.active_since(member) is not None or member == self._me
+            check_remove(self._machine.cluster, member, self._connected, reachable=reachable)
         await self._change("remove", member, ())
 
     async def update(self, member: int, peer_urls: tuple[str, ...]) -> None:
-        """Give a member other peer URLs."""
+        """Replaces the peer URLs of a member."""
         await self._change("update", member, peer_urls)
 
     async def promote(self, member: int) -> None:
-        """Let a learner vote once it is in sync with the leader, for which there is little time."""
+        """Makes a learner a voter, if it catches up with the leader in PROMOTE_TIMEOUT_SECONDS."""
         await self._change("add", member, ())
 
     def on_applied(self, change: Change) -> None:
-        """A change was applied; its requester may be waiting here."""
+        """Completes the request that proposed `change`, if it is waiting on this member."""
         if not change.context:
-            return
-        waiting = self._waiting.get(decode_change_context(change.context).request_id)
-        if waiting is not None and not waiting.done():
-            waiting.set_result(None)
+            return  # No client requested it; see `auto_promote`.
+        future = self._waiting.get(decode_change_context(change.context).request_id)
+        if future is not None and not future.done():
+            future.set_result(None)
 
     def on_removed(self) -> None:
-        """This member was removed, as others have applied."""
+        """Completes a request to remove this member, after a peer has reported the removal."""
         if self._own_removal is not None and not self._own_removal.done():
             self._own_removal.set_result(None)
 
     def on_snapshot_installed(self) -> None:
-        """A snapshot has come: nobody knows any more which changes are in it."""
-        for waiting in self._waiting.values():
-            if not waiting.done():
-                waiting.set_exception(MembershipError("etcdserver: overtaken by a snapshot"))
+        """Fails all waiting requests, because a snapshot does not show which changes it covers."""
+        for future in self._waiting.values():
+            if not future.done():
+                future.set_exception(MembershipError("etcdserver: overtaken by a snapshot"))
 
     def auto_promote(self) -> bool:
-        """As leader, let members vote that are learners only to get into the cluster.
+        """On the leader, promotes one member that is a learner only because it has just joined.
 
-        Whether the core now has something to do.
+        Returns whether it proposed a change.
         """
-        raft, members = self._replica.raft, self._replica.cluster.members
-        learners = raft.configuration.learners
-        if learners:
-            learners = tuple(id for id in learners if id not in members or not members[id].learner)
-        if learners and raft.is_leader and not raft.change_pending:
+        raft = self._raft
+        members = self._machine.cluster.members
+        joining = [
+            learner
+            for learner in raft.configuration.learners
+            if learner not in members or not members[learner].learner
+        ]
+        if joining and raft.is_leader and not raft.change_pending:
             with contextlib.suppress(ChangeRefused):
-                raft.propose_change(Change("add", learners[0]))
+                raft.propose_change(Change("add", joining[0]))
                 return True
         return False
 
     def _connected(self, member: int) -> bool:
-        if member == self._replica.me:
+        """Returns whether `member` has been connected for long enough to count as healthy."""
+        if member == self._me:
             return True
-        since = self._replica.transport.active_since(member)
-        return (
-            since is not None and self._replica.clock.monotonic() - since > HEALTH_INTERVAL_SECONDS
-        )
+        since = self._transport.active_since(member)
+        return since is not None and self._clock.monotonic() - since > HEALTH_INTERVAL_SECONDS
 
     async def _change(
         self, operation: Operation, member: int, peer_urls: tuple[str, ...], learner: bool = False
     ) -> None:
-        """Have a change made and applied here."""
-        number = random.getrandbits(63) + 1
-        applied = self._waiting[number] = asyncio.get_running_loop().create_future()
-        replica = self._replica
-        if operation == "remove" and member == replica.me:
+        """Proposes a change repeatedly, until this member has applied it."""
+        is_promotion = operation == "add"  # Raft's "add" makes a voter, and "learn" a learner.
+        timeout = PROMOTE_TIMEOUT_SECONDS if is_promotion else self._settings.request_timeout
+        request_id = random.getrandbits(_REQUEST_ID_BITS) + 1  # 0 means that there is no request.
+        applied: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting[request_id] = applied
+        if operation == "remove" and member == self._me:
             self._own_removal = applied
         try:
-            patience = replica.settings.request_timeout
-            async with asyncio.timeout(PROMOTE_TIMEOUT_SECONDS if operation == "add" else patience):
-                await replica.read_barrier()
+            async with asyncio.timeout(timeout):
+                await self._read_barrier()
                 while not applied.done():
-                    if (known := replica.cluster.members.get(member)) is not None:
-                        learner = known.learner and operation != "add"
-                        peer_urls = known.peer_urls if operation == "add" else peer_urls
-                    reason = ChangeContext(peer_urls, replica.cluster.changed_at, number, learner)
-                    change = Change(operation, member, encode_change_context(reason))
-                    validate(replica.cluster, change)
-                    lags = replica.is_leader and not replica.raft.is_in_sync(member)
-                    if operation == "add" and lags:
+                    cluster = self._machine.cluster
+                    existing = cluster.members.get(member)
+                    if existing is not None:
+                        # The context replaces the member's record, so it repeats what is unchanged.
+                        learner = existing.learner and not is_promotion
+                        if is_promotion:
+                            peer_urls = existing.peer_urls
+                    context = ChangeContext(peer_urls, cluster.changed_at, request_id, learner)
+                    change = Change(operation, member, encode_change_context(context))
+                    validate(cluster, change)
+                    lags = self._raft.is_leader and not self._raft.is_in_sync(member)
+                    if is_promotion and lags:
                         raise MembershipError(_NOT_IN_SYNC)
-                    replica.propose_change(change)
+                    self._admission.propose_change(change)
                     await asyncio.wait((applied,), timeout=RETRY_SECONDS)
                 applied.result()
         except TimeoutError:
-            if operation == "add":
+            if is_promotion:
                 raise MembershipError(_NOT_IN_SYNC) from None
             raise MembershipError("etcdserver: request timed out") from None
         except ReplicaError as error:
             raise MembershipError(str(error)) from None
         finally:
             applied.cancel()
-            del self._waiting[number]
-        log.info("applied a change of members", change=operation, member=format_id(member))
+            del self._waiting[request_id]
+        log.info("applied a membership change", change=operation, member=format_id(member))

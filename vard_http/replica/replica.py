@@ -1,6 +1,8 @@
-"""A member at work: what it is asked goes into the log, the log into the machine, answers come out.
+"""This module defines `Replica`, through which the APIs propose commands and read linearizably.
 
-Its parts have a file each; `loop` tells when they do something.
+A Replica appends commands to the Raft log, applies committed entries to its state machine, and
+returns their outcomes. Its constructor creates and connects the components that do this work. Each
+has its own module, and `loop` decides when they run.
 """
 
 import asyncio
@@ -8,23 +10,29 @@ import functools
 import random
 import time
 from collections.abc import Callable
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 import structlog
 
 from vard_http.peer import Handshake, InboundConnection, Transport, check
 from vard_http.raft import Raft
 from vard_http.replica.admission import Admission
+from vard_http.replica.callbacks import Callback, await_callback
+from vard_http.replica.clock import Clock
+from vard_http.replica.full_disk import FullDiskHandler
 from vard_http.replica.leadership import Leadership
 from vard_http.replica.loop import RaftLoop
 from vard_http.replica.metrics import Metrics, Traffic
 from vard_http.replica.presence import Presence
-from vard_http.replica.proposals import Callback, Proposals, await_callback
+from vard_http.replica.proposals import COUNTER_BITS, Proposals
 from vard_http.replica.quota import Quota, free_bytes
 from vard_http.replica.reads import LinearizableReads, ReadCallback
+from vard_http.replica.ready_handler import ReplicaReadyHandler
 from vard_http.replica.reconfiguration import Reconfiguration
-from vard_http.replica.settings import Clock, ReplicaSettings
+from vard_http.replica.scheduler import CycleScheduler
+from vard_http.replica.settings import ReplicaSettings
 from vard_http.replica.snapshotter import Snapshotter
+from vard_http.replica.writer import StorageWriter
 from vard_http.statemachine import Cluster, M
 from vard_http.storage import Storage
 
@@ -32,13 +40,17 @@ log = structlog.get_logger("node")
 
 T = TypeVar("T")
 
+_READ_CONTEXT_BITS: Final = 63
+
 
 class Replica(Generic[M]):
-    """A member of the cluster at work, to be used from within the event loop only.
+    """A Replica is a running member of the cluster. Use it only from within the event loop.
 
-    `finished` ends when the replica has to stop by itself: with None after its removal from the
-    cluster, with StorageFailed if its storage failed, with UnknownCommand if this version is too
-    old for the cluster, with any other exception for a bug.
+    Other packages may read `raft`, `transport` and `storage`, but must not modify them.
+
+    The `finished` future completes when the replica stops by itself. Its result is None after the
+    member's removal. Its exception is StorageFailed if the storage failed, UnknownCommand if this
+    version is too old for the cluster, and anything else for a bug.
     """
 
     def __init__(
@@ -51,54 +63,165 @@ class Replica(Generic[M]):
         applied: int,
         clock: Clock = time,
     ) -> None:
-        """`machine` holds the state after entry `applied`."""
+        """`machine` must hold the state after the entry with the index `applied`."""
         self.settings = settings
         self.clock = clock
         self.raft = raft
-        """The core; for others to read only."""
-        self.transport = transport
-        """The peers; for others to read only."""
+        self.storage = storage
         self.machine = machine
+        self.transport = transport
         self.me = storage.identity.node_id
         self.cluster_id = storage.identity.cluster_id
         self.started = clock.time_ns()
-        self.traffic = Traffic(transport.active_since)
+        self.finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.metrics = Metrics()
-        self.storage = storage
-        """The data directory; for others to read only."""
-        free = functools.partial(free_bytes, settings.data_dir)
-        self.quota = Quota(machine, settings.quota_bytes, free, storage.space)
-        self._snapshotter = Snapshotter(self)
-        self._raft_loop = turns = RaftLoop(self, applied, self._snapshotter)
-        self.schedule = turns.schedule
-        self.leadership = Leadership(self)
-        self.presence = Presence(self)
-        self.reconfiguration = Reconfiguration(self, strict=settings.strict_reconfig_check)
-        self.admission = Admission(self, hold_seconds=2 * settings.election_timeout)
-        self.proposals = proposals = Proposals(self, random.getrandbits(48))
-        self.reads = LinearizableReads(random.getrandbits(63))
+        self.traffic = Traffic(transport.active_since)
 
-        # What others call often goes straight to the part that does it.
-        self.propose, self.propose_as_leader = proposals.propose, proposals.propose_as_leader
-        self.propose_change = self.admission.propose_change
-        self.receive = transport.on_reply = turns.receive
-        self.raft_time_ms = turns.raft_time_ms
-        self.finished = turns.finished
+        # These components use the disk.
+        free_disk_bytes = functools.partial(free_bytes, settings.data_dir)
+        self.quota = Quota(machine, settings.quota_bytes, free_disk_bytes, storage.space)
+        self._writer = StorageWriter(storage, self.metrics)
+        self._snapshotter = Snapshotter(
+            settings=settings,
+            raft=raft,
+            machine=machine,
+            storage=storage,
+            quota=self.quota,
+            metrics=self.metrics,
+        )
 
-    # What clients' side uses.
+        # These components queue input for the Raft core, and request cycles from the scheduler.
+        scheduler = CycleScheduler(self._writer)
+        self.leadership = Leadership(
+            me=self.me,
+            clock=clock,
+            raft=raft,
+            transport=transport,
+            metrics=self.metrics,
+            schedule=scheduler.schedule,
+            election_timeout=settings.election_timeout,
+        )
+        self.proposals = Proposals(
+            me=self.me,
+            first_number=random.getrandbits(COUNTER_BITS),
+            clock=clock,
+            raft=raft,
+            machine=machine,
+            leadership=self.leadership,
+            schedule=scheduler.schedule,
+        )
+        self.reads = LinearizableReads(random.getrandbits(_READ_CONTEXT_BITS))
+        self.admission = Admission(
+            me=self.me,
+            raft=raft,
+            machine=machine,
+            leadership=self.leadership,
+            schedule=scheduler.schedule,
+            hold_seconds=2 * settings.election_timeout,
+        )
+        self.reconfiguration = Reconfiguration(
+            me=self.me,
+            settings=settings,
+            clock=clock,
+            raft=raft,
+            machine=machine,
+            transport=transport,
+            admission=self.admission,
+            read_barrier=self.read_barrier,
+        )
+        self.presence = Presence(
+            me=self.me,
+            settings=settings,
+            clock=clock,
+            raft=raft,
+            machine=machine,
+            transport=transport,
+            traffic=self.traffic,
+            scheduler=scheduler,
+            proposals=self.proposals,
+            reconfiguration=self.reconfiguration,
+            get_applied=lambda: self.applied,
+            finished=self.finished,
+        )
+
+        # These components run the cycles and process the core's output.
+        self._handler = ReplicaReadyHandler(
+            applied=applied,
+            clock=clock,
+            raft=raft,
+            machine=machine,
+            storage=storage,
+            writer=self._writer,
+            snapshotter=self._snapshotter,
+            transport=transport,
+            traffic=self.traffic,
+            proposals=self.proposals,
+            reads=self.reads,
+            presence=self.presence,
+            reconfiguration=self.reconfiguration,
+        )
+        full_disk = FullDiskHandler(
+            clock=clock,
+            raft=raft,
+            storage=storage,
+            writer=self._writer,
+            quota=self.quota,
+            transport=transport,
+            metrics=self.metrics,
+            leadership=self.leadership,
+            admission=self.admission,
+            proposals=self.proposals,
+            reads=self.reads,
+            handler=self._handler,
+            wake=scheduler.wake,
+        )
+        self._raft_loop = RaftLoop(
+            settings=settings,
+            clock=clock,
+            raft=raft,
+            machine=machine,
+            scheduler=scheduler,
+            writer=self._writer,
+            handler=self._handler,
+            full_disk=full_disk,
+            snapshotter=self._snapshotter,
+            quota=self.quota,
+            transport=transport,
+            traffic=self.traffic,
+            metrics=self.metrics,
+            leadership=self.leadership,
+            admission=self.admission,
+            proposals=self.proposals,
+            reads=self.reads,
+            reconfiguration=self.reconfiguration,
+            finished=self.finished,
+        )
+        transport.register_callbacks(
+            on_reply=self._raft_loop.receive, on_removed=self.presence.on_removed
+        )
+
+        # Binding these methods directly saves a call per request.
+        self.schedule = scheduler.schedule
+        self.propose = self.proposals.propose
+        self.propose_as_leader = self.proposals.propose_as_leader
+        self.receive = self._raft_loop.receive
+        self.raft_time_ms = self._raft_loop.raft_time_ms
+
+    # The client APIs use these methods.
 
     @property
     def cluster(self) -> Cluster:
+        """Returns the membership as of the last applied entry."""
         return self.machine.cluster
 
     @property
     def applied(self) -> int:
-        """The index of the last entry that the machine holds."""
-        return self._raft_loop.handler.applied
+        """Returns the index of the last entry that the state machine has applied."""
+        return self._handler.applied
 
     @property
     def leader(self) -> int:
-        """The id of the leader this member follows or is; NOBODY during an election."""
+        """Returns the leader's id as far as this member knows, or NOBODY during an election."""
         return self.raft.leader_id
 
     @property
@@ -111,81 +234,78 @@ class Replica(Generic[M]):
 
     @property
     def is_ready_leader(self) -> bool:
-        """Whether this member leads, and its machine has all that earlier leaders decided."""
+        """Returns whether this member is the leader and has applied all earlier terms' entries."""
         return self._raft_loop.is_ready_leader
 
     def read(self, done: ReadCallback) -> None:
-        """Call `done` when the machine may be read linearizably, or with a ReplicaError."""
-        self.reads.add(done, now := self.clock.monotonic())
+        """Calls `done` with None once a read of the machine is linearizable, or with an error."""
+        now = self.clock.monotonic()
+        self.reads.add(done, now)
         if self.reads.due(now):
             self.schedule()
 
     def confirm_quorum(self, done: ReadCallback) -> None:
-        """As `read`, without waiting for entries to be applied.
+        """Works like `read`, but does not wait for entries to be applied.
 
-        If this member leads the same term before and after, a quorum has followed it in between.
+        If this member is the leader of the same term before and after, then a quorum has confirmed
+        its leadership in between.
         """
-        self.reads.add(done, now := self.clock.monotonic(), needs_apply=False)
+        now = self.clock.monotonic()
+        self.reads.add(done, now, needs_apply=False)
         if self.reads.due(now):
             self.schedule()
 
+    async def read_barrier(self) -> None:
+        """Waits until every write acknowledged by any member is applied. Raises ReplicaError."""
+        await await_callback(self.read)
+
     def when_free(self, callback: Callable[[None], None]) -> None:
-        """Call `callback` once the storage may be read, which was Busy."""
-        self._raft_loop.writer.when_free(callback)
+        """Calls `callback` as soon as the storage thread is idle, so that a read can be retried."""
+        self._writer.when_free(callback)
 
     async def defragment(self) -> None:
-        """Give back the disk's room that is not needed. Raises StorageError.
+        """Returns the database's free pages to the file system. Raises StorageError.
 
-        Reads go on meanwhile, but this member takes no part in the cluster.
+        Reads continue meanwhile, but the member takes no part in Raft.
         """
         await self.run_storage_job(self.storage.defragment)
 
     async def run_storage_job(self, job: Callable[[], T]) -> T:
-        """Run `job` in the storage's thread while no turn runs. Raises StorageError."""
-        in_loop = asyncio.get_running_loop().call_soon_threadsafe
+        """Runs `job` in the storage thread between two cycles. Raises StorageError."""
+        loop = asyncio.get_running_loop()
 
-        def ask(done: Callback) -> None:
-            self._snapshotter.submit(job, lambda outcome: in_loop(done, outcome))
+        def submit(done: Callback) -> None:
+            self._snapshotter.submit(job, lambda outcome: loop.call_soon_threadsafe(done, outcome))
             self.schedule()
 
-        result: T = await await_callback(ask)
+        result: T = await await_callback(submit)
         return result
 
     def request_snapshot(self, index: int) -> None:
-        """Have a snapshot taken once entry `index` is applied, unless the last one covers it."""
+        """Requests a snapshot once entry `index` is applied, unless the latest one covers it."""
         self._snapshotter.requested_index = index
         self.schedule()
 
-    async def read_barrier(self) -> None:
-        """Wait until all that was acknowledged anywhere is applied here. Raises ReplicaError."""
-        await await_callback(self.read)
-
-    # What the transport uses.
+    # The peer listener uses this method and `receive`.
 
     def accept_peer(self, handshake: Handshake, connection: InboundConnection) -> None:
-        """Whether another server may talk to us over `connection`. Raises HandshakeRefused."""
+        """Checks and registers a peer's inbound connection. Raises HandshakeRejected."""
         check(handshake, cluster_id=self.cluster_id, me=self.me, removed=self.cluster.removed)
         self.transport.register_inbound(handshake.source, handshake.urls, connection)
 
-    # Life.
+    # The server uses these methods.
 
     def start(self) -> None:
-        """Join the cluster; `presence.published` ends when it takes part in it."""
-        self.members_changed()
+        """Starts the member. `presence.published` completes when it is ready to serve clients."""
+        self.presence.update_peers()
         self.presence.publish()
         self.schedule()
 
     async def stop(self) -> None:
-        """Hand over leadership if there is somebody to take it, then close everything."""
+        """Transfers leadership if possible, then closes the transport and the storage."""
         if not self._raft_loop.stopped:
             await self.leadership.transfer()
         self._raft_loop.stop()
         await self.transport.close()
         if not self.storage.close():
-            log.error("the disk does not answer: ending without it")
-
-    def members_changed(self) -> None:
-        """Follow the machine; a leader may have to propose something on that."""
-        self.presence.update_peers()
-        self._raft_loop.next_leader_tick = 0.0
-        self.schedule()
+            log.error("storage unresponsive; exiting")

@@ -1,27 +1,19 @@
-"""What a replica goes by: its settings, its clock, and when the next turn is due by itself."""
+"""This module defines the settings of a replica, which `start` derives from the configuration."""
 
-import asyncio
-from collections.abc import Callable
-from typing import Protocol
+from typing import Final
 
 import msgspec
 
 from vard_http import ETCD_VERSION
-from vard_http.replica.snapshotter import CATCH_UP_ENTRIES
 
+CATCH_UP_ENTRIES: Final = 5000
+"""As in etcd, this many entries before a snapshot stay in the log for followers that lag."""
 
-class Clock(Protocol):
-    """The time a replica goes by: what the module `time` has.
-
-    Seconds that only grow, and nanoseconds since 1970.
-    """
-
-    def monotonic(self) -> float: ...
-    def time_ns(self) -> int: ...
+_BASE_REQUEST_TIMEOUT_SECONDS: Final = 5.0
 
 
 class ReplicaSettings(msgspec.Struct, frozen=True):
-    """The settings of one replica; times are seconds."""
+    """ReplicaSettings holds the options of one member. All times are in seconds."""
 
     name: str
     client_urls: tuple[str, ...]
@@ -31,46 +23,10 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
     quota_bytes: int = 0
     data_dir: str = "."
     claimed_version: str = ETCD_VERSION
-    """The etcd that clients are told."""
+    """The member reports this etcd version to clients."""
     catch_up_entries: int = CATCH_UP_ENTRIES
 
     @property
     def request_timeout(self) -> float:
-        """How long a proposal or a linearizable read may take (contract 11)."""
-        return 5.0 + 2 * self.election_timeout
-
-
-class DeadlineTimer:
-    """Calls `wake` at a deadline that moves with almost every turn.
-
-    One that moves further away leaves the timer as it is: it wakes in vain, then is set again.
-    """
-
-    def __init__(self, clock: Clock, wake: Callable[[], None]) -> None:
-        self._loop = asyncio.get_running_loop()
-        self._clock = clock
-        self._wake = wake
-        self._timer: asyncio.TimerHandle | None = None
-        self._deadline = 0.0
-
-    def set(self, deadline: float) -> None:
-        """Wake no later than at `deadline`, in monotonic() seconds."""
-        if self._timer is None or deadline < self._deadline:
-            self.cancel()
-            self.set_if_idle(max(0.001, deadline - self._clock.monotonic()))
-            self._deadline = deadline
-
-    def set_if_idle(self, seconds: float) -> None:
-        """Wake in so long, unless it is set already."""
-        if self._timer is None:
-            self._deadline = self._clock.monotonic() + seconds
-            self._timer = self._loop.call_later(seconds, self._fire)
-
-    def cancel(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-
-    def _fire(self) -> None:
-        self._timer = None
-        self._wake()
+        """Returns how long a proposal or a linearizable read may take (v2 contract 11)."""
+        return _BASE_REQUEST_TIMEOUT_SECONDS + 2 * self.election_timeout

@@ -7,21 +7,19 @@ restart and on an idle member.
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import structlog
 
+from vard_http.raft import Raft
+from vard_http.replica.metrics import Metrics
+from vard_http.replica.quota import Quota
+from vard_http.replica.settings import ReplicaSettings
 from vard_http.replica.snapshot_sender import SnapshotSender
 from vard_http.statemachine import Machine
-from vard_http.storage import SnapshotWriter, StorageError, StorageFailed, StorageFull
-
-if TYPE_CHECKING:
-    from vard_http.replica.replica import Replica
+from vard_http.storage import SnapshotWriter, Storage, StorageError, StorageFailed, StorageFull
 
 log = structlog.get_logger("snapshot")
-
-CATCH_UP_ENTRIES: Final = 5000
-"""Entries before a snapshot that stay for followers that are a little behind (as in etcd)."""
 
 RETAINED_LOG_BYTES: Final = 32 << 20
 """Bytes of log that are kept from before a snapshot, for followers that lag.
@@ -57,12 +55,24 @@ class Snapshotter:
     proportion to what is stored and written.
     """
 
-    def __init__(self, replica: "Replica[Machine]") -> None:
-        self._raft, self._storage, self._machine = replica.raft, replica.storage, replica.machine
-        self._metrics, self._quota = replica.metrics, replica.quota
-        self._snapshot_count = replica.settings.snapshot_count
-        self._catch_up_entries = replica.settings.catch_up_entries
-        self.sender = SnapshotSender(replica.storage, replica.machine)
+    def __init__(
+        self,
+        *,
+        settings: ReplicaSettings,
+        raft: Raft,
+        machine: Machine,
+        storage: Storage,
+        quota: Quota,
+        metrics: Metrics,
+    ) -> None:
+        self._raft = raft
+        self._machine = machine
+        self._storage = storage
+        self._quota = quota
+        self._metrics = metrics
+        self._snapshot_count = settings.snapshot_count
+        self._catch_up_entries = settings.catch_up_entries
+        self.sender = SnapshotSender(storage, machine)
         self._covered_bytes = 0
         """Of storage's `appended_bytes`: those that the last snapshot has made needless."""
         self._retained_bytes = RETAINED_LOG_BYTES

@@ -17,10 +17,11 @@ from vard_http.config import Config, check_bootstrap
 from vard_http.config.identity import cluster_id, format_id, member_id
 from vard_http.peer import Transport
 from vard_http.raft.messages import NOOP
+from vard_http.replica.clock import Clock
 from vard_http.replica.errors import StartError
 from vard_http.replica.join import SslContextFactory, is_bootstrapped, join
 from vard_http.replica.replica import Replica
-from vard_http.replica.settings import Clock, ReplicaSettings
+from vard_http.replica.settings import ReplicaSettings
 from vard_http.statemachine import ChangeContext, ServerMachine, encode_change_context
 from vard_http.statemachine.key_history import HistoryApplier
 from vard_http.storage import Durable, Identity, Storage, exists, open_storage

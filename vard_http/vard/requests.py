@@ -38,7 +38,7 @@ class RequestProposer:
         self._replica = replica
         self._accounts = Accounts(replica.store)
         self._pending: set[PendingRequest] = set()
-        replica.leadership.observers.append(self._leader_changed)
+        replica.leadership.add_observer(self._leader_changed)
 
     def submit(self, client: bytes, request: Request, reply: Reply) -> None:
         """Submits a request.

@@ -15,8 +15,9 @@ from vard_http.replica import ServerReplica
 from vard_http.replica.loop import RaftLoop
 from vard_http.replica.proposals import PendingProposals, Proposals
 from vard_http.replica.reads import ReadCallback
-from vard_http.replica.ready import ReplicaReadyHandler, StorageWriter, WrittenCallback
+from vard_http.replica.ready_handler import ReplicaReadyHandler
 from vard_http.replica.snapshotter import Snapshotter
+from vard_http.replica.writer import StorageWriter, WrittenCallback
 from vard_http.statemachine.vard_sessions import ClientCache
 from vard_http.v2.store import Store
 from vard_http.v2.store.ttl import TTLIndex
@@ -90,7 +91,7 @@ def expire_by_who_one_is(patch: pytest.MonkeyPatch) -> None:
     expire = Store.delete_expired
 
     def apply(execution: ReplicaReadyHandler, entries: Sequence[Entry]) -> None:
-        late = 10**9 * (execution._replica.me % 2)
+        late = 10**9 * (execution._raft.state.me % 2)
         patch.setattr(Store, "delete_expired", lambda store, cutoff: expire(store, cutoff - late))
         original(execution, entries)
         patch.setattr(Store, "delete_expired", expire)
@@ -109,9 +110,9 @@ def wait_for_ever(patch: pytest.MonkeyPatch) -> None:
 def number_requests_by_the_date(patch: pytest.MonkeyPatch) -> None:
     original = Proposals.__init__
 
-    def initialize(self: Proposals, node: ServerReplica, *others: Any, **named: Any) -> None:
-        original(self, node, *others, **named)
-        self.pending = PendingProposals(node.me, node.clock.time_ns() // 1_000_000 << 8)
+    def initialize(self: Proposals, **arguments: Any) -> None:
+        original(self, **arguments)
+        self.pending = PendingProposals(arguments["me"], self._clock.time_ns() // 1_000_000 << 8)
 
     patch.setattr(Proposals, "__init__", initialize)
 

@@ -110,6 +110,9 @@ class SimulatedTransport(Transport):
     def connection_from(self, caller: int) -> Buffer:
         return self._inbound.setdefault(caller, Buffer(self._process, caller))
 
+    def report_removal(self) -> None:
+        self._on_removed()
+
     def handshake_for(self, target: int) -> Handshake:
         return self._handshake_for(target)
 

@@ -242,7 +242,7 @@ class World:
             process = host.process
             self.schedule.count("removed member turned away")
             self.scheduler.after(
-                MILLISECOND, process.loop.run_now, lambda: process.transport.on_removed()
+                MILLISECOND, process.loop.run_now, process.transport.report_removal
             )
 
     # Time

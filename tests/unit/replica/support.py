@@ -9,6 +9,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from msgspec.structs import replace
+
 from tests.harness.timeouts import PATIENCE
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.peer import Transport
@@ -23,9 +25,11 @@ from vard_http.raft import (
 )
 from vard_http.raft.messages import TimeoutNow
 from vard_http.replica import ReplicaError, ServerReplica
+from vard_http.replica.clock import Clock
+from vard_http.replica.quota import Quota
 from vard_http.replica.replica import Replica
-from vard_http.replica.settings import Clock, ReplicaSettings
-from vard_http.replica.snapshotter import CATCH_UP_ENTRIES
+from vard_http.replica.settings import CATCH_UP_ENTRIES, ReplicaSettings
+from vard_http.replica.snapshotter import Snapshotter
 from vard_http.replica.start import bootstrap_entries
 from vard_http.statemachine import ServerMachine
 from vard_http.storage import Identity, Storage, open_storage
@@ -164,6 +168,18 @@ def make_replica(
     )
     network.replicas[me] = node
     return node
+
+
+def make_snapshotter(replica: ServerReplica, quota: Quota, **settings: int) -> Snapshotter:
+    """Returns a second snapshotter for `replica`, with `quota` and the changed `settings`."""
+    return Snapshotter(
+        settings=replace(replica.settings, **settings),
+        raft=replica.raft,
+        machine=replica.machine,
+        storage=replica.storage,
+        quota=quota,
+        metrics=replica.metrics,
+    )
 
 
 async def until(condition: Callable[[], bool]) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import re
 import time
 
 import pytest
@@ -53,7 +54,7 @@ def member(storage, network=None, snapshot_count=100_000):
     node = resume(
         settings, SLOW_ELECTIONS, storage, storage.recover(), wire, random.Random(me), time
     )
-    network.nodes[me] = node
+    network.replicas[me] = node
     return node
 
 
@@ -67,7 +68,8 @@ def value(node):
 
 
 def of_the_disk(lines):
-    return [line["event"].partition(":")[0] for line in lines if "the disk " in line["event"]]
+    events = [line["event"] for line in lines]
+    return [event.partition(":")[0] for event in events if re.search("the disk |disk space", event)]
 
 
 async def test_the_only_member_serves_reads_and_goes_on_when_there_is_room(storage):
@@ -87,7 +89,7 @@ async def test_the_only_member_serves_reads_and_goes_on_when_there_is_room(stora
         await until(lambda: not node.quota.alarm)
         assert isinstance(await propose(node, put(b"after")), Event)
     assert node.store.peek(b"/1/other") is None
-    assert of_the_disk(lines) == ["the disk is full", "the disk has room again"]
+    assert of_the_disk(lines) == ["the disk is full", "disk space is available again"]
     await node.stop()
 
 

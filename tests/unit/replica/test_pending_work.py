@@ -2,9 +2,15 @@
 
 import pytest
 
-from tests.unit.replica.support import make_replica, propose, until, wait_until_ready
+from tests.unit.replica.support import (
+    make_replica,
+    make_snapshotter,
+    propose,
+    until,
+    wait_until_ready,
+)
 from vard_http.replica import loop
-from vard_http.replica.snapshotter import RETAINED_LOG_BYTES, Snapshotter
+from vard_http.replica.snapshotter import RETAINED_LOG_BYTES
 from vard_http.storage import open_storage
 
 
@@ -44,5 +50,5 @@ def reopened(storage, tmp_path):
 async def test_a_long_log_of_which_nothing_is_applied_makes_no_snapshot_due(storage):
     node = make_replica(storage)
     storage.appended_bytes = 2 * RETAINED_LOG_BYTES
-    assert not Snapshotter(node).due
+    assert not make_snapshotter(node, node.quota).due
     await node.stop()

@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from msgspec.structs import replace
 from structlog.testing import capture_logs
 
-from tests.unit.replica.support import propose, put
+from tests.unit.replica.support import make_snapshotter, propose, put
 from vard_http.replica import ServerReplica
 from vard_http.replica.quota import RESERVE_BYTES, WAL_RESERVE_BYTES, Quota
-from vard_http.replica.snapshotter import Snapshotter
 from vard_http.statemachine import ServerMachine
 from vard_http.storage import FreeSpace, Storage
 from vard_http.v2.store import (
@@ -125,9 +123,7 @@ async def test_what_a_snapshot_takes_of_the_disk_is_gone_for_writes(
         disk = storage.file_bytes - sum(storage.space())
         disk += RESERVE_BYTES + node.machine.snapshot_bytes + MB
         limited = Quota(node.machine, 0, lambda: disk - storage.file_bytes, storage.space)
-        node.quota = limited
-        node.settings = replace(node.settings, snapshot_count=1, catch_up_entries=0)
-        snapshotting = Snapshotter(node)
+        snapshotting = make_snapshotter(node, limited, snapshot_count=1, catch_up_entries=0)
         answers = []
         while not node.raft.state.snapshot.index:
             snapshotting.run_slice()
@@ -155,8 +151,7 @@ async def test_a_snapshot_takes_the_room_of_one_that_was_cut_short(
         unfinished.abort()
         storage.checkpoint()
         before = storage.file_bytes
-        node.settings = replace(node.settings, snapshot_count=1)
-        snapshotting = Snapshotter(node)
+        snapshotting = make_snapshotter(node, node.quota, snapshot_count=1)
         while snapshotting.due:
             snapshotting.run_slice()
         grown.set_result(storage.file_bytes - before)

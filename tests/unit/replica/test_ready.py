@@ -140,7 +140,7 @@ async def test_while_the_disk_hangs_requests_time_out_and_the_node_can_stop(
     assert [type(outcome) for outcome in outcomes] == [ReplicaError] * 3
     with capture_logs() as lines:
         await asyncio.wait_for(node.stop(), PATIENCE)
-    assert [line["event"] for line in lines] == ["the disk does not answer: ending without it"]
+    assert [line["event"] for line in lines] == ["storage unresponsive; exiting"]
     disk.gate.set()
 
 

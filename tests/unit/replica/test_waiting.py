@@ -7,10 +7,18 @@ import time
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from tests.harness.timeouts import PATIENCE
-from tests.unit.replica.support import Network, make_replica, new_storage, propose, put, read, until
+from tests.unit.replica.support import (
+    AdjustableClock,
+    Network,
+    make_replica,
+    new_storage,
+    propose,
+    put,
+    read,
+    until,
+)
 from vard_http.raft import ReadState, Settings
 from vard_http.raft.messages import ReadIndex
 from vard_http.replica import ReplicaError, ServerReplica
@@ -39,10 +47,12 @@ async def test_without_a_leader_proposals_and_reads_time_out(tmp_path: Path) -> 
 
 async def test_what_has_timed_out_is_not_proposed_later(tmp_path: Path) -> None:
     network = Network()
-    first = make_replica(new_storage(tmp_path / "1", 1, 3), network, timeout=0.03)
+    clock = AdjustableClock()
+    first = make_replica(new_storage(tmp_path / "1", 1, 3), network, clock=clock)
     first.start()
-    assert isinstance(await propose(first, put(b"late")), ReplicaError)
-    first.settings = replace(first.settings, patience=PATIENCE)
+    proposed = propose(first, put(b"late"))
+    clock.ahead += first.settings.request_timeout
+    assert isinstance(await proposed, ReplicaError)
     others = [make_replica(new_storage(tmp_path / f"{me}", me, 3), network) for me in (2, 3)]
     for node in others:
         node.start()

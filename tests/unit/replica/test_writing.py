@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import cast
 
 from vard_http.replica.metrics import Metrics
-from vard_http.replica.ready import StorageWriter
+from vard_http.replica.writer import StorageWriter
 from vard_http.storage import Storage
 from vard_http.storage.worker import Worker
 

@@ -13,7 +13,7 @@ from tests.unit.replica.support import (
     Network,
 )
 from vard_http.replica import ServerReplica, await_callback
-from vard_http.replica.settings import Clock
+from vard_http.replica.clock import Clock
 from vard_http.replica.start import resume
 from vard_http.statemachine import ApplierCommand
 from vard_http.storage import Storage

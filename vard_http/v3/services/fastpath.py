@@ -16,7 +16,7 @@ from vard_http.net import Head, ResponseWriter
 from vard_http.net.responses import SuccessResponse
 from vard_http.raft import NOBODY
 from vard_http.replica import DiskFull, ReplicaError, ServerReplica
-from vard_http.replica.proposals import Callback, run_callback
+from vard_http.replica.callbacks import Callback, run_callback
 from vard_http.statemachine import ApplierCommand
 from vard_http.v3.mvcc import commands, errors, put_batches
 from vard_http.v3.mvcc.errors import StatusError
@@ -107,7 +107,7 @@ class FastPath:
         self._state, self._term, self._applied = node.raft.state, 0, 0
         self._known: dict[bytes, bytes] = {}
         """Answers to Ranges by their calls' bodies, in that term and with that entry applied."""
-        node.proposals.more = self._take
+        node.proposals.register_batch_source(self._take)
 
     def methods(self) -> dict[bytes, FastHandler]:
         """By their path."""

@@ -26,7 +26,7 @@ import msgspec
 import structlog
 
 from vard_http.replica import ServerReplica, await_callback
-from vard_http.replica.proposals import run_callback
+from vard_http.replica.callbacks import run_callback
 from vard_http.v3.mvcc import errors
 from vard_http.v3.mvcc.errors import StatusError
 from vard_http.v3.services.lessor import DENIED, UNDECIDED, LeaseQuery, Lessor
@@ -79,7 +79,7 @@ class LeaseForwarder:
         self._numbers = itertools.count()
         self._closed = False
         self._loop = asyncio.get_running_loop()
-        node.leadership.observers.append(self._leader_changed)
+        node.leadership.add_observer(self._leader_changed)
 
     def submit(self, question: LeaseQuery, done: ResultCallback) -> None:
         """Call `done` with the seconds, 0 or less if there is no such lease, or with an error."""

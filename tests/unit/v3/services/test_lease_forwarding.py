@@ -25,7 +25,8 @@ def follower(ask_member, election_timeout=0.02, request_timeout=None):
         request_timeout=request_timeout or 7 * election_timeout, election_timeout=election_timeout
     )
     node = SimpleNamespace(clock=time, settings=settings, is_leader=False, leader=2)
-    node.leadership = SimpleNamespace(observers=[])
+    observers = []
+    node.leadership = SimpleNamespace(observers=observers, add_observer=observers.append)
     return LeaseForwarder(node, None, ask_member)
 
 

@@ -12,7 +12,8 @@ from vard_http.replica import ready as turn
 from vard_http.replica.loop import RaftLoop
 from vard_http.replica.proposals import PendingProposal, PendingProposals, Proposals
 from vard_http.replica.reads import LinearizableReads, PendingRead
-from vard_http.replica.ready import ReplicaReadyHandler, StorageWriter, WrittenCallback
+from vard_http.replica.ready_handler import ReplicaReadyHandler
+from vard_http.replica.writer import StorageWriter, WrittenCallback
 from vard_http.statemachine import ServerMachine, members
 from vard_http.statemachine.machine import Command
 from vard_http.v2.store import Store, StoreError, Sync
@@ -164,7 +165,7 @@ def expire_by_the_local_clock(patch: pytest.MonkeyPatch) -> None:
     original = ReplicaReadyHandler.apply_pending
 
     def go_on(execution: ReplicaReadyHandler) -> None:
-        clock = execution._replica.clock
+        clock = execution._clock
         apply = ServerMachine.apply
 
         def expire(machine: ServerMachine, index: int, command: Command) -> object:
@@ -184,7 +185,7 @@ def expire_on_every_node(patch: pytest.MonkeyPatch) -> None:
 
     def take_in(loop: RaftLoop, now: float) -> None:
         original(loop, now)
-        machine = loop._replica.machine
+        machine = loop._machine
         assert isinstance(machine, ServerMachine)
         machine.store.delete_expired(loop._clock.time_ns())
 

@@ -1,0 +1,45 @@
+"""This module has helpers for the callbacks through which a replica returns results.
+
+Proposals and reads complete through plain callbacks, which cost less per request than futures.
+`await_callback` adapts them for coroutines.
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+import structlog
+
+log = structlog.get_logger("node")
+
+Callback = Callable[[Any], None]
+"""A Callback receives the state machine's outcome for a command, or a ReplicaError."""
+
+
+def run_callback(done: Callback, outcome: object) -> None:
+    """Calls `done` with `outcome`, and logs any exception instead of raising it."""
+    try:
+        done(outcome)
+    except Exception:
+        # A broken client connection must not interrupt the applying of entries, or this member's
+        # state would diverge from the others'.
+        log.exception("response callback failed")
+
+
+async def await_callback(start: Callable[[Callback], None]) -> Any:
+    """Calls `start` with a callback, and returns the value that the callback receives.
+
+    `start` may call back immediately or later. A value that is an exception is raised.
+    """
+    future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+
+    def done(outcome: Any) -> None:
+        if future.done():
+            return  # The awaiting task was cancelled.
+        if isinstance(outcome, Exception):
+            future.set_exception(outcome)
+        else:
+            future.set_result(outcome)
+
+    start(done)
+    return await future

@@ -1,0 +1,96 @@
+"""This module runs storage writes in the storage thread, so that fsync never blocks the event loop.
+
+It performs step 2 of the Ready cycle (see `ready`), and also runs snapshots and other maintenance.
+"""
+
+import asyncio
+import functools
+from collections.abc import Callable
+
+from vard_http.raft import Ready
+from vard_http.raft.messages import Chunk
+from vard_http.replica.callbacks import run_callback
+from vard_http.replica.metrics import Metrics
+from vard_http.storage import Storage, StorageFull
+
+WrittenCallback = Callable[[Ready, BaseException | None], None]
+"""A WrittenCallback receives a Ready, and None if it is durable or else the error of the write."""
+
+JobDoneCallback = Callable[[BaseException | None], None]
+"""A JobDoneCallback receives the exception that a job raised, or None."""
+
+
+class StorageWriter:
+    """A StorageWriter runs jobs on the storage, one at a time, in the storage thread.
+
+    While it is `busy`, only the job may use the storage and no Ready cycle may run. The event loop
+    still queues input, serves reads from memory and times out requests. A read that needs the
+    storage registers with `when_free`. It runs before the next write, so writes cannot starve it.
+    """
+
+    def __init__(self, storage: Storage, metrics: Metrics) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._storage = storage
+        self._metrics = metrics
+        self._waiting_readers: list[Callable[[None], None]] = []
+        # These record how far `persist` got, so that a retry after a full disk repeats no step.
+        self._stored_chunk: Chunk | None = None
+        self._installed_chunk: Chunk | None = None
+        self.busy = False
+
+    def write(self, ready: Ready, written: WrittenCallback) -> bool:
+        """Starts to persist `ready`, and returns False; `written` is called when that has ended.
+
+        Returns True, and never calls `written`, if `ready` has nothing to persist.
+        """
+        if not (ready.entries or ready.hard_state is not None or ready.chunk is not None):
+            return True
+        self.run(functools.partial(self.persist, ready), functools.partial(written, ready))
+        return False
+
+    def run(self, job: Callable[[], None], on_done: JobDoneCallback) -> None:
+        """Runs `job` in the storage thread, then calls `on_done` in the event loop."""
+        self.busy = True
+        self._storage.worker.run(job, functools.partial(self._notify_loop, on_done))
+
+    def _notify_loop(self, on_done: JobDoneCallback, error: BaseException | None) -> None:
+        """Reports the end of a job from the storage thread to the event loop."""
+        try:
+            self._loop.call_soon_threadsafe(self._on_job_done, on_done, error)
+        except RuntimeError:
+            return  # The event loop is closed: the process exits without waiting for this job.
+
+    def _on_job_done(self, on_done: JobDoneCallback, error: BaseException | None) -> None:
+        self.busy = False
+        readers = self._waiting_readers
+        self._waiting_readers = []
+        # A full disk can still be read, but storage that has failed cannot.
+        if error is None or isinstance(error, StorageFull):
+            for reader in readers:
+                run_callback(reader, None)
+        on_done(error)
+
+    def when_free(self, callback: Callable[[None], None]) -> None:
+        """Calls `callback` as soon as the storage can be read, or never if the storage fails."""
+        if self.busy:
+            self._waiting_readers.append(callback)
+        else:
+            self._loop.call_soon(callback, None)
+
+    def persist(self, ready: Ready) -> None:
+        """Makes `ready` durable. This runs in the storage thread.
+
+        After StorageFull, it may be called again with the same Ready.
+        """
+        storage = self._storage
+        chunk = ready.chunk
+        if chunk is not None:
+            if chunk is not self._stored_chunk:
+                storage.receive_chunk(chunk.meta, chunk.number, chunk.data)
+                self._stored_chunk = chunk
+            if chunk.last and chunk is not self._installed_chunk:
+                storage.install_snapshot(chunk.meta, ready.hard_state)
+                self._installed_chunk = chunk
+        if ready.entries or ready.hard_state is not None:
+            storage.append(ready.entries, ready.hard_state)
+            self._metrics.wal_fsync.observe(storage.commit_seconds)
