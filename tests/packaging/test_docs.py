@@ -98,8 +98,10 @@ def _without_a_user(server: Server, path: str) -> int:
 @pytest.mark.parametrize("page", ["CONTRIBUTING.md", *INTERNALS])
 def test_source_files_named_in_a_page_exist(page: str) -> None:
     paths = set(re.findall(r"`(\w+/[\w/]+\.py)[`:]", (ROOT / page).read_text()))
-    roots = (ROOT, ROOT / "vard_http", ROOT / "tests")
-    assert {path for path in paths if not any((root / path).exists() for root in roots)} == set()
+    folders = ("vard_http", "tests", "loadtest", "scripts")
+    files = [str(file) for folder in folders for file in (ROOT / folder).rglob("*.py")]
+    # A page may leave out the leading folders of a path.
+    assert {path for path in paths if not any(f.endswith(f"/{path}") for f in files)} == set()
 
 
 @pytest.mark.smoke

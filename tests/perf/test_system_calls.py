@@ -21,8 +21,8 @@ from tests.harness.wire import FORM, Connection
 
 REQUESTS: Final = 300
 
-# A request that leaves the leader: two AppendEntries, an answer, and now and then news of commits.
-# A frame of SQLite's log is two writes, and a page is full now and then.
+# For each write the leader sends two AppendEntries, a response, and sometimes a commit notice.
+# A frame of SQLite's WAL takes two pwrite64 calls, and some writes spill into a second page.
 LEADER: Final = {"fdatasync": 1.1, "write": 4.2, "pwrite64": 2.4}
 FOLLOWER: Final = {"fdatasync": 1.1, "write": 1.3, "pwrite64": 2.4}
 HEARTBEATS: Final = 20
