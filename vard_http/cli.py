@@ -56,7 +56,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
             return run_command(move, arguments)
         case ["dev", *_]:
-            from vard_http.dev import session as dev
+            from vard_http.dev import cli as dev
 
             return dev.main(argv)
         case ["gateway", *arguments]:

@@ -65,16 +65,16 @@ class Dev:
             if line is None:
                 raise LineNotFound(f"{pattern!r} in:\n" + "\n".join(self.output))
             self.output.append(line)
-            if found := re.match(pattern, line):
-                return found
+            if match := re.match(pattern, line):
+                return match
 
     def members(self) -> dict[int, tuple[str, int]]:
         """Waits until the cluster is ready, and returns each node's client URL and process ID."""
         self.wait_for("Ready:")
-        found = {}
+        members = {}
         while match := re.match(r"  node(\d)  (http:\S+)  process (\d+)", self.wait_for("").string):
-            found[int(match[1])] = (match[2], int(match[3]))
-        return found
+            members[int(match[1])] = (match[2], int(match[3]))
+        return members
 
     def leader(self) -> int:
         """Returns the number of the current leader."""

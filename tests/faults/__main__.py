@@ -68,7 +68,9 @@ def describe(report: Report) -> str:
         lines.append(f"left out: {', '.join(report.skipped_faults)} ({MISSING})")
     lines.append("operations: " + _counts(report.operations))
     lines.append("frames between members: " + _counts(report.network))
-    lines += [f"{each.outcome:>8}  {each.name}: {each.detail}" for each in report.verdicts]
+    lines += [
+        f"{verdict.outcome:>8}  {verdict.name}: {verdict.detail}" for verdict in report.verdicts
+    ]
     return "\n".join(lines) + "\n"
 
 

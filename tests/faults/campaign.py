@@ -63,7 +63,7 @@ class Report(Struct):
 
     @property
     def violated(self) -> bool:
-        return any(each.outcome == "violated" for each in self.verdicts)
+        return any(verdict.outcome == "violated" for verdict in self.verdicts)
 
 
 class ClientContexts(NamedTuple):
@@ -120,7 +120,7 @@ async def _run_workload(
     plan: Plan, testbed: Testbed, nemesis: Nemesis, contexts: ClientContexts
 ) -> list[str]:
     """Runs the clients and the nemesis, then waits for recovery. Returns the recovery failures."""
-    since = int(max([(await state_of(each))["etcd_index"] for each in testbed.members])) + 1
+    since = int(max([(await state_of(peer))["etcd_index"] for peer in testbed.members])) + 1
     watchers = [
         Watcher(f"w{number}", contexts.v2, plan.seed, directory, since, streaming=number % 2 == 0)
         for directory in DIRECTORIES
@@ -229,9 +229,9 @@ async def _wait_for_watchers(testbed: Testbed, watchers: Sequence[Watcher]) -> l
             events = await retained_events(port, name, index)
             last[name] = events[-1].index if events else 0
         late = [
-            f"{each.seen.watcher} is stuck at {each.seen.reached}"
-            for each in watchers
-            if each.seen.reached < last[each.seen.watcher.rpartition(" ")[2]]
+            f"{watcher.seen.watcher} is stuck at {watcher.seen.reached}"
+            for watcher in watchers
+            if watcher.seen.reached < last[watcher.seen.watcher.rpartition(" ")[2]]
         ]
         if not late or time.monotonic() > deadline:
             return late
@@ -268,7 +268,7 @@ async def _verdicts(
     port = testbed.members[0].port
     retained = {name: await retained_events(port, name, index) for name in DIRECTORIES}
     final = [event for events in retained.values() for event in events]
-    hashes = {each.name: await v3.hash_kv(each.port) for each in testbed.members}
+    hashes = {peer.name: await v3.hash_kv(peer.port) for peer in testbed.members}
     # v3 leases do not depend on the wall clock, so clock faults never affect them.
     return [
         *verdicts,
@@ -279,8 +279,8 @@ async def _verdicts(
         ),
         *_check_events(v2_history, final, LOCK, clocks=clocks),
         *(
-            replace(each, name=f"v3: {each.name}")
-            for each in _check_events(v3_history, [], v3.LOCK, clocks=True)
+            replace(verdict, name=f"v3: {verdict.name}")
+            for verdict in _check_events(v3_history, [], v3.LOCK, clocks=True)
         ),
         checks.replicas_agree(states),
         checks.hashes_agree(hashes),
@@ -293,7 +293,7 @@ def _check_events(
     """Yields the verdicts on the watches and on the lock, whose releases the watches report."""
     acknowledged = _acknowledged(history) | {hold.fence: lock for hold in history.holds}
     yield checks.watches_complete(history.watched, final, acknowledged)
-    events = [*final, *(event for each in history.watched for event in each.events)]
+    events = [*final, *(event for watch_log in history.watched for event in watch_log.events)]
     locked = {event.index: event for event in events if event.key == lock}
     # Only v3 is compacted, and its first watcher sees enough events for this check.
     gaps = history.watched[0].gaps if lock == v3.LOCK else ()
@@ -309,7 +309,7 @@ def _acknowledged(history: History) -> dict[int, str]:
         for record in history.records
         if record.operation.output is not None and record.operation.output.index
     }
-    return written | {each.index: each.key for each in history.unique_writes if each.index}
+    return written | {write.index: write.key for write in history.unique_writes if write.index}
 
 
 async def _wait_for_equal_indexes(testbed: Testbed) -> dict[str, Mapping[str, Any]]:
@@ -358,13 +358,13 @@ def _outcomes(history: History) -> dict[str, int]:
     for record in history.records:
         response = record.operation.output
         counts["registers: " + _outcome(response)] += 1
-    counts["unique writes: acknowledged"] = sum(1 for each in history.unique_writes if each.index)
+    counts["unique writes: acknowledged"] = sum(1 for write in history.unique_writes if write.index)
     counts["unique writes: unknown"] = (
         len(history.unique_writes) - counts["unique writes: acknowledged"]
     )
     counts["locks: holds"] = len(history.holds)
-    counts["watches: events"] = sum(len(each.events) for each in history.watched)
-    counts["watches: reconnects"] = sum(each.reconnects for each in history.watched)
+    counts["watches: events"] = sum(len(watch_log.events) for watch_log in history.watched)
+    counts["watches: reconnects"] = sum(watch_log.reconnects for watch_log in history.watched)
     return dict(counts)
 
 

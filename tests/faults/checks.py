@@ -47,7 +47,7 @@ def registers_linearizable(records: Sequence[Record], limit: int = MAX_SEARCH_ST
     violations = []
     for key, history in histories.items():
         try:
-            found = check([each.operation for each in history], None, step, limit)
+            found = check([record.operation for record in history], None, step, limit)
         except Undecided:
             undecided.append(str(key))
             continue
@@ -67,17 +67,17 @@ def acknowledged_writes_survive(
     Every acknowledged write must be present. No value may appear twice or without having been
     written. In-order keys must follow the real-time order of writes that did not overlap.
     """
-    acknowledged = [each for each in writes if each.index]
+    acknowledged = [write for write in writes if write.index]
     violations = [
-        f"{each.key}={each.value} at {each.index} is {found.get(each.key)}"
-        for each in acknowledged
-        if found.get(each.key) != (each.value, each.index)
+        f"{write.key}={write.value} at {write.index} is {found.get(write.key)}"
+        for write in acknowledged
+        if found.get(write.key) != (write.value, write.index)
     ]
     values = [value for value, _ in found.values()]
-    attempted = {each.value for each in writes}
+    attempted = {write.value for write in writes}
     violations += [f"{value} was never written" for value in set(values) - attempted]
     violations += [f"{value} was written twice" for value in _repeated(values)]
-    violations += _disordered([each for each in acknowledged if each.parent])
+    violations += _disordered([write for write in acknowledged if write.parent])
     return verdict(
         "no acknowledged write is lost",
         violations,
@@ -94,8 +94,8 @@ def _disordered(posts: Sequence[UniqueWrite]) -> list[str]:
     violations = []
     highest = 0
     done = 0
-    by_return = sorted(posts, key=lambda each: each.returned or 0.0)
-    for post in sorted(posts, key=lambda each: each.invoked):
+    by_return = sorted(posts, key=lambda write: write.returned or 0.0)
+    for post in sorted(posts, key=lambda write: write.invoked):
         while done < len(posts) and (by_return[done].returned or 0.0) < post.invoked:
             highest = max(highest, by_return[done].index)
             done += 1
@@ -114,18 +114,20 @@ def watches_complete(
     """
     violations: list[str] = []
     truth: dict[int, Event] = {event.index: event for event in final}
-    for each in watched:
-        for event in each.events:
+    for watch_log in watched:
+        for event in watch_log.events:
             known = truth.setdefault(event.index, event)
             if known != event:
-                violations.append(f"{each.watcher} saw {event}, others {known}")
-        for previous, following in pairwise(each.events):
+                violations.append(f"{watch_log.watcher} saw {event}, others {known}")
+        for previous, following in pairwise(watch_log.events):
             if following.index <= previous.index:
-                violations.append(f"{each.watcher} saw {following.index} after {previous.index}")
-    for each in watched:
-        violations += _missed(each, truth, acknowledged)
-    count = sum(len(each.events) for each in watched)
-    gaps = sum(len(each.gaps) for each in watched)
+                violations.append(
+                    f"{watch_log.watcher} saw {following.index} after {previous.index}"
+                )
+    for watch_log in watched:
+        violations += _missed(watch_log, truth, acknowledged)
+    count = sum(len(watch_log.events) for watch_log in watched)
+    gaps = sum(len(watch_log.gaps) for watch_log in watched)
     return verdict(
         "watches are complete and in order",
         violations,
@@ -134,18 +136,18 @@ def watches_complete(
 
 
 def _missed(
-    each: WatchLog, truth: Mapping[int, Event], acknowledged: Mapping[int, str]
+    watch_log: WatchLog, truth: Mapping[int, Event], acknowledged: Mapping[int, str]
 ) -> list[str]:
-    directory = "/" + each.watcher.rpartition(" ")[2] + "/"
+    directory = "/" + watch_log.watcher.rpartition(" ")[2] + "/"
     keys = {index: event.key for index, event in truth.items()} | dict(acknowledged)
-    seen = {event.index for event in each.events}
+    seen = {event.index for event in watch_log.events}
     return [
-        f"{each.watcher} missed {index} of {key}"
+        f"{watch_log.watcher} missed {index} of {key}"
         for index, key in sorted(keys.items())
         if key.startswith(directory)
-        and each.since <= index <= each.reached
+        and watch_log.since <= index <= watch_log.reached
         and index not in seen
-        and not any(first < index <= last for first, last in each.gaps)
+        and not any(first < index <= last for first, last in watch_log.gaps)
     ]
 
 
@@ -163,7 +165,7 @@ def lock_exclusive(
     index ranges whose events were compacted before a watcher saw them.
     """
     violations: list[str] = []
-    ordered = sorted(holds, key=lambda each: each.fence)
+    ordered = sorted(holds, key=lambda hold: hold.fence)
     ends = [event.index for event in events if event.action in RELEASES]
     first = min((event.index for event in events), default=0)
     for hold, later in pairwise(ordered):
@@ -189,7 +191,7 @@ def long_holds_exclusive(locks: Mapping[str, Sequence[Hold]]) -> Verdict:
     violations = [
         f"{lock}: {later.holder} from {later.acquired:.3f} s, {hold.holder} to {until:.3f} s"
         for lock, holds in locks.items()
-        for hold, later in pairwise(sorted(holds, key=lambda each: each.fence))
+        for hold, later in pairwise(sorted(holds, key=lambda hold: hold.fence))
         if later.acquired < (until := min(hold.expires, hold.released or hold.expires))
     ]
     return verdict(LONG_HOLDS, violations, f"{sum(map(len, locks.values()))} holds")

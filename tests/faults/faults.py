@@ -96,7 +96,7 @@ class FallBehind(MemberFault):
         return f"kill {self.target.name} for {written} MB of writes"
 
     async def heal(self, testbed: Testbed) -> str:
-        reached = max([await _applied(each) for each in testbed.up()], default=0)
+        reached = max([await _applied(peer) for peer in testbed.up()], default=0)
         testbed.restart(self.target)
         started = time.monotonic()
         while await _applied(self.target) < reached:
@@ -173,7 +173,7 @@ class CompactAndRestart(MemberFault):
             {"request_put": {"key": encoded(f"{prefix}{number}"), "value": encoded("x" * 2000)}}
             for number in range(100)
         ]
-        # Watchers of /v3/ must get the last revision, so the last writes are there.
+        # Watchers of /v3/ must reach the last revision, so the last writes go there.
         marker = {"key": encoded("/v3/compacted")}
         try:
             for _ in range(15):
@@ -207,11 +207,11 @@ class ShimFault(MemberFault):
     async def inject_into_target(self, testbed: Testbed) -> str:
         if self.may_be_fatal:
             testbed.down.add(self.target.name)
-        what, settings = self.settings(testbed)
+        description, settings = self.settings(testbed)
         assert self.target.shim is not None
         self.target.shim.set(**settings)
         self._changed = dict.fromkeys(settings, 0)
-        return f"{what} at {self.target.name}"
+        return f"{description} at {self.target.name}"
 
     async def heal(self, testbed: Testbed) -> str:
         assert self.target.shim is not None
@@ -312,8 +312,8 @@ class PowerCut(ShimFault):
         after = testbed.rng.randint(1, 60)
         policy = testbed.rng.choice(list(Policy))
         seed = testbed.rng.getrandbits(31)
-        what = f"power cut ({policy.name.lower()}) after {after} operations on files"
-        return what, {"cut_policy": policy, "cut_seed": seed, "cut_after": after}
+        description = f"power cut ({policy.name.lower()}) after {after} operations on files"
+        return description, {"cut_policy": policy, "cut_seed": seed, "cut_after": after}
 
 
 class Corrupt(MemberFault):
@@ -329,8 +329,8 @@ class Corrupt(MemberFault):
         testbed.kill(self.target)
         if not self.target.database.exists():
             return f"kill {self.target.name}"
-        what = damage(self.target.database, testbed.rng)
-        return f"kill {self.target.name}, {what}"
+        description = damage(self.target.database, testbed.rng)
+        return f"kill {self.target.name}, {description}"
 
     async def heal(self, testbed: Testbed) -> str:
         target = self.target
@@ -354,9 +354,16 @@ async def replace(testbed: Testbed, member: Member) -> None:
     removed = None
     while True:
         try:
-            through = testbed.rng.choice([each for each in testbed.up() if each is not member])
+            through = testbed.rng.choice([peer for peer in testbed.up() if peer is not member])
             listed = parsed(await member_request(through.port, "GET", ""))["members"]
-            current = next((each["id"] for each in listed if url in each["peerURLs"]), None)
+            current = next(
+                (
+                    listed_member["id"]
+                    for listed_member in listed
+                    if url in listed_member["peerURLs"]
+                ),
+                None,
+            )
             if current is not None and removed is None:
                 response = await member_request(through.port, "DELETE", f"/{current}")
                 removed = current if response.status in (204, 410) else None
@@ -369,7 +376,7 @@ async def replace(testbed: Testbed, member: Member) -> None:
         if time.monotonic() > deadline:
             raise RecoveryFailed(f"{member.name} cannot be replaced")
         await asyncio.sleep(0.1)
-    initial = ",".join(f"{each.name}={each.endpoint.peer_url}" for each in testbed.members)
+    initial = ",".join(f"{peer.name}={peer.endpoint.peer_url}" for peer in testbed.members)
     member.reset_as_new_member(initial)
     member.spawn()
     await testbed.wait_serving([member])

@@ -98,13 +98,15 @@ async def _run_workload(
     no_more_watches.set()
     await asyncio.gather(*watching)
     final = [event for events in retained.values() for event in events]
-    acknowledged = {each.index: each.key for each in history.unique_writes if each.index}
+    acknowledged = {write.index: write.key for write in history.unique_writes if write.index}
     acknowledged |= {hold.fence: LOCK for hold in history.holds}
     for record in history.records:
         if (response := record.operation.output) is not None and response.index:
             acknowledged[response.index] = f"/{record.operation.key}"
     locked = [event for event in final if event.key == LOCK]
-    gaps = [f"{each.watcher}: {each.gaps}" for each in history.watched if each.gaps]
+    gaps = [
+        f"{watch_log.watcher}: {watch_log.gaps}" for watch_log in history.watched if watch_log.gaps
+    ]
     return [
         checks.registers_linearizable(history.records),
         checks.acknowledged_writes_survive(history.unique_writes, await read_written_keys(port)),
@@ -152,9 +154,9 @@ async def _wait_for_watchers(watchers: Sequence[Watcher], last: dict[str, int]) 
     """Returns the watchers that do not reach their directory's last event in time."""
     deadline = time.monotonic() + PATIENCE
     while late := [
-        f"{each.seen.watcher} is stuck at {each.seen.reached}"
-        for each in watchers
-        if each.seen.reached < last[each.seen.watcher.rpartition(" ")[2]]
+        f"{watcher.seen.watcher} is stuck at {watcher.seen.reached}"
+        for watcher in watchers
+        if watcher.seen.reached < last[watcher.seen.watcher.rpartition(" ")[2]]
     ]:
         if time.monotonic() > deadline:
             break
@@ -190,8 +192,11 @@ def main() -> int:
     options = parser.parse_args()
     print(f"{options.behind}, seed {options.seed}")
     verdicts = run(options.behind, options.seconds, options.seed)
-    print(*(f"{each.outcome:>8}  {each.name}: {each.detail}" for each in verdicts), sep="\n")
-    return int(any(each.outcome != "holds" for each in verdicts))
+    print(
+        *(f"{verdict.outcome:>8}  {verdict.name}: {verdict.detail}" for verdict in verdicts),
+        sep="\n",
+    )
+    return int(any(verdict.outcome != "holds" for verdict in verdicts))
 
 
 if __name__ == "__main__":

@@ -99,8 +99,8 @@ class Member(Server):
 def create_members(size: int, library: Path | None, flags: Sequence[str] = FLAGS) -> list[Member]:
     """Returns the members n1, n2, ... of a new cluster, without starting them."""
     endpoints = [ProxiedEndpoint(f"n{number}") for number in range(1, size + 1)]
-    initial = ",".join(f"{each.name}={each.peer_url}" for each in endpoints)
+    initial = ",".join(f"{endpoint.name}={endpoint.peer_url}" for endpoint in endpoints)
     return [
-        Member(each, initial_cluster=initial, members=size, library=library, flags=flags)
-        for each in endpoints
+        Member(endpoint, initial_cluster=initial, members=size, library=library, flags=flags)
+        for endpoint in endpoints
     ]

@@ -77,19 +77,19 @@ class Nemesis:
         self, kind: str, fault: Fault, duration: float, stop: asyncio.Event
     ) -> None:
         try:
-            what = await fault.inject(self._testbed)
-            if not what:
+            description = await fault.inject(self._testbed)
+            if not description:
                 return
             self.counts[kind] += 1
-            self._note(what)
+            self._note(description)
             await _pause(stop, max(duration, fault.min_seconds))
         except BaseException:
             self._note(f"{kind} was interrupted")
             raise
         self._note(await fault.heal(self._testbed))
 
-    def _note(self, what: str) -> None:
-        self.timeline.append(TimelineEntry(time.monotonic() - self._started, what))
+    def _note(self, description: str) -> None:
+        self.timeline.append(TimelineEntry(time.monotonic() - self._started, description))
 
 
 async def _pause(stop: asyncio.Event, seconds: float) -> None:

@@ -233,7 +233,7 @@ def describe(result: PowerCuts, seed: int) -> str:
         f"restarts verified: {result.verified}, acknowledged writes: {result.acknowledged}",
         f"writes that were not synced: {result.dropped} dropped, {result.torn} torn,"
         f" {result.kept} kept; {result.names_dropped} names dropped",
-        *(f"violated: {each}" for each in result.violations[:10]),
+        *(f"violated: {violation}" for violation in result.violations[:10]),
     ]
     return "\n".join([*lines, "violated" if result.violations else "holds"]) + "\n"
 

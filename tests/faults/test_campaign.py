@@ -46,7 +46,7 @@ def test_reads_without_a_quorum_are_reported_when_the_leader_is_isolated(tmp_pat
     for seed in range(3):
         plan = Plan(3, 5, seed, ["isolate-leader"], quorum_reads=False)
         report = run_campaign(plan, tmp_path)
-        outcomes |= {each.name for each in report.verdicts if each.outcome == "violated"}
+        outcomes |= {verdict.name for verdict in report.verdicts if verdict.outcome == "violated"}
         if outcomes:
             break
     assert outcomes == {"registers are linearizable"}
@@ -54,10 +54,10 @@ def test_reads_without_a_quorum_are_reported_when_the_leader_is_isolated(tmp_pat
 
 @pytest.fixture
 def library() -> Path:
-    found = compiled()
-    if found is None:
+    path = compiled()
+    if path is None:
         pytest.skip(MISSING)
-    return found
+    return path
 
 
 def test_acknowledged_writes_survive_power_cuts(library: Path) -> None:

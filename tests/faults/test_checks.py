@@ -150,7 +150,7 @@ def test_acknowledged_writes_are_there_once(
 @pytest.mark.parametrize(("second", "outcome"), [(0.5, "holds"), (2.0, "violated")])
 def test_in_order_keys_follow_real_time(second: float, outcome: str) -> None:
     writes = [unique_write(2, 0, parent="/k"), unique_write(1, second, parent="/k")]
-    found = {each.key: (each.value, each.index) for each in writes}
+    found = {write.key: (write.value, write.index) for write in writes}
     assert acknowledged_writes_survive(writes, found).outcome == outcome
 
 

@@ -149,10 +149,10 @@ def test_a_failed_fsync_loses_the_pending_writes(shim: Shim, tmp_path: Path) -> 
 
 
 def test_the_wall_clock_jumps_and_the_monotonic_clock_does_not(shim: Shim, tmp_path: Path) -> None:
-    ask = "print(time.time() - real > 3000, abs(time.monotonic() - steady) < 300)"
+    check = "print(time.time() - real > 3000, abs(time.monotonic() - steady) < 300)"
     shim.set(clock_offset_ns=3600 * 10**9)
     now = f"real, steady = {time.time()!r}, {time.monotonic()!r}"
-    assert run(shim, tmp_path, now, ask) == (0, "True True\n")
+    assert run(shim, tmp_path, now, check) == (0, "True True\n")
 
 
 def test_a_wall_clock_jump_expires_no_lease() -> None:

@@ -100,11 +100,11 @@ class Testbed:
 
     def restart(self, member: Member) -> str:
         """Kills the member if it is running, and starts it. Any later exit is unexpected."""
-        what = "killed" if member.alive else "ended"
+        status = "killed" if member.alive else "ended"
         self.kill(member)
         member.spawn()
         self.down.discard(member.name)
-        return f"{member.name} {what}, start it"
+        return f"{member.name} {status}, start it"
 
     def check_unexpected_exits(self) -> None:
         """Records and restarts the members that exited without a fault."""

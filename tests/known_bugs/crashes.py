@@ -52,6 +52,6 @@ def after_restart(directory: Path) -> Content:
 
 def values(store: Store, directory: bytes) -> dict[bytes, bytes]:
     """Returns the values of the keys directly below `directory`."""
-    found = store.peek(directory)
-    children = getattr(found, "children", {})
+    parent = store.peek(directory)
+    children = getattr(parent, "children", {})
     return {name: node.value for name, node in children.items() if node.value is not None}

@@ -91,8 +91,8 @@ async def test_v3_a_partial_last_record_of_the_log_prevents_the_start(tmp_path: 
         copy = shutil.copytree(crashed, tmp_path / f"cut-{cut}")
         (copy / "vard.db-wal").write_bytes(wal[:-cut])
         async with single_member(copy) as again:
-            found = values(again.store, b"/1/w")
-            assert found in (written, acknowledged)
+            recovered = values(again.store, b"/1/w")
+            assert recovered in (written, acknowledged)
 
 
 async def test_v4_a_crash_while_the_snapshot_is_replaced_loses_data(
@@ -112,8 +112,8 @@ async def test_v4_a_crash_while_the_snapshot_is_replaced_loses_data(
     monkeypatch.undo()
     assert len(crashes.copies) > 40
     for copy in crashes.copies[:-2:3]:
-        found = values(after_restart(copy).store, b"/1/w")
-        assert found.items() >= acknowledged.items()
+        recovered = values(after_restart(copy).store, b"/1/w")
+        assert recovered.items() >= acknowledged.items()
 
 
 @pytest.mark.parametrize("number", [errno.EACCES, errno.EMFILE, errno.ENOMEM, errno.EIO])

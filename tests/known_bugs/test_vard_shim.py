@@ -57,7 +57,7 @@ async def test_vard_an_empty_snapshot_stops_the_node(tmp_path: Path) -> None:
 
 
 async def test_vard_two_restarts_without_a_snapshot_between_lose_writes(tmp_path: Path) -> None:
-    """vard, Shim.ml: the log is opened truncating before what was recovered is written again.
+    """vard, Shim.ml: the log is truncated on open, before the recovered state is written again.
 
     Here: acknowledged writes would survive one crash and not the second.
     """
@@ -151,7 +151,7 @@ async def test_vard_a_junk_packet_crashes_the_node(tmp_path: Path) -> None:
 async def test_vard_a_follower_that_missed_800_writes_never_catches_up(
     tmp_path: Path,
 ) -> None:
-    """vard: the whole suffix goes into one datagram, which from some 800 entries on cannot be sent.
+    """vard: the whole suffix goes into one datagram, which is too large from about 800 entries on.
 
     Here: a member that was away for some minutes would be lost to the cluster for good.
     """

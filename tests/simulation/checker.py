@@ -53,7 +53,7 @@ class Checker(DurabilityChecker):
         self.elected: Callable[[int, int], None] = _ignore
         """This callback receives the leader and the term of each election."""
 
-    # What clients see
+    # Client requests and responses
 
     def proposed(self, data: bytes, node: int, incarnation: int) -> None:
         self._proposed[data] = (node, incarnation)
@@ -71,7 +71,7 @@ class Checker(DurabilityChecker):
             f"read {state.context} may be served at {state.index}, but {seen} was applied before",
         )
 
-    # What a server is about to do
+    # Checks before a write
 
     def before_persist(self, node: int, raft: Raft, ready: Ready) -> None:
         self.observe(node, raft)
@@ -124,7 +124,7 @@ class Checker(DurabilityChecker):
             f"{node} has {entry} after term {previous_term}, another has {known}",
         )
 
-    # What a server did
+    # Checks after a step
 
     def started(self, node: int, raft: Raft) -> None:
         self.restarted(node, raft.term)
@@ -208,13 +208,13 @@ class Checker(DurabilityChecker):
     def _register_commits(self, node: int, raft: Raft, start: int) -> None:
         log = raft.state.log
         start = max(start, log.offset + 1)
-        for held in log.slice(start, raft.commit_index + 1):
-            known = self.committed.setdefault(held.index, held)
-            self._committed_in.setdefault(held.index, raft.term)
+        for committed in log.slice(start, raft.commit_index + 1):
+            known = self.committed.setdefault(committed.index, committed)
+            self._committed_in.setdefault(committed.index, raft.term)
             require(
-                known == held,
+                known == committed,
                 "state_machine_safety",
-                f"{node} committed {held}, but another server committed {known}",
+                f"{node} committed {committed}, but another server committed {known}",
             )
         self.last_committed = max(self.last_committed, raft.commit_index)
         while (entry := self.committed.get(self._reference.index + 1)) is not None:

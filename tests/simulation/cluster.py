@@ -248,8 +248,8 @@ class Cluster:
 
     # Tracing
 
-    def _note(self, node: int, what: str, subject: object) -> None:
-        self._events.append((self.scheduler.now, node, what, subject))
+    def _note(self, node: int, event: str, subject: object) -> None:
+        self._events.append((self.scheduler.now, node, event, subject))
 
     def _note_fault(self, name: str) -> None:
         self.schedule.count(name)
@@ -265,8 +265,8 @@ class Cluster:
     def format_trace(self) -> str:
         """Returns the recorded events and each server's state as readable text."""
         lines = [
-            f"{t:>7} ms  {f'server {n}' if n else '':<9} {what} {subject}"
-            for t, n, what, subject in self._events
+            f"{t:>7} ms  {f'server {n}' if n else '':<9} {event} {subject}"
+            for t, n, event, subject in self._events
         ]
         for node, server in self.servers.items():
             if server.raft is None:

@@ -40,9 +40,9 @@ def describe_message(message: AnyMessage) -> str:
     """Returns a short description of a message."""
     match message:
         case AppendEntries():
-            what = describe_entries(message.entries) or "a heartbeat"
+            content = describe_entries(message.entries) or "a heartbeat"
             return (
-                f"{what} after {message.prev_log_index} in term {message.term},"
+                f"{content} after {message.prev_log_index} in term {message.term},"
                 f" committed up to {message.leader_commit}"
             )
         case AppendEntriesReply():

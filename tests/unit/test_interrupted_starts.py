@@ -26,7 +26,7 @@ from vard_http.__main__ import {command}
     ("command", "argument", "module"),
     [
         ("main", "--version", "vard_http.client"),
-        ("main", "dev", "vard_http.dev.session"),
+        ("main", "dev", "vard_http.dev.cli"),
         ("ctl", "--version", "vard_http.client"),
     ],
 )

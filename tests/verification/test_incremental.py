@@ -62,22 +62,24 @@ small_sets = st.frozensets(st.integers(0, 4), max_size=4)
 def changed_logs(draw: st.DrawFn, log: Log) -> Log:
     entries: list[AnyEntry] = list(log.entries)
     position = draw(st.integers(0, max(0, len(entries) - 1)))
-    what = draw(st.sampled_from(["append", "cut", "other", "retermed", "drop", "twice", "compact"]))
-    if what == "append" or not entries:
+    change = draw(
+        st.sampled_from(["append", "cut", "other", "retermed", "drop", "twice", "compact"])
+    )
+    if change == "append" or not entries:
         term = max(0, log.last_term + draw(st.integers(-1, 2)))
         entries.append(Entry(log.last_index + 1, term, "z", 1, draw(st.booleans())))
-    elif what == "compact":
+    elif change == "compact":
         boundary = entries[position]
         return Log(tuple(entries[position + 1 :]), boundary.index, boundary.term)
-    elif what == "cut":
+    elif change == "cut":
         del entries[position:]
-    elif what == "drop":
+    elif change == "drop":
         del entries[position]
-    elif what == "twice":
+    elif change == "twice":
         entries.insert(position, entries[position])
     else:
         old = entries[position]
-        term = old.term + (draw(st.integers(-1, 1)) if what == "retermed" else 0)
+        term = old.term + (draw(st.integers(-1, 1)) if change == "retermed" else 0)
         entries[position] = Entry(old.index, term, "z", 2, draw(st.booleans()))
     return replace(log, entries=tuple(entries))
 
@@ -147,11 +149,11 @@ def test_the_checker_agrees_with_the_definitions_on_one_view(
         servers[position] = data.draw(changed_servers(servers[position]))
     sent = data.draw(st.lists(packets(tuple(servers)), max_size=2))
     expected = set(STATE.violated(advance(begin(()), tuple(servers), tuple(sent))))
-    found = {name for name, _ in Checker().violations(servers, sent)}
+    reported = {name for name, _ in Checker().violations(servers, sent)}
     if LOG_THEOREMS & expected:
-        assert LOG_THEOREMS & found
+        assert LOG_THEOREMS & reported
     else:
-        assert found == expected
+        assert reported == expected
 
 
 @given(moments(), st.data())
@@ -176,14 +178,16 @@ def test_the_checker_finds_every_violation_of_the_definitions_in_a_run(
         # The checker already checked the earlier packets when they were sent.
         STATE.violated(replace(after, in_flight=()))
     )
-    found = {name for name, _ in checker.violations([damaged])}
-    assert expected <= found or LOG_THEOREMS & found
+    reported = {name for name, _ in checker.violations([damaged])}
+    assert expected <= reported or LOG_THEOREMS & reported
 
 
 @pytest.mark.parametrize(("durable", "noticed"), [(1, False), (2, True)])
 def test_entries_lost_in_a_crash_are_forgotten(durable: int, noticed: bool) -> None:
     """A sole leader may lose an entry that it never sent, and then append a different one."""
-    first, lost, other = (Entry(i, 1, "c", 1, what) for i, what in ((1, ""), (2, "x"), (2, "y")))
+    first, lost, other = (
+        Entry(i, 1, "c", 1, change) for i, change in ((1, ""), (2, "x"), (2, "y"))
+    )
     server = recorded(0)[0][0].servers[0]
     had = replace(server, term=1, log=Log((first, lost)), durable=Durable(1, None, durable))
     has = replace(server, term=1, log=Log((first, other)), incarnation=1)

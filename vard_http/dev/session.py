@@ -10,15 +10,11 @@ import contextlib
 import os
 import signal
 import socket
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
-
-import click
-import msgspec
 
 from vard_http.client import AsyncClient, ClientError
 from vard_http.dev import view
@@ -33,15 +29,22 @@ from vard_http.dev.commands import (
 )
 from vard_http.dev.links import Cut, LinkProxy
 from vard_http.dev.member import TERMINATE, MemberProcess
-from vard_http.dev.plan import MAX_NODES, PORTS_PER_NODE, Plan, PlanError, reserve
+from vard_http.dev.plan import Plan
 from vard_http.dev.view import ClusterView, Process
 from vard_http.dev.writer import KEY, WRITES_PER_SECOND, Writer
 from vard_http.health.metrics import RaftStatus
 from vard_http.terminal import Styled, write
 
 COLOURS: Final = (
-    *("cyan", "magenta", "yellow", "green", "blue"),
-    *("bright_cyan", "bright_magenta", "bright_yellow", "bright_green"),
+    "cyan",
+    "magenta",
+    "yellow",
+    "green",
+    "blue",
+    "bright_cyan",
+    "bright_magenta",
+    "bright_yellow",
+    "bright_green",
 )
 """These colour the names of node 1, node 2 and so on. Red is reserved for problems."""
 
@@ -188,6 +191,7 @@ class Session:
         try:
             write(*parts)
         except OSError:  # the reader or the terminal is gone
+            # Point stdout at /dev/null, so that the writes during shutdown do not fail too.
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
             self._stop.set()
 
@@ -215,9 +219,8 @@ class Session:
                 self._report(f"{name} {ended} {how}", None if member.stop_requested else "red")
                 if not (member.stop_requested or self._was_ready):
                     # The node failed during startup: show why, and stop the cluster.
-                    for line in member.log.read_text(errors="replace").splitlines()[
-                        -_LOG_TAIL_LINES:
-                    ]:
+                    lines = member.log.read_text(errors="replace").splitlines()
+                    for line in lines[-_LOG_TAIL_LINES:]:
                         self._report(f"  {line}", "red")
                     self._failed = True
                     self._stop.set()
@@ -275,7 +278,8 @@ class Session:
             case ["write", "on" | "off" as switch]:
                 self._switch_writer(on=switch == "on")
             case ["logs"]:
-                self._execute(["logs", LEVELS[(LEVELS.index(self._level) + 1) % len(LEVELS)]])
+                next_level = LEVELS[(LEVELS.index(self._level) + 1) % len(LEVELS)]
+                self._execute(["logs", next_level])
             case ["logs", level] if level in LEVELS:
                 self._level = level
                 self._report(f"log lines shown: {level}")
@@ -345,93 +349,3 @@ def _read_stdin(loop: asyncio.AbstractEventLoop, on_line: Callable[[str], None])
     ):
         for line in stdin:
             loop.call_soon_threadsafe(on_line, line.decode(errors="replace"))
-
-
-@click.command(
-    context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
-    epilog="Ctrl-C, SIGTERM, SIGHUP and `quit` stop all nodes. See docs/dev.md.",
-)
-@click.option("--nodes", type=click.IntRange(1, MAX_NODES), help="Number of nodes (default: 3).")
-@click.option(
-    "--base-port",
-    type=click.IntRange(1, 65535),
-    metavar="PORT",
-    help="Client port of node1; its other ports are the three after it (default: free ones).",
-)
-@click.option(
-    *("--port-step", "step"),
-    type=click.IntRange(PORTS_PER_NODE, 30000),
-    metavar="N",
-    help="Offset between the ports of consecutive nodes (default: 10).",
-)
-@click.option(
-    "--data-dir",
-    type=click.Path(file_okay=False, path_type=Path),
-    metavar="DIR",
-    help="Store data and logs in DIR, and reuse an existing cluster there (default: a temporary"
-    " directory).",
-)
-@click.option(
-    "--plain",
-    is_flag=True,
-    help="Report resumed and restarted nodes with the messages of release 0.1, for old scripts.",
-)
-@click.option(
-    "--logs",
-    type=click.Choice(LEVELS),
-    default="info",
-    show_default=True,
-    help="Which lines of the nodes' logs to show.",
-)
-@click.argument("flags", nargs=-1, type=click.UNPROCESSED, metavar="[-- FLAGS]...")
-def _dev(
-    data_dir: Path | None,
-    logs: str,
-    plain: bool,
-    flags: tuple[str, ...],
-    **port_options: int | None,
-) -> int:
-    """Run a local cluster to experiment with and to inject faults into.
-
-    Each node is a separate process that listens on 127.0.0.1. Commands on stdin (`help` lists them)
-    kill, pause, restart and partition nodes. FLAGS are passed to each node, for example --
-    --election-timeout 500.
-    """
-    requested = {field: value for field, value in port_options.items() if value is not None}
-    return asyncio.run(_run(requested, data_dir, logs, flags, plain))
-
-
-async def _run(
-    requested: dict[str, int],
-    data_dir: Path | None,
-    level: str,
-    flags: tuple[str, ...],
-    plain: bool,
-) -> int:
-    stop = asyncio.Event()
-    on_signals(stop.set)
-    with contextlib.ExitStack() as cleanup:
-        if data_dir is None:
-            temporary = tempfile.TemporaryDirectory(prefix="vard-http-dev-")
-            data_dir = Path(cleanup.enter_context(temporary))
-        data_dir.mkdir(parents=True, exist_ok=True)
-        plan, sockets = reserve(requested, data_dir)
-        return await Session(plan, data_dir, level, flags, stop, plain).run(sockets)
-
-
-def main(argv: Sequence[str]) -> int:
-    """Runs the command, whose name is `argv[0]`, and returns the exit status.
-
-    The status is 0 after a requested stop, 1 if a node failed to start, and 2 for invalid
-    arguments.
-    """
-    name = "vard-http dev"
-    try:
-        status: int = _dev.main(list(argv[1:]), prog_name=name, standalone_mode=False)
-    except click.ClickException as error:
-        error.show()
-        return error.exit_code
-    except (PlanError, msgspec.DecodeError, OSError) as error:
-        write(f"{name}: {error}", err=True)
-        return 1 if isinstance(error, OSError) else 2
-    return status

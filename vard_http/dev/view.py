@@ -14,6 +14,7 @@ from typing import Final
 from vard_http.dev.plan import Endpoint, Plan
 from vard_http.health.metrics import RaftStatus
 
+# These match the two log formats, and the member IDs in log lines.
 _CAPNSLOG: Final = re.compile(r"\d{4}-\d\d-\d\d (\d\d:\d\d:\d\d\.\d{3})\d* ([A-Z]) \| (.*)")
 _ZAP: Final = re.compile(r'\{"level":"([a-z]+)"')
 _ID: Final = re.compile(r"=([0-9a-f]{8,16})\b")
@@ -168,7 +169,7 @@ def summary(view: ClusterView) -> str:
         parts = [state, f"leader node{number}, term {term}, commit index {view.commit_index}"]
     problems = {state.value: view.nodes_in_state(state) for state in (Process.DOWN, Process.PAUSED)}
     problems["partitioned"] = view.partitioned()
-    parts += [f"{what}: {names(which)}" for what, which in problems.items() if which]
+    parts += [f"{problem}: {names(numbers)}" for problem, numbers in problems.items() if numbers]
     return "; ".join(parts)
 
 
@@ -179,8 +180,12 @@ def row(view: ClusterView, endpoint: Endpoint) -> str:
     if node.process is not Process.RUNNING:
         role = node.process.value
     else:
-        role = "starting" if node.raft is None else "follower"
-        role = "leader" if node.raft and node.raft.leader == node.id else role
+        if node.raft is None:
+            role = "starting"
+        elif node.raft.leader == node.id:
+            role = "leader"
+        else:
+            role = "follower"
         note = "healthy" if endpoint.number in view.healthy() else "not healthy"
     position = f"term {node.raft.term:<4} commit {node.raft.commit:<8}" if node.raft else ""
     if cut := view.matrix.cut_from(endpoint.number):

@@ -236,7 +236,9 @@ class Raft:
             outbox = appends if term_is_durable else state.messages
             outbox.extend(do_leader(state))
         entries = state.log.unstable()
-        hard_state = self._hard_state(entries) if entries or not term_is_durable else None
+        hard_state = None
+        if entries or not term_is_durable:
+            hard_state = self._hard_state(entries)
         committed = self._newly_committed() if state.commit_index > state.last_applied else []
         messages = state.messages
         read_states = state.read_states
@@ -268,11 +270,8 @@ class Raft:
             # ends at the snapshot, and the commit index must not point beyond it.
             commit = state.snapshot.index
         term_is_durable = (state.current_term, state.voted_for) == state.durable_term_vote
-        allowed_lag = (
-            0
-            if state.log.configuration_index >= state.log.unstable_from
-            else MAX_COMMIT_LAG_ENTRIES
-        )
+        writes_configuration = state.log.configuration_index >= state.log.unstable_from
+        allowed_lag = 0 if writes_configuration else MAX_COMMIT_LAG_ENTRIES
         if term_is_durable and commit - state.durable_commit <= allowed_lag:
             return None
         return msg.HardState(state.current_term, state.voted_for, commit)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from vard_http.dev.session import main
+from vard_http.dev.cli import main
 
 
 @pytest.mark.parametrize(

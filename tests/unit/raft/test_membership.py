@@ -51,7 +51,7 @@ def ready_to_change(configuration: Configuration = THREE) -> Raft:
 
 
 def test_a_change_takes_effect_when_it_is_appended() -> None:
-    """Thesis 4.1."""
+    """See thesis 4.1."""
     raft = ready_to_change()
     index = raft.propose_change(Change("add", 4))
     assert raft.configuration == Configuration((1, 2, 3, 4))
@@ -154,7 +154,7 @@ def test_a_change_is_pending_until_it_is_applied() -> None:
 
 
 def test_a_leader_without_a_quorum_steps_down() -> None:
-    """Thesis 6.2."""
+    """See thesis 6.2."""
     raft = leader()
     start = raft.state.now
     raft.tick(start + 1000)
@@ -189,7 +189,7 @@ def transfer(raft: Raft, to: int | None) -> int:
 
 
 def test_a_target_with_the_whole_log_is_sent_timeout_now() -> None:
-    """Thesis 3.10."""
+    """See thesis 3.10."""
     raft = ready_to_change()
     assert transfer(raft, 2) == 2
     assert sent_to(raft, 2, TimeoutNow) == [TimeoutNow(1)]

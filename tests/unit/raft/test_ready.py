@@ -15,7 +15,7 @@ def test_an_idle_server_has_no_ready() -> None:
 
 
 def test_a_leader_replicates_before_its_own_write() -> None:
-    """Thesis 10.2.1."""
+    """See thesis 10.2.1."""
     raft = leader()
     raft.step(2, AppendEntriesReply(1, True, 1))
     drain_ready(raft)

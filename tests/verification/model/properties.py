@@ -100,8 +100,8 @@ def check_durable(node: int, raft: Raft, disk: Disk) -> None:
             f" but {disk.hard_state} is durable",
         )
     start = max(log.offset, disk.base) + 1
-    held = tuple(entry for entry in disk.entries if entry.index >= start)
-    if tuple(log.slice(start, log.durable_index + 1)) != held or log.unstable():
+    on_disk = tuple(entry for entry in disk.entries if entry.index >= start)
+    if tuple(log.slice(start, log.durable_index + 1)) != on_disk or log.unstable():
         raise Violation("durability", f"{node} has a log that is not that on its disk")
 
 
@@ -158,15 +158,15 @@ def check_quorum_holds(observed: Committed, disks: Iterable[tuple[int, Disk]]) -
             "commits_own_term_only",
             f"{observed.node} leads term {observed.term} and commits {last}",
         )
-    held = [
+    on_disk = [
         node
         for node, disk in disks
         if (observed.disk if node == observed.node else disk).holds(last)
     ]
-    if not is_quorum(observed.leads, held):
+    if not is_quorum(observed.leads, on_disk):
         raise Violation(
             "committed_by_quorum",
-            f"{observed.node} commits {last}, durable only on {held} of {observed.leads}",
+            f"{observed.node} commits {last}, durable only on {on_disk} of {observed.leads}",
         )
 
 

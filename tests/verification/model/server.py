@@ -330,12 +330,12 @@ class _Step:
                 )
         entries = disk.entries
         if ready.entries:
-            kept = ready.entries[0].index - disk.base - 1
-            if not 0 <= kept <= len(entries):
+            prefix_length = ready.entries[0].index - disk.base - 1
+            if not 0 <= prefix_length <= len(entries):
                 raise Violation(
                     "durability", f"{self.node} writes {ready.entries} after {disk.last_index}"
                 )
-            entries = entries[:kept] + tuple(ready.entries)
+            entries = entries[:prefix_length] + tuple(ready.entries)
         self.disk = msgspec.structs.replace(disk, hard_state=hard_state, entries=entries)
 
     def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> None:

@@ -188,7 +188,7 @@ STORE = (
         ),
     ),
     caught(
-        store.dump_what_is_written_meanwhile,
+        store.dump_concurrent_writes,
         unit("store/test_dump.py::test_writes_between_the_chunks_do_not_reach_the_dump"),
     ),
     caught(

@@ -88,8 +88,8 @@ def leader_completeness(view: View) -> Violations:
 def preceding(view: View, committed: list[AnyEntry]) -> Iterator[AnyEntry]:
     """Yields the entries that precede a directly committed one in the same log (`committed`)."""
     for server in view.servers:
-        held = [entry.index for entry in committed if server.log.at(entry.index) == entry]
-        yield from server.log.before(max(held, default=0)).entries
+        indexes = [entry.index for entry in committed if server.log.at(entry.index) == entry]
+        yield from server.log.before(max(indexes, default=0)).entries
 
 
 @THEOREMS.define("CommitRecordedCommitted", "Raft/CommitRecordedCommittedInterface.v")

@@ -52,7 +52,7 @@ def cronies_correct(view: View) -> Violations:
     for server, ghost in zip(view.servers, view.ghosts, strict=True):
         for term, crony in sorted(ghost.cronies):
             if (term, server.node) not in view.ghost(crony).votes:
-                yield f"{server.node} counts on {crony} in term {term}, who did not vote for it"
+                yield f"{server.node} counts on {crony} in term {term} without having its vote"
         if server.role in (Role.CANDIDATE, Role.LEADER):
             known = {voter for term, voter in ghost.cronies if term == server.term} | {server.node}
             if not (server.votes_received or frozenset()) <= known:

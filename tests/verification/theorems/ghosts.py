@@ -109,10 +109,10 @@ def _elected(view: View, server: Server, ghost: Ghost) -> Ghost:
 
 def before_term(log: Log, term: int) -> Log:
     """Returns a leader's log at its election, without the no-op it appends in that step."""
-    kept = len(log.entries)
-    while kept and log.entries[kept - 1].term == term:
-        kept -= 1
-    return replace(log, entries=log.entries[:kept])
+    length = len(log.entries)
+    while length and log.entries[length - 1].term == term:
+        length -= 1
+    return replace(log, entries=log.entries[:length])
 
 
 def _applied(view: View) -> View:

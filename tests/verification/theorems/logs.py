@@ -157,6 +157,6 @@ def append_entries_reply_sublog(view: View) -> Violations:
 def unknown_to_leader(packet: Packet, leader: Server) -> Violations:
     m = packet.message
     leads = leader.role is Role.LEADER
-    held = m.index if isinstance(m, AppendEntriesReply) and m.success else 0
-    if leads and leader.term == m.term and held > leader.log.last_index:
-        yield f"{packet.source} acknowledges {held}, which leader {leader.node} has not"
+    acknowledged = m.index if isinstance(m, AppendEntriesReply) and m.success else 0
+    if leads and leader.term == m.term and acknowledged > leader.log.last_index:
+        yield f"{packet.source} acknowledges {acknowledged}, which leader {leader.node} has not"

@@ -76,7 +76,7 @@ class Elections:
         if server.role in (Role.CANDIDATE, Role.LEADER):
             voters = self._voters[server.term, server.node] | {server.node}
             for crony in sorted((server.votes_received or frozenset()) - voters):
-                yield "CroniesCorrect", f"{server.node} counts on {crony}, who did not vote for it"
+                yield "CroniesCorrect", f"{server.node} counts on {crony} without having its vote"
         if server.role is Role.LEADER:
             yield from self._check_leader(server)
 
@@ -134,7 +134,7 @@ class Logs:
         log = server.log
         first = self.fresh[server.node]
         if before is not None:
-            # What was not durable then may be now.
+            # Entries that were not durable before may have become durable.
             first = min(first, before.stored.last_index + 1)
             if server.term < before.term:
                 first = 0

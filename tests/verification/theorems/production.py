@@ -117,8 +117,8 @@ def not_durable(packet: Packet, server: Server) -> Violations:
         return
     sent_term_too_early = m.term > durable.term
     campaigned_too_early = isinstance(m, RequestVote) and durable.voted_for != server.node
-    held = m.index if isinstance(m, AppendEntriesReply) and m.success else 0
-    acknowledged_too_early = held > durable.last_index
+    acknowledged = m.index if isinstance(m, AppendEntriesReply) and m.success else 0
+    acknowledged_too_early = acknowledged > durable.last_index
     same_term = m.term == durable.term
     if sent_term_too_early or (same_term and (campaigned_too_early or acknowledged_too_early)):
         yield f"{server.node} says {m} with {durable} on disk"

@@ -76,8 +76,8 @@ class Log(Struct, frozen=True):
 
     def before(self, index: int) -> Log:
         """Returns the log up to and including `index`."""
-        kept = max(0, index - self.start_index)
-        return Log(self.entries[:kept], self.start_index, self.start_term)
+        length = max(0, index - self.start_index)
+        return Log(self.entries[:length], self.start_index, self.start_term)
 
 
 class Configuration(Struct, frozen=True):

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from vard_http.raft import Change, InstallSnapshot, Proposal, Raft, Ready
-from vard_http.replica import ready as turn
+from vard_http.replica import ready as ready_cycle
 from vard_http.replica.loop import RaftLoop
 from vard_http.replica.proposals import PendingProposal, PendingProposals, Proposals
 from vard_http.replica.reads import LinearizableReads, PendingRead
@@ -60,14 +60,14 @@ def ignore_storage_errors(patch: pytest.MonkeyPatch) -> None:
 
 def apply_what_is_only_written(patch: pytest.MonkeyPatch) -> None:
     """Entries are applied as soon as this member has persisted them, before they commit."""
-    original = turn.finish_ready
+    original = ready_cycle.finish_ready
 
-    def finish(raft: Raft, ready: Ready, handler: turn.ReadyHandler) -> None:
+    def finish(raft: Raft, ready: Ready, handler: ready_cycle.ReadyHandler) -> None:
         assert isinstance(handler, ReplicaReadyHandler)
         ready.committed = [entry for entry in ready.entries if entry.index > handler.applied]
         original(raft, ready, handler)
 
-    patch.setattr(turn, "finish_ready", finish)
+    patch.setattr(ready_cycle, "finish_ready", finish)
 
 
 def report_a_rejected_command_as_success(patch: pytest.MonkeyPatch) -> None:

@@ -120,7 +120,7 @@ def expire_ties_in_order_of_writing(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(TTLIndex, "pop_due", pop_due)
 
 
-def dump_what_is_written_meanwhile(patch: pytest.MonkeyPatch) -> None:
+def dump_concurrent_writes(patch: pytest.MonkeyPatch) -> None:
     """A snapshot in progress includes later writes to the tree."""
 
     def freeze(tree: Tree) -> Directory:
