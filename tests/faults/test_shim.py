@@ -100,7 +100,7 @@ def test_writes_can_arrive_in_part_but_in_order(shim: Shim, tmp_path: Path) -> N
         assert arrived in (b"aaa", b"baa", b"bca", b"bcd")
 
 
-@pytest.mark.parametrize(("sync", "there"), [("pass", False), ("os.fsync(os.open('.', 0))", True)])
+@pytest.mark.parametrize(("sync", "exists"), [("pass", False), ("os.fsync(os.open('.', 0))", True)])
 def test_a_new_name_needs_its_directory_synced(
     shim: Shim, tmp_path: Path, sync: str, exists: bool
 ) -> None:
