@@ -13,9 +13,15 @@ from vard_http.peer import codec, outbound
 from vard_http.replica import snapshotter
 from vard_http.storage import log
 
+SMALL_LIMITS = (
+    (codec, "MAX_FRAME_BYTES", 11 << 20),
+    (outbound, "MAX_BUFFER_BYTES", 16 << 10),
+    (log, "BATCH_BYTES", 1 << 10),
+    (snapshotter, "RETAINED_LOG_BYTES", 1 << 20),
+)
+
 if __name__ == "__main__":
-    codec.MAX_FRAME_BYTES = 11 << 20
-    outbound.MAX_BUFFER_BYTES = 16 << 10
-    log.BATCH_BYTES = 1 << 10
-    snapshotter.RETAINED_LOG_BYTES = 1 << 20  # type: ignore[misc]  # it is Final
+    for module, name, value in SMALL_LIMITS:
+        assert hasattr(module, name), f"{module.__name__} has no {name}"
+        setattr(module, name, value)
     sys.exit(cli.main())
