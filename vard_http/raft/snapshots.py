@@ -3,7 +3,7 @@
 from vard_http.raft import messages as msg
 from vard_http.raft.messages import AppendEntriesReply, InstallSnapshot, InstallSnapshotReply
 from vard_http.raft.progress import MAX_INFLIGHT_MESSAGES, Progress
-from vard_http.raft.state import State
+from vard_http.raft.state import IncomingSnapshot, State
 
 
 def next_chunk(state: State, progress: Progress) -> InstallSnapshot | None:
@@ -67,8 +67,14 @@ def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
     # Another leader or transfer may encode the same snapshot differently, so their chunks must not
     # mix. Chunk 0 always starts over, because its sender cannot continue another transfer.
     receiving = state.receiving
-    if m.chunk and receiving is not None and receiving[:3] == (term, m.meta, m.transfer):
-        expected = receiving[3]
+    if (
+        m.chunk
+        and receiving is not None
+        and receiving.term == term
+        and receiving.meta == m.meta
+        and receiving.transfer == m.transfer
+    ):
+        expected = receiving.next_chunk
     if m.chunk != expected:
         state.send(leader, InstallSnapshotReply(term, m.meta.index, expected))
         return
@@ -77,7 +83,7 @@ def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
         state.messages = [
             queued for queued in state.messages if not isinstance(queued[1], InstallSnapshotReply)
         ]
-    state.receiving = (term, m.meta, m.transfer, expected + 1)
+    state.receiving = IncomingSnapshot(term, m.meta, m.transfer, expected + 1)
     state.chunk = msg.Chunk(m.meta, m.chunk, m.data, m.last)
     if not m.last:
         state.send(leader, InstallSnapshotReply(term, m.meta.index, expected + 1))
@@ -91,6 +97,7 @@ def receive_queued_chunk(state: State) -> None:
     """Processes the chunks that arrived while another one was being persisted."""
     while state.queued_chunks and state.chunk is None:
         leader, m = state.queued_chunks.popleft()
+        # A chunk is dropped if the leader or the term changed while it was queued.
         if (leader, m.term) == (state.leader_id, state.current_term):
             receive_chunk(state, leader, m)
 
@@ -116,6 +123,7 @@ def handle_install_snapshot_reply(state: State, follower: int, m: InstallSnapsho
     progress.last_contact = state.now
     snapshot = progress.snapshot
     if snapshot is None or snapshot.index != m.index or m.next_chunk > progress.chunk_end:
+        # The reply belongs to another transfer, or skips chunks that were never sent.
         return
     if progress.waiting:
         progress.resume_snapshot_at(m.next_chunk)

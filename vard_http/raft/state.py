@@ -6,7 +6,7 @@ The handlers in the other modules of this package operate on `State`.
 from collections import deque
 from collections.abc import Sequence
 from enum import Enum
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
@@ -60,6 +60,15 @@ class Recovered(msgspec.Struct):
     entries: Sequence[Entry] = ()
 
 
+class IncomingSnapshot(NamedTuple):
+    """Identifies the snapshot transfer that a follower is receiving, and its next chunk."""
+
+    term: int
+    meta: SnapshotMeta
+    transfer: int
+    next_chunk: int
+
+
 class State:
     """Holds Raft.v's `raft_data`, plus the fields needed by the departures in docs/raft.md."""
 
@@ -85,12 +94,12 @@ class State:
         self.votes_received: set[int] = set()
         self.progress: dict[int, Progress] = {}
         self.reads = ReadQueue()
-        self.receiving: tuple[int, SnapshotMeta, int, int] | None = None
-        """This is the (term, snapshot, transfer, next chunk number) of the incoming snapshot."""
+        self.receiving: IncomingSnapshot | None = None
         self.transferee = NOBODY
         """This is the target of a leadership transfer in progress, or NOBODY."""
         self.transfer_deadline = 0
 
+        # These are the values that storage holds, to decide when a new HardState is needed.
         self.durable_term_vote = (self.current_term, self.voted_for)
         self.durable_commit = self.commit_index
         # These outputs accumulate until the next Ready.
@@ -101,6 +110,7 @@ class State:
 
         self.election_deadline = 0
         self.heartbeat_deadline = 0
+        # These schedule the flush of deferred messages (see replication.py).
         self.flush_deadline = NEVER
         self.flush_due = False
         self.last_flush = now

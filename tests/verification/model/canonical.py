@@ -162,7 +162,8 @@ def state(s: State, names: Names) -> Form:
             sorted((names[n], progress(p, names, s.now, timeout)) for n, p in s.progress.items())
         ),
         reads(s.reads, names),
-        receiving and (receiving[0], meta(receiving[1], names), *receiving[2:]),
+        receiving
+        and (receiving.term, meta(receiving.meta, names), receiving.transfer, receiving.next_chunk),
         names[s.transferee],
         (s.durable_term_vote[0], names[s.durable_term_vote[1]]),
         s.durable_commit,

@@ -15,7 +15,7 @@ def take_chunks_in_any_order(patch: pytest.MonkeyPatch) -> None:
 
     def handle_install_snapshot(state: State, leader: int, m: InstallSnapshot) -> None:
         if state.receiving is not None:
-            state.receiving = (*state.receiving[:3], m.chunk)
+            state.receiving = state.receiving._replace(next_chunk=m.chunk)
         original(state, leader, m)
 
     patch.setattr(dispatch, "handle_install_snapshot", handle_install_snapshot)
