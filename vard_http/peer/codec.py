@@ -1,4 +1,7 @@
-"""Frames between peers: a 4-byte big-endian length, then a msgpack array of messages."""
+"""This module encodes and decodes the frames that peers exchange after the handshake.
+
+A frame is a 4-byte big-endian length, followed by a msgpack array of Raft messages.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -7,51 +10,60 @@ import msgspec
 from vard_http.raft import CONFIGURATION, AnyMessage, AppendEntries, InstallSnapshot, decode_data
 
 MAX_FRAME_BYTES = 64 << 20
-"""Bytes; the largest form body makes an entry of some 10 MiB, and a chunk of a snapshot may hold an
-event with two such values. What is large has a frame of its own."""
+"""This limit leaves space for the largest message, which always gets a frame of its own.
+
+The largest form body makes an entry of about 10 MiB, and a snapshot chunk may hold an event with
+two such values.
+"""
+
+_LENGTH_BYTES = 4
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(list[AnyMessage])
 
 
 class FrameError(Exception):
-    """The bytes are not what a peer would send."""
+    """The received bytes are not a frame that a correct peer could have sent."""
 
 
 def encode_frame(messages: Sequence[AnyMessage]) -> bytes:
-    """One frame that holds `messages` in order."""
+    """Returns one frame that holds `messages` in order."""
     body = _encoder.encode(messages)
-    return len(body).to_bytes(4, "big") + body
+    return len(body).to_bytes(_LENGTH_BYTES, "big") + body
 
 
 class FrameDecoder:
-    """Bytes in, messages out; an incomplete frame waits for its rest."""
+    """A FrameDecoder converts a byte stream into messages, and buffers incomplete frames."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> Iterator[AnyMessage]:
-        """The messages that `data` completes. Raises FrameError."""
+        """Yields the messages of all frames that `data` completes. Raises FrameError."""
         buffer = self._buffer
-        if not buffer and 0 < len(data) - 4 == int.from_bytes(data[:4], "big") <= MAX_FRAME_BYTES:
-            yield from _decode_frame(data[4:])  # one whole frame, as mostly
-            return
+        if not buffer:
+            size = len(data) - _LENGTH_BYTES
+            if 0 < size <= MAX_FRAME_BYTES and size == int.from_bytes(data[:_LENGTH_BYTES], "big"):
+                # Most reads hold exactly one frame, which needs no buffering.
+                yield from _decode_frame(data[_LENGTH_BYTES:])
+                return
         buffer += data
         start = 0
-        while len(buffer) - start >= 4:
-            size = int.from_bytes(buffer[start : start + 4], "big")
+        while len(buffer) - start >= _LENGTH_BYTES:
+            body_start = start + _LENGTH_BYTES
+            size = int.from_bytes(buffer[start:body_start], "big")
             if size > MAX_FRAME_BYTES:
-                raise FrameError(f"a frame of {size} bytes")
-            end = start + 4 + size
+                raise FrameError(f"a frame of {size} bytes is too large")
+            end = body_start + size
             if len(buffer) < end:
                 break
-            yield from _decode_frame(bytes(memoryview(buffer)[start + 4 : end]))
+            yield from _decode_frame(bytes(memoryview(buffer)[body_start:end]))
             start = end
         del buffer[:start]
 
 
 def _decode_frame(frame: bytes) -> list[AnyMessage]:
-    """Raises FrameError."""
+    """Decodes and validates the body of one frame. Raises FrameError."""
     try:
         messages = _decoder.decode(frame)
         for message in messages:
@@ -60,17 +72,19 @@ def _decode_frame(frame: bytes) -> list[AnyMessage]:
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise FrameError(str(error)) from error
     except RecursionError:
-        # Fields that this version does not know are skipped, however deep they are.
+        # msgspec skips unknown fields recursively, however deeply they are nested.
         raise FrameError("a message is nested too deeply") from None
 
 
 def _check(message: AnyMessage) -> None:
-    """Whether the parts of a message can belong together. Raises FrameError.
+    """Raises FrameError if the fields of `message` contradict each other.
 
-    Whoever leads decides what is in the log, but no message may leave one that nobody could have.
+    The leader decides what is in the log, but no message may produce a log that Raft could not have
+    produced.
     """
     if type(message) is AppendEntries:
-        index, term = message.prev_log_index, message.prev_log_term
+        index = message.prev_log_index
+        term = message.prev_log_term
         for entry in message.entries:
             index += 1
             if entry.index != index or entry.term < term:
@@ -79,8 +93,8 @@ def _check(message: AnyMessage) -> None:
             if entry.kind == CONFIGURATION and not decode_data(entry.data).configuration.voters:
                 raise FrameError("a configuration has no voters")
         if term > message.term:
-            raise FrameError("an entry is of a later term than its leader")
+            raise FrameError("an entry has a higher term than its message")
     elif type(message) is InstallSnapshot:
         meta = message.meta
         if not (meta.index and meta.term <= message.term and meta.configuration.voters):
-            raise FrameError("a snapshot that nobody can have taken")
+            raise FrameError("the snapshot metadata is invalid")

@@ -1,7 +1,8 @@
-"""How a peer connection begins: an HTTP/1.1 upgrade that names both ends and their cluster.
+"""This module encodes and parses the HTTP/1.1 upgrade that opens a peer connection.
 
-Going through HTTP keeps the peer port one that `/members` and `/version` can be asked on, and gives
-a stranger an answer he can read. The headers are those of etcd's own peer streams.
+The request names the cluster, the sender and the receiver, in the headers that etcd's peer streams
+use. Because it is HTTP, the same port can serve `/members` and `/version`, and a client that
+connects by mistake gets a readable error.
 """
 
 import re
@@ -15,6 +16,9 @@ PATH = "/vard/raft"
 PROTOCOL = "vard-raft/1"
 MAX_HEAD_BYTES = 8192
 
+HEAD_END = b"\r\n\r\n"
+"""An empty line ends the head of an HTTP message."""
+
 _ID = re.compile(r"[0-9a-fA-F]{1,16}")
 _STATUS = re.compile(r"[0-9]{3}")
 
@@ -26,9 +30,10 @@ ACCEPTED = (
 
 
 class Handshake(msgspec.Struct, frozen=True):
-    """Who calls whom, and in which cluster; `urls` are what the caller takes for its peer URLs.
+    """A Handshake identifies the cluster and both ends of a connection.
 
-    Nobody is ever called at `urls`: they only tell whether the caller is where the log has it.
+    `urls` are the peer URLs that the sender claims. The receiver never connects to them, and only
+    compares them with the URLs in its log.
     """
 
     cluster_id: int
@@ -38,7 +43,7 @@ class Handshake(msgspec.Struct, frozen=True):
 
 
 class HandshakeRejected(Exception):
-    """The other end does not want this connection; `status` is the HTTP status."""
+    """The receiver has rejected the connection with the HTTP status `status`."""
 
     def __init__(self, status: int, reason: str) -> None:
         super().__init__(reason)
@@ -46,7 +51,7 @@ class HandshakeRejected(Exception):
 
 
 def encode_request(handshake: Handshake, host: str) -> bytes:
-    """The caller's first bytes."""
+    """Returns the upgrade request that opens a connection."""
     return (
         f"GET {PATH} HTTP/1.1\r\n"
         f"Host: {host}\r\n"
@@ -61,7 +66,7 @@ def encode_request(handshake: Handshake, host: str) -> bytes:
 
 
 def parse_request(head: bytes) -> Handshake:
-    """What `request` wrote. Raises HandshakeRefused if it is anything else."""
+    """Parses an upgrade request. Raises HandshakeRejected if `head` is not a valid one."""
     line, headers = _parse_head(head)
     if line != f"GET {PATH} HTTP/1.1" or headers.get("upgrade") != PROTOCOL:
         raise HandshakeRejected(400, f"this path speaks {PROTOCOL} only")
@@ -77,7 +82,7 @@ def parse_request(head: bytes) -> Handshake:
 
 
 def check(handshake: Handshake, *, cluster_id: int, me: int, removed: frozenset[int]) -> None:
-    """Whether this server wants the connection. Raises HandshakeRefused with etcd's statuses."""
+    """Raises HandshakeRejected, with etcd's status, if this member must reject the connection."""
     if handshake.cluster_id != cluster_id:
         raise HandshakeRejected(412, f"cluster ID mismatch (want {cluster_id:x})")
     if handshake.source in removed:
@@ -85,11 +90,11 @@ def check(handshake: Handshake, *, cluster_id: int, me: int, removed: frozenset[
     if handshake.target != me:
         raise HandshakeRejected(412, f"this is server {me:x}")
     if handshake.source in (NOBODY, me):
-        raise HandshakeRejected(412, f"server {handshake.source:x} is no other server")
+        raise HandshakeRejected(412, f"server {handshake.source:x} is not a valid peer")
 
 
 def encode_rejection(error: HandshakeRejected) -> bytes:
-    """The answer to a caller who is turned away."""
+    """Returns the HTTP response for a rejected handshake."""
     phrases = {400: "Bad Request", 410: "Gone", 412: "Precondition Failed"}
     body = f"{error}\n".encode()
     return (
@@ -101,24 +106,24 @@ def encode_rejection(error: HandshakeRejected) -> bytes:
 
 
 def parse_response(response: bytes) -> None:
-    """Check the called server's answer. Raises HandshakeRefused unless it agreed."""
-    head, _, body = response.partition(b"\r\n\r\n")
+    """Raises HandshakeRejected unless `response` accepts the upgrade."""
+    head, _, body = response.partition(HEAD_END)
     line, headers = _parse_head(head)
     status = line.split(" ")[1] if line.count(" ") else ""
     if status == "101" and headers.get("upgrade") == PROTOCOL:
         return
     code = int(status) if _STATUS.fullmatch(status) else 400
-    raise HandshakeRejected(code, f"answered {line!r}: {body.decode('latin-1').strip()}")
+    raise HandshakeRejected(code, f"the response was {line!r}: {body.decode('latin-1').strip()}")
 
 
 def _parse_id(text: str) -> int:
     if not _ID.fullmatch(text):
-        raise ValueError(f"no id: {text!r}")
+        raise ValueError(f"invalid id: {text!r}")
     return int(text, 16)
 
 
 def _parse_head(head: bytes) -> tuple[str, Mapping[str, str]]:
-    """First line, and headers by lower-case name, of a head that ends in a blank line."""
+    """Returns the first line of an HTTP head, and its headers by lowercase name."""
     line, *rest = head.decode("latin-1").split("\r\n")
     pairs = (field.partition(":") for field in rest if field)
     return line, {name.strip().lower(): value.strip() for name, _, value in pairs}

@@ -1,4 +1,4 @@
-"""The receiving end of peer connections."""
+"""This module accepts connections on the peer port, checks handshakes and receives messages."""
 
 import asyncio
 import time
@@ -19,7 +19,7 @@ LOG_REPEAT_SECONDS = 600.0
 MAX_LOGGED_REJECTIONS = 100
 
 MAX_PENDING_HANDSHAKES: Final = 32
-"""Connections that have not shown yet that they are a peer's."""
+"""At most this many connections may be open without having completed a handshake."""
 
 Receive = Callable[[int, AnyMessage], None]
 Accept = Callable[[hs.Handshake, asyncio.Transport], None]
@@ -30,14 +30,15 @@ _NOT_HTTP_REASON = "this is not HTTP"
 
 
 class HandshakeGuard:
-    """Turns callers away, and logs why: once for each kind, not once for each attempt."""
+    """A HandshakeGuard limits unfinished handshakes, and rate-limits the logging of rejections."""
 
     def __init__(self) -> None:
         self._logged: dict[tuple[str, str], float] = {}
         self._pending: dict[PeerListener, None] = {}
+        """This is an ordered set of the connections without a handshake, oldest first."""
 
     def add_pending(self, connection: "PeerListener") -> None:
-        """Somebody connects; if too many have not said who they are, the first of them goes."""
+        """Tracks a new connection. If too many are pending, it aborts the oldest one."""
         self._pending[connection] = None
         if len(self._pending) > MAX_PENDING_HANDSHAKES:
             oldest = next(iter(self._pending))
@@ -45,27 +46,28 @@ class HandshakeGuard:
             oldest.abort()
 
     def remove_pending(self, connection: "PeerListener") -> None:
-        """A connection is known now, or closed."""
+        """Stops tracking a connection that has been identified or closed."""
         self._pending.pop(connection, None)
 
     def log_rejection(self, host: str, reason: str) -> None:
-        """Somebody at `host` was turned away just now."""
+        """Logs a rejection, at most once per host and reason every LOG_REPEAT_SECONDS."""
         now = time.monotonic()
         if now - self._logged.get((host, reason), -LOG_REPEAT_SECONDS) < LOG_REPEAT_SECONDS:
             return
         if len(self._logged) >= MAX_LOGGED_REJECTIONS:
             self._logged.clear()
         self._logged[host, reason] = now
-        log.warning("caller refused on the peer port", address=host, reason=reason)
+        log.warning("rejected a connection on the peer port", address=host, reason=reason)
 
 
 @dataclass(eq=False)
 class PeerListener(asyncio.Protocol):
-    """A connection on the peer port: frames after a handshake; anything else is for `fallback`.
+    """A PeerListener handles one inbound connection: first the handshake, then frames.
 
-    `welcome` is told who calls over which connection, and raises HandshakeRefused for callers who
-    are not wanted. `fallback` makes the protocol that takes over the connections of plain HTTP
-    clients. All listeners share `refusals`. `count` is told from whom how many bytes came.
+    `accept` receives the handshake and the connection, and raises HandshakeRejected to reject them.
+    `receive` gets the sender's id and each message, and `count` its id and the size of each read.
+    Any other HTTP request is passed to a protocol that `fallback` creates. All listeners share
+    `guard`.
     """
 
     receive: Receive
@@ -86,12 +88,13 @@ class PeerListener(asyncio.Protocol):
         self.guard.add_pending(self)
 
     def abort(self) -> None:
+        """Closes the connection immediately."""
         self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._end_handshake()
         if self._frames is not None:
-            log.info("peer hung up", peer=self._peer, error=str(exc) if exc else None)
+            log.info("peer disconnected", peer=self._peer, error=str(exc) if exc else None)
 
     def data_received(self, data: bytes) -> None:
         if self._frames is None:
@@ -101,19 +104,23 @@ class PeerListener(asyncio.Protocol):
             self._feed(data)
 
     def _parse_handshake(self) -> None:
+        """Accepts, rejects or passes on the connection as soon as enough bytes have arrived."""
         start = f"GET {hs.PATH} ".encode()
         if not self._head.startswith(start[: len(self._head)]):
+            # HTTP methods start with a capital letter.
             if self._head[:1].isupper():
                 self._switch_to_http()
             else:
                 self._reject(hs.HandshakeRejected(400, _NOT_HTTP_REASON))
             return
-        end = self._head.find(b"\r\n\r\n")
+        end = self._head.find(hs.HEAD_END)
         if end < 0:
             if len(self._head) > hs.MAX_HEAD_BYTES:
                 self._reject(hs.HandshakeRejected(400, "the handshake is too long"))
             return
-        head, rest = bytes(self._head[: end + 4]), bytes(self._head[end + 4 :])
+        end += len(hs.HEAD_END)
+        head = bytes(self._head[:end])
+        rest = bytes(self._head[end:])
         try:
             handshake = hs.parse_request(head)
             self.accept(handshake, self._transport)
@@ -124,7 +131,7 @@ class PeerListener(asyncio.Protocol):
         self._handshake = handshake
         self._frames = FrameDecoder()
         self._transport.write(hs.ACCEPTED)
-        log.info("peer called", peer=self._peer)
+        log.info("peer connected", peer=self._peer)
         if rest:
             self._feed(rest)
 
@@ -133,14 +140,15 @@ class PeerListener(asyncio.Protocol):
         assert self._handshake is not None
         self.count(self._handshake.source, len(data))
         try:
-            # It may have been removed since; when it calls again it will be told.
+            # The peer may have been removed since its handshake. It gets status 410 when it
+            # reconnects.
             self.accept(self._handshake, self._transport)
             for message in self._frames.feed(data):
                 self.receive(self._handshake.source, message)
         except hs.HandshakeRejected as error:
-            self._drop("peer is not welcome any more", error)
+            self._drop("peer is no longer accepted", error)
         except FrameError as error:
-            self._drop("peer spoke nonsense", error)
+            self._drop("invalid frame from peer", error)
 
     def _drop(self, event: str, error: Exception) -> None:
         log.warning(event, peer=self._peer, error=str(error))
@@ -159,6 +167,7 @@ class PeerListener(asyncio.Protocol):
         transport.close()
 
     def _switch_to_http(self) -> None:
+        """Passes the connection, with the bytes received so far, to the HTTP server."""
         self._end_handshake()
         transport = self._transport
         protocol = self.fallback()

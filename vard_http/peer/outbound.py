@@ -1,7 +1,8 @@
-"""The sending end of peer connections, for what we tell each peer.
+"""This module connects to a peer, reconnects after failures, and sends it Raft messages.
 
-There are two to each, as in etcd. What may be large, and must keep its order, has one of its own,
-a frame for each message: heartbeats, votes and answers overtake it on the other.
+As in etcd, there are two connections to each peer. The bulk connection carries entries, snapshot
+chunks and proposals, in order and with one frame per message. Heartbeats, votes and replies use the
+control connection, so that they never wait behind a large message.
 """
 
 import asyncio
@@ -28,42 +29,43 @@ MAX_RETRY_SECONDS = 1.0
 CONNECT_TIMEOUT_SECONDS = 5.0
 TCP_USER_TIMEOUT_MS = 5000
 MAX_BUFFER_BYTES = 32 << 20
+"""Messages are dropped while this many bytes wait in a connection's write buffer."""
 
 _ROUND_TRIP = struct.Struct("=68xI")
-"""tcpi_rtt in Linux's struct tcp_info, in microseconds."""
+"""This extracts tcpi_rtt, in microseconds, from offset 68 of Linux's struct tcp_info."""
 GONE = 410
-"""The status with which a cluster turns away a member that was removed from it."""
+"""Peers reject the handshake of a removed member with this HTTP status."""
 
 
 class _Connection(asyncio.Protocol):
-    """A connection: it waits for the answer to its handshake, then for messages and its end."""
+    """A _Connection sends the handshake, checks the response, and then receives replies."""
 
-    def __init__(self, hello: bytes, hear: Callable[[AnyMessage], None]) -> None:
+    def __init__(self, request: bytes, on_message: Callable[[AnyMessage], None]) -> None:
         loop = asyncio.get_running_loop()
-        self._request = hello
-        self._on_message = hear
+        self._request = request
+        self._on_message = on_message
         self._frames = FrameDecoder()
         self._head = bytearray()
         self.accepted: asyncio.Future[None] = loop.create_future()
         self.closed: asyncio.Future[None] = loop.create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # After a cut, TCP would wait up to two minutes before it tries again.
-        self._transport = line = cast(asyncio.Transport, transport)
-        connection: socket.socket = line.get_extra_info("socket")
+        self._transport = cast(asyncio.Transport, transport)
+        # Without this timeout, TCP could wait two minutes to retransmit after a partition ends.
+        connection: socket.socket = transport.get_extra_info("socket")
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TCP_USER_TIMEOUT_MS)
-        line.write(self._request)
+        self._transport.write(self._request)
 
     def data_received(self, data: bytes) -> None:
         if self.accepted.done():
             self._feed(data)
             return
         self._head += data
-        if b"\r\n\r\n" in self._head or len(self._head) > hs.MAX_HEAD_BYTES:
+        if hs.HEAD_END in self._head or len(self._head) > hs.MAX_HEAD_BYTES:
             try:
                 hs.parse_response(bytes(self._head))
                 self.accepted.set_result(None)
-                self._feed(bytes(self._head.partition(b"\r\n\r\n")[2]))
+                self._feed(bytes(self._head.partition(hs.HEAD_END)[2]))
             except hs.HandshakeRejected as error:
                 self.accepted.set_exception(error)
 
@@ -72,7 +74,7 @@ class _Connection(asyncio.Protocol):
             for message in self._frames.feed(data):
                 self._on_message(message)
         except FrameError as error:
-            log.warning("peer answered nonsense", error=str(error))
+            log.warning("invalid peer response", error=str(error))
             self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -82,24 +84,26 @@ class _Connection(asyncio.Protocol):
             self.closed.set_result(None)
 
 
-def _is_bulk(m: AnyMessage) -> bool:
-    """Whether `m` keeps its place among entries, chunks and proposals."""
-    if type(m) is AppendEntries:
-        return bool(m.entries or m.prev_log_index)
-    return type(m) is InstallSnapshot or type(m) is Propose
+def _is_bulk(message: AnyMessage) -> bool:
+    """Returns whether `message` must stay in order with entries, snapshot chunks and proposals."""
+    if type(message) is AppendEntries:
+        # An empty append with a log position must not overtake the entries before it.
+        return bool(message.entries or message.prev_log_index)
+    return type(message) is InstallSnapshot or type(message) is Propose
 
 
-def _is_writable(line: asyncio.Transport) -> bool:
-    # uvloop raises where a transport has closed and connection_lost was not called yet.
-    return not line.is_closing() and line.get_write_buffer_size() < MAX_BUFFER_BYTES
+def _is_writable(transport: asyncio.Transport) -> bool:
+    # uvloop raises on a transport that has closed before connection_lost was called.
+    return not transport.is_closing() and transport.get_write_buffer_size() < MAX_BUFFER_BYTES
 
 
 @dataclass(eq=False)
 class Peer:
-    """One other server. Messages while it is not reachable are lost, as Raft allows.
+    """A Peer sends messages to one other member. While disconnected it drops them, as Raft allows.
 
-    `introduce` gives the handshake for a server; `on_removed` is called when it refuses us as a
-    removed member, `hear` with what it sends back. New `urls` count from the next attempt on.
+    `make_handshake` returns the handshake for a member id. `on_removed` is called if the peer
+    reports that this member was removed, and `on_message` with each message that the peer sends
+    back. A change of `urls` takes effect at the next connection attempt.
     """
 
     member_id: int
@@ -115,42 +119,47 @@ class Peer:
         self.lost_messages = 0
         self.disconnects = 0
         self._transports: tuple[asyncio.Transport, asyncio.Transport] | None = None
-        """For what is small, and for what may be large; both are open, or neither."""
+        """These are the control and the bulk connection. Either both are open, or neither."""
         self._last_error = ""
         self._task = asyncio.get_running_loop().create_task(self._stay_connected())
 
     def send(self, messages: Sequence[AnyMessage]) -> int:
-        """Send now or never; returns the bytes that were sent."""
+        """Sends `messages` now or drops them, and returns the number of bytes sent."""
         if self._transports is None:
             self.lost_messages += len(messages)
             return 0
-        quick, bulk = self._transports
-        sent, small = 0, []
+        control, bulk = self._transports
+        sent = 0
+        small = []
         for message in messages:
             if _is_bulk(message):
                 sent += self._write(bulk, (message,))
             else:
                 small.append(message)
-        return sent + self._write(quick, small) if small else sent
+        if small:
+            sent += self._write(control, small)
+        return sent
 
-    def _write(self, line: asyncio.Transport, messages: Sequence[AnyMessage]) -> int:
-        """Send `messages` as one frame."""
-        if not _is_writable(line):
+    def _write(self, transport: asyncio.Transport, messages: Sequence[AnyMessage]) -> int:
+        """Sends `messages` as one frame, and returns its size, or 0 if it was dropped."""
+        if not _is_writable(transport):
             self.lost_messages += len(messages)
             return 0
         frame = encode_frame(messages)
-        line.write(frame)
+        transport.write(frame)
         self.sent_bytes += len(frame)
         return len(frame)
 
     @property
     def can_send(self) -> bool:
-        """Whether large messages that are sent now are not lost at once."""
+        """Returns whether the bulk connection would accept a message now."""
         return self._transports is not None and _is_writable(self._transports[1])
 
     @property
     def round_trip(self) -> float | None:
-        """Seconds there and back, as the kernel has them from its TCP; None if not connected."""
+        """Returns the kernel's estimate of the round-trip time in seconds, or None if not
+        connected.
+        """
         if self._transports is None or self._transports[0].is_closing():
             return None
         connection: socket.socket = self._transports[0].get_extra_info("socket")
@@ -159,60 +168,64 @@ class Peer:
         return microseconds / 1e6
 
     async def close(self) -> None:
-        """Close the connections, and open no more."""
+        """Closes the connections and stops reconnecting."""
         self._task.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await self._task
 
     async def _stay_connected(self) -> None:
-        wait, attempt = MIN_RETRY_SECONDS, 0
+        """Reconnects forever, with exponential backoff, trying the URLs in rotation."""
+        delay = MIN_RETRY_SECONDS
+        attempt = 0
         while True:
             url = self.urls[attempt % len(self.urls)]
             attempt += 1
             try:
                 await self._run_connections(url)
-                wait = MIN_RETRY_SECONDS
+                delay = MIN_RETRY_SECONDS
             except (OSError, TimeoutError, hs.HandshakeRejected) as error:
                 self._log_unreachable(f"{type(error).__name__}: {error}", url)
                 if isinstance(error, hs.HandshakeRejected) and error.status == GONE:
                     self.on_removed()
-                wait = min(2 * wait, MAX_RETRY_SECONDS)
-            await asyncio.sleep(wait)
+                delay = min(2 * delay, MAX_RETRY_SECONDS)
+            await asyncio.sleep(delay)
 
     async def _run_connections(self, url: str) -> None:
-        """Connect, and return when an accepted connection has ended."""
+        """Opens both connections, and returns when one of them has closed."""
         async with contextlib.AsyncExitStack() as opened:
             async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
-                quick, quick_closed = await self._connect(url, opened)
+                control, control_closed = await self._connect(url, opened)
                 bulk, bulk_closed = await self._connect(url, opened)
-            self._transports = quick, bulk
-            self.active_since, self._last_error = time.monotonic(), ""
-            log.info("peer reached", peer=f"{self.member_id:x}", url=url)
+            self._transports = control, bulk
+            self.active_since = time.monotonic()
+            self._last_error = ""
+            log.info("connected to peer", peer=f"{self.member_id:x}", url=url)
             try:
-                await asyncio.wait((quick_closed, bulk_closed), return_when="FIRST_COMPLETED")
+                await asyncio.wait((control_closed, bulk_closed), return_when="FIRST_COMPLETED")
             finally:
-                self._transports, self.active_since = None, None
+                self._transports = None
+                self.active_since = None
                 self.disconnects += 1
         self._log_unreachable("connection lost", url)
 
     async def _connect(
         self, url: str, opened: contextlib.AsyncExitStack
     ) -> tuple[asyncio.Transport, asyncio.Future[None]]:
-        """One connection, hung up with `opened`, and its end."""
+        """Opens a connection that `opened` will abort. Returns it with a future for its closing."""
         parts = urlsplit(url)
-        hello = hs.encode_request(self.make_handshake(self.member_id), parts.netloc)
-        transport, line = await asyncio.get_running_loop().create_connection(
-            lambda: _Connection(hello, self.on_message),
+        request = hs.encode_request(self.make_handshake(self.member_id), parts.netloc)
+        transport, protocol = await asyncio.get_running_loop().create_connection(
+            lambda: _Connection(request, self.on_message),
             parts.hostname or "",
             parts.port or 0,
             ssl=self.make_context() if parts.scheme == "https" else None,
         )
         opened.callback(transport.abort)
-        await line.accepted
-        return transport, line.closed
+        await protocol.accepted
+        return transport, protocol.closed
 
-    def _log_unreachable(self, trouble: str, url: str) -> None:
-        """One line for each new kind of trouble, not one for each attempt."""
-        if trouble != self._last_error:
-            self._last_error = trouble
-            log.warning("peer not reachable", peer=f"{self.member_id:x}", url=url, error=trouble)
+    def _log_unreachable(self, error: str, url: str) -> None:
+        """Logs `error` unless it repeats the previous one."""
+        if error != self._last_error:
+            self._last_error = error
+            log.warning("peer not reachable", peer=f"{self.member_id:x}", url=url, error=error)

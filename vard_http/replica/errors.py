@@ -1,14 +1,14 @@
-"""What keeps a replica from starting, or from doing what it was asked."""
+"""This module defines the errors of a replica's startup, requests and membership changes."""
 
 
 class StartError(Exception):
-    """The member cannot start as it is configured; the message says why."""
+    """The member cannot start with its configuration. The message gives the reason."""
 
 
 class ReplicaError(Exception):
-    """A proposal or a read to which the log has given no answer; `cause` is in etcd's words.
+    """A proposal or a linearizable read did not complete. `cause` is etcd's error text.
 
-    Whether a proposal will be carried out all the same is unknown, unless it is NotLeader.
+    Unless the error is NotLeader, a failed proposal may still be committed later.
     """
 
     def __init__(self, cause: bytes) -> None:
@@ -17,29 +17,29 @@ class ReplicaError(Exception):
 
 
 class NotLeader(ReplicaError):
-    """Raft.v `NotLeader`: the command is in nobody's log, and never will be."""
+    """The command is in no member's log and never will be (`NotLeader` in Verdi's Raft.v)."""
 
     def __init__(self) -> None:
         super().__init__(b"etcdserver: not leader")
 
 
 class DiskFull(ReplicaError):
-    """The member cannot write. A proposal that had reached its log may still take effect."""
+    """The member's disk is full. A proposal that had reached its log may still take effect."""
 
     def __init__(self) -> None:
         super().__init__(b"etcdserver: no space left on the disk of this member")
 
 
 class MembershipError(Exception):
-    """A change of members that is not made; the message is etcd's reason."""
+    """A membership change was rejected or timed out. The message is etcd's error text."""
 
 
 class MemberConflict(MembershipError):
-    """The member or one of its peer URLs is there already."""
+    """The member's id or one of its peer URLs is already in use."""
 
 
 class MemberRemoved(MembershipError):
-    """The id belonged to a member that was removed; it never comes back."""
+    """The id belongs to a removed member, and can never be used again."""
 
 
 class MemberUnknown(MembershipError):

@@ -1,4 +1,8 @@
-"""Asking a running cluster who its members are, before this one has any data (contract 16.3)."""
+"""This module fetches the member list from a running cluster (v2 contract 16.3).
+
+A member without a data directory uses it at startup, to learn its own id and the cluster's, or to
+detect that it has lost its data. The requests block, because the member serves nothing yet.
+"""
 
 import http.client
 import ssl
@@ -19,16 +23,19 @@ log = structlog.get_logger("start")
 JOIN_TIMEOUT_SECONDS: Final = 10.0
 BOOTSTRAP_CHECK_TIMEOUT_SECONDS: Final = 1.0
 MAX_RESPONSE_BYTES: Final = 1 << 20
-"""Bytes of a list of members; what is longer is none."""
+"""A longer response is truncated, and then fails to parse as a member list."""
+
+_ID_LIMIT: Final = 1 << 64
 
 InitialCluster = Mapping[str, tuple[str, ...]]
+"""An InitialCluster maps member names to peer URLs, as --initial-cluster does."""
 Resolve = Callable[[str], str]
 SslContextFactory = Callable[[], ssl.SSLContext]
-"""For connections to https URLs."""
+"""An SslContextFactory creates the TLS context for a connection to an https URL."""
 
 
 class RemoteMember(msgspec.Struct, frozen=True, rename="camel"):
-    """A member as GET /members on a peer port lists it."""
+    """A RemoteMember is one element of the response to GET /members on a peer port."""
 
     id: int
     peer_urls: tuple[str, ...] = msgspec.field(name="peerURLs", default=())
@@ -37,7 +44,7 @@ class RemoteMember(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class RemoteCluster(msgspec.Struct, frozen=True):
-    """A running cluster; `members` are sorted by id."""
+    """A RemoteCluster describes a running cluster. Its `members` are sorted by id."""
 
     id: int
     members: Sequence[RemoteMember]
@@ -46,10 +53,10 @@ class RemoteCluster(msgspec.Struct, frozen=True):
 def join(
     cluster: InitialCluster, name: str, resolve: Resolve, make_context: SslContextFactory
 ) -> tuple[int, int]:
-    """The id of the cluster that the other members of `cluster` are in, and that of member `name`.
+    """Returns the id of the running cluster, and the id that it has assigned to member `name`.
 
-    The running cluster must have just the members of `cluster`, by their peer URLs. Raises
-    StartError.
+    The running cluster must have exactly the members of `cluster`, compared by their peer URLs.
+    Raises StartError otherwise.
     """
     remote = fetch_cluster(
         _other_peer_urls(cluster, name), JOIN_TIMEOUT_SECONDS, make_context, log.warning
@@ -65,16 +72,17 @@ def join(
 def is_bootstrapped(
     cluster: InitialCluster, name: str, member: int, make_context: SslContextFactory
 ) -> bool:
-    """Whether the other members run already, and know that `member` has started before.
+    """Returns whether the other members are running and know that `member` has started before.
 
-    It has lost its data then; were it to begin anew, votes and entries that it had acknowledged
-    would be forgotten.
+    In that case the member has lost its data. It must not start from scratch, because it would
+    forget the votes and entries that it has acknowledged.
     """
     remote = fetch_cluster(
         _other_peer_urls(cluster, name), BOOTSTRAP_CHECK_TIMEOUT_SECONDS, make_context, log.debug
     )
-    known = remote.members if remote is not None else ()
-    return any(other.id == member and other.client_urls for other in known)
+    listed = remote.members if remote is not None else ()
+    # A member publishes its client URLs on its first start.
+    return any(other.id == member and other.client_urls for other in listed)
 
 
 def fetch_cluster(
@@ -83,9 +91,9 @@ def fetch_cluster(
     make_context: SslContextFactory,
     log_failure: Callable[..., object],
 ) -> RemoteCluster | None:
-    """What the first peer URL that answers says of its cluster; None if none does.
+    """Returns the cluster as described by the first peer URL that responds, or None.
 
-    Blocks for up to `timeout` seconds a URL. `log_failure` logs what is wrong with one.
+    It blocks for up to `timeout` seconds per URL, and reports each failure to `log_failure`.
     """
     for url in urls:
         try:
@@ -98,18 +106,23 @@ def fetch_cluster(
 def assign_ids(
     cluster: InitialCluster, members: Sequence[RemoteMember], resolve: Resolve
 ) -> Mapping[str, int]:
-    """Ids by the names in `cluster`, matched by peer URLs. Raises StartError.
+    """Maps the names in `cluster` to the ids of the `members` with the same peer URLs.
 
-    `resolve` turns `host:port` into `IP:port`.
+    `resolve` converts `host:port` to `IP:port`. Raises StartError if the two do not match.
     """
     if len(cluster) != len(members):
         raise StartError("error validating peerURLs: member count is unequal")
     names = {tuple(resolve_urls(urls, resolve)): name for name, urls in cluster.items()}
-    ids = {names.get(tuple(resolve_urls(one.peer_urls, resolve)), ""): one.id for one in members}
+    ids = {
+        names.get(tuple(resolve_urls(member.peer_urls, resolve)), ""): member.id
+        for member in members
+    }
     if ids.keys() != cluster.keys():
-        known = ", ".join(f"{format_id(one.id)} {' '.join(one.peer_urls)}" for one in members)
+        listed = ", ".join(
+            f"{format_id(member.id)} {' '.join(member.peer_urls)}" for member in members
+        )
         raise StartError(
-            f"error validating peerURLs: --initial-cluster has others than the members ({known})"
+            f"error validating peerURLs: --initial-cluster does not match the members ({listed})"
         )
     return ids
 
@@ -117,20 +130,21 @@ def assign_ids(
 def _request_members(url: str, timeout: float, make_context: SslContextFactory) -> RemoteCluster:
     parts = urlsplit(url)
     host = parts.hostname or ""
-    connection = (
-        http.client.HTTPSConnection(host, parts.port, timeout=timeout, context=make_context())
-        if parts.scheme == "https"
-        else http.client.HTTPConnection(host, parts.port, timeout=timeout)
-    )
+    connection: http.client.HTTPConnection
+    if parts.scheme == "https":
+        context = make_context()
+        connection = http.client.HTTPSConnection(host, parts.port, timeout=timeout, context=context)
+    else:
+        connection = http.client.HTTPConnection(host, parts.port, timeout=timeout)
     with closing(connection):
         connection.request("GET", "/members")
         response = connection.getresponse()
         members = msgspec.json.decode(response.read(MAX_RESPONSE_BYTES), type=list[RemoteMember])
         cluster = int(response.getheader("X-Etcd-Cluster-Id", ""), 16)
     if not members:
-        raise ValueError("it lists no members")
-    if not all(0 < id < 1 << 64 for id in (cluster, *(member.id for member in members))):
-        raise ValueError("its ids are none")
+        raise ValueError("the member list is empty")
+    if not all(0 < id < _ID_LIMIT for id in (cluster, *(member.id for member in members))):
+        raise ValueError("an id is out of range")
     return RemoteCluster(cluster, sorted(members, key=lambda member: member.id))
 
 

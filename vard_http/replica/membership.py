@@ -1,4 +1,9 @@
-"""Which changes of members may be made: etcd's guard and its validation (contract 13.2 to 13.4)."""
+"""This module decides whether a membership change is allowed (v2 contract 13.2 to 13.4).
+
+`check_add` and `check_remove` implement etcd's --strict-reconfig-check, which protects the quorum.
+`validate` checks a change against the current members. The leader applies `filter_admissible` just
+before it appends a change.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 
@@ -9,33 +14,37 @@ from vard_http.statemachine import Cluster, decode_change_context
 _TOO_FEW_STARTED = "etcdserver: re-configuration failed due to not enough started members"
 
 IsConnected = Callable[[int], bool]
-"""Whether a member has been connected to this one for long enough to count on it."""
+"""An IsConnected returns whether a member has been connected for long enough to count as healthy.
+"""
 
 
 def check_add(cluster: Cluster, connected: IsConnected, *, learner: bool = False) -> None:
-    """Whether the cluster can bear one more member that has not started, here a voter.
+    """Checks that the cluster keeps its quorum if a member is added that has not started yet.
 
-    Raises MembershipError if too few members have started for the quorum with it, or if not all
-    are connected. A single member may always add a second, and started members a `learner`.
+    Raises MembershipError if too few members have started for the larger quorum, or if any voter is
+    not connected. The first condition does not apply to a `learner`, or when a single member adds a
+    second one.
     """
     members = cluster.voters
+    # A member has a name only after its first start.
     started = sum(bool(member.name) for member in members)
-    alone = started == len(members) == 1
-    if not learner and started < _quorum(len(members) + 1) and not alone:
+    is_single_member = started == len(members) == 1
+    if not learner and started < _quorum(len(members) + 1) and not is_single_member:
         raise MembershipError(_TOO_FEW_STARTED)
     if not all(connected(member.id) for member in members):
         raise MembershipError("etcdserver: unhealthy cluster")
 
 
 def check_remove(cluster: Cluster, member: int, connected: IsConnected, *, reachable: bool) -> None:
-    """Whether the cluster can do without `member`; one that is not `reachable` is no loss.
+    """Checks that the cluster keeps its quorum without `member`.
 
-    Raises MembershipError if too few others have started, or are connected, for a quorum of them.
+    Raises MembershipError if too few of the other voters have started or are connected. The second
+    condition does not apply if `member` is not `reachable`, since its removal then loses nothing.
     """
     voters = cluster.voters
     others = [other for other in voters if other.id != member]
     if len(others) == len(voters) and member in cluster.members:
-        return  # a learner
+        return  # Removing a learner does not affect the quorum.
     started = sum(bool(other.name) for other in others)
     if started < _quorum(len(others)):
         raise MembershipError(_TOO_FEW_STARTED)
@@ -51,24 +60,26 @@ def _quorum(members: int) -> int:
 
 
 def validate(cluster: Cluster, change: Change) -> None:
-    """Whether `change` makes sense for the members as they are.
+    """Checks that `change` is consistent with the current members.
 
-    Raises MemberConflict, MemberRemoved, MemberUnknown, or MembershipError about learners.
+    Raises MemberConflict, MemberRemoved or MemberUnknown, or a plain MembershipError if it violates
+    a rule about learners.
     """
+    # The operation "learn" adds a learner, and "add" promotes a learner to a voter.
     if change.node in cluster.removed:
         raise MemberRemoved("membership: ID removed")
-    known = change.node in cluster.members
-    if change.operation == "learn" and known:
+    exists = change.node in cluster.members
+    if change.operation == "learn" and exists:
         raise MemberConflict("membership: ID exists")
-    if change.operation != "learn" and not known:
+    if change.operation != "learn" and not exists:
         raise MemberUnknown("membership: ID not found")
-    reason = decode_change_context(change.context)
-    wanted = reason.peer_urls
+    context = decode_change_context(change.context)
+    new_urls = context.peer_urls
     others = (other for other in cluster.members.values() if other.id != change.node)
-    if any(url in wanted for other in others for url in other.peer_urls):
+    if any(url in new_urls for other in others for url in other.peer_urls):
         raise MemberConflict("membership: peerURL exists")
     learners = len(cluster.members) - len(cluster.voters)
-    if change.operation == "learn" and reason.learner and learners:
+    if change.operation == "learn" and context.learner and learners:
         raise MembershipError("etcdserver: too many learner members in cluster")
     if change.operation == "add" and not cluster.members[change.node].learner:
         raise MembershipError("etcdserver: can only promote a learner member")
@@ -77,20 +88,21 @@ def validate(cluster: Cluster, change: Change) -> None:
 def filter_admissible(
     proposals: Iterable[Proposal], basis: int | None, in_sync: Callable[[int], bool]
 ) -> Sequence[Proposal]:
-    """`proposals` without the changes of members that were decided on another `basis`.
+    """Returns `proposals` without the membership changes that must not be appended now.
 
-    And without promotions of learners that are not `in_sync`.
+    A change is dropped if it was validated against another membership than `basis` (a value of
+    `Cluster.changed_at`), or if it promotes a learner that is not `in_sync`. A `basis` of None
+    drops all changes. The proposer retries a dropped change.
 
-    This makes the leader the one place where a change is compared with the members that it
-    changes: each is made once at most, and on no other members than it was validated for. Without
-    a basis no change may be made now. Whoever proposed will do so again.
+    Because only the leader makes this comparison, each change is made at most once, and only to the
+    membership that it was validated for.
     """
 
     def is_admissible(proposal: Proposal) -> bool:
         if proposal.kind != CONFIGURATION:
             return True
         change = decode_change(proposal.data)
-        same = decode_change_context(change.context).basis == basis
-        return same and (change.operation != "add" or in_sync(change.node))
+        is_current = decode_change_context(change.context).basis == basis
+        return is_current and (change.operation != "add" or in_sync(change.node))
 
     return [proposal for proposal in proposals if is_admissible(proposal)]

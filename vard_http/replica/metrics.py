@@ -1,6 +1,7 @@
-"""What a member counts of itself, for /metrics and /v2/stats.
+"""This module collects a member's Raft, disk and peer metrics for /metrics and /v2/stats.
 
-Observing is on the hot path and costs an addition or two; reading does the arithmetic.
+Recording is on the hot path and costs only an addition or two. Averages and rates are computed when
+they are read.
 """
 
 from bisect import bisect_left
@@ -16,25 +17,30 @@ from vard_http.raft import AnyMessage, AppendEntries, AppendEntriesReply
 
 LEADER_HISTORY_ENTRIES: Final = 100
 
+MAX_TIMED_APPENDS: Final = 1024
+"""At most this many unacknowledged appends per follower are tracked."""
+
 ActiveSince = Callable[[int], float | None]
 
 
 def exponential_buckets(first: float, count: int) -> tuple[float, ...]:
-    """`count` bounds of buckets, each twice the one before."""
+    """Returns `count` histogram bucket bounds that start at `first` and double each time."""
     return tuple(first * 2**power for power in range(count))
 
 
 DISK_BUCKETS_SECONDS: Final = exponential_buckets(0.001, 14)
 ROUND_TRIP_BUCKETS_SECONDS: Final = exponential_buckets(0.0001, 16)
 REQUEST_BUCKETS_SECONDS: Final = exponential_buckets(0.0005, 13)
-"""The buckets of etcd's histograms."""
+"""These three sets of buckets are those of etcd's histograms."""
 
 RATE_WINDOW_SAMPLES: Final = 200
 RATE_IDLE_SECONDS: Final = 1.0
 
 
 class Histogram:
-    """How often something took how long; `counts` has one more place than there are bounds."""
+    """A Histogram counts values in buckets. The last of the `counts` is for values above all
+    bounds.
+    """
 
     def __init__(self, bounds: Sequence[float]) -> None:
         self.bounds = bounds
@@ -42,55 +48,58 @@ class Histogram:
         self.total = 0.0
 
     def observe(self, value: float) -> None:
-        """Count `value` in the first bucket whose bound it does not exceed."""
+        """Counts `value` in the first bucket whose bound it does not exceed."""
         self.counts[bisect_left(self.bounds, value)] += 1
         self.total += value
 
 
 class Rate:
-    """Messages and bytes a second over the last WINDOW notes (contract 12.2)."""
+    """Computes message and byte rates over the last RATE_WINDOW_SAMPLES (v2 contract 12.2)."""
 
     def __init__(self) -> None:
         self._samples: deque[tuple[float, int, int]] = deque(maxlen=RATE_WINDOW_SAMPLES)
 
     def record(self, now: float, messages: int, size: int) -> None:
-        """So many messages of `size` bytes in all have passed at `now`, in seconds."""
+        """Records `messages` messages with a total of `size` bytes at `now`, in seconds."""
         self._samples.append((now, messages, size))
 
     def per_second(self, now: float) -> tuple[float, float]:
-        """Messages and bytes a second; zeros if nothing has passed for IDLE_SECONDS."""
-        notes = self._samples
-        if not notes or now - notes[-1][0] > RATE_IDLE_SECONDS:
-            notes.clear()
+        """Returns messages and bytes per second, or zeros after RATE_IDLE_SECONDS of silence."""
+        samples = self._samples
+        if not samples or now - samples[-1][0] > RATE_IDLE_SECONDS:
+            samples.clear()
             return 0.0, 0.0
-        span = notes[-1][0] - notes[0][0]
+        span = samples[-1][0] - samples[0][0]
         if span <= 0:
             return 0.0, 0.0
-        return sum(note[1] for note in notes) / span, sum(note[2] for note in notes) / span
+        total_messages = sum(messages for _, messages, _ in samples)
+        total_bytes = sum(size for _, _, size in samples)
+        return total_messages / span, total_bytes / span
 
 
 class Metrics:
-    """Counters and histograms, all since the process started.
-
-    `wal_fsync` is each durable append to the log, `backend_commit` each checkpoint that brings
-    the log's pages into the database, `snapshot_save` each whole snapshot, in slices and with what
-    ran in between. `round_trips` is by member, as the kernel's TCP has measured it. `leaders` are
-    the latest changes of the leader that this node knew of: time.time_ns(), term, and its id or
-    NOBODY; the time of a loss is when the lost one was last heard.
-    """
+    """Metrics holds a member's counters and histograms since the start of the process."""
 
     def __init__(self) -> None:
         self.leader_changes = 0
         self.leaders: deque[tuple[int, int, int]] = deque(maxlen=LEADER_HISTORY_ENTRIES)
+        """This lists the latest leader changes as (time.time_ns(), term, leader id or NOBODY).
+
+        The loss of a leader is dated to the last message from it.
+        """
         self.proposals_failed = 0
         self.reads_failed = 0
         self.wal_fsync = Histogram(DISK_BUCKETS_SECONDS)
+        """This times each durable append to the Raft log."""
         self.backend_commit = Histogram(DISK_BUCKETS_SECONDS)
+        """This times each checkpoint that copies SQLite's write-ahead log into the database."""
         self.snapshot_save = Histogram(DISK_BUCKETS_SECONDS)
+        """This times each whole snapshot, including the work that ran between its slices."""
         self.round_trips: dict[int, Histogram] = {}
+        """This maps member ids to their round-trip times, as measured by the kernel's TCP."""
 
     def record_round_trips(self, peers: Mapping[int, Peer]) -> None:
-        """Note how long a round trip to each of `peers` takes now."""
+        """Samples the current round-trip time of each connected peer."""
         for member, peer in peers.items():
             if (seconds := peer.round_trip) is not None:
                 if member not in self.round_trips:
@@ -100,10 +109,10 @@ class Metrics:
 
 @dataclass(slots=True)
 class Latency:
-    """Round trips to one follower in milliseconds, and how many appends were answered or lost."""
+    """Latency holds one follower's append latency in milliseconds, and its outcome counts."""
 
     current: float = 0.0
-    minimum: float = float(1 << 63)
+    minimum: float = float(1 << 63)  # etcd reports this value before the first sample.
     maximum: float = 0.0
     success: int = 0
     fail: int = 0
@@ -111,11 +120,13 @@ class Latency:
     _squares: float = 0.0
 
     def record_success(self, seconds: float) -> None:
-        """An append was answered after so long."""
-        self.current = current = seconds * 1000
+        """Records an append that was acknowledged after `seconds`."""
+        current = seconds * 1000
+        self.current = current
         self.success += 1
         if not self.minimum <= current <= self.maximum:
-            self.minimum, self.maximum = min(self.minimum, current), max(self.maximum, current)
+            self.minimum = min(self.minimum, current)
+            self.maximum = max(self.maximum, current)
         self._total += current
         self._squares += current * current
 
@@ -132,9 +143,10 @@ class Latency:
 
 
 class Traffic:
-    """AppendEntries that carry entries; heartbeats do not count, as in etcd.
+    """Traffic counts and times AppendEntries messages. As in etcd, heartbeats are not counted.
 
-    Times are time.monotonic() seconds. `active_since` says since when a peer has been reachable.
+    Times are in monotonic() seconds. `active_since` returns the time since which a peer has been
+    connected, or None.
     """
 
     def __init__(self, active_since: ActiveSince) -> None:
@@ -145,30 +157,33 @@ class Traffic:
         self._active_since = active_since
         self._received_bytes: dict[int, int] = {}
         self._latencies = defaultdict[int, Latency](Latency)
-        self._in_flight = defaultdict[int, deque[tuple[int, float]]](lambda: deque(maxlen=1024))
+        self._in_flight = defaultdict[int, deque[tuple[int, float]]](
+            lambda: deque(maxlen=MAX_TIMED_APPENDS)
+        )
+        """This maps each follower to the last index and send time of its unacknowledged appends."""
 
     def latency(self, follower: int) -> Latency:
-        """The figures of one follower; all zero for one that was never reached."""
+        """Returns the statistics of one follower. Its counts are zero if it was never reached."""
         return self._latencies[follower]
 
     def retain_members(self, members: Iterable[int]) -> None:
-        """Members that were removed are no followers any more."""
-        kept = set(members)
-        for figures in (self._latencies, self._in_flight):
-            for gone in figures.keys() - kept:
-                del figures[gone]
+        """Discards the statistics of every follower that is not in `members`."""
+        current_ids = set(members)
+        for by_follower in (self._latencies, self._in_flight):
+            for removed in by_follower.keys() - current_ids:
+                del by_follower[removed]
 
     def send(
         self, transport: Transport, appends: Sequence[tuple[int, AnyMessage]], now: float
     ) -> None:
-        """Send `appends`, and note them."""
-        counted = self.record_sent(appends, now)
+        """Sends `appends` and records them."""
+        count = self.record_sent(appends, now)
         size = transport.send(appends)
-        if counted:
-            self.sent_rate.record(now, counted, size)
+        if count:
+            self.sent_rate.record(now, count, size)
 
     def record_sent(self, messages: Iterable[tuple[int, AnyMessage]], now: float) -> int:
-        """Note the appends among `messages`; returns how many there are."""
+        """Records the appends among `messages`, and returns their number."""
         appends = 0
         for follower, message in messages:
             if not isinstance(message, AppendEntries) or not message.entries:
@@ -184,9 +199,9 @@ class Traffic:
     def record_received(
         self, leader: int, message: AppendEntries, received: int, now: float
     ) -> None:
-        """Note an append; `received` is how many bytes the leader has sent until now.
+        """Records an append. `received` is the total of bytes received from `leader` so far.
 
-        What came beside appends, hardly anything, is taken for part of them.
+        Other messages contribute very few bytes, so they are counted as part of the appends.
         """
         if message.entries:
             size = received - self._received_bytes.get(leader, 0)
@@ -195,17 +210,18 @@ class Traffic:
             self.received_rate.record(now, 1, size)
 
     def record_reply(self, follower: int, reply: AppendEntriesReply, now: float) -> None:
-        """Take the time of the appends that `reply` is about.
+        """Records the latency of the appends that `reply` covers.
 
-        What was sent over a connection that has been lost since counts as failed.
+        An append counts as failed if the connection that carried it has been lost since.
         """
-        waiting = self._in_flight.get(follower)
-        if not waiting:
+        in_flight = self._in_flight.get(follower)
+        if not in_flight:
             return
         latency = self.latency(follower)
         since = self._active_since(follower)
-        while waiting and (not reply.success or waiting[0][0] <= reply.index):
-            _, sent = waiting.popleft()
+        # A rejection ends all appends in flight, because the leader will resend their entries.
+        while in_flight and (not reply.success or in_flight[0][0] <= reply.index):
+            _, sent = in_flight.popleft()
             if since is None or sent < since:
                 latency.fail += 1
             elif reply.success:

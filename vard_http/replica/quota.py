@@ -1,4 +1,4 @@
-"""Whether there is room for another write: etcd's NOSPACE."""
+"""This module rejects writes that would exceed the quota or fill the disk (etcd's NOSPACE)."""
 
 import os
 from collections.abc import Callable
@@ -12,32 +12,38 @@ from vard_http.storage import FreeSpace
 log = structlog.get_logger("quota")
 
 RESERVE_BYTES: Final = 32 << 20
-"""Bytes that are left to the log, beside those for a snapshot."""
+"""This much space is reserved for the Raft log, in addition to the space for a snapshot."""
 
 WAL_RESERVE_BYTES: Final = RESERVE_BYTES // 2
-"""Of these so many outside the database: SQLite's write-ahead log can't use its free pages.
+"""This part of the reserve must be outside the database, whose free pages SQLite's WAL cannot use.
 
-The database never gives back what it took of the disk, so this must be less than the reserve: else
-what is written while the reserve is in use could have writes refused for good.
+It must be smaller than the whole reserve, because the database never returns space to the file
+system. Otherwise, data written while the reserve is in use could block writes permanently.
 """
 
 CREDIT_DIVISOR: Final = 16
-"""With a write that fits, a sixteenth of the room left is set aside for the writes after it."""
+"""A write that fits sets aside 1/16 of the remaining space as credit for later writes."""
+
+_DISK_COPIES: Final = 2
+"""Every byte is written twice: to the write-ahead log, and then to the database."""
 
 
 def free_bytes(directory: str) -> int:
-    """What an unprivileged process may still write below `directory`."""
-    found = os.statvfs(directory)
-    return found.f_bavail * found.f_frsize
+    """Returns how many bytes an unprivileged process can still write below `directory`."""
+    stats = os.statvfs(directory)
+    return stats.f_bavail * stats.f_frsize
 
 
 class Quota:
-    """Decides, before anything is proposed, which writes would not fit.
+    """A Quota decides whether a write fits, before the write is proposed.
 
-    There are two limits: `limit` bytes of stored data (0: none), as the machine reckons them, and
-    the disk, on which the log must go on and a whole snapshot must fit. A full disk stops all
-    writes; one that is refused in time leaves room for deletes. `free` gives the free bytes of the
-    disk, `space` what the storage can write without them.
+    There are two limits. The first is `limit` bytes of stored data, as counted by the state
+    machine; 0 disables it. The second is the disk, which must keep enough space for the log and for
+    a whole snapshot. A full disk stops all writes, so rejecting writes earlier keeps deletes
+    possible.
+
+    `free` returns the free bytes of the disk. `space` returns how much the storage can write into
+    the files that it already has.
     """
 
     def __init__(
@@ -45,22 +51,25 @@ class Quota:
     ) -> None:
         self.limit = limit
         self.low_on_space = False
-        """Whether writes will soon be refused for want of disk unless the log gives some back."""
+        """This is true if writes will soon be rejected unless compacting the log frees space."""
         self.disk_full = False
-        """Whether the storage has found no room for a write, and none since."""
+        """This is true from a write that failed on a full disk until the next successful write."""
         self.free_bytes = free
         self._machine = machine
         self._space = space
         self.snapshot_written = 0
-        """Bytes that a snapshot in the making has taken already of what is reserved for it."""
+        """The snapshot in progress has already used this many of the bytes reserved for it."""
         self._last_rejected_bytes = 0
         self._credit_bytes = 0
-        """Bytes that later writes may add without being reckoned one by one."""
-        self._rejected_since_refresh = self._warned = False
+        """Later writes may add this many bytes without a new calculation of the free space."""
+        self._rejected_since_refresh = False
+        self._warned = False
         self.refresh()
 
     def refresh(self) -> None:
-        """See what room the disk has now; to be called while nothing else uses the storage."""
+        """Measures the free space again. Call it only while the storage thread is not running
+        another job.
+        """
         pages, log_bytes = self._space()
         self._wal_space_bytes = self.free_bytes() + log_bytes
         self._total_space_bytes = self._wal_space_bytes + pages
@@ -69,56 +78,54 @@ class Quota:
         )
         if self._warned and not (self._rejected_since_refresh or self.alarm):
             self._warned = False
-            log.info("there is room again: writes are taken", **self._log_fields())
+            log.info("space is available again: accepting writes", **self._log_fields())
         self._rejected_since_refresh = False
         self._credit_bytes = 0
 
     def rejects(self, size: int) -> bool:
-        """Whether there is no room for a write that adds up to `size` bytes. 0 always fits."""
+        """Returns whether a write that adds up to `size` bytes must be rejected. 0 always fits."""
         if self.disk_full:
             return size > 0
         if size <= self._credit_bytes:
             self._credit_bytes -= size
             return False
-        left = self._available_bytes()
-        if size <= left:
+        available = self._available_bytes()
+        if size <= available:
             self._last_rejected_bytes = 0
-            granted = size + (left - size) // CREDIT_DIVISOR
-            self._wal_space_bytes -= 2 * granted
-            self._total_space_bytes -= 2 * granted
-            self._credit_bytes = granted - size
+            reserved = size + (available - size) // CREDIT_DIVISOR
+            self._wal_space_bytes -= _DISK_COPIES * reserved
+            self._total_space_bytes -= _DISK_COPIES * reserved
+            self._credit_bytes = reserved - size
             return False
         self._last_rejected_bytes = size
         self._credit_bytes = 0
         self._rejected_since_refresh = True
         if not self._warned:
             self._warned = True
-            log.warning(
-                "there is no room: writes are refused, deletes are not", **self._log_fields()
-            )
+            log.warning("out of space: rejecting writes, except deletes", **self._log_fields())
         return True
 
     @property
     def alarm(self) -> bool:
-        """Whether the disk is full, or there still is no room for the last refused write."""
+        """Returns whether the disk is full, or the last rejected write still would not fit."""
         return self.disk_full or (
             bool(self._last_rejected_bytes) and self._last_rejected_bytes > self._available_bytes()
         )
 
     @property
     def fits_snapshot(self) -> bool:
-        """Whether, by the last `look`, the disk has room for a snapshot of this member's own."""
+        """Returns whether the disk had space for a local snapshot at the last `refresh`."""
         return self._total_space_bytes >= self._machine.own_snapshot_bytes
 
     def _available_bytes(self) -> int:
-        """How many bytes a write may add; there is no room if it is 0 or less."""
+        """Returns how many bytes a write may add. The result can be negative."""
         snapshot = max(0, self._machine.snapshot_bytes - self.snapshot_written)
-        room = min(
+        available = min(
             self._wal_space_bytes - WAL_RESERVE_BYTES,
             self._total_space_bytes - RESERVE_BYTES - snapshot,
         )
-        room //= 2  # once in the write-ahead log, once in the database
-        return min(room, self.limit - self._machine.stored_bytes) if self.limit else room
+        available //= _DISK_COPIES
+        return min(available, self.limit - self._machine.stored_bytes) if self.limit else available
 
     def _log_fields(self) -> dict[str, int]:
         return {

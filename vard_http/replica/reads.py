@@ -1,4 +1,8 @@
-"""Linearizable reads of this member's clients: confirmed in batches, served once applied."""
+"""This module batches linearizable reads, using Raft's ReadIndex protocol.
+
+All reads of a batch share one ReadIndex request. Once the leader has confirmed an index for the
+batch and this member has applied that index, the reads may be served.
+"""
 
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -11,36 +15,37 @@ from vard_http.replica.errors import ReplicaError
 ReadCallback = Callable[[ReplicaError | None], None]
 
 READ_BATCH_SECONDS: Final = 0.01
-"""While a confirmation is under way, new reads wait and then share the next one.
+"""While a ReadIndex request is in flight, new reads wait so that they can share the next one.
 
-If it takes longer than this, the next turn asks for them without waiting for it.
+If the reply takes longer than this, the next cycle sends a request for them anyway.
 """
 
 
 class PendingRead(msgspec.Struct):
-    """A read on its way; times are time.monotonic() seconds."""
+    """A PendingRead waits to be served. `started` is in monotonic() seconds."""
 
     done: ReadCallback
     started: float
     needs_apply: bool = True
-    """False for a caller that waits only for the quorum's confirmation."""
+    """This is false if the caller waits only for the quorum's confirmation of the leader."""
 
 
 class ReadBatch(msgspec.Struct):
-    """Reads that share one confirmation; `index` is None until that has come."""
+    """A ReadBatch holds reads that share a ReadIndex request. `index` is None until the reply."""
 
     reads: list[PendingRead]
     requested_at: float
     index: int | None = None
     all_need_apply: bool = False
-    """Whether the callers that need no apply have been taken out."""
+    """This is true once the reads that wait only for the confirmation have been removed."""
 
 
 class LinearizableReads:
-    """Reads by the number (`context`) under which the core was asked for an index.
+    """Tracks batches of reads by their context, the number that identifies a ReadIndex request.
 
-    Numbers begin at `first`, to be drawn anew at each start: an answer to a read of an earlier run
-    may still be on its way, and must not let one of this run see the past.
+    Contexts start after `first`, which must be chosen at random on every start. A reply to a
+    request of the previous run may still arrive, and it must not confirm a new read with a stale
+    index.
     """
 
     def __init__(self, first: int) -> None:
@@ -53,14 +58,19 @@ class LinearizableReads:
         return bool(self._new or self._batches)
 
     def add(self, done: ReadCallback, now: float, needs_apply: bool = True) -> None:
+        """Queues a read for the next batch."""
         self._new.append(PendingRead(done, now, needs_apply))
 
     def due(self, now: float) -> bool:
-        """Whether there are new reads to ask for."""
+        """Returns whether new reads are waiting and their ReadIndex request should be sent now."""
         return bool(self._new) and now >= self._batch_until
 
     def contexts_to_request(self, now: float, retry_before: float) -> Iterator[int]:
-        """The contexts to ask the core for: that of the new reads, and those asked too long ago."""
+        """Yields the contexts for which the caller must send a ReadIndex request now.
+
+        These are the unconfirmed batches that were last requested no later than `retry_before`,
+        followed by a new batch if one is due.
+        """
         for context, batch in self._batches.items():
             if batch.index is None and batch.requested_at <= retry_before:
                 batch.requested_at = now
@@ -73,7 +83,8 @@ class LinearizableReads:
             yield self._context
 
     def confirm(self, state: ReadState) -> None:
-        """From `state.index` on the batch may be served."""
+        """Records that a batch may be served once `state.index` is applied."""
+        # Once the latest request is confirmed, new reads have nothing to wait for.
         if state.context == self._context:
             self._batch_until = 0.0
         batch = self._batches.get(state.context)
@@ -81,28 +92,31 @@ class LinearizableReads:
             batch.index = state.index
 
     def pop_ready(self, applied: int) -> Iterator[PendingRead]:
-        """Take the reads that may be served now that `applied` is."""
+        """Removes and yields the reads that may be served at the applied index `applied`."""
         for context, batch in list(self._batches.items()):
             if batch.index is None:
                 continue
             if batch.index <= applied:
                 yield from self._batches.pop(context).reads
             elif not batch.all_need_apply:
-                reads, batch.all_need_apply = batch.reads, True
+                # The batch is confirmed but not applied: release the reads that need no more.
+                reads = batch.reads
+                batch.all_need_apply = True
                 batch.reads = [read for read in reads if read.needs_apply]
                 if not batch.reads:
                     del self._batches[context]
                 yield from (read for read in reads if not read.needs_apply)
 
     def pop_expired(self, before: float) -> Iterator[PendingRead]:
-        """Take those that started before the given time."""
+        """Removes and yields the reads that started no later than `before`."""
         for context, batch in list(self._batches.items()):
-            late = [read for read in batch.reads if read.started <= before]
-            if late:
+            expired = [read for read in batch.reads if read.started <= before]
+            if expired:
                 batch.reads = [read for read in batch.reads if read.started > before]
                 if not batch.reads:
                     del self._batches[context]
-                yield from late
-        if self._new and self._new[0].started <= before:  # no turn runs while the disk hangs
+                yield from expired
+        # Reads stay unbatched while a write hangs, because no cycle runs.
+        if self._new and self._new[0].started <= before:
             yield from (read for read in self._new if read.started <= before)
             self._new = [read for read in self._new if read.started > before]

@@ -10,7 +10,7 @@ import structlog
 
 from vard_http.config.identity import format_id, member_id
 from vard_http.peer import Transport
-from vard_http.raft import Change, ChangeRefused, Operation, Raft
+from vard_http.raft import Change, ChangeRejected, Operation, Raft
 from vard_http.replica.admission import Admission
 from vard_http.replica.clock import Clock
 from vard_http.replica.errors import MembershipError, ReplicaError
@@ -138,7 +138,7 @@ class Reconfiguration:
             if learner not in members or not members[learner].learner
         ]
         if joining and raft.is_leader and not raft.change_pending:
-            with contextlib.suppress(ChangeRefused):
+            with contextlib.suppress(ChangeRejected):
                 raft.propose_change(Change("add", joining[0]))
                 return True
         return False

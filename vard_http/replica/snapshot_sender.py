@@ -1,20 +1,20 @@
-"""Snapshots on their way to followers.
+"""This module supplies the chunks of the snapshots that a leader sends to followers.
 
-A member's own snapshot has all but what the machine keeps on disk by itself: the rows of the v3
-API. For a follower these are read as its chunks leave, all as they are when the first of them does.
-That is later than the snapshot: such a state passes over the entries that it has already. A
-transfer that starts over reads the rows of a later moment, so it has another number, by which the
-follower keeps the chunks of the two apart.
+A stored snapshot omits the state that is already persistent, mainly the v3 rows. For a follower,
+that state is streamed after the stored chunks, as of the moment when its first chunk is sent. It is
+therefore newer than the snapshot's index, and it skips the entries that it already covers. A
+restarted transfer reads a still newer state. So each transfer has its own number, which the
+follower uses to keep their chunks apart.
 
-| a chunk's number | comes from |
+| requested chunk | source |
 | --- | --- |
-| below that of the stored chunks | the storage |
-| one that left lately | memory: the follower may ask for it again |
-| the next one | the machine |
-| any other | nowhere: the follower gets the newest snapshot from its first chunk on |
+| one of the stored chunks | the storage |
+| one that was sent recently | a buffer in memory, since the follower may request it again |
+| the next one | the state machine |
+| any other | none: the follower restarts with the first chunk of the newest snapshot |
 
-While it is read nothing may be dropped from that state. So a follower that takes no new chunk for
-PATIENCE_SECONDS loses its place.
+Rows cannot be deleted while a transfer reads them. So a transfer is dropped if the follower
+requests no new chunk for TRANSFER_IDLE_TIMEOUT_SECONDS.
 """
 
 from collections import deque
@@ -31,26 +31,27 @@ from vard_http.storage import Storage
 TRANSFER_IDLE_TIMEOUT_SECONDS: Final = 60.0
 
 RESEND_BUFFER_BYTES: Final = 16 << 20
-"""Of chunks that left; more than may be on their way (`raft.Settings.max_inflight_bytes`)."""
+"""This many sent bytes stay in memory. It must exceed `raft.Settings.max_inflight_bytes`."""
 
 
 class _Transfer(msgspec.Struct):
-    """To one follower: `end` is the number of the first chunk that it was never sent.
-
-    `made` are the chunks of the machine from `next` on, `left` those that left last.
-    """
+    """A _Transfer tracks the sending of the snapshot at `index` to one follower."""
 
     number: int
     index: int
     progressed_at: float
     end: int = 0
+    """This is the number of the first chunk that has never been sent."""
     remaining: Iterator[bytes] = iter(())
+    """This yields the state machine's chunks that follow `next`."""
     next: bytes | None = None
+    """This chunk is read ahead, to find out whether the one before it is the last."""
     recent: deque[bytes] = msgspec.field(default_factory=deque)
+    """These are the most recently sent chunks of the state machine, oldest first."""
     recent_bytes: int = 0
 
     def advance(self, chunk: bytes) -> None:
-        """Have `next` leave."""
+        """Moves `chunk` into the resend buffer, and reads the following chunk ahead."""
         self.recent.append(chunk)
         self.recent_bytes += len(chunk)
         while self.recent_bytes > RESEND_BUFFER_BYTES and len(self.recent) > 1:
@@ -59,7 +60,7 @@ class _Transfer(msgspec.Struct):
 
 
 class SnapshotSender:
-    """What followers get of snapshots."""
+    """A SnapshotSender tracks one snapshot transfer per follower."""
 
     def __init__(self, storage: Storage, machine: Machine) -> None:
         self._storage = storage
@@ -70,53 +71,67 @@ class SnapshotSender:
     def chunk(
         self, to: int, meta: SnapshotMeta, number: int, now: float
     ) -> tuple[bytes, bool] | None:
-        """A chunk, and whether it is the last; None if the follower has to begin anew."""
+        """Returns chunk `number` for the follower `to`, and whether it is the last one.
+
+        Returns None if the chunk is unavailable and the transfer has to restart.
+        """
+        # Chunk 0 starts a new transfer.
         if not number:
             self._transfers[to] = _Transfer(next(self._numbers), meta.index, now)
         transfer = self._transfers.get(to)
-        stored = self._storage.snapshot_chunk_count(meta.index)
-        if transfer is None or transfer.index != meta.index or stored is None:
+        stored_count = self._storage.snapshot_chunk_count(meta.index)
+        if transfer is None or transfer.index != meta.index or stored_count is None:
             return None
         if number > transfer.end:
             return None
-        if is_new := number == transfer.end:
-            transfer.end, transfer.progressed_at = number + 1, now
-        if number < stored:
+        is_new = number == transfer.end
+        if is_new:
+            transfer.end = number + 1
+            transfer.progressed_at = now
+        if number < stored_count:
             data = self._storage.snapshot_chunk(meta.index, number)
             assert data is not None
-            return data, number == stored - 1 and self._ends_snapshot(data)
+            return data, number == stored_count - 1 and self._ends_snapshot(data)
         if is_new:
-            if number == stored:
+            if number == stored_count:
+                # The stored chunks have been sent, and the persistent state follows.
                 transfer.remaining = self._machine.freeze_persistent()
                 transfer.next = next(transfer.remaining, None)
             if transfer.next is None:
                 return None
             transfer.advance(transfer.next)
-        back = transfer.end - number
-        if back > len(transfer.recent):
+        # The distance is 1 for the newest chunk in the resend buffer.
+        distance = transfer.end - number
+        if distance > len(transfer.recent):
             return None
-        return transfer.recent[-back], back == 1 and transfer.next is None
+        return transfer.recent[-distance], distance == 1 and transfer.next is None
 
     def transfer_number(self, to: int) -> int:
-        """Return the number of the transfer from which `chunk` has just taken one for `to`."""
+        """Returns the number of the transfer from which `chunk` has just served follower `to`."""
         return self._transfers[to].number
 
     def _ends_snapshot(self, last: bytes) -> bool:
-        """Whether nothing follows on the last stored chunk."""
+        """Returns whether no persistent state has to follow the `last` stored chunk."""
         return (
             self._machine.is_persistent_chunk(last)
             or next(self._machine.freeze_persistent(), None) is None
         )
 
     def entries_needed(self, raft: Raft, index: int) -> int:
-        """How many entries up to `index` the slowest recent receiver of a snapshot lacks."""
-        taken = {to: one.index for to, one in self._transfers.items() if one.end > 1}
-        known = raft.state.progress
-        has = (max(taken[to], known[to].match_index) for to in taken.keys() & known)
-        return index - min([index, *has])
+        """Returns how many entries up to `index` the slowest recent snapshot receiver needs."""
+        # A follower that never got past the first chunk may be down, so it holds back no log.
+        snapshot_indexes = {
+            to: transfer.index for to, transfer in self._transfers.items() if transfer.end > 1
+        }
+        progress = raft.state.progress
+        reached = (
+            max(snapshot_indexes[to], progress[to].match_index)
+            for to in snapshot_indexes.keys() & progress
+        )
+        return index - min([index, *reached])
 
     def expire_idle(self, now: float) -> None:
-        """Let go of what nobody has taken a new chunk of for long."""
+        """Drops the transfers that have made no progress for TRANSFER_IDLE_TIMEOUT_SECONDS."""
         for to, transfer in list(self._transfers.items()):
             if now - transfer.progressed_at > TRANSFER_IDLE_TIMEOUT_SECONDS:
                 del self._transfers[to]

@@ -1,7 +1,9 @@
-"""Work on the storage between turns, in small slices: checkpoints, snapshots, log compaction.
+"""This module does storage maintenance between Ready cycles: checkpoints, snapshots, log
+compaction.
 
-What is due is derived from the state, at each turn or once a second, so it is also done after a
-restart and on an idle member.
+The work runs in the storage thread in small slices, so that it never delays a write for long. What
+is due is derived from the current state, after every cycle and once a second. So the work also gets
+done after a restart and on an idle member.
 """
 
 import time
@@ -22,37 +24,37 @@ from vard_http.storage import SnapshotWriter, Storage, StorageError, StorageFail
 log = structlog.get_logger("snapshot")
 
 RETAINED_LOG_BYTES: Final = 32 << 20
-"""Bytes of log that are kept from before a snapshot, for followers that lag.
+"""At most this much of the log before a snapshot is retained, for followers that lag.
 
-The next snapshot is due when the log since the last one is larger than a snapshot by half of this.
+The next snapshot is due when the log since the last one exceeds a snapshot's size by half of this.
 """
 
 TRANSFER_LOG_BYTES: Final = 256 << 20
-"""So much log stays while a snapshot is sent: else its receiver would need another one."""
+"""This limit applies during a snapshot transfer, so that the receiver needs no second snapshot."""
 
 LOW_SPACE_LOG_BYTES: Final = 8 << 20
-"""For all three, while the disk is short of space."""
+"""This replaces both limits and the snapshot threshold while the disk is low on space."""
 
 DISK_CHECK_INTERVAL_BYTES: Final = 1 << 20
-"""After so much log the disk is looked at again."""
+"""The free disk space is measured again whenever this much has been appended to the log."""
 
 POSTPONE_SECONDS: Final = 5.0
-"""Work that has found no room on the disk is tried again after so long."""
+"""Work that failed for lack of disk space is retried after this long."""
 
 _MAX_FLUSH_SLICES: Final = 64
-"""A snapshot waits for at most so many slices of rows: under load they may never end."""
+"""A snapshot waits for at most this many slices of unwritten rows: under load they never end."""
 
 Job = Callable[[], object]
 JobCallback = Callable[[object], object]
-"""Gets what a job returned, or its StorageError."""
+"""A JobCallback receives the result of a job, or the StorageError that the job raised."""
 
 
 class Snapshotter:
-    """Makes snapshots, then drops the log and the snapshots before them.
+    """A Snapshotter takes snapshots, then deletes the log entries and older snapshots they replace.
 
-    One is due every --snapshot-count entries, and when the log since the last has outgrown what a
-    snapshot takes: so the log, which is in memory too, and what is written for snapshots stay in
-    proportion to what is stored and written.
+    A snapshot is due every --snapshot-count entries, and also when the log since the last one has
+    grown larger than a snapshot. This keeps the log, which is also held in memory, proportional to
+    the stored data, and the bytes written for snapshots proportional to those written by clients.
     """
 
     def __init__(
@@ -74,40 +76,44 @@ class Snapshotter:
         self._catch_up_entries = settings.catch_up_entries
         self.sender = SnapshotSender(storage, machine)
         self._covered_bytes = 0
-        """Of storage's `appended_bytes`: those that the last snapshot has made needless."""
+        """This is the value that `Storage.appended_bytes` had at the last snapshot."""
         self._retained_bytes = RETAINED_LOG_BYTES
-        """At most so much of the log stayed before the last snapshot."""
+        """This is the limit that applied to the log before the last snapshot."""
         self._is_from_leader = self._has_persistent_chunks()
-        """Whether the last one is a leader's: it also has what our machine keeps by itself."""
+        """A leader's snapshot duplicates the persistent state, so a smaller local one replaces it.
+        """
         self._disk_checked_at_bytes = 0
         self.requested_index = 0
-        """A snapshot is due once this entry is applied, unless the last one covers it."""
+        """A snapshot is due once this entry is applied, unless the last snapshot covers it."""
         self._jobs: deque[tuple[Job, JobCallback]] = deque()
         self._work: Iterator[None] | None = None
+        """This is the snapshot or cleanup in progress. Each `next` runs one slice of it."""
         self._writer: SnapshotWriter | None = None
         self._cleaned_for: set[int] | None = None
-        """The snapshots that were in use when the others were last released."""
+        """These snapshots were in use when the others were last released; None forces a cleanup."""
         self._now = 0.0
         self._postponed_until: float | None = None
         self._warned = False
 
     def _has_persistent_chunks(self) -> bool:
+        """Returns whether the stored snapshot contains persistent state, as a leader's does."""
         index = self._raft.state.snapshot.index
         count = self._storage.snapshot_chunk_count(index)
         last = self._storage.snapshot_chunk(index, count - 1) if count else None
         return last is not None and self._machine.is_persistent_chunk(last)
 
     def submit(self, job: Job, done: JobCallback) -> None:
-        """Have `job` run with the storage to itself; `done` is called in any thread."""
+        """Queues `job` to run with exclusive use of the storage. `done` may run in any thread."""
         self._jobs.append((job, done))
 
     def fail_jobs(self, error: StorageError) -> None:
-        """Fail the jobs that wait."""
+        """Completes all queued jobs with `error`."""
         while self._jobs:
-            self._jobs.popleft()[1](error)
+            _, done = self._jobs.popleft()
+            done(error)
 
     def tick(self, now: float) -> None:
-        """Find the work that no write brings about; to be called about once a second."""
+        """Finds the work that no write triggers. Call it about once a second."""
         self._now = now
         self.sender.expire_idle(now)
         self._storage.history.check_idle()
@@ -118,7 +124,7 @@ class Snapshotter:
 
     @property
     def due(self) -> bool:
-        """Whether `work` has anything to do."""
+        """Returns whether `run_slice` has anything to do."""
         storage = self._storage
         if self._jobs or storage.checkpoint_due:
             return True
@@ -128,10 +134,10 @@ class Snapshotter:
 
     def _snapshot_due(self) -> bool:
         state = self._raft.state
-        new = state.last_applied - state.snapshot.index
-        if new <= 0:
+        new_entries = state.last_applied - state.snapshot.index
+        if new_entries <= 0:
             return False
-        if new >= self._snapshot_count or self._is_from_leader:
+        if new_entries >= self._snapshot_count or self._is_from_leader:
             return True
         if state.snapshot.index < self.requested_index <= state.last_applied:
             return True
@@ -145,10 +151,11 @@ class Snapshotter:
         return log_bytes >= RETAINED_LOG_BYTES // 2 + self._machine.own_snapshot_bytes
 
     def run_slice(self) -> None:
-        """Do one slice. After StorageFull the work is postponed, and then begun again."""
+        """Runs one slice of work. After StorageFull, the work is postponed and later restarted."""
         try:
             if self._storage.checkpoint_due:
-                # A snapshot in the making writes too: what it leaves undone would be a long pause.
+                # A snapshot in progress also fills the write-ahead log. Postponing the checkpoint
+                # until its end would cause one long pause.
                 started = time.perf_counter()
                 self._storage.checkpoint()
                 self._metrics.backend_commit.observe(time.perf_counter() - started)
@@ -171,9 +178,10 @@ class Snapshotter:
             raise outcome
 
     def _advance(self) -> None:
+        """Writes a slice of the storage's backlog, then runs a slice of the snapshot or cleanup."""
         if self._storage.has_backlog:
             self._storage.write_slice()
-        # Also where both are due at each turn: else the log could not go.
+        # Continue even if there is a backlog in every cycle, or the log would never be compacted.
         if self._work is None:
             if not self._snapshot_due():
                 return
@@ -188,30 +196,34 @@ class Snapshotter:
         self._cancel_work()
 
     def abandon(self) -> None:
-        """A snapshot from the leader has overtaken ours."""
+        """Cancels the snapshot in progress, because a newer one has arrived from the leader."""
         self._is_from_leader = True
         self._covered_bytes = self._storage.appended_bytes
         self._cancel_work()
 
     def _cancel_work(self) -> None:
-        """Drop the work in hand; `_clean_up` removes what it has written."""
+        """Cancels the work in progress. `_clean_up` later deletes what it has written."""
         self._quota.snapshot_written = 0
-        self._work = self._cleaned_for = None
+        self._work = None
+        self._cleaned_for = None
         if self._writer is not None:
             self._writer.abort()
             self._writer = None
 
     def _snapshot(self) -> Iterator[None]:
-        # A process that ended within this work has left what would make the file grow for good.
+        """Takes a snapshot and compacts the log, yielding after each slice."""
+        # A crash during an earlier snapshot may have left entries and chunks behind. Delete them
+        # first, so that their pages are reused and the file does not grow.
         while self._quota.low_on_space and self._storage.compact(self._raft.state.snapshot.index):
             yield
         yield from self._release()
         self._quota.refresh()
         if not self._quota.fits_snapshot:
-            # It would fill the disk, and then not even deletes could be written.
+            # The snapshot would fill the disk, and then not even deletes could be written.
             if not self._warned:
-                log.warning("snapshots are postponed: the disk has no room for one")
-            self._warned, self._postponed_until = True, self._now + POSTPONE_SECONDS
+                log.warning("not enough disk space: postponing snapshots")
+            self._warned = True
+            self._postponed_until = self._now + POSTPONE_SECONDS
             return
         self._warned = False
         started = time.perf_counter()
@@ -222,23 +234,27 @@ class Snapshotter:
         for chunk in chunks:
             self._writer.write(chunk)
             self._quota.snapshot_written += len(chunk)
-            # What a chunk took of the disk is gone for writes, too.
+            # The space that the chunk took is no longer available for writes.
             self._quota.refresh()
             yield
-        # The commit writes all rows that still wait, in one step: leave it as few as possible.
+        # The commit writes all remaining rows in one step, so leave it as few as possible.
         for _ in range(_MAX_FLUSH_SLICES):
             if not self._storage.has_backlog:
                 break
-            yield  # each slice of work writes some
+            yield  # `_advance` writes some of them in each slice.
         self._writer.commit()
         self._writer = None
         self._is_from_leader = False
         self._covered_bytes = appended
-        lacking = self.sender.entries_needed(self._raft, meta.index)
-        most = TRANSFER_LOG_BYTES if lacking else RETAINED_LOG_BYTES
-        self._retained_bytes = LOW_SPACE_LOG_BYTES if self._quota.low_on_space else most
+        needed = self.sender.entries_needed(self._raft, meta.index)
+        if self._quota.low_on_space:
+            self._retained_bytes = LOW_SPACE_LOG_BYTES
+        elif needed:
+            self._retained_bytes = TRANSFER_LOG_BYTES
+        else:
+            self._retained_bytes = RETAINED_LOG_BYTES
         keep = self._storage.entries_within(
-            self._retained_bytes, meta.index, max(lacking, self._catch_up_entries)
+            self._retained_bytes, meta.index, max(needed, self._catch_up_entries)
         )
         self._raft.snapshot_taken(meta, keep)
         self._metrics.snapshot_save.observe(time.perf_counter() - started)
@@ -250,7 +266,7 @@ class Snapshotter:
         self._quota.snapshot_written = 0
 
     def _clean_up(self) -> Iterator[None]:
-        """Remove what a restart, a full disk or a finished transfer has left behind."""
+        """Deletes entries and snapshots left by a restart, a full disk or a finished transfer."""
         if self._cleaned_for is None:
             index = self._raft.state.snapshot.index
             keep = self._storage.entries_within(self._retained_bytes, index, self._catch_up_entries)
@@ -258,11 +274,13 @@ class Snapshotter:
         yield from self._release()
 
     def _drop_log(self, up_to_index: int) -> Iterator[None]:
-        # What is left goes after the next snapshot: the log in memory must not wait for the disk's.
+        # Stop when the next snapshot is due, which also deletes the rest. Trimming the log in
+        # memory must not wait for deletions on disk.
         while self._storage.compact(up_to_index) and not self._snapshot_due():
             yield
 
     def _release(self) -> Iterator[None]:
+        """Deletes the stored snapshots that are no longer in use."""
         while self._storage.release_snapshots(in_use := self._raft.snapshots_in_use()):
             yield
         self._cleaned_for = in_use

@@ -1,4 +1,8 @@
-"""From a configuration and a data directory to a replica at work."""
+"""This module builds a replica from the configuration and the data directory.
+
+It covers four cases: bootstrapping a new cluster, joining an existing one, restarting from existing
+data, and --force-new-cluster.
+"""
 
 import os
 import random
@@ -33,43 +37,48 @@ log = structlog.get_logger("start")
 EMPTY_SNAPSHOT = raft.SnapshotMeta(0, 0, raft.Configuration(()))
 
 HISTORY_DISK_DIVISOR = 32
-"""The history of keys takes a 32nd of the disk at most: snapshots have it once more."""
+"""The key history may use at most 1/32 of the disk, because a snapshot can hold another copy."""
 
 
 class ServerReplica(Replica[ServerMachine]):
-    """A replica of what the servers of a cluster replicate."""
+    """A ServerReplica is a Replica of the server's state machine, with the v2 and v3 stores."""
 
     @property
     def store(self) -> Store:
-        """The keys of v2."""
+        """Returns the v2 store."""
         return self.machine.store
 
     @cached_property
     def v3(self) -> V3Applier:
-        """The store of v3."""
-        (part,) = (part for part in self.machine.appliers if isinstance(part, V3Applier))
-        return part
+        """Returns the applier that owns the v3 store."""
+        (applier,) = (
+            applier for applier in self.machine.appliers if isinstance(applier, V3Applier)
+        )
+        return applier
 
 
 def start_replica(
     config: Config, make_context: SslContextFactory = ssl.create_default_context
 ) -> ServerReplica:
-    """A replica with what its data directory holds, or that of a new member; not yet at work.
+    """Opens or creates the data directory, and returns a replica that has not been started yet.
 
-    Raises StartError or ConfigError, and StorageError for a directory that must not be used.
+    Raises StartError or ConfigError, or StorageError if the directory must not be used.
     """
     data_dir = Path(config.data_dir)
     existed = exists(data_dir)
     storage = open_storage(data_dir, None if existed else _identity(config, make_context))
     recovered = storage.recover()
+    # Term 0 means that the directory is new, or that its first start was interrupted.
     if recovered.hard_state.term == 0:
         _write_initial_state(config, storage)
         recovered = storage.recover()
     if existed and config.force_new_cluster:
         force_new_cluster(storage, recovered)
         recovered = storage.recover()
-    share = shutil.disk_usage(config.data_dir).total // HISTORY_DISK_DIVISOR
-    storage.history.set_limits(min(config.history_bytes, share), config.history_retention)
+    max_history_bytes = shutil.disk_usage(config.data_dir).total // HISTORY_DISK_DIVISOR
+    storage.history.set_limits(
+        min(config.history_bytes, max_history_bytes), config.history_retention
+    )
     storage.history.set_excluded(map(os.fsencode, config.history_exclude))
     identity = storage.identity
     return resume(
@@ -103,10 +112,10 @@ def resume(
     storage: Storage,
     recovered: Durable,
     transport: Transport,
-    rng: raft.Chance,
+    rng: raft.RandomSource,
     clock: Clock,
 ) -> ServerReplica:
-    """A replica that goes on from what `storage` has `recovered`; not yet at work.
+    """Returns a replica that continues from the `recovered` state and has not been started yet.
 
     Raises StorageError if the snapshot cannot be read.
     """
@@ -118,36 +127,37 @@ def resume(
     recovered = _extend_log(storage, recovered, v3.store.applied)
     identity = storage.identity
     state = raft.Recovered(recovered.hard_state, snapshot, recovered.entries)
-    server = raft.Raft(identity.node_id, state, raft_settings, rng, int(clock.monotonic() * 1000))
+    core = raft.Raft(identity.node_id, state, raft_settings, rng, int(clock.monotonic() * 1000))
     log.info(
         "member",
         id=format_id(identity.node_id),
         cluster=format_id(identity.cluster_id),
-        term=server.term,
-        commit=server.commit_index,
+        term=core.term,
+        commit=core.commit_index,
         snapshot=snapshot.index,
     )
-    return ServerReplica(settings, server, storage, machine, transport, snapshot.index, clock)
+    return ServerReplica(settings, core, storage, machine, transport, snapshot.index, clock)
 
 
 def _resolve(address: str) -> str:
-    """`host:port` with the host's first IP address in place of its name, if it has one."""
+    """Replaces the host in `host:port` with its first IP address, if the name resolves."""
     host, _, port = address.rpartition(":")
     try:
-        found = socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_STREAM)
+        results = socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_STREAM)
     except OSError:
         return address
-    return f"{found[0][4][0]}:{port}"
+    *_, socket_address = results[0]
+    return f"{socket_address[0]}:{port}"
 
 
 def _members(config: Config) -> dict[int, tuple[str, ...]]:
-    """Peer URLs by member id, as --initial-cluster has them."""
+    """Maps the ids of the members in --initial-cluster to their peer URLs."""
     token = config.initial_cluster_token
     return {member_id(urls, token): urls for urls in config.initial_cluster.values()}
 
 
 def _identity(config: Config, make_context: SslContextFactory) -> Identity:
-    """Who a member without data is. Raises StartError, ConfigError."""
+    """Determines the ids of a member that has no data yet. Raises StartError or ConfigError."""
     check_bootstrap(config, resolve=_resolve)
     cluster = config.initial_cluster
     if config.initial_cluster_state == "existing":
@@ -160,10 +170,10 @@ def _identity(config: Config, make_context: SslContextFactory) -> Identity:
 
 
 def bootstrap_entries(members: Mapping[int, Iterable[str]]) -> list[raft.Entry]:
-    """The log that every member of a new cluster starts with: one entry a member, in term 1.
+    """Returns the initial log of every member of a new cluster: one entry per member, in term 1.
 
-    `members` maps ids to peer URLs. All entries hold the whole configuration, for none of the
-    servers exists before the others.
+    `members` maps ids to peer URLs. Every entry holds the complete configuration, because no member
+    exists before the others.
     """
     configuration = raft.Configuration(tuple(sorted(members)))
     entries = []
@@ -177,12 +187,12 @@ def bootstrap_entries(members: Mapping[int, Iterable[str]]) -> list[raft.Entry]:
 
 
 def _write_initial_state(config: Config, storage: Storage) -> None:
-    """Write what a member begins with; nothing has been promised to anybody yet.
+    """Writes the first state of a member that has not acknowledged anything yet.
 
-    For one of a new cluster that is the cluster's first entries. One that joins has nothing at all
-    but term 1, in which nobody was ever elected; its cluster will send it the rest.
+    A member of a new cluster gets the bootstrap entries. A joining member gets only term 1, in
+    which no leader is ever elected, and receives the rest from its cluster.
 
-    Raises StartError if the member's data directory was made with other settings.
+    Raises StartError if the data directory was created with other settings.
     """
     if config.initial_cluster_state == "existing":
         storage.append((), raft.HardState(term=1, vote=0, commit=0))
@@ -190,17 +200,19 @@ def _write_initial_state(config: Config, storage: Storage) -> None:
     members = _members(config)
     if storage.identity.cluster_id != cluster_id(members):
         raise StartError(
-            f"{config.data_dir} was made for {storage.identity}, whose start was cut short, but the"
-            " --initial-cluster flags are for another cluster; correct them or remove the directory"
+            f"{config.data_dir} was created for {storage.identity}, whose first start was"
+            " interrupted, but the --initial-cluster flags describe another cluster; correct them"
+            " or remove the directory"
         )
     entries = bootstrap_entries(members)
     storage.append(entries, raft.HardState(term=1, vote=0, commit=len(entries)))
 
 
 def _end_of_log(recovered: Durable) -> tuple[raft.Configuration, int]:
-    """Return the latest configuration, committed or not, and the last index."""
+    """Returns the latest configuration, committed or not, and the last index."""
     snapshot = recovered.snapshot or EMPTY_SNAPSHOT
-    configuration, index = snapshot.configuration, snapshot.index
+    configuration = snapshot.configuration
+    index = snapshot.index
     for entry in recovered.entries:
         if entry.index > index and entry.kind == raft.CONFIGURATION:
             configuration = raft.decode_data(entry.data).configuration
@@ -209,11 +221,11 @@ def _end_of_log(recovered: Durable) -> tuple[raft.Configuration, int]:
 
 
 def _extend_log(storage: Storage, recovered: Durable, applied: int) -> Durable:
-    """If this member is the only voter, fill its log with no-ops up to the v3 store's `applied`.
+    """If this member is the only voter, fills its log with no-ops up to the v3 store's `applied`.
 
     The v3 rows in a leader's snapshot are newer than the snapshot's index, and the store skips the
-    entries that they cover. A member that was forced to go on alone never gets those entries, and
-    would skip new writes in their place. With several voters the leader does this (`log_gap`).
+    entries that they cover. After --force-new-cluster a member never receives those entries, and
+    would skip new writes in their place. With several voters, the leader fills the log (`log_gap`).
     """
     last = recovered.entries[-1].index if recovered.entries else 0
     if applied <= last:
@@ -225,7 +237,7 @@ def _extend_log(storage: Storage, recovered: Durable, applied: int) -> Durable:
     entries = [raft.Entry(index, term, NOOP, b"") for index in range(last + 1, applied + 1)]
     storage.append(entries, None)
     log.warning(
-        "the v3 data are ahead of the log: they are kept, but v2 writes and changes of members"
+        "the v3 data are ahead of the log: they are preserved, but v2 writes and membership changes"
         " between the two indexes are lost",
         log_index=last,
         v3_index=applied,
@@ -234,28 +246,32 @@ def _extend_log(storage: Storage, recovered: Durable, applied: int) -> Durable:
 
 
 def force_new_cluster(storage: Storage, recovered: Durable) -> None:
-    """--force-new-cluster: one member goes on alone with its data when the others are lost.
+    """Implements --force-new-cluster, with which one member continues alone after losing the
+    others.
 
-    Append entries that remove all other members, and call the whole log committed.
-
-    That is what no quorum decided. All entries stay, those not known to be committed too: each may
-    have been acknowledged. Raises StartError if this member is none of its cluster.
+    It appends entries that remove all other members, and marks the whole log as committed, without
+    a quorum. Entries that were not known to be committed stay too, because each of them may have
+    been acknowledged. Raises StartError if this member is not in its own configuration.
     """
     me = storage.identity.node_id
     configuration, index = _end_of_log(recovered)
     if me not in configuration.voters + configuration.learners:
-        raise StartError("cannot force a new cluster: this member's data do not show it in any")
+        raise StartError(
+            "cannot force a new cluster: this member is not in its stored configuration"
+        )
     state = recovered.hard_state
     changes = [
-        raft.Change("remove", node, encode_change_context(ChangeContext()))
-        for node in sorted(configuration.voters + configuration.learners)
-        if node != me
+        raft.Change("remove", member, encode_change_context(ChangeContext()))
+        for member in sorted(configuration.voters + configuration.learners)
+        if member != me
     ]
     if me in configuration.learners:
+        # The member must become a voter before the last other voter is removed.
         changes.insert(0, raft.Change("add", me))
     entries = []
     for change in changes:
-        configuration, index = raft.changed(configuration, change), index + 1
+        configuration = raft.changed(configuration, change)
+        index += 1
         data = raft.encode_data(raft.ConfigurationData(configuration, change))
         entries.append(raft.Entry(index, state.term, raft.CONFIGURATION, data))
     storage.append(entries, raft.HardState(state.term, state.vote, index))

@@ -1,4 +1,8 @@
-"""What the members replicate: the seam to the turn (`protocol`), and the server's own machine."""
+"""This package contains the state machine that Raft replicates.
+
+`protocol` defines the interface that a replica uses, and `machine` implements it for the server.
+The other modules are components of that machine.
+"""
 
 from vard_http.statemachine.appliers import ApplierCommand as ApplierCommand
 from vard_http.statemachine.machine import ServerMachine as ServerMachine

@@ -1,16 +1,17 @@
-"""Parts of the server's machine that came after version 0.1, and the form of their commands.
+"""This module defines appliers, the pluggable components of the state machine, and their encoding.
 
-What every version knows is in the log as msgpack. What came later begins with a byte that begins no
-msgpack, then says its kind: a name and the version that brought it, such as `leases 0.4.0`.
+The commands of version 0.1 are stored in the log as plain msgpack. Every later command belongs to
+an applier. It starts with a byte that msgpack never uses, followed by its kind. A kind consists of
+a name and the version that introduced it, for example `leases 0.4.0`.
 
-| byte | length | what |
+| offset | length | content |
 | --- | --- | --- |
-| 0 | 1 | MARK |
-| 1 | 1 | bytes of the kind, n |
-| 2 | n | the kind, ASCII |
-| 2 + n | | the part's own bytes |
+| 0 | 1 | COMMAND_MARKER |
+| 1 | 1 | n, the length of the kind |
+| 2 | n | the kind, in ASCII |
+| 2 + n | the rest | the body, in the applier's own format |
 
-A snapshot has a part's share in the same form, a chunk at a time, each after its CRC-32.
+An applier's snapshot chunks use the same encoding, each preceded by its CRC-32.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -22,84 +23,94 @@ import msgspec
 from vard_http.statemachine.protocol import UnknownCommand
 
 COMMAND_MARKER: Final = b"\xc1"
+"""0xC1 is the one byte value that the msgpack specification leaves unused."""
+
+_HEADER_BYTES: Final = 2
+"""The header consists of the marker and the length of the kind."""
+
 _CHECKSUM_BYTES: Final = 4
 
 
 @final
 class ApplierCommand(msgspec.Struct, frozen=True):
-    """A command of a part: `body` is whatever the part understands under this `kind`."""
+    """An ApplierCommand is addressed to the applier of its `kind`, which interprets the `body`."""
 
     kind: str
     body: bytes
 
 
 class Applier(Protocol):
-    """A state of its own, replicated beside the others.
+    """An Applier owns a separate piece of the replicated state, and applies the commands for it.
 
-    A command that a later version brings needs a new kind, also within a part.
+    A command that a later version introduces needs a new kind, even within an existing applier.
     """
 
     @property
     def is_persistent(self) -> bool:
-        """Whether it is on disk by itself: see Machine.freeze_kept."""
+        """Returns whether the state is stored outside snapshots.
+
+        See `Machine.freeze_persistent`.
+        """
 
     @property
     def kinds(self) -> Collection[str]:
-        """The kinds of commands it knows; the first one marks its share of a snapshot."""
+        """Returns the supported command kinds. The first one labels the snapshot chunks."""
 
     @property
     def size(self) -> int:
-        """About how many bytes its share of a snapshot takes."""
+        """Returns the approximate size of the applier's snapshot chunks, in bytes."""
 
     def check(self, kind: str, body: bytes) -> None:
-        """Raises ValueError for what could not be applied: it must not get into the log."""
+        """Raises ValueError if the command could not be applied, to keep it out of the log."""
 
     def apply(self, index: int, kind: str, body: bytes) -> object:
-        """Carry out the command of entry `index`; what comes back is told to its proposer.
+        """Applies the command of entry `index`, and returns the outcome for its proposer.
 
-        None: there is more to do, at the next call.
+        Returns None if the command is unfinished. The next call then continues it.
         """
 
     def freeze(self) -> Iterator[bytes]:
-        """Its share of a snapshot, as Machine.freeze; none if nothing was ever written to it."""
+        """Returns snapshot chunks like `Machine.freeze`, or none if nothing was ever written."""
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Take the frozen state; no chunks mean the empty one."""
+        """Replaces the state with the one in `chunks`. No chunks stand for the empty state."""
 
     def digest(self) -> Iterator[str]:
-        """A fingerprint of the state as it is now, last of all; empty for the empty one.
+        """Yields a hash of the current state as its last item, which is empty for an empty state.
 
-        Before it come empty texts, where others may have their turn.
+        It yields empty strings before that, so that the caller can pause a long computation.
         """
 
 
 def encode(kind: str, body: bytes) -> bytes:
+    """Returns the encoding of a command, as described in the module's docstring."""
     name = kind.encode("ascii")
     return b"%b%c%b%b" % (COMMAND_MARKER, len(name), name, body)
 
 
 def decode(data: bytes) -> ApplierCommand:
-    """What `data`, which begins with MARK, holds. Raises ValueError."""
-    end = 2 + data[1] if len(data) > 1 else 0
-    if not 2 < end <= len(data):
-        raise ValueError("a command that is cut short")
-    return ApplierCommand(data[2:end].decode("ascii"), data[end:])
+    """Decodes `data`, which must start with COMMAND_MARKER. Raises ValueError."""
+    kind_length = data[1] if len(data) >= _HEADER_BYTES else 0
+    end = _HEADER_BYTES + kind_length
+    if not kind_length or end > len(data):
+        raise ValueError("the command is truncated")
+    return ApplierCommand(data[_HEADER_BYTES:end].decode("ascii"), data[end:])
 
 
 def encode_chunk(kind: str, data: bytes) -> bytes:
-    """A chunk of a part's share of a snapshot."""
+    """Returns a snapshot chunk that holds `data`, its kind and a checksum."""
     body = encode(kind, data)
     return crc32(body).to_bytes(_CHECKSUM_BYTES, "big") + body
 
 
 def chunk_kind(chunk: bytes) -> str:
-    """The kind of the part to which a chunk of a snapshot belongs; empty for v2's."""
+    """Returns the kind of the applier that owns a snapshot chunk, or "" for the v2 store."""
     body = chunk[_CHECKSUM_BYTES:]
     return decode(body).kind if body[:1] == COMMAND_MARKER else ""
 
 
 def decode_chunk(chunk: bytes) -> bytes:
-    """What `seal` was given. Raises ValueError if the chunk is damaged."""
+    """Returns the data that `encode_chunk` was given. Raises ValueError if the chunk is damaged."""
     body = chunk[_CHECKSUM_BYTES:]
     if chunk[:_CHECKSUM_BYTES] != crc32(body).to_bytes(_CHECKSUM_BYTES, "big"):
         raise ValueError("a snapshot is damaged: a checksum does not match")
@@ -107,7 +118,7 @@ def decode_chunk(chunk: bytes) -> bytes:
 
 
 def unknown_kind_error(kind: str) -> UnknownCommand:
-    """What a member says that meets `kind` and does not know it."""
+    """Returns the error for an unknown `kind`, which names the version that supports it."""
     name, _, version = kind.rpartition(" ")
     return UnknownCommand(
         f"the cluster uses {name!r}, which this version does not know:"

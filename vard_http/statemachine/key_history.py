@@ -1,8 +1,8 @@
-"""The part that keeps who changed which key of v2 and when, and what was there before.
+"""This module records the history of v2 keys: the author, time and previous value of each change.
 
-For that a write of v2 says in the log who asked for it, once all members know this part: that is
-its only kind of command. What it keeps is on disk by itself, and no two members need agree on how
-far back it goes. The changes of v3's keys come to the same place when they are compacted away.
+Once all members support it, every v2 write carries its author in the log. That is this applier's
+only kind of command. The history is stored outside snapshots, and members may retain different
+amounts of it. Changes of v3 keys are added to the same history when they are compacted.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -16,16 +16,20 @@ from vard_http.v3.mvcc.key_history import V2, Change, KeyHistory, Span
 
 KIND: Final = "by 0.3.0"
 USER_KEYS_PREFIX: Final = b"/1/"
-"""Below it are users' keys, as the store names them."""
+"""The v2 store holds the keys of clients below this path."""
+
+_KEY_OFFSET: Final = len(b"/1")
+"""A path without this many leading bytes is the key as clients see it."""
 
 PREFIX: Final = appliers.encode(KIND, b"")
+"""Every encoded AuthoredCommand starts with these bytes."""
 
 
 @final
 class AuthoredCommand(
     msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True
 ):
-    """A write of v2, and who asked for it: see mvcc.history.Change."""
+    """An AuthoredCommand is a v2 write with its author; see `v3.mvcc.key_history.Change`."""
 
     by: str
     command: Command
@@ -37,57 +41,69 @@ _decode_changes: Final = msgspec.msgpack.Decoder(list[Change]).decode
 
 
 def encode(command: AuthoredCommand) -> bytes:
+    """Encodes `command` for the log."""
     return PREFIX + _encode(command)
 
 
 def decode(data: bytes) -> AuthoredCommand:
-    """The command that was encoded as `data`. Raises what msgspec does."""
+    """Decodes what `encode` returned. Raises msgspec's errors."""
     return _decode(data[len(PREFIX) :])
 
 
 class HistoryApplier:
-    """See machine.parts.Part."""
+    """A HistoryApplier adds v2 changes to the key history. It implements `appliers.Applier`."""
 
     is_persistent = True
     kinds = (KIND,)
 
     def __init__(self, changes: KeyHistory) -> None:
         self.changes = changes
-        self.is_supported: Callable[[], bool] = lambda: True
-        """Whether all members know this part."""
+        self._is_supported: Callable[[], bool] = lambda: True
         self._last_index: int | None = None
-        """The last index of v2 that is kept: after a start changes come again."""
+        """This is the last recorded v2 index. It filters out the changes that a restart replays."""
+
+    def register_support_check(self, is_supported: Callable[[], bool]) -> None:
+        """Sets the function that returns whether all members support the history.
+
+        The machine that owns this applier calls this when it is created.
+        """
+        self._is_supported = is_supported
 
     @property
     def size(self) -> int:
         return self.changes.size
 
     def record(self, event: Event, removed: Directory | None, by: str) -> None:
-        """Keep a change of v2; what has gone with a directory is read later, and must stay."""
-        path, index, kept = event.path, event.index, self.changes
-        if event.refresh or not path.startswith(USER_KEYS_PREFIX) or not kept.is_enabled:
+        """Records a v2 change. A `removed` directory is read later, so it must not be modified."""
+        path = event.path
+        index = event.index
+        changes = self.changes
+        if event.refresh or not path.startswith(USER_KEYS_PREFIX) or not changes.is_enabled:
             return
         if self._last_index is None:
-            self._last_index = kept.resume(index)
+            self._last_index = changes.resume(index)
         if index <= self._last_index:
             return
         self._last_index = index
-        node, prev, action = event.node, event.prev, event.action
+        node = event.node
+        prev = event.prev
+        action = event.action
         if removed is not None:
-            kept.add_all(_deleted_files(event, removed, by))
+            changes.add_all(_deleted_files(event, removed, by))
         elif prev is not None and prev.value is not None:
-            key = path[2:]
-            kept.add(Change(V2, index, event.now, by, action, key, prev.modified, prev.value))
+            key = path[_KEY_OFFSET:]
+            changes.add(Change(V2, index, event.now, by, action, key, prev.modified, prev.value))
         elif node is not None and node.value is not None:
-            kept.add(Change(V2, index, event.now, by, action, path[2:]))
+            changes.add(Change(V2, index, event.now, by, action, path[_KEY_OFFSET:]))
 
     def freeze(self) -> Iterator[bytes]:
-        """First the latest change, by which a share is known, then all that are on disk.
+        """Returns a chunk with only the latest change, followed by all changes that are on disk.
 
-        None until all members know what it is. Changes made after this call are left out: the rest
-        of a backup does not have them either.
+        The first chunk tells a receiver how recent this history is. There are no chunks until all
+        members support the history. Changes after this call are left out, because the rest of a
+        backup does not have them either.
         """
-        return self._chunks(self.changes.spans() if self.is_supported() else ())
+        return self._chunks(self.changes.spans() if self._is_supported() else ())
 
     def _chunks(self, spans: Sequence[Span]) -> Iterator[bytes]:
         if spans:
@@ -98,32 +114,33 @@ class HistoryApplier:
             yield _encode(self.changes.read(span)[::-1])
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Take a share of a snapshot, unless what is kept here goes as far."""
-        shares = map(_decode_changes, chunks)
-        if any(change.at > self.changes.latest for change in next(shares, ())):
-            self.changes.replace(shares)
+        """Replaces the history with the one in `chunks`, unless the local one is as recent."""
+        batches = map(_decode_changes, chunks)
+        if any(change.at > self.changes.latest for change in next(batches, ())):
+            self.changes.replace(batches)
         self._last_index = None
 
     def check(self, kind: str, body: bytes) -> None:
-        """Its commands are those of v2."""
+        """Does nothing, because the machine checks an AuthoredCommand as a v2 command."""
 
     def apply(self, index: int, kind: str, body: bytes) -> object:
-        raise AssertionError("a write with an author is applied by the store of v2")
+        raise AssertionError("the v2 store applies an AuthoredCommand")
 
     def digest(self) -> Iterator[str]:
-        """None: members may differ in how far back they go."""
+        """Yields an empty digest, because members may retain different amounts of history."""
         yield ""
 
 
 def _deleted_files(event: Event, top: Directory, by: str) -> Iterator[Change]:
-    """The files that were removed with a directory."""
-    waiting = [(event.path[2:], top)]
-    while waiting:
-        path, directory = waiting.pop()
+    """Yields a change for each file that was deleted with the directory `top`."""
+    stack = [(event.path[_KEY_OFFSET:], top)]
+    while stack:
+        path, directory = stack.pop()
         for name, child in directory.children.items():
             key = b"%b/%b" % (path, name)
             if isinstance(child, Directory):
-                waiting.append((key, child))
+                stack.append((key, child))
             else:
-                since, before = child.modified, child.value
+                since = child.modified
+                before = child.value
                 yield Change(V2, event.index, event.now, by, event.action, key, since, before)

@@ -1,15 +1,15 @@
-"""What the members of a cluster replicate: parts side by side, each with commands of its own.
+"""This module implements the server's state machine, which routes each command to its component.
 
-| part | its commands in the log | its share of a snapshot |
+| component | commands in the log | place in a snapshot |
 | --- | --- | --- |
-| members | `set` below /0, changes of configuration | in v2's tree, below /0 |
-| v2 | `set`, `create`, `update`, `cas`, `delete`, `cad`, `get`, `sync` | the image of the store |
-| vard's clients (`clients`) | `vard` | in the image of the store |
-| who changed what of v2 (`history`) | `by`: one of v2's, and who asked for it | chunks of its own |
-| which history is purged (`purges`) | `history purge` | one chunk, once there was a purge |
-| later ones (`v3/mvcc/`) | by their kind, see `parts` | chunks of their own, see `parts` |
+| `members` | `set` below /0, configuration changes | in the v2 tree, below /0 |
+| v2 store | `set`, `create`, `update`, `cas`, `delete`, `cad`, `get`, `sync` | the v2 chunks |
+| `vard_sessions` | `vard` | inside the v2 chunks |
+| `key_history` | `by`: a v2 command with its author | its own chunks |
+| `purges` | `history purge` | one chunk, after the first purge |
+| v3 store (`v3/mvcc/`) | several kinds; see `appliers` | its own chunks; see `appliers` |
 
-`sync` has the leader's clock: only by it does anything of v2 expire.
+`sync` carries the leader's time. It is the only command that makes v2 keys expire.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -19,8 +19,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from vard_http.raft import Change
-from vard_http.statemachine import appliers as parts
-from vard_http.statemachine import key_history, members, vard_sessions
+from vard_http.statemachine import appliers, key_history, members, vard_sessions
 from vard_http.statemachine.appliers import Applier, ApplierCommand
 from vard_http.statemachine.key_history import AuthoredCommand, HistoryApplier
 from vard_http.statemachine.members import SYSTEM_PREFIX, read_cluster
@@ -35,33 +34,39 @@ from vard_http.v2.store.snapshot import StoreSnapshot, decode_store_snapshot, en
 Command: TypeAlias = StoreCommand | AuthoredCommand | ClientRequest | ApplierCommand
 
 VERSION_WAIT_SECONDS: Final = 5.0
-"""For how long a leader waits for all members to start before it settles the cluster's version."""
+"""A leader waits this long for all members to start before it sets the cluster version."""
 
 MAX_EXPIRED_NODES_PER_SYNC: Final = 2000
-"""So many nodes one `sync` removes, in about 10 ms; more if they expire at the same nanosecond."""
+"""One `sync` deletes this many nodes, in about 10 ms, plus any that expire at the same instant."""
 
 
 class ServerMachine:
-    """The machine (`protocol.Machine`) of a member of a cluster."""
+    """A ServerMachine holds all replicated state of a member.
+
+    It implements `protocol.Machine`, which documents most of its methods.
+    """
 
     _partial_sync_time: int | None = None
-    """As leader: the time of a `sync` that leaves some of what is due to the next one."""
+    """On a leader, this is the time in a proposed `sync` that leaves expired nodes for the next."""
 
     _checked_cluster: Cluster | None = None
     _authors_supported = False
-    """Whether the members of `_asked` know who asks for writes of v2."""
+    """This caches whether all members of `_checked_cluster` support AuthoredCommand."""
 
     def __init__(self, appliers: Sequence[Applier] = ()) -> None:
-        """`appliers` are those that came after version 0.1; they are empty yet."""
+        """`appliers` are the components that were added after version 0.1. They must be empty."""
         self.store = Store()
         self.clients = ClientCache()
-        histories = [part for part in appliers if isinstance(part, HistoryApplier)]
-        self.appliers = (*appliers, *(PurgeApplier(self.store, part.changes) for part in histories))
-        self._by_kind = {kind: part for part in self.appliers for kind in part.kinds}
+        histories = [applier for applier in appliers if isinstance(applier, HistoryApplier)]
+        self.appliers = (
+            *appliers,
+            *(PurgeApplier(self.store, applier.changes) for applier in histories),
+        )
+        self._by_kind = {kind: applier for applier in self.appliers for kind in applier.kinds}
         self.cluster: Cluster = read_cluster(self.store)
-        for part in histories:
-            self.store.recorder = part.record
-            part.is_supported = self._supports_authors
+        for applier in histories:
+            self.store.register_recorder(applier.record)
+            applier.register_support_check(self._supports_authors)
 
     def _supports_authors(self) -> bool:
         if self._checked_cluster is not self.cluster:
@@ -75,27 +80,29 @@ class ServerMachine:
 
     def encode(self, command: Command) -> bytes:
         if type(command) is AuthoredCommand:
-            return (
-                key_history.encode(command) if self._supports_authors() else encode(command.command)
-            )
+            if self._supports_authors():
+                return key_history.encode(command)
+            return encode(command.command)  # Older members get the write without its author.
         if type(command) is ApplierCommand:
             self.require_supported(command.kind)
-            return parts.encode(command.kind, command.body)
-        return vard_sessions.encode(command) if type(command) is ClientRequest else encode(command)
+            return appliers.encode(command.kind, command.body)
+        if type(command) is ClientRequest:
+            return vard_sessions.encode(command)
+        return encode(command)
 
     def decode(self, data: bytes) -> Command:
         try:
             if data.startswith(key_history.PREFIX):
                 return key_history.decode(data)
-            if data[:1] != parts.COMMAND_MARKER:
-                return (
-                    vard_sessions.decode(data) if data[1:6] == vard_sessions.TAG else decode(data)
-                )
+            if data[:1] != appliers.COMMAND_MARKER:
+                if data[vard_sessions.TAG_POSITION] == vard_sessions.TAG:
+                    return vard_sessions.decode(data)
+                return decode(data)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise CommandError(f"not a command: {error}") from error
-        command = parts.decode(data)
+        command = appliers.decode(data)
         if command.kind not in self._by_kind:
-            raise parts.unknown_kind_error(command.kind)
+            raise appliers.unknown_kind_error(command.kind)
         return command
 
     def check(self, data: bytes) -> None:
@@ -107,23 +114,24 @@ class ServerMachine:
             self._by_kind[command.kind].check(command.kind, command.body)
 
     def require_supported(self, kind: str) -> None:
-        """Raises NotYetKnown unless every member has published that it knows `kind`.
+        """Raises UnsupportedByCluster unless every member has published that it supports `kind`.
 
-        One that was added but never started has published nothing: it must not keep others waiting,
-        and could not join a cluster whose log has `kind` already if it did not know it.
+        A member that was added but never started is ignored, so that it cannot block the others. If
+        it lacks `kind`, it will fail to join a cluster whose log already contains that kind.
         """
         for member in self.cluster.members.values():
             if member.name and kind not in member.commands:
                 raise UnsupportedByCluster(f"member {member.name} does not know {kind!r} yet")
 
     def apply(self, index: int, command: Command) -> object:
-        """Machine.apply. The outcome of a command of the store is its Event, None or StoreError."""
+        """Applies a command. The outcome of a v2 command is an Event, None or a StoreError."""
         store = self.store
         if type(command) is AuthoredCommand:
-            store.author, command = command.by, command.command
+            store.author = command.by
+            command = command.command
         elif type(command) is ApplierCommand:
-            answer = self._by_kind[command.kind].apply(index, command.kind, command.body)
-            return UNFINISHED if answer is None else answer
+            result = self._by_kind[command.kind].apply(index, command.kind, command.body)
+            return UNFINISHED if result is None else result
         elif type(command) is ClientRequest:
             store.author = command.client.hex()
             self.clients.apply(store, command)
@@ -135,10 +143,12 @@ class ServerMachine:
             if type(command) is not Set or command.directory or command.expires or command.refresh:
                 outcome = apply(store, command)
             else:
+                # This is the fast path for the most common write, a plain set of a file.
                 outcome = store.overwrite(command.path, command.value, command.now)
         except StoreError as error:
             outcome = error
         if type(command) is Set:
+            # A member has published its attributes, or the leader has set the cluster version.
             if command.path.startswith(SYSTEM_PREFIX):
                 self.cluster = read_cluster(self.store)
         elif type(command) is Sync and command.now == self._partial_sync_time:
@@ -151,18 +161,18 @@ class ServerMachine:
         self.cluster = read_cluster(self.store)
 
     def publish_command(self, now: int, me: int, name: str, client_urls: Iterable[str]) -> Command:
-        published = members.attributes(name, client_urls, self._by_kind)
-        return Set(now, members.attributes_path(me), published)
+        attributes = members.attributes(name, client_urls, self._by_kind)
+        return Set(now, members.attributes_path(me), attributes)
 
     def due_commands(self, now: int, leader_seconds: float) -> Iterator[Command]:
-        """Machine.due: what has expired goes, and a new cluster gets its version."""
+        """Yields a `sync` if any key has a TTL, and sets the version of a new cluster."""
         if self.store.has_ttl:
             cutoff = self.store.cutoff(now, MAX_EXPIRED_NODES_PER_SYNC)
             self._partial_sync_time = cutoff if cutoff < now else None
             yield Sync(cutoff)
         if self.cluster.version is None:
-            all_here = all(member.name for member in self.cluster.members.values())
-            if all_here or leader_seconds > VERSION_WAIT_SECONDS:
+            all_started = all(member.name for member in self.cluster.members.values())
+            if all_started or leader_seconds > VERSION_WAIT_SECONDS:
                 yield Set(now, members.VERSION, members.CLUSTER_VERSION)
 
     def sweep(self) -> bool:
@@ -177,70 +187,74 @@ class ServerMachine:
     @property
     def snapshot_bytes(self) -> int:
         return (
-            self.store.snapshot_size + self.clients.size + sum(part.size for part in self.appliers)
+            self.store.snapshot_size
+            + self.clients.size
+            + sum(applier.size for applier in self.appliers)
         )
 
     @property
     def own_snapshot_bytes(self) -> int:
-        later = sum(part.size for part in self.appliers if not part.is_persistent)
-        return self.store.snapshot_size + self.clients.size + later
+        applier_bytes = sum(applier.size for applier in self.appliers if not applier.is_persistent)
+        return self.store.snapshot_size + self.clients.size + applier_bytes
 
     @property
     def has_applier_state(self) -> bool:
-        """Whether `freeze` has shares that version 0.1 does not know."""
-        return any(part.size for part in self.appliers)
+        """Returns whether any applier holds state, which version 0.1 could not read."""
+        return any(applier.size for applier in self.appliers)
 
     def freeze(self) -> Iterator[bytes]:
         return chain(encode_store_snapshot(self.image()), self._freeze(persistent=False))
 
     def image(self) -> StoreSnapshot:
-        """What version 0.1 knows of it, at the moment of this call."""
+        """Returns a snapshot of the state of version 0.1: the v2 store and vard's sessions."""
         return msgspec.structs.replace(self.store.freeze(), clients=self.clients.entries())
 
     def freeze_persistent(self) -> Iterator[bytes]:
         return self._freeze(persistent=True)
 
     def freeze_appliers(self) -> Iterator[bytes]:
-        """The state of the later parts, at the moment of this call."""
+        """Returns the snapshot chunks of all appliers, as of this call."""
         return chain(self._freeze(persistent=False), self._freeze(persistent=True))
 
     def _freeze(self, *, persistent: bool) -> Iterator[bytes]:
-        chosen = [part for part in self.appliers if part.is_persistent is persistent]
-        shares = [(next(iter(part.kinds)), part.freeze()) for part in chosen]
-        return (parts.encode_chunk(kind, data) for kind, share in shares for data in share)
+        selected = [applier for applier in self.appliers if applier.is_persistent is persistent]
+        # This is a list so that every applier is frozen now, not when its chunks are read.
+        frozen = [(next(iter(applier.kinds)), applier.freeze()) for applier in selected]
+        return (appliers.encode_chunk(kind, data) for kind, group in frozen for data in group)
 
     def is_persistent_chunk(self, chunk: bytes) -> bool:
-        kind = parts.chunk_kind(chunk)
+        kind = appliers.chunk_kind(chunk)
         return kind in self._by_kind and self._by_kind[kind].is_persistent
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Machine.restore. A part of which the chunks have no share is empty afterwards."""
-        absent = list(self.appliers)
-        for kind, share in groupby(chunks, parts.chunk_kind):
+        """Restores a snapshot. Appliers without chunks in it are reset, unless persistent."""
+        unrestored = list(self.appliers)
+        for kind, group in groupby(chunks, appliers.chunk_kind):
             if not kind:
-                content = decode_store_snapshot(share)
+                content = decode_store_snapshot(group)
                 self.clients = ClientCache.restored(content.clients)
                 self.store.adopt(content)
             elif kind in self._by_kind:
-                part = self._by_kind[kind]
-                part.restore(map(parts.decode_chunk, share))
-                absent.remove(part)
+                applier = self._by_kind[kind]
+                applier.restore(map(appliers.decode_chunk, group))
+                unrestored.remove(applier)
             else:
-                raise parts.unknown_kind_error(kind)
-        for part in absent:
-            part.restore(())
+                raise appliers.unknown_kind_error(kind)
+        for applier in unrestored:
+            applier.restore(())
         self.cluster = read_cluster(self.store)
 
     def digest(self) -> str:
         return "".join(self.digest_in_slices())
 
     def digest_in_slices(self) -> Iterator[str]:
-        """The digest's parts: of v2, then of the later parts that are not empty.
+        """Yields the pieces of the digest: that of v2, then those of the appliers that have state.
 
-        Between them empty texts, where others may have their turn. It is of the moment of this
-        call, although there may be writes meanwhile.
+        Empty strings in between let the caller pause. The digest describes the state at the time of
+        this call, even if writes are applied meanwhile.
         """
-        digests = [digest_in_slices(self.image()), *(part.digest() for part in self.appliers)]
+        digests = [digest_in_slices(self.image()), *(applier.digest() for applier in self.appliers)]
+        # A generator captures its state at its first step, so start all of them now.
         first = [next(digest) for digest in digests]
         pairs = zip(first, digests, strict=True)
-        return chain.from_iterable(chain((begun,), rest) for begun, rest in pairs)
+        return chain.from_iterable(chain((item,), rest) for item, rest in pairs)

@@ -1,7 +1,7 @@
-"""The part `members`: who they are and the cluster's version, written below /0 of the v2 store.
+"""This module stores the cluster's members and version in the v2 store, below /0.
 
-etcd keeps them there, too: each write of it takes one of the indexes that v2's clients see, so a
-new cluster's first key has index 4.
+etcd stores them there too, and clients can tell: each of these writes uses up a v2 index, so the
+first key of a new cluster has index 4.
 """
 
 import contextlib
@@ -23,12 +23,12 @@ CLUSTER_VERSION: Final = b"3.4.0"
 
 
 def attributes_path(member: int) -> bytes:
-    """Where a member publishes its name and client URLs."""
+    """Returns the path at which a member publishes its name and client URLs."""
     return b"%b/%b/attributes" % (MEMBERS, format_id(member).encode())
 
 
 def attributes(name: str, client_urls: Iterable[str], commands: Iterable[str] = ()) -> bytes:
-    """What a member publishes of itself; `commands` as in Member."""
+    """Returns the JSON that a member publishes. `commands` become `Member.commands`."""
     published = {"name": name, "clientURLs": list(client_urls)}
     if kinds := sorted(commands):
         published["commands"] = kinds
@@ -36,19 +36,22 @@ def attributes(name: str, client_urls: Iterable[str], commands: Iterable[str] = 
 
 
 def raft_attributes(peer_urls: Iterable[str], *, learner: bool = False) -> bytes:
-    """What the store says of a member's place in the cluster, as etcd writes it."""
+    """Returns the JSON with a member's peer URLs and learner flag, in etcd's format."""
     return orjson.dumps({"peerURLs": list(peer_urls)} | ({"isLearner": True} if learner else {}))
 
 
 def read_cluster(store: Store) -> Cluster:
-    """The bookkeeping as it stands in the store."""
-    members, removed = _children(store.peek(MEMBERS)), _children(store.peek(REMOVED))
+    """Returns the members and the cluster version that `store` holds."""
+    members = _children(store.peek(MEMBERS))
+    removed = _children(store.peek(REMOVED))
+    version = _value(store.peek(VERSION))
+    # Every membership change writes one of these nodes, so their highest index identifies it.
     changes = [_children(member).get(b"raftAttributes") for member in members.values()]
     changes += removed.values()
     return Cluster(
-        members=dict(sorted(_members(members))),
+        members=dict(sorted(_parse_members(members))),
         removed=frozenset(int(name, 16) for name in removed),
-        version=value.decode() if (value := _value(store.peek(VERSION))) else None,
+        version=version.decode() if version else None,
         changed_at=max((node.modified for node in changes if isinstance(node, Node)), default=0),
     )
 
@@ -57,16 +60,16 @@ def _children(node: Node | Directory | None) -> Mapping[bytes, Node | Directory]
     return node.children if isinstance(node, Directory) else {}
 
 
-def _members(members: Mapping[bytes, Node | Directory]) -> Iterable[tuple[int, Member]]:
+def _parse_members(members: Mapping[bytes, Node | Directory]) -> Iterable[tuple[int, Member]]:
     for name, node in members.items():
         raft = _json(_children(node).get(b"raftAttributes"))
-        own = _json(_children(node).get(b"attributes"))
+        published = _json(_children(node).get(b"attributes"))
         member = Member(
             id=int(name, 16),
             peer_urls=tuple(raft.get("peerURLs") or ()),
-            name=own.get("name", ""),
-            client_urls=tuple(own.get("clientURLs") or ()),
-            commands=frozenset(own.get("commands") or ()),
+            name=published.get("name", ""),
+            client_urls=tuple(published.get("clientURLs") or ()),
+            commands=frozenset(published.get("commands") or ()),
             learner=raft.get("isLearner", False),
         )
         yield member.id, member
@@ -82,31 +85,33 @@ def _json(node: Node | Directory | None) -> dict[str, Any]:
 
 
 def apply_change(store: Store, change: Change) -> None:
-    """Bring the bookkeeping in step with a committed change of configuration.
+    """Writes a committed configuration change to the store.
 
-    A change without context is Raft's own affair, such as a learner's becoming a voter.
+    A change without a context is internal to Raft, such as the automatic promotion of a new member,
+    and is ignored.
     """
     if not change.context:
         return
-    reason = decode_change_context(change.context)
-    peer_urls = raft_attributes(reason.peer_urls, learner=reason.learner)
+    context = decode_change_context(change.context)
+    value = raft_attributes(context.peer_urls, learner=context.learner)
     count_lookups(store)
     name = format_id(change.node).encode()
-    path, tombstone = b"%b/%b" % (MEMBERS, name), b"%b/%b" % (REMOVED, name)
-    place = path + b"/raftAttributes"
+    path = b"%b/%b" % (MEMBERS, name)
+    tombstone = b"%b/%b" % (REMOVED, name)
+    attributes_key = path + b"/raftAttributes"
     if change.operation == "remove":
         if store.peek(path) is not None:
             store.delete(path, directory=True, recursive=True, now=0)
         if store.peek(tombstone) is None:
             store.create(tombstone, b"", now=0)
-    elif store.peek(place) is None:
-        store.create(place, peer_urls, now=0)
+    elif store.peek(attributes_key) is None:
+        store.create(attributes_key, value, now=0)
     else:
-        store.update(place, peer_urls, now=0)
+        store.update(attributes_key, value, now=0)
 
 
 def count_lookups(store: Store) -> None:
-    """Read what etcd reads to validate a change: its statistics count that (contract 12.1)."""
+    """Repeats the reads with which etcd validates a change, for statistics (v2 contract 12.1)."""
     with contextlib.suppress(StoreError):
         store.get(MEMBERS, recursive=True, now=0)
         store.get(REMOVED, recursive=True, now=0)

@@ -1,7 +1,7 @@
-"""What the members replicate, as the turn sees it: commands go in, outcomes come out.
+"""This module defines `Machine`, the interface between the Raft loop and the replicated state.
 
-The turn (`replica/loop.py`) looks into neither. To it a command is what the machine can encode for
-the log and apply, an outcome what whoever proposed the command is told.
+The loop (`replica/loop.py`) treats commands and outcomes as opaque. A command is anything that the
+machine can encode and apply, and an outcome is whatever the machine returns for the proposer.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -12,21 +12,20 @@ import msgspec
 from vard_http.raft import CONFIGURATION, NORMAL, Change, Entry, decode_data
 
 REQUEST_NUMBER_BYTES = 8
-"""What an entry of the log has before its command: the number its proposer knows it by."""
+"""A log entry starts with a request number of this size, by which its proposer recognizes it."""
 
 MORE_DUE: Final = object()
-"""The outcome of a command that was due, if there is more: see `Machine.due`."""
+"""This outcome means that another command is due right away; see `Machine.due_commands`."""
 
 UNFINISHED: Final = object()
-"""What `Machine.apply` gives until a long command is carried out."""
+"""`Machine.apply` returns this until it has applied the last slice of a long command."""
 
 
 class Member(msgspec.Struct, frozen=True):
-    """One server; without `name` and `client_urls` it has not started yet.
+    """A Member describes one server. `name` and `client_urls` are empty until its first start.
 
-    A `learner` has the log, but no vote until it is promoted.
-
-    `commands` are the kinds of commands that it knows beside those that every version does.
+    A `learner` receives the log but has no vote until it is promoted. `commands` lists the command
+    kinds that the member supports in addition to those of version 0.1.
     """
 
     id: int
@@ -38,10 +37,10 @@ class Member(msgspec.Struct, frozen=True):
 
 
 class Cluster(msgspec.Struct, frozen=True):
-    """The members by id, the ids of removed ones, and the agreed version (None: not yet).
+    """A Cluster holds the members by id, the ids of removed members, and the cluster version.
 
-    `changed_at` grows with each change of members; it tells one state of the membership from
-    another on all servers alike.
+    `version` is None until the leader has set it. `changed_at` increases with every membership
+    change, and identifies the same membership on all members.
     """
 
     members: Mapping[int, Member] = {}
@@ -51,15 +50,16 @@ class Cluster(msgspec.Struct, frozen=True):
 
     @property
     def voters(self) -> Sequence[Member]:
-        """All but the learners."""
+        """Returns the members that are not learners."""
         return [member for member in self.members.values() if not member.learner]
 
 
 class ChangeContext(msgspec.Struct, array_like=True, frozen=True):
-    """The context of a change of configuration: the member's peer URLs (none for a removal).
+    """A ChangeContext is the application data attached to a Raft configuration change.
 
-    `basis` is the `changed_at` on which it was decided, `number` what its requester knows it by,
-    `learner` whether it shall have no vote for now.
+    `peer_urls` is empty for a removal. `basis` is the `Cluster.changed_at` against which the change
+    was validated. `request_id` lets the proposer recognize the change. `learner` is true if the
+    member must not be promoted automatically.
     """
 
     peer_urls: tuple[str, ...] = ()
@@ -73,96 +73,98 @@ decode_change_context = msgspec.msgpack.Decoder(ChangeContext).decode
 
 
 class UnknownCommand(Exception):
-    """The cluster has decided on what this version does not know; the message says which does."""
+    """The cluster uses a command that this version lacks. The message names the version needed."""
 
 
 class UnsupportedByCluster(ValueError):
-    """Some member does not know this kind of command yet, so it must not get into the log."""
+    """Some member does not support this kind of command yet, so it must not enter the log."""
 
 
 class Machine(Protocol):
-    """A replicated state. Members that apply the same entries in the same order are the same.
+    """A Machine is a deterministic state: the same entries in the same order give the same result.
 
-    Nothing in it reads a clock or draws lots: times are arguments, nanoseconds since 1970.
+    It never reads a clock or a random source. Times are arguments, in nanoseconds since 1970.
     """
 
     @property
     def cluster(self) -> Cluster:
-        """Who the members are; another object after each change."""
+        """Returns the membership. Every change replaces the object."""
 
     @property
     def stored_bytes(self) -> int:
-        """What is stored, as the quota counts it."""
+        """Returns the size of the stored data, as the quota counts it."""
 
     @property
     def snapshot_bytes(self) -> int:
-        """About what the chunks of `freeze` and `freeze_persistent` would take."""
+        """Returns the approximate size of the chunks of `freeze` and `freeze_persistent`."""
 
     @property
     def own_snapshot_bytes(self) -> int:
-        """About what the chunks of `freeze` alone would take."""
+        """Returns the approximate size of the chunks of `freeze` alone."""
 
     def encode(self, command: Any) -> bytes:
-        """`command` for the log. Raises NotYetKnown."""
+        """Encodes `command` for the log. Raises UnsupportedByCluster."""
 
     def decode(self, data: bytes) -> Any:
-        """The command in an entry. Raises UnknownCommand, and ValueError for what is none."""
+        """Decodes the command of an entry. Raises UnknownCommand, or ValueError if invalid."""
 
     def check(self, data: bytes) -> None:
-        """Whether a leader may append what another member proposes. Raises as both above."""
+        """Validates a command that a peer has forwarded. It raises like `encode` and `decode`."""
 
     def apply(self, index: int, command: Any) -> Any:
-        """Carry out the command of entry `index`; what is refused has an outcome, too.
+        """Applies the command of entry `index` and returns its outcome, even if that is an error.
 
-        UNFINISHED means that a slice of it is done: the next call has to be the same one.
+        UNFINISHED means that only a slice was applied. The next call must have the same arguments.
         """
 
     def reconfigure(self, index: int, change: Change) -> None:
-        """Note a change of members."""
+        """Applies a membership change."""
 
     def publish_command(self, now: int, me: int, name: str, client_urls: Iterable[str]) -> Any:
-        """The command by which a member that starts tells the others of itself."""
+        """Returns the command with which a starting member publishes its name and client URLs."""
 
     def due_commands(self, now: int, leader_seconds: float) -> Iterable[Any]:
-        """What the leader is to propose at `now`, by its clock; it has led for `leader_seconds`
-        seconds.
+        """Returns the commands that the leader must propose at `now`, such as key expiry.
 
-        After an outcome of MORE_DUE it is asked again at once.
+        The leader has been in office for `leader_seconds`. It calls this method again immediately
+        if one of the commands has the outcome MORE_DUE.
         """
 
     def freeze(self) -> Iterator[bytes]:
-        """The state at the moment of this call, in chunks that are made as they are asked for.
+        """Returns a snapshot of the state at the time of this call, as lazily generated chunks.
 
-        Entries may be applied meanwhile. What `freeze_persistent` has is left out.
+        Entries may be applied while the chunks are read. The state that `freeze_persistent` covers
+        is left out.
         """
 
     def freeze_persistent(self) -> Iterator[bytes]:
-        """As `freeze`: the state that is on disk by itself when the log before a snapshot goes.
+        """Works like `freeze`, for the state that is on disk before the log is compacted.
 
-        It may follow on the chunks of an earlier `freeze`: it passes over entries that it has.
+        Local snapshots do not need this state, but followers and backups do. Its chunks may follow
+        those of an earlier `freeze`, because it skips the entries that it already covers.
         """
 
     def is_persistent_chunk(self, chunk: bytes) -> bool:
-        """Whether a chunk is one of `freeze_persistent`."""
+        """Returns whether `chunk` came from `freeze_persistent`."""
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Take the state that was frozen as `chunks`. Raises UnknownCommand, and ValueError.
+        """Replaces the state with the snapshot in `chunks`. Raises UnknownCommand or ValueError.
 
-        What is on disk by itself stays if it is further, or if the chunks have nothing of it.
+        The persistent state is preserved if it is newer, or if the chunks do not include any.
         """
 
     def sweep(self) -> bool:
-        """Do a little of what can wait, such as giving memory back; whether there is more."""
+        """Does a little deferred work, such as freeing memory, and returns whether more remains."""
 
     def digest(self) -> str:
-        """A fingerprint of the state, the same on all members."""
+        """Returns a hash of the state, which is equal on members that applied the same entries."""
 
 
 M = TypeVar("M", bound=Machine, covariant=True)
 
 
 def replay(machine: Machine, entry: Entry) -> None:
-    """Have `machine` apply an entry that nobody waits for."""
+    """Applies `entry` completely to `machine`, and discards the outcome."""
     if entry.kind == NORMAL:
         command = machine.decode(entry.data[REQUEST_NUMBER_BYTES:])
         while machine.apply(entry.index, command) is UNFINISHED:

@@ -1,9 +1,11 @@
-"""The part that records which history of keys has been purged.
+"""This module applies purges, the commands that delete key history under a prefix.
 
-Applying a purge hides the changes at once. It also drops v2's recent events, which hold old values
-too. Each member then removes the bytes from its own file (replica/history_erasure.py).
+Applying a purge hides the affected changes immediately. It also drops v2's recent events, which
+hold old values too. Each member then erases the bytes from its own file
+(replica/history_erasure.py).
 
-The purges are in every snapshot, so one reaches a member that was down by the log or by a snapshot.
+Every snapshot includes the purges. So a member that was down receives them either way, from the log
+or from a snapshot.
 """
 
 from collections.abc import Iterable, Iterator
@@ -22,7 +24,7 @@ KIND: Final = "history purge 0.6.0"
 MAX_PREFIX_BYTES: Final = 4096
 
 _MARKER: Final = b"/0/purged"
-"""A key of v2's bookkeeping; see `_drop_events`."""
+"""This internal v2 key is written only to produce an event; see `_drop_events`."""
 
 encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Purge).decode
@@ -30,7 +32,10 @@ _decode_snapshot: Final = msgspec.msgpack.Decoder(tuple[int, list[Purge]]).decod
 
 
 class PurgeApplier:
-    """See machine.parts.Part. `index` is the log index of the last purge; 0 if there was none."""
+    """A PurgeApplier records purges. It implements `appliers.Applier`.
+
+    `index` is the log index of the last purge, or 0 if there has been none.
+    """
 
     is_persistent = False
     kinds = (KIND,)
@@ -45,7 +50,7 @@ class PurgeApplier:
         return sum(map(len, self.freeze())) if self.index else 0
 
     def check(self, kind: str, body: bytes) -> None:
-        """Raises ValueError for what is no purge."""
+        """Raises ValueError unless `body` is a valid purge."""
         try:
             purge = _decode(body)
         except msgspec.DecodeError as error:
@@ -54,26 +59,28 @@ class PurgeApplier:
             raise ValueError(f"the prefix is longer than {MAX_PREFIX_BYTES} bytes")
 
     def apply(self, index: int, kind: str, body: bytes) -> int:
-        """Hide what the purge covers; the outcome is the index of its entry."""
+        """Hides the changes that the purge covers, and returns the index of its entry."""
         purge = _decode(body)
-        others = [one for one in self._changes.purges if not purge.includes(one)]
+        others = [earlier for earlier in self._changes.purges if not purge.includes(earlier)]
         self.index = index
         self._changes.set_purges((*others, purge))
         self._drop_events(purge)
         return index
 
     def _drop_events(self, purge: Purge) -> None:
-        """Drop v2's events up to the last purged one: a watch from before it gets error 401."""
-        store, path = self._store, USER_KEYS_PREFIX[:-1] + purge.prefix
+        """Drops v2's events up to the last purged one. A watch from before it gets error 401."""
+        store = self._store
+        path = USER_KEYS_PREFIX.removesuffix(b"/") + purge.prefix
         events = (event for event in store.history.since(0) if event.index <= purge.v2_index)
         purged = [event.index for event in events if event.path.startswith(path)]
         if purged:
-            # A snapshot knows where the events begin only by the first one, so one must remain.
+            # A snapshot derives the start of the event history from its first event, so at least
+            # one event must remain.
             store.set(_MARKER, b"", now=purge.at)
             store.history = EventHistory(store.history.since(purged[-1] + 1))
 
     def freeze(self) -> Iterator[bytes]:
-        """Nothing before the first purge, so that older versions can read the snapshot."""
+        """Returns no chunk before the first purge, so that older versions can read the snapshot."""
         return iter([encode((self.index, self._changes.purges))] if self.index else [])
 
     def restore(self, chunks: Iterable[bytes]) -> None:

@@ -1,8 +1,9 @@
-"""The part of vard's clients: VarD.v's requests on v2's tree, each carried out once.
+"""This module applies the requests of the vard protocol to the v2 store, each exactly once.
 
-Their keys are flat, and files of the tree (docs/vard-protocol.md). What each client was answered
-last is replicated, too: Raft.v's `clientCache`, here with a bound. In a snapshot it has its place
-within the image of the store, where version 0.1 put it.
+vard is the key-value store of the Verdi project, specified in VarD.v and Raft.v. Its keys are flat,
+and map to files of the v2 tree (docs/vard-protocol.md). To detect repeated requests, the last
+response to each client is replicated too. This is Raft.v's `clientCache`, here with a size limit.
+Snapshots store it inside the v2 chunks, as version 0.1 did.
 """
 
 from collections.abc import Iterable
@@ -16,13 +17,13 @@ from vard_http.v2.store import NODE_BYTES, Directory, Store, StoreError, StoreSn
 from vard_http.v2.store.errors import NOT_A_DIRECTORY, NOT_A_FILE
 
 MAX_CLIENTS: Final = 10_000
-"""Clients that are remembered. Like CACHE_BYTES, part of what replicas have to agree on."""
+"""The cache holds this many clients. All members must use the same limits, or they diverge."""
 
 MAX_CACHE_BYTES: Final = 32 << 20
-"""Bytes of keys and values in the remembered outputs."""
+"""The keys and values in the cached outputs may take this many bytes."""
 
 MAX_VALUE_BYTES: Final = 65_536
-"""Bytes; in vard a request has to fit into one datagram between its nodes."""
+"""This limit comes from vard, where a request must fit into one datagram between nodes."""
 
 Operation: TypeAlias = Literal["get", "put", "del", "cas", "cad"]
 RequestNumber: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
@@ -30,11 +31,13 @@ ClientId: TypeAlias = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16
 
 _ALPHABET: Final = b"/0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 TAG: Final = b"\xa4vard"
-"""What the msgpack of a command of this part has as bytes 1 to 5, behind its array's length."""
+"""This is the msgpack string "vard". It follows the one-byte array header of a ClientRequest."""
+
+TAG_POSITION: Final = slice(1, 1 + len(TAG))
 
 
 class Rejection(IntEnum):
-    """Why a request came to nothing that VarD.v, whose keys are flat, always carries out."""
+    """A Rejection explains the failure of a request that would succeed on VarD.v's flat keys."""
 
     NONE = 0
     DIRECTORY = 1
@@ -46,7 +49,7 @@ _REJECTIONS: Final = {NOT_A_FILE: Rejection.DIRECTORY, NOT_A_DIRECTORY: Rejectio
 
 
 class Output(msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True):
-    """VarD.v `Response`: the value of `key` after a request, and the `old` one before it."""
+    """An Output holds the new and the `old` value of `key` after a request (VarD.v `Response`)."""
 
     key: bytes
     value: bytes | None
@@ -55,12 +58,12 @@ class Output(msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unkn
 
     @property
     def size(self) -> int:
-        """Bytes of key and values."""
+        """Returns the total bytes of the key and both values."""
         return len(self.key) + len(self.value or b"") + len(self.old or b"")
 
 
 class ClientEntry(NamedTuple):
-    """One client, the number of its last request, and the output of that."""
+    """A ClientEntry holds the number and the output of one client's last request."""
 
     client: ClientId
     number: RequestNumber
@@ -68,7 +71,7 @@ class ClientEntry(NamedTuple):
 
     @property
     def size(self) -> int:
-        """Bytes of it in a snapshot, about."""
+        """Returns the approximate size of the entry in a snapshot, in bytes."""
         return len(self.client) + self.output.size
 
 
@@ -76,10 +79,10 @@ class ClientEntry(NamedTuple):
 class ClientRequest(
     msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True, tag="vard"
 ):
-    """Raft.v `ClientRequest`: what one of vard's clients asks for as its request `number`.
+    """A ClientRequest is the command for request `number` of a client (Raft.v `ClientRequest`).
 
-    `now` is the proposer's clock. `value` is what PUT and CAS write, `expected` what CAS (None: no
-    key) and CAD want to find.
+    `now` is the proposer's time. PUT and CAS write `value`. CAS and CAD compare with `expected`;
+    for CAS, None means that the key must not exist.
     """
 
     now: int
@@ -92,12 +95,12 @@ class ClientRequest(
 
     @property
     def path(self) -> bytes:
-        """The file that the key is: that of /v2/keys/KEY, so needless slashes do not matter."""
+        """Returns the key's path in the v2 store. As in /v2/keys, extra slashes are ignored."""
         return b"/".join([KEYS_PREFIX, *filter(None, self.key.split(b"/"))])
 
     @property
     def added_bytes(self) -> int:
-        """What it may add to Store.size."""
+        """Returns how much the request may add to `Store.size`."""
         return len(self.path) + len(self.value) + NODE_BYTES if self.value else 0
 
 
@@ -106,38 +109,36 @@ decode = msgspec.msgpack.Decoder(ClientRequest).decode
 
 
 class ClientCache:
-    """The last request of each client, those that were applied latest.
+    """A ClientCache remembers the last request of each recently active client.
 
-    Raft.v never forgets one. Here the client whose last request was applied longest ago goes first;
-    so all replicas, which apply in the same order, forget the same ones.
+    Raft.v never forgets a client. This cache evicts the client whose last request was applied
+    longest ago. All members apply in the same order, so they evict the same clients.
     """
 
     def __init__(self, entries: Iterable[ClientEntry] = ()) -> None:
         self._last: dict[bytes, ClientEntry] = {}
         self.size = 0
-        """Bytes of keys and values in the remembered outputs."""
+        """This is the total bytes of the keys and values in the cached outputs."""
         for entry in entries:
             self.save(entry)
 
     @classmethod
     def restored(cls, entries: Iterable[object]) -> "ClientCache":
-        """The cache whose `entries` a snapshot has. Raises DumpError."""
+        """Builds a cache from the `entries` of a snapshot. Raises StoreSnapshotError."""
         try:
             return cls(msgspec.convert(list(entries), list[ClientEntry]))
         except msgspec.ValidationError as error:
-            raise StoreSnapshotError(
-                f"what vard's clients were answered is damaged: {error}"
-            ) from error
+            raise StoreSnapshotError(f"the vard client cache is damaged: {error}") from error
 
     def __len__(self) -> int:
         return len(self._last)
 
     def last(self, client: bytes) -> ClientEntry | None:
-        """Raft.v `getLastId`."""
+        """Returns the last request of `client`, or None (Raft.v `getLastId`)."""
         return self._last.get(client)
 
     def save(self, entry: ClientEntry) -> None:
-        """Remember the last request of a client, which is the latest of all."""
+        """Stores `entry` as the most recent one, and evicts old ones to stay within the limits."""
         self._forget(entry.client)
         self._last[entry.client] = entry
         self.size += entry.output.size
@@ -147,11 +148,13 @@ class ClientCache:
             self._forget(next(iter(self._last)))
 
     def entries(self) -> list[ClientEntry]:
-        """All that is remembered, in the order in which it would be forgotten."""
+        """Returns all entries in eviction order."""
         return list(self._last.values())
 
     def apply(self, store: Store, request: ClientRequest) -> None:
-        """Raft.v `cacheApplyEntry`: once, however often it comes; the output is in the cache."""
+        """Applies `request` and caches its output, unless it is a repeat (Raft.v
+        `cacheApplyEntry`).
+        """
         last = self.last(request.client)
         if last is None or last.number < request.number:
             self.save(ClientEntry(request.client, request.number, handle(store, request)))
@@ -163,39 +166,43 @@ class ClientCache:
 
 
 def is_word(value: bytes) -> bool:
-    """Whether vard's protocol can tell `value`: letters, digits and slashes, or a dash alone."""
+    """Returns whether vard's protocol can express `value`: letters, digits and "/", or just "-"."""
     if not 0 < len(value) <= MAX_VALUE_BYTES:
         return False
     return not value.translate(None, _ALPHABET) or value == b"-"
 
 
 def handle(store: Store, request: ClientRequest) -> Output:
-    """VarD.v `VarDHandler`.
+    """Executes `request` on the store and returns its output (VarD.v `VarDHandler`).
 
-    A directory is no key: it has no value, and none can be given to it. What vard cannot tell it
-    does not change either: a file whose value is not a word is left alone.
+    A directory is not a key: it has no value and cannot be given one. A file whose value the
+    protocol cannot express (see `is_word`) is never changed.
     """
-    key, operation, path = request.key, request.operation, request.path
-    found = store.lookup(path) if operation == "get" else store.peek(path)
-    old = None if found is None or isinstance(found, Directory) else found.value
+    key = request.key
+    operation = request.operation
+    path = request.path
+    node = store.lookup(path) if operation == "get" else store.peek(path)
+    old = None if node is None or isinstance(node, Directory) else node.value
     if old is not None and not is_word(old):
         return Output(key, None, None, Rejection.FOREIGN_VALUE)
     if operation == "get":
         return Output(key, old, old)
     creates = operation == "put" or (operation == "cas" and request.expected is None)
-    if creates and isinstance(found, Directory):
+    if creates and isinstance(node, Directory):
         return Output(key, None, None, Rejection.DIRECTORY)
     try:
         _change(store, path, request)
     except StoreError as error:
-        refusal = _REJECTIONS.get(error.code, Rejection.NONE) if creates else Rejection.NONE
-        return Output(key, old, old, refusal)
+        rejection = _REJECTIONS.get(error.code, Rejection.NONE) if creates else Rejection.NONE
+        return Output(key, old, old, rejection)
     return Output(key, request.value if operation in ("put", "cas") else None, old)
 
 
 def _change(store: Store, path: bytes, request: ClientRequest) -> None:
-    """Raises StoreError, and then nothing has changed."""
-    value, expected, now = request.value, request.expected, request.now
+    """Performs the write of `request`. If it raises StoreError, nothing has changed."""
+    value = request.value
+    expected = request.expected
+    now = request.now
     match request.operation:
         case "put":
             store.set(path, value, now=now)

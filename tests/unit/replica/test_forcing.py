@@ -50,6 +50,6 @@ def test_forcing_again_changes_nothing(tmp_path: Path) -> None:
 
 def test_a_member_that_its_data_do_not_show_cannot_be_forced(tmp_path: Path) -> None:
     opened = storage(tmp_path, 4)
-    with pytest.raises(StartError, match="do not show it"):
+    with pytest.raises(StartError, match="not in its stored configuration"):
         force_new_cluster(opened, opened.recover())
     opened.close()

@@ -57,8 +57,11 @@ class Keyspace:
         self._sweeper = DirectorySweeper(self._tree, self._ttl)
         self.author = ""
         """Identifies the client of the current operation for the key history."""
-        self.recorder: Callable[[Event, Directory | None, str], None] | None = None
-        """Is told of each write, with the directory that it removed, and who asked for it."""
+        self._recorder: Callable[[Event, Directory | None, str], None] | None = None
+
+    def register_recorder(self, recorder: Callable[[Event, Directory | None, str], None]) -> None:
+        """Calls `recorder` with the event, the deleted directory and the author of each write."""
+        self._recorder = recorder
 
     def _publish(self, event: Event, removed: Directory | None = None) -> Event:
         """Announces a write and returns its event.
@@ -257,7 +260,7 @@ class Keyspace:
         if node.expires:
             self._ttl.discard(path)
         if directory is not None:
-            self._sweeper.add(path, directory, shared=self.recorder is not None)
+            self._sweeper.add(path, directory, shared=self._recorder is not None)
         return self._publish(Event(action, path, index, None, node, now), directory)
 
     def _put_node(

@@ -173,8 +173,8 @@ class Store(Keyspace):
 
     def _publish(self, event: Event, removed: Directory | None = None) -> Event:
         self.history.add(event)
-        if self.recorder is not None:
-            self.recorder(event, removed, self.author)
+        if self._recorder is not None:
+            self._recorder(event, removed, self.author)
         if self._hub.count and not event.refresh:
             if event.node is None:
                 self._hub.notify_removed(event, removed)

@@ -1,0 +1,176 @@
+"""This module routes outgoing Raft messages to peers, and manages the set of peer connections."""
+
+import asyncio
+import ssl
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Final, Protocol
+
+from vard_http.peer.codec import encode_frame
+from vard_http.peer.handshake import Handshake
+from vard_http.peer.outbound import Peer
+from vard_http.raft.messages import (
+    AnyMessage,
+    AppendEntriesReply,
+    InstallSnapshotReply,
+    ReadIndexReply,
+    RequestVoteReply,
+)
+
+MAX_UNREAD_REPLY_BYTES: Final = 1 << 20
+"""An inbound connection gets no more replies while this many bytes wait in its write buffer."""
+
+_REPLY_TYPES: Final = (RequestVoteReply, AppendEntriesReply, InstallSnapshotReply, ReadIndexReply)
+
+
+class InboundConnection(Protocol):
+    """An InboundConnection is the subset of `asyncio.Transport` that is needed to send replies."""
+
+    def write(self, data: bytes) -> None: ...
+
+    def is_closing(self) -> bool: ...
+
+    def get_write_buffer_size(self) -> int: ...
+
+
+class Transport:
+    """A Transport maintains a connection to every other member, and sends messages to them.
+
+    A member's address comes only from the replicated log and never from a handshake, because
+    without TLS any client can send a handshake. However, a member that has just joined or was down
+    may not have the leader's current address in its log yet. So a peer whose address the log does
+    not confirm gets replies to its own messages on its inbound connection. It gets nothing else: no
+    entries and no proposals.
+    """
+
+    def __init__(
+        self,
+        cluster_id: int,
+        me: int,
+        make_context: Callable[[], ssl.SSLContext] = ssl.create_default_context,
+    ) -> None:
+        """`make_context` is called for each connection to an https URL."""
+        self._on_removed: Callable[[], None] = lambda: None
+        self._on_reply: Callable[[int, AnyMessage], None] = lambda source, message: None
+        self._cluster_id = cluster_id
+        self._me = me
+        self._make_context = make_context
+        self._members: dict[int, tuple[str, ...]] = {}
+        self._unverified: dict[int, InboundConnection] = {}
+        """This maps ids to the inbound connections whose peer URLs the log does not confirm."""
+        self.peers: dict[int, Peer] = {}
+        """This maps the ids of the other members to their outbound connections."""
+        self.received_bytes: dict[int, int] = {}
+        """This maps member ids to the bytes received from them, over all connections."""
+        self._closing: set[asyncio.Task[None]] = set()
+
+    def register_callbacks(
+        self, *, on_reply: Callable[[int, AnyMessage], None], on_removed: Callable[[], None]
+    ) -> None:
+        """Sets the receivers of what peers send back. The replica calls this when it is created.
+
+        `on_reply` receives the peer's id and each message that arrives on an outbound connection.
+        `on_removed` is called when a peer reports that this member was removed from the cluster.
+        """
+        self._on_reply = on_reply
+        self._on_removed = on_removed
+
+    def set_peers(self, urls: Mapping[int, Sequence[str]], removed: Collection[int] = ()) -> None:
+        """Sets the members, which may include this one, and the ids of the `removed` members.
+
+        Call it from within the event loop. A working connection stays open even if its member's
+        URLs change.
+        """
+        self._members = {member: tuple(peer_urls) for member, peer_urls in urls.items()}
+        for member in removed:
+            self._unverified.pop(member, None)
+        wanted = {
+            member: peer_urls
+            for member, peer_urls in self._members.items()
+            if peer_urls and member != self._me
+        }
+        for member in self.peers.keys() - wanted.keys():
+            task = asyncio.get_running_loop().create_task(self.peers.pop(member).close())
+            self._closing.add(task)
+            task.add_done_callback(self._closing.discard)
+        for member, peer_urls in wanted.items():
+            if member in self.peers:
+                self.peers[member].urls = peer_urls
+            else:
+                self.peers[member] = self._create_peer(member, peer_urls)
+
+    def register_inbound(
+        self, source: int, urls: Sequence[str], connection: InboundConnection
+    ) -> None:
+        """Records a connection from the peer `source`, which claims the peer URLs `urls`."""
+        if self._members.get(source) == urls:
+            self._unverified.pop(source, None)
+        elif self._unverified.get(source) is not connection:
+            # Discard closed connections here, so that the map cannot grow without bound.
+            still_open = {
+                member: other
+                for member, other in self._unverified.items()
+                if not other.is_closing()
+            }
+            self._unverified = {**still_open, source: connection}
+
+    def _create_peer(self, member: int, urls: Sequence[str]) -> Peer:
+        return Peer(
+            member,
+            urls,
+            self._handshake_for,
+            lambda: self._on_removed(),
+            lambda message: self._on_reply(member, message),
+            self._make_context,
+        )
+
+    def _handshake_for(self, target: int) -> Handshake:
+        return Handshake(self._cluster_id, self._me, target, self._members.get(self._me, ()))
+
+    def count_received(self, source: int, size: int) -> None:
+        """Adds `size` to the bytes received from `source`. Only members are counted."""
+        if source in self._members:
+            self.received_bytes[source] = self.received_bytes.get(source, 0) + size
+
+    def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> int:
+        """Sends (member id, message) pairs, and returns the number of bytes sent."""
+        batches: dict[int, list[AnyMessage]] = {}
+        for member, message in messages:
+            batches.setdefault(member, []).append(message)
+        sent = 0
+        for member, batch in batches.items():
+            peer = self.peers.get(member)
+            # The inbound connection is only a fallback for when there is no outbound one.
+            if member in self._unverified and (peer is None or peer.active_since is None):
+                sent += self._send_replies(self._unverified[member], batch)
+            elif peer is not None:
+                sent += peer.send(batch)
+        return sent
+
+    def _send_replies(self, connection: InboundConnection, messages: Sequence[AnyMessage]) -> int:
+        """Sends only the replies among `messages` on an unverified inbound connection."""
+        replies = [message for message in messages if isinstance(message, _REPLY_TYPES)]
+        if (
+            not replies
+            or connection.is_closing()
+            or connection.get_write_buffer_size() > MAX_UNREAD_REPLY_BYTES
+        ):
+            return 0
+        frame = encode_frame(replies)
+        connection.write(frame)
+        return len(frame)
+
+    def active_since(self, member: int) -> float | None:
+        """Returns the monotonic() time since which a peer has been connected, or None."""
+        peer = self.peers.get(member)
+        return peer.active_since if peer is not None else None
+
+    def can_send(self, member: int) -> bool:
+        """Returns whether a proposal sent to this peer now would be written rather than dropped."""
+        peer = self.peers.get(member)
+        return peer is not None and peer.can_send
+
+    async def close(self) -> None:
+        """Closes all outbound connections."""
+        peers = self.peers
+        self.peers = {}
+        await asyncio.gather(*(peer.close() for peer in peers.values()), *self._closing)
