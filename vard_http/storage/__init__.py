@@ -1,4 +1,9 @@
-"""One SQLite file a node: its log, term and vote, and snapshots, made durable before any answer."""
+"""This package stores a member's durable state in one SQLite file.
+
+That state is the Raft log, the term and vote, the snapshots, the v3 store's rows and the key
+history. Raft state is made durable before the member responds to anyone. Start with `open_storage`
+in opening.py and with `Storage` in storage.py.
+"""
 
 from vard_http.storage.database import FreeSpace as FreeSpace
 from vard_http.storage.durable import Durable as Durable

@@ -1,7 +1,10 @@
-"""The one connection to the database, its settings, transactions and checkpoints.
+"""This module owns the SQLite connection: its settings, transactions and checkpoints.
 
-One connection in one place: before 3.51.3 SQLite can corrupt a file when two connections write or
-checkpoint it in WAL mode. It may be used from any thread, but never from two at a time.
+There is only ever one connection, because SQLite before 3.51.3 can corrupt a file when two
+connections write or checkpoint it in WAL mode. Any thread may use it, but never two at a time.
+
+The main file carries a mark, IN_USE or AT_REST, which records whether it is complete without its
+write-ahead log (WAL). files.py uses the mark to detect a lost WAL.
 """
 
 import errno
@@ -29,40 +32,47 @@ from vard_http.storage.errors import (
 )
 
 PAGE_SIZE = 4096
-CHECKPOINT_PAGES = range(400, 800)
-"""A checkpoint comes after so many WAL pages: 2.5 MB, 10 ms on a disk that takes 250 MB a second.
 
-Writes wait for it, so more pages make a longer tail. The number is drawn anew each time, so that
-not all members, whose logs grow alike, stand still together.
+CHECKPOINT_PAGES = range(400, 800)
+"""A checkpoint is due after this many WAL pages: about 2.5 MB, or 10 ms at 250 MB per second.
+
+Writes wait for a checkpoint, so more pages mean a higher tail latency. The number is drawn at
+random each time, because the members' logs grow alike and they should not all stall together.
 """
 
 WAL_LIMIT_BYTES = 16 << 20
-"""To this size a WAL that a large transaction has made longer is cut when it begins anew."""
+"""A WAL that a large transaction has grown is truncated to this size when it restarts."""
 
 _ROWS_PER_INSERT = 64
 
+# These three numbers estimate how many WAL pages a write takes; see `count_written`.
+_SMALL_WRITE_BYTES = 700
+_LARGE_WRITE_EXTRA_PAGES = 3
+_PAGE_PAYLOAD_BYTES = PAGE_SIZE - 64
+
+# Each row has a PRAGMA, the value to set, and the value that SQLite then has to report.
 _SETTINGS: Sequence[tuple[str, str, object]] = (
-    # Exclusive before WAL: the index of the WAL is then in memory, and there is no -shm file.
+    # This must precede WAL mode: the WAL's index is then in memory, and there is no -shm file.
     ("locking_mode", "EXCLUSIVE", "exclusive"),
     ("journal_mode", "WAL", "wal"),
     ("synchronous", "FULL", 2),
-    # The limit of pages would run a checkpoint inside an unlucky commit.
+    # An automatic checkpoint would run inside whichever commit reaches the limit, and delay it.
     ("wal_autocheckpoint", "0", 0),
     ("journal_size_limit", str(WAL_LIMIT_BYTES), WAL_LIMIT_BYTES),
-    # Zeroing freed pages, a default of some distributions, makes compaction write what it drops.
+    # Some distributions zero freed pages by default, which makes compaction rewrite all it drops.
     ("secure_delete", "OFF", 0),
     ("cell_size_check", "ON", 1),
-    # Only the data directory may be writable. No statement sorts, and a statement's journal is
-    # no larger than the slice that it writes.
+    # The data directory may be the only writable one. No statement sorts, and a statement's journal
+    # is no larger than the slice that it writes, so memory is enough.
     ("temp_store", "MEMORY", 2),
 )
 
 
 class FreeSpace(NamedTuple):
-    """Bytes that can be written without taking more of the disk.
+    """Reports how many bytes can be written without using more disk space.
 
-    `pages` are free inside the database. `log` is what the write-ahead log has to itself, less what
-    its next checkpoint will make the database grow by; it may be negative.
+    `pages` is the size of the database's free pages. `log` is the space that the WAL already
+    occupies, minus what its next checkpoint will add to the main file. It may be negative.
     """
 
     pages: int
@@ -72,17 +82,19 @@ class FreeSpace(NamedTuple):
 def _file_size(path: Path) -> int:
     try:
         return path.stat().st_size
-    except FileNotFoundError:  # another thread's `defragment` removes the WAL for a moment
+    except FileNotFoundError:
+        # `defragment`, running in another thread, removes the WAL for a moment.
         return 0
 
 
 def _connect(path: Path) -> sqlite3.Connection:
+    # With mode=rw, SQLite fails instead of creating a missing file.
     uri = f"{path.absolute().as_uri()}?mode=rw"
     return sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False, timeout=0)
 
 
 def _draft_path(path: Path) -> Path:
-    """Where a database is built before it is renamed to `path`."""
+    """Returns the path at which a database is built before it is renamed to `path`."""
     return path.with_name(path.name + ".new")
 
 
@@ -95,10 +107,10 @@ def _remove_draft(path: Path) -> None:
 def create(
     path: Path, migrations: Migrations, rows: Sequence[tuple[str, tuple[object, ...]]]
 ) -> None:
-    """Make the database with `rows`, pairs of INSERT and parameters, whole or not at all.
+    """Creates the database atomically, with `rows`: pairs of an INSERT and its parameters.
 
-    It is built under another name, so that a file called `path` is always complete; what a crash
-    left of an earlier attempt is removed.
+    It is built under another name, so a file at `path` is always complete. The leftovers of an
+    earlier attempt that crashed are removed.
     """
     draft = _draft_path(path)
     _remove_draft(path)
@@ -120,45 +132,50 @@ def create(
 def insert_rows(
     connection: sqlite3.Connection, table: str, rows: Sequence[Sequence[object]]
 ) -> None:
-    """Insert whole rows, many with one statement.
+    """Inserts complete rows, many per statement.
 
-    Between statements this thread has to get the interpreter back from the event loop's.
+    After every statement this thread has to win the GIL back from the event loop, so fewer
+    statements are faster.
     """
     for start in range(0, len(rows), _ROWS_PER_INSERT):
-        some = rows[start : start + _ROWS_PER_INSERT]
-        places = ", ".join([f"({', '.join('?' * len(some[0]))})"] * len(some))
-        connection.execute(f"INSERT INTO {table} VALUES {places}", [*chain.from_iterable(some)])
+        batch = rows[start : start + _ROWS_PER_INSERT]
+        row_placeholders = f"({', '.join('?' * len(batch[0]))})"
+        placeholders = ", ".join([row_placeholders] * len(batch))
+        parameters = [*chain.from_iterable(batch)]
+        connection.execute(f"INSERT INTO {table} VALUES {placeholders}", parameters)
 
 
 class Database:
-    """An open database of the latest schema.
+    """Wraps the connection to a database that has been checked and migrated to the latest schema.
 
-    A write that finds no room raises StorageFull and may be repeated. Any other failure of a write
-    is final: see StorageFailed.
+    A write on a full disk raises StorageFull and may be retried. Any other write failure is
+    permanent; see StorageFailed.
     """
 
     def __init__(self, path: Path, migrations: Migrations) -> None:
-        """Raises StorageError if the file is damaged, foreign, newer, or open elsewhere."""
+        """Opens the file. Raises StorageError if it is damaged, foreign, newer, or already open."""
         self.path = path
         self._failure: str | None = None
         self._undo: list[Callable[[], object]] = []
         self._wal_pages = 0
         self._may_be_full = True
-        """Whether no checkpoint has succeeded since the start, or since a write found no room."""
+        """This is True from startup, and after a write hit a full disk, until a checkpoint."""
         self._checkpoint_pages = random.choice(CHECKPOINT_PAGES)
         files.check_files(path)
         self._connection = _connect(path)
         try:
             self._configure()
             self._check(migrations)
-            _remove_draft(path)  # a crash during `defragment` leaves one
-            with suppress(StorageFull):  # the database can be read, and the checkpoint stays due
+            # A crash during `defragment` leaves a draft behind.
+            _remove_draft(path)
+            # On a full disk the database is still readable, and the checkpoint stays due.
+            with suppress(StorageFull):
                 self.checkpoint()
         except sqlite3.Error as error:
             self._connection.close()
             raise StorageError(explain(error, path)) from error
         except (LookupError, UnicodeError) as error:
-            # How sqlite3 and sqlite-utils take names of tables and columns that are not right.
+            # sqlite3 and sqlite-utils raise these for corrupt table and column names.
             self._connection.close()
             raise damaged(path, f"its schema is unreadable ({error})") from error
         except BaseException:
@@ -168,18 +185,22 @@ class Database:
     def _configure(self) -> None:
         for name, value, expected in _SETTINGS:
             self._connection.execute(f"PRAGMA {name}={value}").fetchall()
-            if (found := self.setting(name)) != expected:
+            actual = self.setting(name)
+            if actual != expected:
                 raise StorageError(
-                    f"{self.path}: SQLite {sqlite3.sqlite_version} does not take "
-                    f"{name}={value} here (it stays {found}); use a local file system"
+                    f"{self.path}: SQLite {sqlite3.sqlite_version} does not accept "
+                    f"{name}={value} here (it stays {actual}); use a local file system"
                 )
 
     def _check(self, migrations: Migrations) -> None:
-        # Milliseconds for a log of 100,000 entries, and the only check of the list of free pages.
-        if (report := self.query("PRAGMA quick_check(1)")) != [("ok",)]:
+        """Checks the file's integrity and schema, and applies pending migrations."""
+        # This takes milliseconds for a log of 100,000 entries, and is the only check of the list of
+        # free pages.
+        report = self.query("PRAGMA quick_check(1)")
+        if report != [("ok",)]:
             raise damaged(self.path, " ".join(str(report[0][0]).split()))
-        # A crash may have come right after a checkpoint. From here on any close merges the WAL, and
-        # the main file would ask for it ever after.
+        # After a crash right after a checkpoint, the mark is still IN_USE. From here on, any close
+        # merges and removes the WAL, and the main file would then demand its WAL forever.
         with suppress(StorageFull):
             self._set_mark(files.AT_REST)
         if schema.check_version(self._connection, self.path, migrations):
@@ -187,21 +208,21 @@ class Database:
         schema.check_tables(self._connection, self.path, migrations)
 
     def setting(self, name: str) -> object:
-        """The value of a PRAGMA."""
+        """Returns the value of a PRAGMA."""
         return self.query(f"PRAGMA {name}")[0][0]
 
     def query(self, sql: str, parameters: Sequence[object] = ()) -> list[tuple[Any, ...]]:
-        """All rows at once: a cursor left open would keep a checkpoint from finishing."""
+        """Returns all rows of a query, because an open cursor would block checkpoints."""
         try:
             return self._connection.execute(sql, parameters).fetchall()
         except sqlite3.Error as error:
-            # Within a transaction a read may have to write modified pages out of the cache.
-            kind = StorageFull if is_full(error) else StorageError
-            raise kind(explain(error, self.path)) from error
+            # Within a transaction, a read may have to write modified pages out of the cache.
+            error_type = StorageFull if is_full(error) else StorageError
+            raise error_type(explain(error, self.path)) from error
 
     @contextmanager
     def transaction(self, size: int = 0) -> Iterator[sqlite3.Connection]:
-        """One durable transaction that writes about `size` bytes.
+        """Runs one durable transaction that writes about `size` bytes.
 
         Raises StorageFull or StorageFailed if it cannot be committed. Any other exception rolls it
         back and propagates.
@@ -216,7 +237,9 @@ class Database:
                 connection.execute("COMMIT")
             except BaseException:
                 while self._undo:
-                    self._undo.pop()()
+                    undo = self._undo.pop()
+                    undo()
+                # After some errors SQLite has already rolled back.
                 if connection.in_transaction:
                     connection.execute("ROLLBACK")
                 raise
@@ -226,14 +249,14 @@ class Database:
         self.count_written(size)
 
     def on_rollback(self, undo: Callable[[], object]) -> None:
-        """Call `undo` if the open transaction is rolled back; the last one registered runs first.
+        """Registers `undo` to run if the open transaction rolls back. The latest one runs first.
 
-        This keeps state in memory in step with the tables.
+        This keeps state in memory consistent with the tables.
         """
         self._undo.append(undo)
 
     def write(self, sql: str, parameters: Sequence[object], size: int) -> None:
-        """A transaction of one statement, for the hot path: without BEGIN and COMMIT around it."""
+        """Commits a single statement. It saves the hot path a BEGIN and a COMMIT."""
         if self._failure is not None:
             raise StorageFailed(self._failure)
         try:
@@ -243,12 +266,16 @@ class Database:
         self.count_written(size)
 
     def count_written(self, size: int) -> None:
-        """Note that about `size` bytes were written."""
-        # A small row mostly fits into the last page; a larger one makes new pages, and with them
-        # their parent and the file's first page change.
-        self._wal_pages += 1 if size < 700 else 3 + size // (PAGE_SIZE - 64)
+        """Adds a write of about `size` bytes to the estimate that makes a checkpoint due."""
+        if size < _SMALL_WRITE_BYTES:
+            # A small row typically fits into the table's last page.
+            self._wal_pages += 1
+        else:
+            # A larger row allocates pages, which also changes their parent and the first page.
+            self._wal_pages += _LARGE_WRITE_EXTRA_PAGES + size // _PAGE_PAYLOAD_BYTES
 
     def _write_error(self, error: sqlite3.Error) -> StorageError:
+        """Returns the exception for a failed write. Any cause but a full disk is permanent."""
         message = explain(error, self.path)
         if not is_full(error):
             return self._fail(message)
@@ -256,37 +283,41 @@ class Database:
         return StorageFull(message)
 
     def _fail(self, message: str) -> StorageFailed:
+        """Makes all further writes fail, and returns the exception for this one."""
         self._failure = message
         return StorageFailed(message)
 
     @property
     def file_bytes(self) -> int:
-        """The size of the main file and of the WAL."""
+        """Returns the combined size of the main file and the WAL."""
         return _file_size(self.path) + _file_size(files.wal_path(self.path))
 
     def space(self) -> FreeSpace:
-        """What the files have room for without growing."""
-        page_count, free_pages = self.setting("page_count"), self.setting("freelist_count")
+        """Returns how much can be written without growing the files."""
+        page_count = self.setting("page_count")
+        free_pages = self.setting("freelist_count")
         assert isinstance(page_count, int)
         assert isinstance(free_pages, int)
         growth = max(0, page_count * PAGE_SIZE - _file_size(self.path))
-        wal = min(_file_size(files.wal_path(self.path)), WAL_LIMIT_BYTES)
-        return FreeSpace(free_pages * PAGE_SIZE, wal - growth)
+        wal_bytes = min(_file_size(files.wal_path(self.path)), WAL_LIMIT_BYTES)
+        return FreeSpace(free_pages * PAGE_SIZE, wal_bytes - growth)
 
     @property
     def checkpoint_due(self) -> bool:
         return self._wal_pages >= self._checkpoint_pages
 
     def checkpoint(self, mode: str = "PASSIVE") -> int:
-        """Bring the WAL's pages into the main file; returns how many frames the WAL had.
+        """Merges the WAL into the main file and returns the number of frames that the WAL had.
 
-        The main file is marked as incomplete without its WAL for as long as it is in use. Raises
-        StorageFull if the main file cannot grow; the WAL then keeps all its pages.
+        The merge carries the IN_USE mark into the main file, and the next transaction in the WAL
+        clears it. Raises StorageFull if the main file cannot grow; the WAL then keeps its pages.
         """
-        self._wal_pages = self._checkpoint_pages  # it stays due if it fails
+        # The checkpoint stays due if it fails.
+        self._wal_pages = self._checkpoint_pages
         if self._may_be_full:
-            # The WAL might take the mark, but not the transaction that clears it: whoever merged
-            # it then would leave a file that is refused. A merged WAL is reused from its start.
+            # The WAL might have space for setting the mark but not for clearing it. Merging it then
+            # would leave a file that is rejected at startup. A merged WAL is reused from its start,
+            # so merging first makes space for both.
             self._merge_wal(mode)
         try:
             self._set_mark(files.IN_USE)
@@ -300,7 +331,8 @@ class Database:
             raise
         self._set_mark(files.AT_REST)
         self._may_be_full = False
-        self._wal_pages = 1  # the mark
+        # The WAL now holds only the page with the mark.
+        self._wal_pages = 1
         self._checkpoint_pages = random.choice(CHECKPOINT_PAGES)
         return frames
 
@@ -309,17 +341,17 @@ class Database:
             rows = self._connection.execute(f"PRAGMA wal_checkpoint({mode})").fetchall()
         except sqlite3.Error as error:
             raise self._write_error(error) from error
-        busy, frames, done = rows[0]
-        if busy or frames != done:
-            raise self._fail(f"{self.path}: only {done} of {frames} pages were checkpointed")
+        busy, frames, merged = rows[0]
+        if busy or frames != merged:
+            raise self._fail(f"{self.path}: only {merged} of {frames} pages were checkpointed")
         return int(frames)
 
     def defragment(self) -> None:
-        """Replace the file by a copy of its rows: no free page and no deleted byte is left.
+        """Replaces the file with a copy of its rows, which has no free pages and no deleted data.
 
-        The copy is made in the data directory and needs room for the rows in use. If it cannot be
-        made, this raises StorageFull or StorageError, and the database stays as it was. After a
-        crash the old file or the new one is there, whole.
+        The copy is made in the data directory and needs space for the rows in use. If it cannot be
+        made, this raises StorageFull or StorageError, and the database is unchanged. A crash leaves
+        either the complete old file or the complete new one.
         """
         self.checkpoint()
         try:
@@ -331,7 +363,7 @@ class Database:
             raise
         try:
             self._connection.close()
-            # The old file's WAL must be gone for good before the new file could meet it.
+            # The old WAL must be durably gone, or SQLite could apply it to the new file.
             fsync_directory(self.path.parent)
             os.rename(draft, self.path)
             fsync_directory(self.path.parent)
@@ -343,22 +375,22 @@ class Database:
             self.checkpoint()
 
     def require_space_for_copy(self) -> None:
-        """Raises StorageFull if the disk has no room for the copy that `defragment` makes."""
+        """Raises StorageFull if the disk has no space for the copy that `defragment` makes."""
         needed = _file_size(self.path) - self.space().pages
-        if (free := shutil.disk_usage(self.path.parent).free) < needed:
-            raise StorageFull(
-                self._copy_failure_message(f"it needs {needed} bytes, and {free} are free")
-            )
+        free = shutil.disk_usage(self.path.parent).free
+        if free < needed:
+            cause = f"it needs {needed} bytes, and {free} are free"
+            raise StorageFull(self._copy_failure_message(cause))
 
     def _copy_failure_message(self, cause: object) -> str:
         return f"no defragmented copy of {self.path} can be made: {cause}"
 
     def _copy(self) -> Path:
-        """Write a durable copy of the database, ready to be opened without a write."""
+        """Writes a durable copy of the database that can be opened without a further write."""
         draft = _draft_path(self.path)
         try:
             _remove_draft(self.path)
-            # A copy that cannot fit would fill the disk for everybody before it fails.
+            # A copy that cannot fit would fill the disk for other programs before it fails.
             self.require_space_for_copy()
             draft.touch(mode=0o600)
             # A plain VACUUM would build its copy in a temporary directory, or in memory.
@@ -370,8 +402,8 @@ class Database:
                 os.fsync(file.fileno())
         except (OSError, sqlite3.Error) as error:
             full = error.errno == errno.ENOSPC if isinstance(error, OSError) else is_full(error)
-            kind = StorageFull if full else StorageError
-            raise kind(self._copy_failure_message(error)) from error
+            error_type = StorageFull if full else StorageError
+            raise error_type(self._copy_failure_message(error)) from error
         return draft
 
     def _set_mark(self, value: int) -> None:
@@ -379,9 +411,9 @@ class Database:
             connection.execute(f"PRAGMA user_version={value}")
 
     def close(self) -> None:
-        """Leave one file without a WAL, unless a write has failed or the disk is full.
+        """Closes the database. Calling it again does nothing.
 
-        It may be called twice.
+        It leaves a single file without a WAL, unless a write has failed or the disk is full.
         """
         full = False
         try:

@@ -1,4 +1,4 @@
-"""What a member finds at its start: whose data it is, and its hard state."""
+"""This module defines what a member recovers at startup, and reads and writes its hard state."""
 
 import msgspec
 
@@ -9,7 +9,7 @@ from vard_http.storage.errors import damaged
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """Whose data it is; both ids are unsigned 64-bit integers."""
+    """Identifies the member that owns a data directory. Both IDs are unsigned 64-bit integers."""
 
     cluster_id: int
     node_id: int
@@ -20,10 +20,10 @@ class Identity(msgspec.Struct, frozen=True):
 
 
 class Durable(msgspec.Struct, frozen=True):
-    """What was durable when the process last stopped.
+    """Holds the Raft state that was durable when the process last stopped.
 
-    `entries` are all those kept, without a gap up to the end of the log. The first may lie before
-    the end of the snapshot, but never after the position that follows it.
+    `entries` is the whole stored log, without gaps. It may start before the snapshot's last index,
+    but never later than the index that follows it.
     """
 
     hard_state: HardState
@@ -35,13 +35,13 @@ INSERT_HARD_STATE = "INSERT OR REPLACE INTO hard_state VALUES (1, ?, ?, ?, ?)"
 
 
 def hard_state_row(state: HardState) -> tuple[int, int, int, int]:
-    """The columns of `INSERT_HARD_STATE`."""
+    """Returns the parameters of `INSERT_HARD_STATE`."""
     crc = codec.checksum(state.term, state.vote, state.commit)
     return codec.signed(state.term), codec.signed(state.vote), state.commit, crc
 
 
 def read_hard_state(database: Database) -> HardState:
-    """Raises StorageError if it is missing or damaged."""
+    """Returns the stored hard state. Raises StorageError if it is missing or damaged."""
     rows = database.query("SELECT term, vote, commit_index, crc FROM hard_state")
     if len(rows) != 1:
         raise damaged(database.path, "its hard state (term and vote) is missing")

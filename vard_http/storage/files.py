@@ -1,21 +1,21 @@
-"""What can be told from the database's files before SQLite opens them.
+"""This module checks the database file and its write-ahead log (WAL) before SQLite opens them.
 
-SQLite takes the first bad frame of a write-ahead log for the end of it, and a missing log for an
-empty one. Both are right after a crash and wrong after bit rot or an incomplete copy, when they
-would silently take back what was acknowledged. The mark in the main file (`IN_USE`, `AT_REST`) and
-the frames' salts and checksums tell the cases apart:
+SQLite treats the first bad frame of a WAL as its end, and a missing WAL as an empty one. Both are
+right after a crash. After bit rot or an incomplete copy they are wrong, and would silently discard
+acknowledged writes. The mark in the main file (`IN_USE` or `AT_REST`) and the frames' salts and
+checksums distinguish the cases:
 
-| main file | WAL | what has happened | what is done |
+| main file | WAL | cause | result |
 | --- | --- | --- | --- |
-| at rest | none, or empty | the end of a process in good order | opened |
-| either | good frames | a kill | opened; SQLite takes the WAL in |
-| either | bad frames in the last transaction only | a power cut during a write | it is cut off |
-| either | a bad frame, durable writes after it | bit rot | refused |
-| in use | none, or no header | the WAL was lost, or not copied | refused |
-| shorter than its header says | none | a copy was cut short | refused |
+| at rest | missing or empty | a clean shutdown | opened |
+| either mark | valid frames | the process was killed | opened; SQLite replays the WAL |
+| either mark | bad frames only in the last transaction | power loss in a write | it is truncated |
+| either mark | a bad frame followed by durable writes | bit rot | rejected |
+| in use | missing, or without a header | the WAL was lost or not copied | rejected |
+| shorter than its header says | missing | an incomplete copy | rejected |
 
-Nothing is ever repaired by guessing. These checks come first because SQLite writes to a file merely
-by opening it in WAL mode.
+Nothing is ever repaired by guessing. These checks have to come first, because SQLite writes to a
+file merely by opening it in WAL mode.
 """
 
 import os
@@ -28,25 +28,45 @@ from vard_http.storage.errors import StorageError, damaged
 from vard_http.storage.schema import APPLICATION_ID
 
 IN_USE = 1
-"""`PRAGMA user_version` while the main file says less than it and its WAL together.
+"""This value of `PRAGMA user_version` means that the main file is incomplete without its WAL.
 
-Only a checkpoint brings it into the main file, and the first transaction after it sets 0 in the
-WAL; so whoever merges the WAL, SQLite at any close included, clears it.
+Only a checkpoint carries it into the main file, and the first transaction after that sets AT_REST
+in the WAL. So any later merge of the WAL clears the mark, including SQLite's own merge on close.
 """
 AT_REST = 0
 
+# The header of the main file, as defined by SQLite's file format. All numbers are big-endian.
 _MAGIC = b"SQLite format 3\0"
 _HEADER_BYTES = 100
+_PAGE_SIZE = slice(16, 18)
+_PAGE_COUNT = slice(28, 32)
 _USER_VERSION = slice(60, 64)
+_APPLICATION_ID = slice(68, 72)
+
+_MIN_PAGE_BYTES = 512
+_MAX_PAGE_BYTES = 65536
+
+# The header of the WAL.
 _WAL_HEADER_BYTES = 32
-FRAME_HEADER_BYTES = 24
 _WAL_MAGIC = 0x377F0682
+_WAL_BIG_ENDIAN_BIT = 1
+"""This bit is set in the magic number if the checksums are computed over big-endian words."""
 _WAL_VERSION = 3007000
+_WAL_MAGIC_FIELD = slice(0, 4)
+_WAL_PAGE_SIZE = slice(8, 12)
+_WAL_SALTS = slice(16, 24)
+_WAL_CHECKSUM_OFFSET = 24
+
+# The header of a WAL frame. Its checksum covers the header's first two words and the page.
+FRAME_HEADER_BYTES = 24
+_FRAME_CHECKSUMMED_BYTES = 8
+
+_WORD_BYTES = 4
 _WORD_MASK = 0xFFFFFFFF
 
 
 class Frame(NamedTuple):
-    """The header of one WAL frame; `database_size` is in pages, and not 0 at a commit only."""
+    """Holds the header of one WAL frame. `database_size` is in pages, and 0 except at a commit."""
 
     page: int
     database_size: int
@@ -59,9 +79,9 @@ def wal_path(path: Path) -> Path:
 
 
 def check_files(path: Path) -> None:
-    """Raises StorageError if `path` is not a whole database of this program with all its WAL.
+    """Raises StorageError unless `path` is a complete database of this program with its whole WAL.
 
-    The rest of a transaction that a crash interrupted is removed from the end of the WAL.
+    The remains of a transaction that a crash interrupted are removed from the end of the WAL.
     """
     with path.open("rb") as file:
         header = file.read(_HEADER_BYTES)
@@ -70,16 +90,16 @@ def check_files(path: Path) -> None:
         raise damaged(path, "it is empty")
     if not header.startswith(_MAGIC) or len(header) < _HEADER_BYTES:
         raise damaged(path, "it is not an SQLite database")
-    if int.from_bytes(header[68:72], "big") != APPLICATION_ID:
+    if int.from_bytes(header[_APPLICATION_ID], "big") != APPLICATION_ID:
         raise StorageError(
             f"{path} is another program's SQLite database (application_id "
-            f"{header[68:72].hex()}); give this member a data directory of its own"
+            f"{header[_APPLICATION_ID].hex()}); give this member a data directory of its own"
         )
     wal = wal_path(path)
     journal = path.with_name(path.name + "-journal")
     has_wal = wal.exists() and wal.stat().st_size > 0
-    page_size = int.from_bytes(header[16:18], "big")
-    expected = int.from_bytes(header[28:32], "big") * (65536 if page_size == 1 else page_size)
+    expected = int.from_bytes(header[_PAGE_COUNT], "big") * _page_size(header)
+    # A WAL or a rollback journal may hold the pages that the main file lacks.
     if size < expected and not has_wal and not journal.exists():
         raise damaged(path, f"it is truncated, {size} of {expected} bytes are left")
     in_use = int.from_bytes(header[_USER_VERSION], "big") != AT_REST
@@ -89,93 +109,115 @@ def check_files(path: Path) -> None:
         raise damaged(path, f"{wal.name}, which holds its latest writes, is missing or empty")
 
 
-def mark_merged(path: Path) -> None:
-    """Clear `IN_USE` in a closed database if SQLite has merged and removed its WAL.
+def _page_size(header: bytes) -> int:
+    """Returns the main file's page size. 65536 does not fit the field, and is stored as 1."""
+    stored = int.from_bytes(header[_PAGE_SIZE], "big")
+    return _MAX_PAGE_BYTES if stored == 1 else stored
 
-    On a full disk the transaction that clears the mark can fail, and the merge at the close succeed
-    all the same. The next start would then take the WAL for lost.
+
+def mark_merged(path: Path) -> None:
+    """Clears `IN_USE` in a closed database if SQLite has merged and removed its WAL.
+
+    On a full disk the transaction that clears the mark can fail while the merge on close still
+    succeeds. The next start would then conclude that the WAL was lost.
     """
     if wal_path(path).exists():
         return
     with path.open("r+b") as file:
         file.seek(_USER_VERSION.start)
-        file.write(AT_REST.to_bytes(4, "big"))
+        file.write(AT_REST.to_bytes(_WORD_BYTES, "big"))
         file.flush()
         os.fsync(file.fileno())
 
 
 def _check_wal(path: Path, required: bool) -> None:
+    """Raises StorageError if the WAL has lost durable writes, and truncates an unfinished one."""
     content = path.read_bytes()
     header = content[:_WAL_HEADER_BYTES]
     if not _is_wal_header(header):
         if required:
-            raise damaged(path, "its header is no longer one")
+            raise damaged(path, "its header is invalid")
         return
-    page_size = int.from_bytes(header[8:12], "big")
-    salts = header[16:24]
-    order = ">" if header[3] & 1 else "<"
+    page_size = int.from_bytes(header[_WAL_PAGE_SIZE], "big")
+    # Frames with other salts are left over from before the WAL was last restarted.
+    salts = header[_WAL_SALTS]
     frames = list(_frames(content, page_size))
-    valid = _count_valid(content, frames, page_size, order)
-    # SQLite writes the frames after a commit only once that commit is durable. So a bad frame that
-    # precedes a commit, and still more frames after it, is no write cut short by a crash.
-    ours = (number for number in range(valid, len(frames)) if frames[number].salts == salts)
-    commit = next((number for number in ours if frames[number].database_size), len(frames))
-    if any(frame.salts == salts for frame in frames[commit + 1 :]):
-        raise damaged(path, f"frame {valid + 1} is altered, and durable writes follow it")
-    finished = max((n + 1 for n in range(valid) if frames[n].database_size), default=0)
-    if any(frame.salts == salts for frame in frames[finished:]):
-        _truncate_wal(path, _WAL_HEADER_BYTES + finished * (FRAME_HEADER_BYTES + page_size))
+    valid_count = _count_valid(content, frames, page_size, _byte_order(header))
+
+    # SQLite writes the frames after a commit only once that commit is durable. So if a bad frame is
+    # followed by a commit and then by further frames, a crash cannot have caused it.
+    next_commit = len(frames)
+    for number in range(valid_count, len(frames)):
+        if frames[number].salts == salts and frames[number].database_size:
+            next_commit = number
+            break
+    if any(frame.salts == salts for frame in frames[next_commit + 1 :]):
+        raise damaged(path, f"frame {valid_count + 1} is altered, and durable writes follow it")
+
+    commit_ends = (number + 1 for number in range(valid_count) if frames[number].database_size)
+    committed_count = max(commit_ends, default=0)
+    if any(frame.salts == salts for frame in frames[committed_count:]):
+        _truncate_wal(path, _WAL_HEADER_BYTES + committed_count * (FRAME_HEADER_BYTES + page_size))
 
 
 def _truncate_wal(path: Path, size: int) -> None:
-    """Remove what a power cut has left of the last transaction.
+    """Removes what a power loss has left of the last transaction.
 
-    SQLite ignores it, and writes over it frame by frame with the same salts: after one more power
-    cut it would pass for durable writes that follow a bad frame.
+    SQLite ignores those frames and overwrites them one by one, with the same salts. After a second
+    power loss they would look like durable writes that follow a bad frame.
     """
     with path.open("r+b") as file:
         file.truncate(size)
         os.fsync(file.fileno())
 
 
+def _byte_order(wal_header: bytes) -> str:
+    """Returns the `struct` prefix for the byte order of the WAL's checksums."""
+    magic = int.from_bytes(wal_header[_WAL_MAGIC_FIELD], "big")
+    return ">" if magic & _WAL_BIG_ENDIAN_BIT else "<"
+
+
 def _is_wal_header(header: bytes) -> bool:
     if len(header) < _WAL_HEADER_BYTES:
         return False
-    magic, version, page_size, _, _, _, *checksums = struct.unpack(">8I", header)
-    if magic & ~1 != _WAL_MAGIC or version != _WAL_VERSION:
+    magic, version, page_size, _sequence, _salt1, _salt2, *checksums = struct.unpack(">8I", header)
+    if magic & ~_WAL_BIG_ENDIAN_BIT != _WAL_MAGIC or version != _WAL_VERSION:
         return False
-    if not 512 <= page_size <= 65536:
+    if not _MIN_PAGE_BYTES <= page_size <= _MAX_PAGE_BYTES:
         return False
-    return _checksum(header[:24], (0, 0), ">" if magic & 1 else "<") == tuple(checksums)
+    return _checksum(header[:_WAL_CHECKSUM_OFFSET], (0, 0), _byte_order(header)) == tuple(checksums)
 
 
 def _frames(content: bytes, page_size: int) -> Iterator[Frame]:
-    step = FRAME_HEADER_BYTES + page_size
-    for start in range(_WAL_HEADER_BYTES, len(content) - step + 1, step):
+    """Yields the header of each complete frame in the WAL."""
+    frame_bytes = FRAME_HEADER_BYTES + page_size
+    for start in range(_WAL_HEADER_BYTES, len(content) - frame_bytes + 1, frame_bytes):
         page, size, salts, first, second = struct.unpack_from(">II8sII", content, start)
         yield Frame(page, size, salts, (first, second))
 
 
 def _count_valid(content: bytes, frames: list[Frame], page_size: int, order: str) -> int:
-    """How many frames from the first on belong to this WAL and have the checksums they claim."""
-    salts = content[16:24]
-    running = struct.unpack_from(">II", content, 24)
-    step = FRAME_HEADER_BYTES + page_size
+    """Returns how many leading frames have this WAL's salts and a correct checksum."""
+    salts = content[_WAL_SALTS]
+    # Each checksum continues from the previous one, starting with that of the WAL's header.
+    running: tuple[int, int] = struct.unpack_from(">II", content, _WAL_CHECKSUM_OFFSET)
+    frame_bytes = FRAME_HEADER_BYTES + page_size
     for number, frame in enumerate(frames):
-        start = _WAL_HEADER_BYTES + number * step
+        start = _WAL_HEADER_BYTES + number * frame_bytes
         if frame.salts != salts or not frame.page:
             return number
-        running = _checksum(content[start : start + 8], (running[0], running[1]), order)
-        running = _checksum(content[start + FRAME_HEADER_BYTES : start + step], running, order)
+        page = content[start + FRAME_HEADER_BYTES : start + frame_bytes]
+        running = _checksum(content[start : start + _FRAME_CHECKSUMMED_BYTES], running, order)
+        running = _checksum(page, running, order)
         if running != frame.checksums:
             return number
     return len(frames)
 
 
 def _checksum(data: bytes, seed: tuple[int, int], order: str) -> tuple[int, int]:
-    """SQLite's WAL checksum of `data`, whole pairs of 32-bit words in byte order `order`."""
+    """Returns SQLite's WAL checksum of `data`, which consists of pairs of 32-bit words."""
     first, second = seed
-    words = struct.unpack(f"{order}{len(data) // 4}I", data)
+    words = struct.unpack(f"{order}{len(data) // _WORD_BYTES}I", data)
     for even, odd in zip(words[::2], words[1::2], strict=True):
         first = (first + even + second) & _WORD_MASK
         second = (second + odd + first) & _WORD_MASK

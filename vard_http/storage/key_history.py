@@ -1,16 +1,19 @@
-"""The latest changes of keys, in the table `history` (see v3/mvcc/key_history.py).
+"""This module stores the key history (see v3/mvcc/key_history.py) in SQLite.
 
-Changes wait in memory, encoded, until some hundred are written with an append of the log, which
-saves a sync, or until the member is idle. Those that a crash loses are still in the log, and are
-recorded again. Under load they are written as one value in `history_packed`, a tenth of the work,
-and become rows when there is time. Both tables are read and cut in spans, each what one write has
-added, so neither needs an index on disk. Texts are texts there, for other tools; keys and values
-that are not UTF-8 are blobs.
+Changes are encoded and buffered in memory. A few hundred are written together with a log append,
+which saves an fsync, or on their own when the member is idle. Changes that a crash loses are still
+in the log and are recorded again.
 
-Changes of excluded keys and purged changes are neither written nor returned. Those that the tables
-already hold stay there, unread, until `scrub` or the retention limits remove them.
+Each batch is first written as one blob to the table `history_packed`, which is a tenth of the work
+of inserting rows. When the member is idle, the blobs are unpacked into rows of the table `history`.
+There, keys and values are stored as text for the benefit of other tools, or as blobs if they are
+not UTF-8. Both tables are read and expired in spans, each of which is one batch, so neither needs
+an index on disk.
 
-What a transaction changes in memory is undone if it rolls back, so a write can be repeated.
+Changes of excluded keys and purged changes are neither written nor returned. Those that are already
+in the tables stay there, unread, until `scrub` or the retention limits remove them.
+
+If a transaction rolls back, its changes to the state in memory are undone, so it can be retried.
 """
 
 import sqlite3
@@ -33,16 +36,18 @@ from vard_http.storage.worker import Worker
 from vard_http.v3.mvcc.key_history import DEFAULT_EXCLUDED_PREFIXES, V2, Change, Purge, Span
 from vard_http.v3.mvcc.rows import Busy
 
+# These are the default retention limits: 64 MiB and 30 days.
 HISTORY_BYTES: Final = 64 << 20
 HISTORY_AGE_NANOSECONDS: Final = 30 * 24 * 3600 * 10**9
 
+# A batch is full when it has this many changes or bytes.
 _BATCH_CHANGES: Final = 512
 _BATCH_BYTES: Final = 1 << 20
+
 _BATCHES_PER_WRITE: Final = 4
-"""Packs that are written at once."""
 
 _ROW_OVERHEAD_BYTES: Final = 60
-"""What a change takes on disk beside its key, value and author."""
+"""A change takes this much on disk in addition to its key, value and client."""
 
 _ROW_SIZE_SQL: Final = (
     "length(CAST(key AS BLOB)) + ifnull(length(CAST(before AS BLOB)), 0) + length(by)"
@@ -50,10 +55,16 @@ _ROW_SIZE_SQL: Final = (
 )
 
 IDLE_SECONDS: Final = 1.0
-"""After so long without a write there is time."""
+"""Unpacking starts when no batch has been written for this long."""
 
 _UNPACK_PAUSE_FRACTION: Final = 0.09
-"""Of that time, between two values that become rows in some 3 ms each: reads want the rest."""
+"""Unpacking a batch takes about 3 ms. It then pauses this fraction of IDLE_SECONDS for reads."""
+
+_ARRAY_HEADER: Final = b"\xdd\0\0\0\0"
+"""This is MessagePack's "array 32" marker, followed by a length that is filled in later."""
+_ARRAY_LENGTH: Final = slice(1, 5)
+
+_CRC_SEED_MASK: Final = 0xFFFFFFFF
 
 _encode_into: Final = msgspec.msgpack.Encoder().encode_into
 _decode: Final = msgspec.msgpack.Decoder(list[Change]).decode
@@ -62,7 +73,7 @@ _Column = str | bytes | None
 
 
 class _StoredSpan(msgspec.Struct, gc=False):
-    """A span that is on disk: its last number, its bytes, and the time of its last change."""
+    """Describes a span on disk: its last number, its size, and the time of its last change."""
 
     last: int
     size: int
@@ -70,14 +81,15 @@ class _StoredSpan(msgspec.Struct, gc=False):
 
 
 class _Batch(msgspec.Struct, gc=False):
-    """Changes that become one value: MessagePack's head of an array, then each of them."""
+    """Accumulates encoded changes as one MessagePack array. `at` is the time of the last one."""
 
-    data: bytearray = msgspec.field(default_factory=lambda: bytearray(b"\xdd\0\0\0\0"))
+    data: bytearray = msgspec.field(default_factory=lambda: bytearray(_ARRAY_HEADER))
     count: int = 0
     at: int = 0
 
     def add(self, change: Change) -> bool:
-        """Whether it is full now. Encoding costs least while the change is fresh."""
+        """Appends a change and returns whether the batch is now full."""
+        # Encoding is cheapest now, while the change is fresh. The offset -1 appends.
         _encode_into(change, self.data, -1)
         self.at = change.at
         self.count += 1
@@ -85,73 +97,87 @@ class _Batch(msgspec.Struct, gc=False):
 
 
 def _encode_batches(changes: Iterable[Change]) -> Iterator[_Batch]:
-    pack = _Batch()
+    """Yields `changes` in batches. The last batch may be empty."""
+    batch = _Batch()
     for change in changes:
-        if pack.add(change):
-            yield pack
-            pack = _Batch()
-    yield pack
+        if batch.add(change):
+            yield batch
+            batch = _Batch()
+    yield batch
 
 
 class SqliteKeyHistory:
-    """See mvcc.history.Changes."""
-
-    excluded: tuple[bytes, ...] = DEFAULT_EXCLUDED_PREFIXES
-    """Prefixes of the keys of which nothing is kept."""
-    purges: Sequence[Purge] = ()
-    _last_idle_check: tuple[int, int] | None = None
-    """Where writing and adding stood at the last `check_idle`."""
-    _idle = False
+    """Implements the KeyHistory protocol on the tables `history` and `history_packed`."""
 
     def __init__(self, database: Database, worker: Worker) -> None:
-        """`worker` is whose thread uses the database beside this one."""
+        """Loads the spans. `worker` is the storage thread, which shares the database."""
         self._database = database
         self._worker = worker
+        self.excluded: tuple[bytes, ...] = DEFAULT_EXCLUDED_PREFIXES
+        """Changes of keys with these prefixes are not recorded."""
+        self.purges: Sequence[Purge] = ()
         self._pending: deque[Iterator[_Batch]] = deque()
+        """These batches are waiting to be written. The iterators encode large inputs lazily."""
         self._open_batch = _Batch()
-        """The latest changes; those that are `_waiting` came before."""
+        """This holds the latest changes, which follow those in `_pending`."""
         self._has_leftover = False
-        self._max_bytes, self._max_age = HISTORY_BYTES, HISTORY_AGE_NANOSECONDS
+        """This is True if the last `write` could not write all pending batches."""
+        self._last_idle_check: tuple[int, int] | None = None
+        """This records how far writing and adding had come at the last `check_idle`."""
+        self._idle = False
+        self._max_bytes = HISTORY_BYTES
+        self._max_age = HISTORY_AGE_NANOSECONDS
         self.is_enabled = True
         self._load_spans()
 
     def _load_spans(self) -> None:
-        rows = list(self._row_spans())
+        """Initializes the state that mirrors the tables."""
+        unpacked = list(self._row_spans())
         packed = self._database.query("SELECT last, length(changes), at FROM history_packed")
         self._packed_count = len(packed)
         self._last_write_time = monotonic()
-        self._spans = deque(_StoredSpan(*span) for span in sorted([*rows, *packed]))
+        self._spans = deque(_StoredSpan(*span) for span in sorted([*unpacked, *packed]))
         self.size = sum(span.size for span in self._spans)
         self._first = 1
+        """The oldest span starts at this number."""
         self._next = self._spans[-1].last + 1 if self._spans else 1
+        """The next change that is written gets this number."""
 
     def _row_spans(self) -> Iterator[tuple[int, int, int]]:
-        """Cut the rows into spans of bounded size. GROUP BY would sort them with their values."""
-        query, last = self._database.query, 0
+        """Divides the table `history` into spans of bounded size, as _StoredSpan fields.
+
+        GROUP BY is not used because it would sort the rows together with their values.
+        """
+        query = self._database.query
+        source = "FROM history WHERE number BETWEEN ? AND ?"
+        totals_sql = f"SELECT max(number), sum({_ROW_SIZE_SQL}), max(at) {source}"
+        sizes_sql = f"SELECT number, {_ROW_SIZE_SQL}, at {source}"
+        last = 0
         while first := query("SELECT min(number) FROM history WHERE number > ?", (last,))[0][0]:
             window = (first, first + _BATCH_CHANGES - 1)
-            source = "FROM history WHERE number BETWEEN ? AND ?"
-            totals = f"SELECT max(number), sum({_ROW_SIZE_SQL}), max(at) {source}"
-            last, size, at = query(totals, window)[0]
+            last, size, at = query(totals_sql, window)[0]
             if size <= _BATCH_BYTES:
                 yield last, size, at
                 continue
+            # The window has large values, so it is divided by size.
             size = 0
-            for number, more, at in query(f"SELECT number, {_ROW_SIZE_SQL}, at {source}", window):
-                size += more
+            for number, row_size, at in query(sizes_sql, window):
+                size += row_size
                 if size >= _BATCH_BYTES or number == last:
                     yield number, size, at
                     size = 0
 
     def set_limits(self, size: int, age: int) -> None:
-        """Keep so many bytes of changes, and none older than the last one by `age` nanoseconds.
+        """Retains at most `size` bytes, and no change `age` nanoseconds older than the latest one.
 
-        0 of either keeps none.
+        If either limit is 0, the history is disabled and deleted.
         """
-        self._max_bytes, self._max_age = size if age else 0, age
+        self._max_bytes = size if age else 0
+        self._max_age = age
         self.is_enabled = self._max_bytes > 0
         if not self.is_enabled and self._spans:
-            with suppress(StorageFull):  # none is returned, and the next start deletes them
+            # On a full disk the changes stay, but are not returned. The next start deletes them.
+            with suppress(StorageFull):
                 self.replace(())
 
     def set_excluded(self, prefixes: Iterable[bytes]) -> None:
@@ -162,7 +188,7 @@ class SqliteKeyHistory:
         self.purges = purges
 
     def _is_hidden(self, change: Change) -> bool:
-        """Whether a change is of an excluded key, or was purged."""
+        """Returns whether a change is of an excluded key or has been purged."""
         if change.key.startswith(self.excluded):
             return True
         return bool(self.purges) and any(purge.covers(change) for purge in self.purges)
@@ -180,9 +206,8 @@ class SqliteKeyHistory:
 
     def add_all(self, changes: Iterator[Change]) -> None:
         changes = self._visible(changes)
-        if any(
-            map(self._open_batch.add, changes)
-        ):  # what does not fit is encoded when it is written
+        # `any` stops when the open batch is full. The rest is encoded later, as it is written.
+        if any(map(self._open_batch.add, changes)):
             self._close_batch()
             self._pending.append(_encode_batches(changes))
 
@@ -191,55 +216,66 @@ class SqliteKeyHistory:
         self._open_batch = _Batch()
 
     def resume(self, index: int) -> int:
+        # Find the newest span that has a v2 change.
         for span in reversed(self.spans()):
             changes = self._stored(span)
             last = max((change.revision for change in changes if change.api == V2), default=0)
             if last >= index:
-                whole = [one for one in changes if one.api != V2 or one.revision < last]
-                # Without room the last write's changes stay as they are, perhaps incomplete.
+                complete = [
+                    change for change in changes if change.api != V2 or change.revision < last
+                ]
+                # On a full disk the changes of the last index stay, although some may be missing.
                 with suppress(StorageFull):
-                    self._rewrite(span, whole)
+                    self._rewrite(span, complete)
                     return last - 1
             if last:
                 return last
         return 0
 
     def scrub(self, span: Span) -> None:
-        """Delete the excluded and the purged changes of a span from the tables.
+        """Deletes the excluded and the purged changes of a span from the tables.
 
-        A span that has expired, or that `replace` has done away with, is ignored.
+        A span that has expired, or that `replace` has removed, is ignored.
         """
         if self._position(span) is None:
             return
         changes = self._stored(span)
-        if len(visible := list(self._visible(changes))) < len(changes):
+        visible = list(self._visible(changes))
+        if len(visible) < len(changes):
             self._rewrite(span, visible)
 
     def _position(self, span: Span) -> int | None:
-        """Return where in `_spans` a span is; None if there is no such span."""
-        at = bisect_left(self._spans, span[1], key=attrgetter("last"))
-        if at == len(self._spans):
+        """Returns the index of a span in `_spans`, or None if there is no such span."""
+        _, last = span
+        index = bisect_left(self._spans, last, key=attrgetter("last"))
+        if index == len(self._spans):
             return None
-        first = self._spans[at - 1].last + 1 if at else self._first
-        return at if (first, self._spans[at].last) == span else None
+        first = self._spans[index - 1].last + 1 if index else self._first
+        return index if (first, self._spans[index].last) == span else None
 
     def _rewrite(self, span: Span, changes: Sequence[Change]) -> None:
-        """Replace the changes of a span by some of them, which become rows."""
-        size = sum(len(one.key) + len(one.before or b"") + _ROW_OVERHEAD_BYTES for one in changes)
+        """Replaces the changes of a span with a subset of them, which is written unpacked."""
+        _, last = span
+        size = sum(
+            len(change.key) + len(change.before or b"") + _ROW_OVERHEAD_BYTES for change in changes
+        )
         with self._database.transaction(size) as connection:
             self._delete(connection, span)
-            _write_rows(connection, span[1] - len(changes) + 1, changes)
-        at = self._position(span)
-        assert at is not None
-        self.size += size - self._spans[at].size
-        self._spans[at].size = size
+            _write_rows(connection, last - len(changes) + 1, changes)
+        index = self._position(span)
+        assert index is not None
+        self.size += size - self._spans[index].size
+        self._spans[index].size = size
 
     def spans(self) -> Sequence[Span]:
-        found, first = [], self._first
-        for span in self._spans if self.is_enabled else ():
-            found.append((first, span.last))
+        if not self.is_enabled:
+            return []
+        spans = []
+        first = self._first
+        for span in self._spans:
+            spans.append((first, span.last))
             first = span.last + 1
-        return found
+        return spans
 
     def read(self, span: Span, api: int = 0, first: bytes = b"", end: bytes = b"") -> list[Change]:
         if not api:
@@ -247,40 +283,42 @@ class SqliteKeyHistory:
         where = "number BETWEEN ? AND ? AND api = ?"
         where += " AND CAST(key AS BLOB) >= ? AND CAST(key AS BLOB) < ? ORDER BY number DESC"
         rows = self._select(where, (*span, api, first, end))
-        packed = reversed(self._unpacked(span))
-        wanted = (one for one in packed if one.api == api and first <= one.key < end)
-        return list(self._visible((*wanted, *rows)))
+        packed = reversed(self._read_packed(span))
+        matching = (change for change in packed if change.api == api and first <= change.key < end)
+        return list(self._visible((*matching, *rows)))
 
     def _stored(self, span: Span) -> list[Change]:
-        """All changes of a span in their order, the hidden ones included."""
+        """Returns all changes of a span in order, including the hidden ones."""
         rows = self._select("number BETWEEN ? AND ? ORDER BY number", span)
-        return rows + self._unpacked(span)
+        return rows + self._read_packed(span)
 
-    def _unpacked(self, span: Span) -> list[Change]:
-        """Those of a span that are no rows yet, in their order."""
+    def _read_packed(self, span: Span) -> list[Change]:
+        """Returns the changes of a span that are still in `history_packed`, in order."""
         if not self._packed_count:
             return []
-        found: list[Change] = []
+        changes: list[Change] = []
         sql = "SELECT last, changes, crc FROM history_packed WHERE last BETWEEN ? AND ?"
-        for last, changes, crc in self._database.query(f"{sql} ORDER BY last", span):
-            if crc != crc32(changes, last & 0xFFFFFFFF):
-                raise damaged(self._database.path, f"its history up to {last} is not whole")
-            found += _decode(changes)
-        return found
+        for last, data, crc in self._database.query(f"{sql} ORDER BY last", span):
+            if crc != _batch_checksum(last, data):
+                raise damaged(self._database.path, f"its history up to {last} fails its checksum")
+            changes += _decode(data)
+        return changes
 
     def _select(self, where: str, values: Sequence[object]) -> list[Change]:
+        """Returns the matching changes of the table `history`. Raises Busy."""
         if self._worker.is_busy_in_other_thread:
             raise Busy
         rows = self._database.query(f"SELECT * FROM history WHERE {where}", values)
-        found = []
+        changes = []
         for number, api, revision, at, by, action, key, since, before, crc in rows:
             change = Change(
                 api, revision, at, by, action, _from_column(key), since, _from_column(before)
             )
             if crc != _checksum(number, change):
-                raise damaged(self._database.path, f"change {number} of its history is not whole")
-            found.append(change)
-        return found
+                cause = f"change {number} of its history fails its checksum"
+                raise damaged(self._database.path, cause)
+            changes.append(change)
+        return changes
 
     def replace(self, changes: Iterable[Sequence[Change]]) -> None:
         with self._database.transaction() as connection:
@@ -290,9 +328,11 @@ class SqliteKeyHistory:
         self._open_batch = _Batch()
         self._has_leftover = False
         self._load_spans()
-        for some in changes if self.is_enabled else ():
-            self._pending.extend(iter((pack,)) for pack in _encode_batches(self._visible(some)))
-            # On a full disk they wait in memory: history must not keep a member from catching up.
+        if not self.is_enabled:
+            return
+        for chunk in changes:
+            self._pending.extend(iter((batch,)) for batch in _encode_batches(self._visible(chunk)))
+            # On a full disk they stay in memory: history must not keep a member from catching up.
             with suppress(StorageFull):
                 if self._database.checkpoint_due:
                     self._database.checkpoint()
@@ -304,62 +344,68 @@ class SqliteKeyHistory:
 
     @property
     def has_pending(self) -> bool:
-        """Whether anything waits to be written."""
+        """Returns whether any change is waiting to be written."""
         return bool(self._pending or self._open_batch.count)
 
     @property
     def due(self) -> bool:
-        """Whether enough waits to be written."""
+        """Returns whether enough is waiting to be written with the next log append."""
         return bool(self._pending)
 
     @property
     def needs_own_write(self) -> bool:
-        """Whether more waits than an append writes, or no append comes to write it."""
+        """Returns whether more is pending than one append writes, or no append is coming."""
         return self._has_leftover or len(self._pending) > _BATCHES_PER_WRITE or self._idle
 
     def check_idle(self) -> None:
-        """Have what waits written if nothing was added or written since the last call."""
-        now = (self._next, self._open_batch.count) if self.is_enabled and self.has_pending else None
-        self._idle = now is not None and now == self._last_idle_check
-        self._last_idle_check = now
+        """Requests a write of the pending changes if none was added or written since last time."""
+        progress = None
+        if self.is_enabled and self.has_pending:
+            progress = (self._next, self._open_batch.count)
+        self._idle = progress is not None and progress == self._last_idle_check
+        self._last_idle_check = progress
 
     def write(self, connection: sqlite3.Connection) -> None:
-        """Write what waits, or a slice of it, in the caller's transaction."""
-        left, self._idle = _BATCHES_PER_WRITE, False
+        """Writes up to _BATCHES_PER_WRITE pending batches in the caller's transaction."""
+        self._idle = False
         if not self._pending and self._open_batch.count:
             self._close_batch()
-        while left and self._pending:
-            if (pack := next(self._pending[0], None)) is None:
+        remaining = _BATCHES_PER_WRITE
+        while remaining and self._pending:
+            batch = next(self._pending[0], None)
+            if batch is None:
                 self._pending.popleft()
             else:
-                self._database.on_rollback(partial(self._pending.appendleft, iter((pack,))))
-                self._insert(connection, pack)
-                left -= 1
+                self._database.on_rollback(partial(self._pending.appendleft, iter((batch,))))
+                self._insert(connection, batch)
+                remaining -= 1
         self._has_leftover = bool(self._pending)
 
     def insert(self, connection: sqlite3.Connection, changes: Iterable[Change]) -> None:
-        """Write these in the caller's transaction, and delete what there is no room for."""
-        for pack in _encode_batches(self._visible(changes)):
-            self._insert(connection, pack)
+        """Writes `changes` in the caller's transaction, and expires old ones beyond the limits."""
+        for batch in _encode_batches(self._visible(changes)):
+            self._insert(connection, batch)
 
-    def _insert(self, connection: sqlite3.Connection, pack: _Batch) -> None:
-        if not pack.count:
+    def _insert(self, connection: sqlite3.Connection, batch: _Batch) -> None:
+        if not batch.count:
             return
-        last, data = self._next + pack.count - 1, pack.data
-        data[1:5] = pack.count.to_bytes(4)  # the length in the array's head
-        row = (last, pack.at, data, crc32(data, last & 0xFFFFFFFF))
+        last = self._next + batch.count - 1
+        data = batch.data
+        data[_ARRAY_LENGTH] = batch.count.to_bytes(4)
+        row = (last, batch.at, data, _batch_checksum(last, data))
         connection.execute("INSERT INTO history_packed VALUES (?, ?, ?, ?)", row)
         self._database.count_written(len(data))
         self._restore_counters_on_rollback()
-        self._next, self._last_write_time = last + 1, monotonic()
+        self._next = last + 1
+        self._last_write_time = monotonic()
         self._packed_count += 1
         self.size += len(data)
-        self._spans.append(_StoredSpan(last, len(data), pack.at))
+        self._spans.append(_StoredSpan(last, len(data), batch.at))
         self._database.on_rollback(self._spans.pop)
-        self._expire(connection, pack.at - self._max_age)
+        self._expire(connection, batch.at - self._max_age)
 
     def _expire(self, connection: sqlite3.Connection, oldest: int) -> None:
-        """Delete the spans that end before the time `oldest`, and those beyond the size limit."""
+        """Deletes the spans that end before the time `oldest`, and those beyond the size limit."""
         last = 0
         while self._spans and (self.size > self._max_bytes or self._spans[0].at < oldest):
             span = self._spans.popleft()
@@ -371,7 +417,7 @@ class SqliteKeyHistory:
             self._first = last + 1
 
     def _restore_counters_on_rollback(self) -> None:
-        counters = self._first, self._next, self._packed_count, self.size
+        counters = (self._first, self._next, self._packed_count, self.size)
 
         def restore() -> None:
             self._first, self._next, self._packed_count, self.size = counters
@@ -386,37 +432,46 @@ class SqliteKeyHistory:
 
     @property
     def should_unpack(self) -> bool:
-        """Whether `unpack` has something to do, and nothing else comes."""
+        """Returns whether there is a packed batch and the history has been idle long enough."""
         return self._packed_count > 0 and monotonic() - self._last_write_time > IDLE_SECONDS
 
     def unpack(self, connection: sqlite3.Connection) -> None:
-        """Make rows of the oldest that are none."""
+        """Converts the oldest packed batch into rows of the table `history`."""
         last = connection.execute("SELECT min(last) FROM history_packed").fetchone()[0]
-        changes = self._unpacked((last, last))
+        changes = self._read_packed((last, last))
         self._delete(connection, (last, last))
+        # Backdate the last write, so that `should_unpack` is true again after a short pause.
         self._last_write_time = monotonic() - IDLE_SECONDS * (1 - _UNPACK_PAUSE_FRACTION)
         _write_rows(connection, last - len(changes) + 1, changes)
-        self._database.count_written(
-            sum(len(one.before or b"") + _ROW_OVERHEAD_BYTES for one in changes)
-        )
+        size = sum(len(change.before or b"") + _ROW_OVERHEAD_BYTES for change in changes)
+        self._database.count_written(size)
 
 
 def _write_rows(connection: sqlite3.Connection, first: int, changes: Sequence[Change]) -> None:
+    """Inserts `changes` into the table `history`, numbered from `first`."""
     rows = []
     for number, change in enumerate(changes, first):
-        *head, key, since, before = msgspec.structs.astuple(change)
-        rows.append(
-            (number, *head, _to_column(key), since, _to_column(before), _checksum(number, change))
-        )
+        *leading, key, since, before = msgspec.structs.astuple(change)
+        crc = _checksum(number, change)
+        rows.append((number, *leading, _to_column(key), since, _to_column(before), crc))
     insert_rows(connection, "history", rows)
 
 
+def _batch_checksum(last: int, data: bytes | bytearray) -> int:
+    """Returns the checksum of a row of `history_packed`. The row's key is the CRC's seed."""
+    return crc32(data, last & _CRC_SEED_MASK)
+
+
 def _checksum(number: int, change: Change) -> int:
+    """Returns the checksum of a row of `history`."""
     fields = f"{number} {change.api} {change.revision} {change.at} {change.since} {change.action}"
-    return crc32(change.before or b"", crc32(change.key, crc32((fields + change.by).encode())))
+    crc = crc32((fields + change.by).encode())
+    crc = crc32(change.key, crc)
+    return crc32(change.before or b"", crc)
 
 
 def _to_column(value: bytes | None) -> _Column:
+    """Returns a key or value as text if it is valid UTF-8, and unchanged otherwise."""
     try:
         return None if value is None else value.decode()
     except UnicodeDecodeError:
@@ -424,4 +479,5 @@ def _to_column(value: bytes | None) -> _Column:
 
 
 def _from_column(value: _Column) -> bytes:
+    """Reverses `_to_column`. NULL, which only `before` can be, stays None."""
     return value.encode() if isinstance(value, str) else value  # type: ignore[return-value]

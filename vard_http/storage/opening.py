@@ -1,4 +1,4 @@
-"""From a data directory to an open storage: whose it is, whether it can be trusted."""
+"""This module opens or creates a data directory, and checks that it belongs to this member."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,15 +12,16 @@ from vard_http.storage.codec import checksum, signed, unsigned
 from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, Identity, hard_state_row
 from vard_http.storage.errors import StorageError, damaged, unusable
+from vard_http.storage.lock import DirectoryLock
 from vard_http.storage.schema import MIGRATIONS
-from vard_http.storage.storage import DirectoryLock, Storage
+from vard_http.storage.storage import Storage
 
 DATABASE = "vard.db"
 _INSERT_IDENTITY = "INSERT INTO identity VALUES (1, ?, ?, ?, ?)"
 
 
 def exists(data_dir: Path) -> bool:
-    """Whether `data_dir` holds a node's database, of whatever state. Raises StorageError."""
+    """Returns whether `data_dir` has a database, even a damaged one. Raises StorageError."""
     try:
         return (data_dir / DATABASE).exists()
     except OSError as error:
@@ -30,10 +31,11 @@ def exists(data_dir: Path) -> bool:
 def open_storage(
     data_dir: Path, identity: Identity | None, *, migrations: Migrations = MIGRATIONS
 ) -> Storage:
-    """Open the database in `data_dir`, or create both for `identity`; None opens only.
+    """Opens the database in `data_dir`. If it is missing and `identity` is given, creates it.
 
-    Raises StorageError, and replaces or deletes nothing, if the directory is in use or etcd's, or
-    if the database is another member's, foreign, damaged or of a newer schema.
+    Raises StorageError, without replacing or deleting anything, if the directory is in use or
+    belongs to etcd, or if the database is another member's, another program's, damaged, or of a
+    newer schema.
     """
     _reject_etcd_directory(data_dir)
     try:
@@ -55,11 +57,11 @@ def open_storage(
 
 
 def _reject_etcd_directory(data_dir: Path) -> None:
-    for part in ("snap", "wal"):
-        if (data_dir / "member" / part).exists():
+    for subdirectory in ("snap", "wal"):
+        if (data_dir / "member" / subdirectory).exists():
             raise StorageError(
-                f"{data_dir} is a data directory of etcd (it has member/{part}), and was left as "
-                f"it is; `vard-http import --data-dir {data_dir} --into DIR` makes a data "
+                f"{data_dir} is a data directory of etcd (it has member/{subdirectory}), and was "
+                f"left as it is; `vard-http import --data-dir {data_dir} --into DIR` makes a data "
                 "directory of what it holds, to be given here instead"
             )
 
@@ -71,19 +73,20 @@ def _open_locked(
         _create(path, identity, migrations)
     opened = Database(path, migrations)
     try:
-        found = _read_identity(opened)
-        if identity is not None and found != identity:
+        stored = _read_identity(opened)
+        if identity is not None and stored != identity:
             raise StorageError(
-                f"{path} belongs to {found}, but this process was started as {identity}; correct "
+                f"{path} belongs to {stored}, but this process was started as {identity}; correct "
                 "the configuration or the path of the data directory"
             )
-        return Storage(opened, lock, found)
+        return Storage(opened, lock, stored)
     except BaseException:
         opened.close()
         raise
 
 
 def _create(path: Path, identity: Identity, migrations: Migrations) -> None:
+    """Creates the database with the member's identity and an empty hard state."""
     wal = files.wal_path(path)
     if wal.exists():
         raise damaged(wal, f"the database it belongs to, {path.name}, is missing")

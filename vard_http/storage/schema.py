@@ -1,7 +1,10 @@
-"""Tables and their migrations. The schema's version is the number of migrations applied.
+"""This module defines the SQLite tables and their migrations.
 
-All tables are STRICT and keyed by rowid: there is no secondary index that could disagree with its
-table. Unsigned 64-bit integers are stored as signed ones of the same bits. Every row has a
+The schema version is the number of migrations applied. The migrations' function names are recorded
+in the database, so they must never be renamed.
+
+All tables are STRICT and keyed by rowid, so there is no secondary index that could disagree with
+its table. Unsigned 64-bit integers are stored as signed ones with the same bits. Every row has a
 CRC-32 of its other columns.
 """
 
@@ -15,7 +18,7 @@ from sqlite_utils import Database, Migrations
 from vard_http.storage.errors import StorageError, damaged
 
 APPLICATION_ID = 0x76617264
-"""`PRAGMA application_id`: "vard"."""
+"""This is "vard" in ASCII. `PRAGMA application_id` marks the file as this program's with it."""
 
 MIGRATIONS = Migrations("vard_http")
 
@@ -23,12 +26,14 @@ MIGRATIONS = Migrations("vard_http")
 def _create(
     db: Database, name: str, columns: Mapping[str, type], key: str, optional: str = ""
 ) -> None:
+    """Creates a STRICT table in which only the column `optional` may be NULL."""
     required = columns.keys() - {key, optional}
     db.table(name).create(dict(columns), pk=key, not_null=required, strict=True)
 
 
 @MIGRATIONS()
 def create_tables(db: Database) -> None:
+    """Creates the tables of the member's identity, hard state, log and snapshots."""
     identity = {"id": int, "cluster_id": int, "node_id": int, "name": str, "crc": int}
     _create(db, "identity", identity, "id")
     hard_state = {"id": int, "term": int, "vote": int, "commit_index": int, "crc": int}
@@ -41,6 +46,7 @@ def create_tables(db: Database) -> None:
 
 @MIGRATIONS()
 def create_tables_of_v3(db: Database) -> None:
+    """Creates the tables of the v3 store: `change` for its rows and `fact` for its metadata."""
     numbers = dict.fromkeys(("number", "revision", "position", "deleted"), int)
     _create(db, "change", {**numbers, "kv": bytes, "at": int, "by": str, "crc": int}, "number")
     _create(db, "fact", {"name": str, "value": bytes, "crc": int}, "name")
@@ -48,7 +54,8 @@ def create_tables_of_v3(db: Database) -> None:
 
 @MIGRATIONS()
 def create_history(db: Database) -> None:
-    # sqlite-utils knows no ANY: text where the bytes are UTF-8, for whoever looks.
+    """Creates the table of the key history."""
+    # sqlite-utils lacks the type ANY, which lets UTF-8 keys and values be stored as readable text.
     db.execute(
         "CREATE TABLE history (number INTEGER PRIMARY KEY, api INTEGER NOT NULL,"
         " revision INTEGER NOT NULL, at INTEGER NOT NULL, by TEXT NOT NULL, action TEXT NOT NULL,"
@@ -58,36 +65,38 @@ def create_history(db: Database) -> None:
 
 @MIGRATIONS()
 def create_history_packed(db: Database) -> None:
+    """Creates the table of key history batches that have not been unpacked yet."""
     _create(db, "history_packed", {"last": int, "at": int, "changes": bytes, "crc": int}, "last")
 
 
 @MIGRATIONS()
 def pack_changes(db: Database) -> None:
+    """Adds the columns that let one table row hold several changes; see row_batches.py."""
     db.execute("ALTER TABLE change ADD earlier_bytes INTEGER NOT NULL DEFAULT 0")
     db.execute("ALTER TABLE change ADD earlier BLOB NOT NULL DEFAULT x''")
 
 
 def wrap(connection: sqlite3.Connection) -> Database:
-    """sqlite-utils on `connection`, leaving the connection's settings alone."""
+    """Wraps `connection` for sqlite-utils without changing its settings."""
     return Database(connection, recursive_triggers=False, execute_plugins=False)
 
 
 def migrate(connection: sqlite3.Connection, migrations: Migrations) -> None:
-    """Bring the schema to the latest version, all in one transaction."""
+    """Applies all pending migrations in one transaction."""
     db = wrap(connection)
     with db.atomic():
         migrations.apply(db)
 
 
 def _tables(connection: sqlite3.Connection, migrations: Migrations) -> dict[str, object]:
-    """What matters of each table; its SQL text may differ between versions of sqlite-utils."""
+    """Returns each table's columns and strictness. The SQL text varies with sqlite-utils."""
     db = wrap(connection)
     names = set(db.table_names()) - {migrations.migrations_table}
     return {name: (db.table(name).columns, db.table(name).strict) for name in names}
 
 
 def check_version(connection: sqlite3.Connection, path: Path, migrations: Migrations) -> bool:
-    """Whether migrations are pending; StorageError if the file is newer than this program."""
+    """Returns whether migrations are pending. Raises StorageError for a newer or unknown schema."""
     applied = [migration.name for migration in migrations.applied(wrap(connection))]
     with closing(sqlite3.connect(":memory:")) as empty:
         known = [migration.name for migration in migrations.pending(wrap(empty))]
@@ -102,12 +111,12 @@ def check_version(connection: sqlite3.Connection, path: Path, migrations: Migrat
 
 
 def check_tables(connection: sqlite3.Connection, path: Path, migrations: Migrations) -> None:
-    """Raises StorageError unless the tables are exactly those the migrations make."""
+    """Raises StorageError unless the tables are exactly those that the migrations create."""
     with closing(sqlite3.connect(":memory:")) as fresh:
         migrate(fresh, migrations)
         expected = _tables(fresh, migrations)
-    found = _tables(connection, migrations)
-    if found != expected:
-        names = expected.keys() | found.keys()
-        wrong = sorted(name for name in names if found.get(name) != expected.get(name))
+    actual = _tables(connection, migrations)
+    if actual != expected:
+        names = expected.keys() | actual.keys()
+        wrong = sorted(name for name in names if actual.get(name) != expected.get(name))
         raise damaged(path, f"tables missing, unknown or altered: {', '.join(wrong)}")

@@ -1,7 +1,10 @@
-"""Snapshots in chunks. A snapshot is whole once its row counts its chunks, and garbage until then.
+"""This module stores Raft snapshots as numbered chunks.
 
-A chunk's key is its snapshot's id and its own number, 32 bits each, so that the chunks of one
-snapshot are a range of rows.
+A snapshot is first staged and then written chunk by chunk. It is complete once its row in the table
+`snapshot` records the number of chunks. After a restart, an incomplete snapshot is garbage.
+
+A chunk's key consists of its snapshot's ID and its own number, 32 bits each, so the chunks of one
+snapshot form a range of rows.
 """
 
 import sqlite3
@@ -16,12 +19,16 @@ from vard_http.storage.codec import blob_checksum, checksum, signed, unsigned
 from vard_http.storage.database import Database
 from vard_http.storage.errors import StorageError, damaged
 
+CHUNKS_PER_RELEASE = 16
+
+_CHUNK_NUMBER_BITS = 32
+
 _INSERT = "INSERT OR REPLACE INTO snapshot VALUES (?, ?, ?, ?, ?, ?)"
 
 
 @dataclass(slots=True, eq=False)
 class Snapshot:
-    """`chunks` counts those stored so far."""
+    """Describes a snapshot in the database. `chunks` counts the chunks stored so far."""
 
     id: int
     meta: SnapshotMeta
@@ -29,10 +36,11 @@ class Snapshot:
 
 
 def _key(snapshot_id: int, number: int) -> int:
-    return snapshot_id << 32 | number
+    return snapshot_id << _CHUNK_NUMBER_BITS | number
 
 
 def _row(snapshot: Snapshot, *, complete: bool) -> tuple[object, ...]:
+    """Returns the parameters of `_INSERT`. The chunk count of an incomplete snapshot is NULL."""
     meta = snapshot.meta
     configuration = codec.encode(meta.configuration)
     chunks = snapshot.chunks if complete else None
@@ -41,10 +49,10 @@ def _row(snapshot: Snapshot, *, complete: bool) -> tuple[object, ...]:
 
 
 class Snapshots:
-    """The current snapshot, older ones still being sent, and those in the making."""
+    """Tracks the current snapshot, older ones that are still being sent, and staged ones."""
 
     def __init__(self, database: Database) -> None:
-        """Whatever a former process left beside the current snapshot is garbage."""
+        """Loads the newest complete snapshot. All others in the database are garbage."""
         self._database = database
         self._complete: dict[int, Snapshot] = {}
         self._staged: list[Snapshot] = []
@@ -69,7 +77,7 @@ class Snapshots:
         self._complete = {position: self.current}
 
     def check(self) -> None:
-        """Raises StorageError if the current snapshot lacks a chunk; contents are not read."""
+        """Raises StorageError if the current snapshot lacks a chunk, without reading any."""
         if self.current is None:
             return
         bounds = (_key(self.current.id, 0), _key(self.current.id + 1, 0))
@@ -82,7 +90,7 @@ class Snapshots:
             )
 
     def stage(self, meta: SnapshotMeta) -> Snapshot:
-        """Begin a snapshot that counts for nothing until it is made current."""
+        """Starts a snapshot, which has no effect until it is made current."""
         snapshot = Snapshot(self._next_id, meta)
         with self._database.transaction() as connection:
             connection.execute(_INSERT, _row(snapshot, complete=False))
@@ -91,6 +99,7 @@ class Snapshots:
         return snapshot
 
     def write(self, snapshot: Snapshot, data: bytes) -> None:
+        """Durably appends a chunk to a staged snapshot."""
         self._require_staged(snapshot)
         key = _key(snapshot.id, snapshot.chunks)
         with self._database.transaction(len(data)) as connection:
@@ -99,32 +108,34 @@ class Snapshots:
         snapshot.chunks += 1
 
     def mark_complete(self, connection: sqlite3.Connection, snapshot: Snapshot) -> None:
-        """Let it count, in the caller's transaction; `make_current` is to follow that."""
+        """Completes a snapshot in the caller's transaction. `make_current` must follow."""
         self._require_staged(snapshot)
         if self.current is not None and snapshot.meta.index <= self.current.meta.index:
             raise ValueError(f"the snapshot at {self.current.meta.index} is not older")
         connection.execute(_INSERT, _row(snapshot, complete=True))
 
     def make_current(self, snapshot: Snapshot) -> None:
+        """Updates the state in memory after `mark_complete` has been committed."""
         self._staged.remove(snapshot)
-        self._complete[snapshot.meta.index] = self.current = snapshot
+        self._complete[snapshot.meta.index] = snapshot
+        self.current = snapshot
 
     def _require_staged(self, snapshot: Snapshot) -> None:
         if snapshot not in self._staged:
-            raise ValueError(f"the snapshot at {snapshot.meta.index} was finished or given up")
+            raise ValueError(f"the snapshot at {snapshot.meta.index} was finished or abandoned")
 
     def discard(self, snapshot: Snapshot) -> None:
-        """Leave an unfinished snapshot to `release`."""
+        """Abandons a staged snapshot. `release` deletes its chunks later."""
         if snapshot in self._staged:
             self._staged.remove(snapshot)
 
     def chunk_count(self, index: int) -> int | None:
-        """Of the snapshot at `index`; None if it is not there or was released."""
+        """Returns the number of chunks of the snapshot at `index`, or None if there is none."""
         snapshot = self._complete.get(index)
         return None if snapshot is None else snapshot.chunks
 
     def chunk(self, index: int, number: int) -> bytes | None:
-        """Chunk `number`, from 0 on; None if there is no such snapshot, or no such chunk in it."""
+        """Returns chunk `number`, counted from 0, or None if there is no such snapshot or chunk."""
         snapshot = self._complete.get(index)
         if snapshot is None or not 0 <= number < snapshot.chunks:
             return None
@@ -132,13 +143,14 @@ class Snapshots:
         rows = self._database.query("SELECT data, crc FROM snapshot_chunk WHERE id = ?", (key,))
         if not rows:
             raise self._damaged(f"chunk {number} of the snapshot at {index} is missing")
-        data: bytes = rows[0][0]
-        if blob_checksum(key, 0, data) != rows[0][1]:
+        data: bytes
+        data, crc = rows[0]
+        if blob_checksum(key, 0, data) != crc:
             raise self._damaged(f"chunk {number} of the snapshot at {index} fails its checksum")
         return data
 
     def read(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        """The chunks of the snapshot `meta` in order; ValueError if it is not there."""
+        """Yields a snapshot's chunks in order. Raises ValueError if there is no such snapshot."""
         snapshot = self._complete.get(meta.index)
         if snapshot is None or snapshot.meta != meta:
             raise ValueError(f"there is no snapshot {meta}")
@@ -148,14 +160,15 @@ class Snapshots:
                 raise ValueError(f"the snapshot at {meta.index} was released while it was read")
             yield data
 
-    def release(self, keep: Collection[int] = (), limit: int = 16) -> bool:
-        """Drop at most `limit` chunks of garbage; returns whether more remain.
+    def release(self, keep: Collection[int] = (), limit: int = CHUNKS_PER_RELEASE) -> bool:
+        """Deletes at most `limit` chunks of garbage, and returns whether more remain.
 
-        Garbage is every snapshot but the current one, those at the indexes in `keep` and those
-        still being made.
+        Every snapshot is garbage except the current one, those at the indexes in `keep`, and staged
+        ones.
         """
         for index, snapshot in list(self._complete.items()):
             if snapshot is not self.current and index not in keep:
+                # Mark it incomplete first, so that no complete snapshot ever lacks a chunk.
                 with self._database.transaction() as connection:
                     connection.execute(_INSERT, _row(snapshot, complete=False))
                 del self._complete[index]
@@ -167,6 +180,9 @@ class Snapshots:
         return self._drop(garbage[0], limit) or len(garbage) > 1
 
     def _drop(self, id: int, limit: int) -> bool:
+        """Deletes up to `limit` chunks, and the snapshot after its last. Returns whether more
+        remain.
+        """
         sql = "SELECT id FROM snapshot_chunk WHERE id >= ? AND id < ? ORDER BY id LIMIT ?"
         chunks = self._database.query(sql, (_key(id, 0), _key(id + 1, 0), limit + 1))
         more = len(chunks) > limit

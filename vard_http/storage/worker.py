@@ -1,4 +1,4 @@
-"""The thread that writes: a disk that hangs stops it, and nothing else."""
+"""This module runs storage jobs on their own thread, so a hung disk does not block the member."""
 
 import threading
 from collections.abc import Callable
@@ -9,24 +9,26 @@ JobCallback = Callable[[BaseException | None], None]
 
 
 class Worker:
-    """Does jobs one after the other, in the order given.
+    """Runs jobs on the storage thread, one at a time and in the order of submission.
 
-    Its thread is a daemon, and holds what its job uses: the process can end though the job cannot.
+    The thread is a daemon and holds a reference to everything its job uses, so the process can exit
+    even if a job never finishes.
     """
 
     def __init__(self) -> None:
         self._jobs: SimpleQueue[tuple[Job, JobCallback] | None] = SimpleQueue()
         self._thread: threading.Thread | None = None
-        # The caller's thread changes one of them, the worker's the other.
-        self._submitted = self._completed = 0
+        # Each counter is written by only one thread, so no lock is needed.
+        self._submitted = 0
+        self._completed = 0
 
     @property
     def is_busy_in_other_thread(self) -> bool:
-        """Whether a job is under way in another thread than the caller's."""
+        """Returns whether a job is queued or running, and the caller is not the storage thread."""
         return self._submitted != self._completed and threading.current_thread() is not self._thread
 
     def run(self, job: Job, callback: JobCallback) -> None:
-        """Have `job` done. `callback` then gets what it raised, or None, in the thread."""
+        """Queues `job`. The storage thread then calls `callback` with its exception, or None."""
         if self._thread is None:
             self._thread = threading.Thread(target=self._work, name="storage", daemon=True)
             self._thread.start()
@@ -34,16 +36,16 @@ class Worker:
         self._jobs.put((job, callback))
 
     def end(self) -> None:
-        """Let the thread go once all that was given has been done."""
+        """Stops the thread after all queued jobs have run."""
         self._jobs.put(None)
 
     def _work(self) -> None:
         while (task := self._jobs.get()) is not None:
-            job, ended = task
+            job, callback = task
             failure: BaseException | None = None
             try:
                 job()
             except BaseException as error:
                 failure = error
             self._completed += 1
-            ended(failure)
+            callback(failure)

@@ -45,7 +45,7 @@ class MemoryDatabase:
     def on_rollback(self, undo):
         """No transaction is repeated here."""
 
-    def count(self, size):
+    def count_written(self, size):
         """Nothing is checkpointed, so nothing is counted."""
 
 

@@ -32,7 +32,7 @@ def test_a_setting_that_does_not_take_is_refused(
 ) -> None:
     storage.close()
     monkeypatch.setattr(module, "_SETTINGS", [("synchronous", "OFF", 2)])
-    with pytest.raises(StorageError, match=r"does not take synchronous=OFF here \(it stays 0\)"):
+    with pytest.raises(StorageError, match=r"does not accept synchronous=OFF here \(it stays 0\)"):
         open_storage(tmp_path / "data", IDENTITY)
 
 

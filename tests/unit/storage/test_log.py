@@ -101,7 +101,7 @@ def test_a_log_compacted_away_continues_after_the_snapshot(
     snapshot(storage, 9, [b"state"])
     assert not storage.compact(9)
     storage.close()
-    with pytest.raises(ValueError, match="follow on"):
+    with pytest.raises(ValueError, match="cannot follow"):
         (storage := open_storage(tmp_path / "data", IDENTITY)).append([entry(11)], None)
     storage.append([entry(10)], None)
     assert reopened(storage, tmp_path) == Durable(HardState(1, 1, 9), meta(9), [entry(10)])

@@ -197,7 +197,7 @@ def test_a_database_that_is_not_whole_is_refused(
     edit(data_dir, statement)
     with pytest.raises(StorageError, match=message) as refusal:
         read_all(data_dir)
-    assert "add it anew with an empty data directory" in str(refusal.value)
+    assert "add it again with an empty data directory" in str(refusal.value)
     assert exists(data_dir)
 
 

@@ -65,7 +65,9 @@ def test_any_are_dropped_in_any_order_and_the_others_stay(opened: Database, seed
         assert_holds(opened, rows)
 
 
-@pytest.mark.parametrize(("limit", "value"), [("DELETING_BYTES", 1), ("DELETING_SECONDS", 0)])
+@pytest.mark.parametrize(
+    ("limit", "value"), [("DELETE_SLICE_BYTES", 1), ("DELETE_SLICE_SECONDS", 0)]
+)
 def test_a_slice_of_deletions_ends_by_bytes_and_by_time(opened, monkeypatch, limit, value):
     rows = [row(n, n + 1) for n in range(1, 10)]
     kept = kept_with(opened, rows)

@@ -100,9 +100,9 @@ def test_a_writer_is_of_no_use_after_its_end(
     writer = filled.begin_snapshot(meta(15))
     writer.write(b"state")
     end(writer)
-    with pytest.raises(ValueError, match="finished or given up"):
+    with pytest.raises(ValueError, match="finished or abandoned"):
         writer.write(b"more")
-    with pytest.raises(ValueError, match="finished or given up"):
+    with pytest.raises(ValueError, match="finished or abandoned"):
         writer.commit()
 
 

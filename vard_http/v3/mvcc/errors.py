@@ -1,7 +1,11 @@
-"""Errors as gRPC statuses: clients recognise them by their exact text (contract 1.4)."""
+"""This module defines the v3 API's errors as gRPC statuses.
+
+Clients recognize an error by its exact text, so the texts must not change (v3 contract 1.4).
+"""
 
 from typing import Final, NamedTuple
 
+# These are the gRPC status codes.
 CANCELED: Final = 1
 UNKNOWN: Final = 2
 INVALID_ARGUMENT: Final = 3
@@ -19,22 +23,22 @@ UNAUTHENTICATED: Final = 16
 
 
 class Status(NamedTuple):
-    """The code and the text of a gRPC status that refuses a request.
+    """Holds the code and the text of a gRPC status that rejects a request.
 
-    Constants are of this type, not exceptions: every `raise` of a shared exception lengthens its
-    traceback, which keeps the refused requests in memory for good.
+    The constants in this module are statuses and not exceptions, because every `raise` of a shared
+    exception extends its traceback, which would keep the rejected requests in memory forever.
     """
 
     code: int
     text: str
 
     def error(self) -> "StatusError":
-        """Return a new exception with this status."""
+        """Returns a new exception with this status."""
         return StatusError(self.code, self.text)
 
 
 class StatusError(Exception):
-    """A request was refused, with the code and the text of its gRPC status."""
+    """A request was rejected. The exception carries the code and the text of its gRPC status."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(code, text)
@@ -43,7 +47,7 @@ class StatusError(Exception):
 
     @property
     def status(self) -> Status:
-        """The code and the text, to be compared with the constants of this module."""
+        """Returns the code and the text, for comparison with the constants in this module."""
         return Status(self.code, self.text)
 
 
@@ -79,14 +83,14 @@ LEADER_CHANGED: Final = _etcd_status(UNAVAILABLE, "leader changed")
 TIMED_OUT: Final = _etcd_status(UNAVAILABLE, "request timed out")
 NOT_CAPABLE: Final = _etcd_status(UNAVAILABLE, "not capable")
 DEADLINE: Final = Status(UNKNOWN, "context deadline exceeded")
-"""What is told of a proposal that nobody led."""
+"""A proposal fails with this status if no leader accepted it in time."""
 REVISION_GONE: Final = _etcd_status(
     UNAVAILABLE, "the revision of this response is no longer stored"
 )
 NOT_FOR_LEARNERS: Final = _etcd_status(UNAVAILABLE, "rpc not supported for learner")
 
 USER_EMPTY: Final = _etcd_status(INVALID_ARGUMENT, "user name is empty")
-"""Also what is told to nobody, who would need to be somebody."""
+"""An anonymous client also gets this status for a request that needs a user."""
 USER_EXISTS: Final = _etcd_status(FAILED_PRECONDITION, "user name already exists")
 USER_NOT_FOUND: Final = _etcd_status(FAILED_PRECONDITION, "user name not found")
 ROLE_EMPTY: Final = _etcd_status(INVALID_ARGUMENT, "role name is empty")

@@ -1,4 +1,7 @@
-"""The messages of the services Cluster, Maintenance, Auth, Lock and Election (see messages.py)."""
+"""This module declares the messages of the Cluster, Maintenance, Auth, Lock and Election services.
+
+messages.py has the others. A message inherits from another only to share its fields.
+"""
 
 import enum
 from collections.abc import Sequence
@@ -77,13 +80,13 @@ class MoveLeaderRequest(Message):
 
 
 class StoredLease(Message):
-    """As etcd stores it."""
+    """Holds a lease in the form in which etcd stores it."""
 
     ID: Annotated[int, 1] = 0
     TTL: Annotated[int, 2] = 0
 
 
-# Auth. User and Role are how etcd stores them.
+# Auth. User and Role are the forms in which etcd stores users and roles.
 
 
 class UserAddOptions(Message):
@@ -108,11 +111,15 @@ class Role(Message):
     keyPermission: Annotated[Sequence[Permission], 2] = ()
 
 
-class _OfUser(Message):
+class _WithName(Message):
+    """This is the base class of the requests whose first field is `name`."""
+
     name: Annotated[str, 1] = ""
 
 
-class _OfRole(Message):
+class _WithRole(Message):
+    """This is the base class of the requests whose first field is `role`."""
+
     role: Annotated[str, 1] = ""
 
 
@@ -122,7 +129,7 @@ class AuthEnableRequest(Message): ...
 class AuthDisableRequest(Message): ...
 
 
-class AuthenticateRequest(_OfUser):
+class AuthenticateRequest(_WithName):
     password: Annotated[str, 2] = ""
 
 
@@ -130,20 +137,20 @@ class AuthenticateResponse(Headed):
     token: Annotated[str, 2] = ""
 
 
-class Session(_OfUser):
-    """How a log-in is told to all members; the password was right for this hash."""
+class Session(_WithName):
+    """Replicates a login to all members. The client's password matched `hashedPassword`."""
 
     token: Annotated[str, 2] = ""
     hashedPassword: Annotated[bytes, 3] = b""
 
 
-class AuthUserAddRequest(_OfUser):
+class AuthUserAddRequest(_WithName):
     password: Annotated[str, 2] = ""
     options: Annotated[UserAddOptions | None, 3] = None
     hashedPassword: Annotated[str, 4] = ""
 
 
-class AuthUserGetRequest(_OfUser): ...
+class AuthUserGetRequest(_WithName): ...
 
 
 class AuthUserGetResponse(Headed):
@@ -157,10 +164,10 @@ class AuthUserListResponse(Headed):
     users: Annotated[Sequence[str], 2] = ()
 
 
-class AuthUserDeleteRequest(_OfUser): ...
+class AuthUserDeleteRequest(_WithName): ...
 
 
-class AuthUserChangePasswordRequest(_OfUser):
+class AuthUserChangePasswordRequest(_WithName):
     password: Annotated[str, 2] = ""
     hashedPassword: Annotated[str, 3] = ""
 
@@ -170,14 +177,14 @@ class AuthUserGrantRoleRequest(Message):
     role: Annotated[str, 2] = ""
 
 
-class AuthUserRevokeRoleRequest(_OfUser):
+class AuthUserRevokeRoleRequest(_WithName):
     role: Annotated[str, 2] = ""
 
 
-class AuthRoleAddRequest(_OfUser): ...
+class AuthRoleAddRequest(_WithName): ...
 
 
-class AuthRoleGetRequest(_OfRole): ...
+class AuthRoleGetRequest(_WithRole): ...
 
 
 class AuthRoleGetResponse(Headed):
@@ -191,14 +198,14 @@ class AuthRoleListResponse(Headed):
     roles: Annotated[Sequence[str], 2] = ()
 
 
-class AuthRoleDeleteRequest(_OfRole): ...
+class AuthRoleDeleteRequest(_WithRole): ...
 
 
-class AuthRoleGrantPermissionRequest(_OfUser):
+class AuthRoleGrantPermissionRequest(_WithName):
     perm: Annotated[Permission | None, 2] = None
 
 
-class AuthRoleRevokePermissionRequest(_OfRole):
+class AuthRoleRevokePermissionRequest(_WithRole):
     key: Annotated[bytes, 2] = b""
     range_end: Annotated[bytes, 3] = b""
 

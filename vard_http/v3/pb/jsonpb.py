@@ -1,8 +1,11 @@
-"""Messages as JSON, in the form of etcd's gateway (contract 7.1, 7.2).
+"""This module converts messages to and from the JSON of etcd's gateway (v3 contract 7.1, 7.2).
 
-Members are known by their original name and in lowerCamelCase, others are ignored. 64-bit numbers
-are strings in answers and either in requests, bytes are base64, enums their names. What is refused
-is so in the words of Go's encoding/json, which reach the client.
+A field is accepted under its original name and in lowerCamelCase, and unknown fields are ignored.
+64-bit integers are strings in responses, and strings or numbers in requests. Bytes are base64, and
+enums are written by name.
+
+Clients see the parse errors, so their texts match those of Go's encoding/json. Emulating Go needs
+the hooks of the standard library's `json`, which is why it is used here.
 """
 
 import enum
@@ -31,6 +34,8 @@ from vard_http.v3.pb.protobuf import (
 _WHITESPACE: Final = re.compile(r"[ \t\r\n]*")
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _INTEGER: Final = re.compile(r"-?(0|[1-9][0-9]*)")
+_MAX_INTEGER_CHARACTERS: Final = 20
+"""No 64-bit integer is longer, so a longer number is rejected without converting it."""
 _LIMITS: Final = {
     "int64": (-(1 << 63), (1 << 63) - 1),
     "uint64": (0, (1 << 64) - 1),
@@ -41,10 +46,11 @@ _LIMITS: Final = {
 
 
 class _Number(str):
-    """A JSON number as it was written."""
+    """Holds a JSON number exactly as it was written."""
 
 
 def _reject_constant(name: str) -> NoReturn:
+    """Rejects NaN and Infinity, which Python accepts but JSON does not."""
     raise ValueError(name)
 
 
@@ -54,16 +60,16 @@ _decoder: Final = json.JSONDecoder(
 
 
 def skip_whitespace(text: str, start: int) -> int:
-    """Where the next value begins, or the text ends."""
+    """Returns the position of the next character that is not whitespace, or the end of the text."""
     match = _WHITESPACE.match(text, start)
     assert match is not None
     return match.end()
 
 
 def read_value(text: str, start: int = 0) -> tuple[object, int]:
-    """The JSON value that begins at `start`, behind spaces, and where it ends.
+    """Parses the JSON value at `start`, after any whitespace, and returns it with its end.
 
-    At the end of the text it is None. Raises GoJsonError.
+    The value is None at the end of the text. Raises GoJsonError.
     """
     start = skip_whitespace(text, start)
     if start == len(text):
@@ -79,10 +85,10 @@ M = TypeVar("M", bound=Message)
 
 
 def from_json(message: type[M], value: object, depth: int = MAX_DEPTH) -> M:
-    """The message that a JSON value says; null is the default one. Raises GoJsonError.
+    """Converts a parsed JSON value to a message. null is the default message. Raises GoJsonError.
 
-    Other members decode a request from its protobuf form in the log, and must get the same one.
-    So the limit of `depth` is the decoder's, and a oneof keeps only its last member.
+    Other members decode the request from its protobuf form in the log, and must get the same
+    message. So `depth` has the protobuf decoder's limit, and a oneof keeps only its last member.
     """
     if not depth:
         raise GoJsonError("exceeded max depth")
@@ -90,43 +96,54 @@ def from_json(message: type[M], value: object, depth: int = MAX_DEPTH) -> M:
         return message()
     if not isinstance(value, dict):
         raise _mismatch(value, "map[string]json.RawMessage")
-    known, places = _field_ranks(message)
-    # As in Go, the fields are read in their order, and the first name of each counts.
-    given = {places[name]: one for name, one in value.items() if name in places and one is not None}
+    declared, ranks = _field_ranks(message)
+    given = {
+        ranks[name]: item for name, item in value.items() if name in ranks and item is not None
+    }
     values: dict[str, Any] = {}
-    for place in sorted(given):
-        field, one = known[place >> 1], given[place]
+    # As in Go, fields are read in declaration order, and a field's lowerCamelCase name wins.
+    for rank in sorted(given):
+        field = declared[rank // 2]
+        item = given[rank]
         if field.name in values:
             continue
         if field.name in message.ONEOF:
-            values = {name: kept for name, kept in values.items() if name not in message.ONEOF}
+            values = {name: other for name, other in values.items() if name not in message.ONEOF}
         if not field.repeated:
-            values[field.name] = _read(field.kind, message, one, depth)
-        elif isinstance(one, list):
-            values[field.name] = [_read(field.kind, message, each, depth) for each in one]
+            values[field.name] = _read(field.kind, message, item, depth)
+        elif isinstance(item, list):
+            values[field.name] = [_read(field.kind, message, element, depth) for element in item]
         else:
-            raise _mismatch(one, "[]json.RawMessage")
+            raise _mismatch(item, "[]json.RawMessage")
     return message(**values)
 
 
 @functools.cache
 def _field_ranks(message: type[Message]) -> tuple[Sequence[Field], dict[str, int]]:
-    """The fields; and by their names twice their place, and one more for a second name."""
-    known, places = fields(message), {}
-    for place, field in enumerate(known):
+    """Returns a message's fields, and maps each accepted JSON name to its rank in reading order.
+
+    The field at index i has rank 2i under its lowerCamelCase name, and 2i + 1 under its original
+    name if that differs.
+    """
+    declared = fields(message)
+    ranks = {}
+    for index, field in enumerate(declared):
         first, *rest = field.name.split("_")
-        places[field.name] = 2 * place + 1
-        places[first + "".join(part[:1].upper() + part[1:] for part in rest)] = 2 * place
-    return known, places
+        camel_case = first + "".join(part[:1].upper() + part[1:] for part in rest)
+        ranks[field.name] = 2 * index + 1
+        ranks[camel_case] = 2 * index
+    return declared, ranks
 
 
 def _read(kind: Any, message: type[Message], value: object, depth: int) -> Any:
-    """One value of a field that `message` has."""
+    """Converts one JSON value for a field of `message` that has this kind."""
     if is_message(kind):
         return from_json(kind, value, depth - 1)
     if value is None:
-        return b"" if kind is bytes else "" if kind is str else 0
+        # null in an array is the zero value of the element type.
+        return kind() if kind in (bytes, str) else 0
     if type(value) is str and not value.isascii():
+        # Go replaces an unpaired surrogate with U+FFFD.
         value = _SURROGATE.sub("\ufffd", value)
     if kind is bytes:
         return _read_bytes(value)
@@ -140,24 +157,27 @@ def _read(kind: Any, message: type[Message], value: object, depth: int) -> Any:
 
 
 def _read_integer(value: object, kind: str, name: str = "") -> int:
-    """`name` is that of the Go type, if it is not `kind`."""
+    """Converts a JSON number or string to an integer. `name` overrides the Go type in errors."""
     if type(value) is str and kind != "uint8":
         if _INTEGER.fullmatch(value):
             value = _Number(value)
         else:
+            # Go parses the content of the string as JSON, so "null" is zero.
             value = decode_value(value, _decoder)
             if value is None:
                 return 0
     if not isinstance(value, _Number):
         raise _mismatch(value, kind)
-    least, most = _LIMITS[kind]
-    if len(value) > 20 or not _INTEGER.fullmatch(value) or not least <= int(value) <= most:
+    minimum, maximum = _LIMITS[kind]
+    is_integer = len(value) <= _MAX_INTEGER_CHARACTERS and _INTEGER.fullmatch(value)
+    if not is_integer or not minimum <= int(value) <= maximum:
         target = f"Go value of type {name or kind}"
         raise GoJsonError(f"json: cannot unmarshal number {value} into {target}")
     return int(value)
 
 
 def _read_enum(kind: enum.EnumType, message: type[Message], value: object) -> int:
+    """Converts the name or the number of an enum value."""
     name = f"etcdserverpb.{message.__name__}_{kind.__name__}"
     if type(value) is str:
         if value not in kind.__members__:
@@ -169,34 +189,37 @@ def _read_enum(kind: enum.EnumType, message: type[Message], value: object) -> in
 
 
 def _read_bytes(value: object) -> bytes:
+    """Converts a base64 string, or an array of byte values, which Go also accepts."""
     if isinstance(value, list):
-        return bytes(0 if one is None else _read_integer(one, "uint8") for one in value)
+        return bytes(0 if item is None else _read_integer(item, "uint8") for item in value)
     if type(value) is not str:
         raise _mismatch(value, "[]uint8")
     try:
         return a2b_base64(value, strict_mode=True)
     except ValueError:
+        # Go ignores line breaks in base64.
         text = value.replace("\r", "").replace("\n", "")
     try:
         return a2b_base64(text, strict_mode=True)
     except ValueError:
-        wrong = re.search(r"[^A-Za-z0-9+/]", text)
-        at = len(text) // 4 * 4 if wrong is None or wrong[0] == "=" else wrong.start()
-        raise GoJsonError(f"illegal base64 data at input byte {at}") from None
+        invalid = re.search(r"[^A-Za-z0-9+/]", text)
+        # For bad padding, Go reports the end of the last whole group of four characters.
+        position = len(text) // 4 * 4 if invalid is None or invalid[0] == "=" else invalid.start()
+        raise GoJsonError(f"illegal base64 data at input byte {position}") from None
 
 
 def _mismatch(value: object, kind: str) -> GoJsonError:
-    """For a value of a type that does not go into a Go variable of type `kind`."""
+    """Returns Go's error for a value that cannot be stored in a variable of type `kind`."""
     return type_mismatch(value, f"value of type {kind}")
 
 
 def to_json(message: Message) -> bytes:
-    """Compact JSON without what has its default value."""
+    """Encodes a message as compact JSON. Fields with default values are omitted."""
     parts = []
-    for name, start, optional, write in _writers(type(message)):
+    for name, prefix, optional, write in _writers(type(message)):
         value = getattr(message, name)
         if value or (optional and value is not None):
-            parts.append(start + write(value))
+            parts.append(prefix + write(value))
     return b"{%b}" % b",".join(parts)
 
 
@@ -205,6 +228,7 @@ _Write = Callable[[Any], bytes]
 
 @functools.cache
 def _writers(message: type[Message]) -> Sequence[tuple[str, bytes, bool, _Write]]:
+    """Returns each field's name, its JSON prefix, whether it is optional, and its value encoder."""
     return [
         (field.name, b'"%b":' % field.name.encode(), field.optional, _writer(field))
         for field in fields(message)
@@ -219,6 +243,7 @@ def _writer(field: Field) -> _Write:
 
 
 def _value_writer(kind: Any) -> _Write:
+    """Returns the function that encodes one value of this kind."""
     if isinstance(kind, Encoded):
         inner = kind.kind
         return lambda data: to_json(decode(inner, data))
@@ -235,4 +260,5 @@ def _value_writer(kind: Any) -> _Write:
         return lambda number: names.get(number) or b"%d" % number
     if kind == UINT32:
         return lambda number: b"%d" % number
+    # 64-bit integers are quoted, because JavaScript numbers cannot hold them.
     return lambda number: b'"%d"' % number

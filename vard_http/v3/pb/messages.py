@@ -1,7 +1,10 @@
-"""The messages of etcd's v3 API (contract 2.2): one class each, in the order of their fields.
+"""This module declares the messages of etcd's v3 API, one class each (v3 contract 2.2).
 
-Names are etcd's own. A KeyValue travels encoded wherever it is an answer: it is encoded once, when
-it is written.
+It covers the KV, Watch and Lease services, and member lists, status, alarms and health checks.
+administration.py has the rest. Class and field names are etcd's own and appear in JSON and in error
+texts. protobuf.py explains the annotations.
+
+Responses hold each KeyValue as encoded bytes, because it is encoded only once, when it is written.
 """
 
 import enum
@@ -77,7 +80,7 @@ class ResponseHeader(Message):
 
 
 class Headed(Message):
-    """An answer; many have no more than this."""
+    """This is the base class of all responses with a header. Many responses have no other field."""
 
     header: Annotated[ResponseHeader | None, 1] = None
 
@@ -219,7 +222,7 @@ class WatchCancelRequest(Message):
 
 
 class WatchProgressRequest(Message):
-    """Asks how far a stream has come."""
+    """Requests the revision up to which all watchers of the stream have received their events."""
 
 
 class WatchRequest(Message):
@@ -282,7 +285,7 @@ class LeaseTimeToLiveResponse(Headed):
 
 
 class LeaseLeasesRequest(Message):
-    """Asks for all leases."""
+    """Requests the IDs of all leases."""
 
 
 class LeaseStatus(Message):
@@ -310,7 +313,7 @@ class MemberListResponse(Headed):
 
 
 class StatusRequest(Message):
-    """Asks a member how it is."""
+    """Requests a member's status."""
 
 
 class StatusResponse(Headed):

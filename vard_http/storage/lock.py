@@ -1,0 +1,37 @@
+"""This module locks a data directory, so that only one process uses it at a time."""
+
+import fcntl
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from vard_http.storage.errors import StorageError
+
+_MAX_PID_BYTES = 32
+
+
+class DirectoryLock:
+    """Holds an flock(2) on the file `LOCK` in a data directory, and writes its process ID there.
+
+    The kernel releases the lock when the process ends, so a file left by a crash locks nothing.
+    """
+
+    def __init__(self, data_dir: Path) -> None:
+        """Takes the lock. Raises StorageError if it is held, even by this process."""
+        self._fd = os.open(data_dir / "LOCK", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            holder = os.pread(self._fd, _MAX_PID_BYTES, 0).decode("ascii", "replace").strip()
+            os.close(self._fd)
+            raise StorageError(
+                f"data directory {data_dir} is in use by process {holder or '(unknown)'}; "
+                "stop it first, or give this member a data directory of its own"
+            ) from None
+        # The process ID is only for the message above, so a full disk must not prevent the start.
+        with suppress(OSError):
+            os.ftruncate(self._fd, 0)
+            os.pwrite(self._fd, f"{os.getpid()}\n".encode(), 0)
+
+    def release(self) -> None:
+        os.close(self._fd)
