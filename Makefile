@@ -160,8 +160,8 @@ test-rest: test-e2e
 
 screenshots: $(VENV)/.dev
 	@command -v chromium >/dev/null || $(call debian,chromium)
-	@$(BIN)/python -m tests.ui.screenshots
-	@$(BIN)/python -m tests.ui.jobs
+	@$(BIN)/python -m scripts.screenshots
+	@$(BIN)/python -m scripts.ui_walkthroughs
 	@$(BIN)/python -m tests.ctl.jobs
 	@$(BIN)/python -m loadtest.picture
 

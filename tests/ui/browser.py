@@ -1,4 +1,4 @@
-"""A real browser: Debian's Chromium without a window, and what it complained of."""
+"""This module starts a headless Chromium and fails a test on console errors or CSP violations."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ FLAGS: Final = (
 )
 TIMEOUT_MS: Final = 1000 * PATIENCE
 
-# What the browser itself says of members that are dead and of refused writes, which are meant here.
-_EXPECTED: Final = "Failed to load resource"
+# Chromium logs this for dead members and rejected writes, which the tests cause on purpose.
+_IGNORED_MESSAGE: Final = "Failed to load resource"
 
-_WATCH_POLICY: Final = """
+_RECORD_CSP_VIOLATIONS: Final = """
 window.violations = [];
 document.addEventListener("securitypolicyviolation",
     (event) => window.violations.push(event.violatedDirective + " " + event.blockedURI));
@@ -36,18 +36,18 @@ document.addEventListener("securitypolicyviolation",
 
 
 def chromium_path() -> str:
-    """Where Chromium is; without one the test is skipped, but fails in CI."""
+    """Returns the path of Chromium. Without one the test is skipped, or fails in CI."""
     path = shutil.which("chromium")
     if path is None and os.environ.get("CI"):
-        pytest.fail("The tests of the page need Debian's chromium.")
+        pytest.fail("The browser tests need Debian's chromium.")
     if path is None:
-        pytest.skip("chromium is not installed: the page is not tried in a browser")
+        pytest.skip("chromium is not installed: skipping the browser tests")
     return path
 
 
 @contextlib.contextmanager
 def running_browser() -> Iterator[Browser]:
-    """A browser with nothing open."""
+    """Launches a browser without any open page."""
     path = chromium_path()
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=path, args=list(FLAGS))
@@ -57,32 +57,34 @@ def running_browser() -> Iterator[Browser]:
 
 @contextlib.contextmanager
 def open_page(browser: Browser, url: str, path: str = "/ui", **context: Any) -> Iterator[Page]:
-    """The page at `url`, which at its end must have broken no rule of its policy, nor thrown."""
-    with contextlib.closing(browser.new_context(**context)) as fresh:
-        fresh.set_default_timeout(TIMEOUT_MS)
-        page = fresh.new_page()
-        page.add_init_script(_WATCH_POLICY)
-        complaints: list[str] = []
+    """Opens the UI at `url`. On exit it asserts that there was no CSP violation or script error."""
+    with contextlib.closing(browser.new_context(**context)) as browser_context:
+        browser_context.set_default_timeout(TIMEOUT_MS)
+        page = browser_context.new_page()
+        page.add_init_script(_RECORD_CSP_VIOLATIONS)
+        errors: list[str] = []
 
-        def note(said: ConsoleMessage) -> None:
-            if said.type in ("error", "warning") and not said.text.startswith(_EXPECTED):
-                complaints.append(said.text)
+        def on_console(message: ConsoleMessage) -> None:
+            if message.type in ("error", "warning") and not message.text.startswith(
+                _IGNORED_MESSAGE
+            ):
+                errors.append(message.text)
 
-        page.on("console", note)
-        page.on("pageerror", lambda error: complaints.append(str(error)))
+        page.on("console", on_console)
+        page.on("pageerror", lambda error: errors.append(str(error)))
         page.goto(url + path)
         yield page
         assert page.evaluate("window.violations") == []
-        assert not complaints, complaints
+        assert not errors, errors
 
 
 def failed_checks(page: Page) -> Locator:
-    """What is found wrong, by the name of the check, but for what a busy machine may fail in."""
+    """Returns the failed health checks, except those that a busy machine can cause."""
     return page.locator(".findings .pill").filter(has_not_text=re.compile("^(clock|disk|term)$"))
 
 
 def expect_healthy(page: Page) -> None:
-    """Wait until the members have been checked and nothing is wrong with them."""
+    """Waits until the health checks have run and none has failed."""
     checked = re.compile("^(healthy|warnings|not healthy)$")
     expect(page.locator("#state")).to_have_text(checked, timeout=TIMEOUT_MS)
     expect(failed_checks(page)).to_have_count(0, timeout=TIMEOUT_MS)

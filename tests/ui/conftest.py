@@ -1,4 +1,4 @@
-"""Three real members for all tests of the page, and a browser for each module."""
+"""These fixtures provide one shared three-member cluster, and a browser for each test module."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ expect.set_options(timeout=TIMEOUT_MS)
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    """For one module alone: while it is there no test may have an event loop of its own."""
+    """Is module-scoped, because Playwright's event loop would break the async tests of others."""
     with running_browser() as running:
         yield running
 
 
 @pytest.fixture(scope="package")
 def cluster() -> Iterator[Cluster]:
-    """Who stops members starts them again."""
+    """Is shared by all tests, so a test that stops a member must restart it."""
     with running_cluster("vard", 3) as running:
         yield running
 
 
 @pytest.fixture
 def page(cluster: Cluster, browser: Browser) -> Iterator[Page]:
-    """The page of a follower, which shows the others by their own word."""
+    """Opens the UI on a follower, so that the leader's data comes from another member."""
     with open_page(browser, cluster.followers()[0].endpoint.client_url) as page:
         yield page

@@ -1,61 +1,63 @@
-"""What people want of a cluster, clicked by somebody who has read nothing: no shortcut, no link.
+"""This module has walkthroughs of common tasks in the web UI, as a first-time user would do them.
 
-Each job yields what has just been done, once the page shows it. `python -m tests.ui.jobs` makes
-docs/images/page-*.png of that, pictures that move.
+They use only clicks, without shortcuts or deep links. Each yields the page and a caption after
+every step. test_jobs.py runs them as tests, and scripts/ui_walkthroughs.py records them.
 """
 
 from __future__ import annotations
 
 import contextlib
-import io
 import re
 from collections.abc import Iterator
 from typing import Final
 
-from PIL import Image, ImageDraw
 from playwright.sync_api import Browser, Page, expect
 
-from tests.ctl.jobs import IMAGES, shop
-from tests.harness.cluster import Cluster, running_cluster
+from tests.ctl.jobs import shop
+from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
-from tests.ui.browser import TIMEOUT_MS, expect_healthy, open_page, running_browser
+from tests.ui.browser import expect_healthy, open_page
 from tests.ui.steps import edit, node, value
 
 KEY: Final = "/shop/web/timeout"
-WIDTH, HEIGHT, CAPTION = 1100, 640, 48
-STEP_MS: Final = 3000
+WIDTH_PX: Final = 1100
+HEIGHT_PX: Final = 640
 
 Steps = Iterator[tuple[Page, str]]
 
 
 @contextlib.contextmanager
-def visited(browser: Browser, server: Server) -> Iterator[Page]:
-    """What the address of a member leads to."""
+def visit(browser: Browser, server: Server) -> Iterator[Page]:
+    """Opens a member's root URL, which redirects to the UI."""
     url = server.endpoint.client_url
-    with open_page(browser, url, path="/", viewport={"width": WIDTH, "height": HEIGHT}) as page:
+    with open_page(
+        browser, url, path="/", viewport={"width": WIDTH_PX, "height": HEIGHT_PX}
+    ) as page:
         yield page
 
 
-def well(browser: Browser, cluster: Cluster) -> Steps:
-    served, lost = cluster.followers()
-    with visited(browser, served) as page:
+def check_health(browser: Browser, cluster: Cluster) -> Steps:
+    """Kills a follower, checks that the UI names it and gives advice, and restarts it."""
+    served, victim = cluster.followers()
+    with visit(browser, served) as page:
         expect_healthy(page)
         yield page, "Open the address of any member"
-        lost.kill()
+        victim.kill()
         try:
             findings = page.locator(".findings")
             expect(page.locator("#state")).to_have_text("not healthy")
-            expect(findings).to_contain_text(f"{lost.endpoint.name}: unreachable")
+            expect(findings).to_contain_text(f"{victim.endpoint.name}: unreachable")
             expect(findings).to_contain_text("the next loss stops all writes")
             expect(findings).to_contain_text("Start it, or look at its process")
             yield page, "A member has died: Health says which, what that means, and what to do"
         finally:
-            lost.start()
+            victim.start()
         expect_healthy(page)
         yield page, "It was started again"
 
 
-def find(page: Page) -> Steps:
+def find_key(page: Page) -> Steps:
+    """Signs in, searches for a key and opens it."""
     page.get_by_role("button", name="Sign in").click()
     page.get_by_label("User", exact=True).fill("ann")
     page.get_by_label("Password").fill("pw")
@@ -68,9 +70,10 @@ def find(page: Page) -> Steps:
     expect(page.get_by_label("Value", exact=True)).to_have_value("5")
 
 
-def change(browser: Browser) -> Steps:
-    with shop() as (server, _), visited(browser, server) as page:
-        yield from find(page)
+def change_value(browser: Browser) -> Steps:
+    """Finds a key, edits its value and saves it."""
+    with shop() as (server, _), visit(browser, server) as page:
+        yield from find_key(page)
         expect(page.get_by_label("Value", exact=True)).not_to_be_editable()
         yield page, "A click only shows the value"
         edit(page, "45")
@@ -84,9 +87,10 @@ def change(browser: Browser) -> Steps:
         yield page, "Save writes it, unless somebody else has changed it meanwhile"
 
 
-def who(browser: Browser) -> Steps:
-    with shop() as (server, _), visited(browser, server) as page:
-        yield from find(page)
+def undo_change(browser: Browser) -> Steps:
+    """Finds the author of a change in the history and undoes the change."""
+    with shop() as (server, _), visit(browser, server) as page:
+        yield from find_key(page)
         changes = page.get_by_role("list", name="History").get_by_role("listitem")
         expect(changes).to_contain_text(["bob@", "ann@"])
         yield page, "History says who changed it, and when"
@@ -97,24 +101,3 @@ def who(browser: Browser) -> Steps:
         expect(changes).to_contain_text(["ann@", "bob@", "ann@"])
         assert value(server, KEY) == "30"
         yield page, "Undo brings the old value back, and is in the history, too"
-
-
-def record(name: str, steps: Steps) -> None:
-    frames = []
-    for number, (page, caption) in enumerate(steps, 1):
-        page.wait_for_timeout(1200)  # until the figures have followed
-        frame = Image.new("RGB", (WIDTH, CAPTION + HEIGHT), "#1b1f26")
-        frame.paste(Image.open(io.BytesIO(page.screenshot())), (0, CAPTION))
-        ImageDraw.Draw(frame).text((16, 11), f"{number}. {caption}", font_size=22)
-        frames.append(frame)
-    first, *rest = frames
-    first.save(IMAGES / f"page-{name}.png", save_all=True, append_images=rest, duration=STEP_MS)
-
-
-if __name__ == "__main__":
-    expect.set_options(timeout=TIMEOUT_MS)
-    with running_browser() as running:
-        record("change", change(running))
-        record("who", who(running))
-        with running_cluster("vard", 3) as three:
-            record("well", well(running, three))

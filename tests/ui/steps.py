@@ -1,4 +1,4 @@
-"""What the tests of the page do again and again, in it and beside it."""
+"""This module has the steps that the UI tests share, both in the browser and through the APIs."""
 
 from __future__ import annotations
 
@@ -23,29 +23,30 @@ WRITERS = 32
 
 
 def put(server: Server, key: str, value: str, query: str = "") -> None:
+    """Sets a v2 key."""
     with server.connect() as connection:
         body = urlencode({"value": value}).encode()
         target = f"/v2/keys{quote(key)}?{query}"
-        answer = connection.request("PUT", target, {"Content-Type": FORM}, body)
-    assert answer.status in (200, 201), answer.body
+        response = connection.request("PUT", target, {"Content-Type": FORM}, body)
+    assert response.status in (200, 201), response.body
 
 
 def fill(server: Server, count: int) -> None:
-    """Put `count` keys into /many, on many connections, so that writes share a turn."""
+    """Puts `count` keys into /many, on many connections so that the writes are batched."""
 
-    def some(first: int) -> None:
+    def write_share(first: int) -> None:
         with server.connect() as connection:
             for number in range(first, count, WRITERS):
                 target = f"/v2/keys/many/key{number:04d}"
                 connection.request("PUT", target, {"Content-Type": FORM}, b"value=1")
 
     with ThreadPoolExecutor(WRITERS) as pool:
-        list(pool.map(some, range(WRITERS)))
+        list(pool.map(write_share, range(WRITERS)))
 
 
 @contextlib.contextmanager
 def writing(server: Server, keys: Sequence[str]) -> Iterator[None]:
-    """Some 50 writes a second by somebody else, of growing numbers, until the end of the block."""
+    """Writes increasing numbers to `keys`, about 50 times a second, during the block."""
     stop = threading.Event()
 
     def write() -> None:
@@ -66,25 +67,26 @@ def writing(server: Server, keys: Sequence[str]) -> Iterator[None]:
 
 
 def value(server: Server, key: str) -> str | None:
+    """Returns the value of a v2 key by a quorum read, or None if it does not exist."""
     with server.connect() as connection:
-        answer = connection.request("GET", f"/v2/keys{quote(key)}?quorum=true")
-    node = json.loads(answer.body).get("node")
+        response = connection.request("GET", f"/v2/keys{quote(key)}?quorum=true")
+    node = json.loads(response.body).get("node")
     return node["value"] if node else None
 
 
 def row(page: Page, name: str) -> Locator:
-    """The member's row of the table."""
+    """Returns a member's row in the member table."""
     return page.locator(".members tbody tr").filter(has=page.get_by_text(name, exact=True))
 
 
 def node(page: Page, name: str) -> Locator:
-    """The tree's row of a key."""
+    """Returns a key's row in the tree."""
     exactly = re.compile(f"^{re.escape(name)}$")
     return page.get_by_role("treeitem").filter(has=page.locator(".name", has_text=exactly))
 
 
 def open_key(page: Page, key: str) -> Locator:
-    """Go to a key; its value's field."""
+    """Opens a v2 key and returns its value field."""
     page.keyboard.press("/")
     page.keyboard.type(key)
     page.keyboard.press("Enter")
@@ -93,7 +95,7 @@ def open_key(page: Page, key: str) -> Locator:
 
 
 def edit(view: Page | Locator, text: str) -> Locator:
-    """Put `text` in the place of the value that is shown, without saving it; its field."""
+    """Replaces the shown value with `text` without saving it, and returns the value field."""
     view.get_by_role("button", name="Edit", exact=True).click()
     field = view.get_by_label("Value", exact=True)
     field.fill(text)
@@ -101,32 +103,34 @@ def edit(view: Page | Locator, text: str) -> Locator:
 
 
 def open_events(page: Page) -> None:
-    """Go to the events; from now on all are shown."""
+    """Opens the Events view and waits until it receives events."""
     page.keyboard.press("3")
     count = page.get_by_role("status").filter(has_text=re.compile(r"^[\d,]+ events?$"))
     expect(count).to_be_visible()
 
 
 def call_v3(server: Server, name: str, body: dict[str, Any], token: str = "") -> Any:
-    """What /v3/NAME answers; bytes of the request are sent in base64."""
-    sent = {"Authorization": token} if token else {}
+    """Calls /v3/NAME and returns the parsed response. Bytes in `body` are sent as base64."""
+    headers = {"Authorization": token} if token else {}
     with server.connect() as connection:
-        answer = connection.request("POST", f"/v3/{name}", sent, msgspec.json.encode(body))
-    assert answer.status == 200, answer.body
-    return json.loads(answer.body)
+        response = connection.request("POST", f"/v3/{name}", headers, msgspec.json.encode(body))
+    assert response.status == 200, response.body
+    return json.loads(response.body)
 
 
 def put_v3(server: Server, key: bytes, value: bytes, **more: Any) -> None:
+    """Puts a v3 key. `more` has further fields of the request."""
     call_v3(server, "kv/put", {"key": key, "value": value, **more})
 
 
 def value_v3(server: Server, key: bytes) -> bytes | None:
-    found = call_v3(server, "kv/range", {"key": key}).get("kvs")
-    return base64.b64decode(found[0].get("value", "")) if found else None
+    """Returns the value of a v3 key, or None if it does not exist."""
+    kvs = call_v3(server, "kv/range", {"key": key}).get("kvs")
+    return base64.b64decode(kvs[0].get("value", "")) if kvs else None
 
 
 def fill_v3(server: Server, prefix: bytes, count: int) -> None:
-    """Put `count` keys that begin with `prefix`, a hundred a transaction."""
+    """Puts `count` keys that begin with `prefix`, 100 per transaction."""
     for first in range(0, count, 100):
         puts = [
             {"request_put": {"key": b"%b%06d" % (prefix, number)}}
@@ -136,7 +140,7 @@ def fill_v3(server: Server, prefix: bytes, count: int) -> None:
 
 
 def open_v3(page: Page, key: str) -> Locator:
-    """Go to a key of v3; the view of these keys."""
+    """Opens a v3 key and returns the v3 Keys view."""
     page.keyboard.press("2")
     page.get_by_role("button", name="v3", exact=True).click()
     view = page.locator("#keys-v3")

@@ -1,8 +1,9 @@
-"""What the page says while links break and leaders die, in a real browser."""
+"""These browser tests check what the web UI shows during partitions and elections."""
 
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -23,7 +24,7 @@ RECORD_STATES = """() => {
 
 @pytest.fixture(scope="module")
 def dev(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Dev]:
-    with running(tmp_path_factory.mktemp("troubles"), ["--nodes", "3"], FLAGS) as dev:
+    with running(tmp_path_factory.mktemp("faults"), ["--nodes", "3"], FLAGS) as dev:
         yield dev
 
 
@@ -32,7 +33,7 @@ def urls(dev: Dev) -> dict[int, str]:
     return {node: url for node, (url, _) in dev.members().items()}
 
 
-def test_a_partitioned_member_is_not_healthy_though_it_answers(
+def test_a_partitioned_member_is_unhealthy_although_it_responds(
     dev: Dev, urls: dict[int, str], browser: Browser
 ) -> None:
     leader = dev.leader()
@@ -48,7 +49,7 @@ def test_a_partitioned_member_is_not_healthy_though_it_answers(
         expect_healthy(page)
 
 
-def test_an_election_is_seen_and_gaps_of_the_browser_are_none_of_the_clusters(
+def test_an_election_is_shown_and_browser_downtime_is_not_counted_as_leaderless(
     dev: Dev, urls: dict[int, str], browser: Browser
 ) -> None:
     leader = dev.leader()
@@ -56,9 +57,10 @@ def test_an_election_is_seen_and_gaps_of_the_browser_are_none_of_the_clusters(
     with open_page(browser, urls[served]) as page:
         expect_healthy(page)
         page.context.set_offline(True)
-        expect(page.locator("#state")).to_have_text("no member answers")
-        page.wait_for_timeout(6000)  # longer than any election takes here
+        expect(page.locator("#state")).to_have_text("no member responds")
+        page.wait_for_timeout(6000)  # an outage that is longer than a typical election
         page.context.set_offline(False)
+        back_online = time.monotonic()
         expect_healthy(page)
         page.evaluate(RECORD_STATES)
         dev.send("kill leader")
@@ -68,5 +70,6 @@ def test_an_election_is_seen_and_gaps_of_the_browser_are_none_of_the_clusters(
         )
         pause = re.search(r"after ([\d.]+) s", latest.inner_text())
         assert pause is not None
-        assert 1 < float(pause[1]) < 5
+        # The cluster had a leader after the browser's outage, so the pause cannot include it.
+        assert 1 < float(pause[1]) < time.monotonic() - back_online
         assert "no leader" in page.evaluate("window.states")

@@ -1,4 +1,4 @@
-"""What people come for, clicked in Chromium; what each step has to show is in tests/ui/jobs.py."""
+"""These browser tests run the walkthroughs of tests/ui/jobs.py and a point-in-time restore."""
 
 from __future__ import annotations
 
@@ -13,20 +13,22 @@ from tests.ui.steps import open_key, put, put_v3, value, value_v3
 from vard_http.client import Client, v3
 
 
-def test_a_dead_member_is_named_with_what_to_do(browser: Browser, cluster: Cluster) -> None:
-    list(jobs.well(browser, cluster))
+def test_a_dead_member_is_reported_with_advice(browser: Browser, cluster: Cluster) -> None:
+    list(jobs.check_health(browser, cluster))
 
 
-def test_one_setting_is_found_and_changed(browser: Browser) -> None:
-    list(jobs.change(browser))
+def test_a_key_is_found_and_changed(browser: Browser) -> None:
+    list(jobs.change_value(browser))
 
 
-def test_who_changed_it_is_told_and_the_old_value_put_back(browser: Browser) -> None:
-    list(jobs.who(browser))
+def test_the_history_shows_the_author_and_undoes_a_change(browser: Browser) -> None:
+    list(jobs.undo_change(browser))
 
 
 @pytest.mark.parametrize("api", [2, 3])
-def test_a_directory_is_put_back_as_it_was(cluster: Cluster, page: Page, api: int) -> None:
+def test_a_directory_is_restored_to_an_earlier_index(
+    cluster: Cluster, page: Page, api: int
+) -> None:
     server = cluster.leader()
 
     def write(name: str, text: str) -> None:
@@ -37,9 +39,12 @@ def test_a_directory_is_put_back_as_it_was(cluster: Cluster, page: Page, api: in
 
     for name in ("größe", "gone", "same"):
         write(name, "old")
-    with Client(server.endpoint.client_url) as two, v3.Client(two.endpoints) as three:
-        then = two.get("/").etcd_index if api == 2 else three.range("/then/").revision
-        (two.delete if api == 2 else three.delete)("/then/gone")
+    with (
+        Client(server.endpoint.client_url) as v2_client,
+        v3.Client(v2_client.endpoints) as v3_client,
+    ):
+        then = v2_client.get("/").etcd_index if api == 2 else v3_client.range("/then/").revision
+        (v2_client.delete if api == 2 else v3_client.delete)("/then/gone")
     for name in ("größe", "new"):
         write(name, "new")
     if api == 2:
@@ -51,10 +56,10 @@ def test_a_directory_is_put_back_as_it_was(cluster: Cluster, page: Page, api: in
         expect(page.locator("#keys-v3 h2.path")).to_contain_text("/then/")
     page.get_by_role("button", name="As it was").click()
     dialog = page.get_by_role("dialog")
-    for moment, told in (("2999-01-01 12:00", "Nothing has changed"), (str(then), "3 keys")):
+    for moment, expected in (("2999-01-01 12:00", "Nothing has changed"), (str(then), "3 keys")):
         dialog.get_by_label("At a time").fill(moment)
         dialog.get_by_role("button", name="Show").click()
-        expect(dialog).to_contain_text(told)
+        expect(dialog).to_contain_text(expected)
     expect(dialog.get_by_label("Difference")).to_contain_text(re.compile(r"\+ /then/größe\s+old"))
     dialog.get_by_role("button", name="Put all of it back").click()
     expect(dialog).to_have_count(0)

@@ -1,10 +1,11 @@
-"""The views of keys and events in a real browser, while others write."""
+"""These browser tests check the Keys and Events views for v2 while other clients write."""
 
 from __future__ import annotations
 
 import json
 import re
 
+import pytest
 from playwright.sync_api import Page, expect
 
 from tests.harness.cluster import Cluster
@@ -15,6 +16,12 @@ RECORD_TEXTS = """(element) => {
     new MutationObserver(() => window.texts.push(element.textContent))
         .observe(element, { childList: true, characterData: true, subtree: true });
 }"""
+
+
+@pytest.fixture(scope="module")
+def many_keys(cluster: Cluster) -> None:
+    """Fills /many with 3000 keys, once for all tests that need a large directory."""
+    fill(cluster.leader(), 3000)
 
 
 def test_a_conflict_is_shown_and_nothing_is_lost(cluster: Cluster, page: Page) -> None:
@@ -33,7 +40,7 @@ def test_a_conflict_is_shown_and_nothing_is_lost(cluster: Cluster, page: Page) -
     assert value(server, "/conflict") == "mine"
 
 
-def test_an_edit_of_a_deleted_key_is_kept(cluster: Cluster, page: Page) -> None:
+def test_an_edit_survives_the_deletion_of_its_key(cluster: Cluster, page: Page) -> None:
     server = cluster.servers[0]
     put(server, "/fleeting", "1")
     open_key(page, "/fleeting")
@@ -47,7 +54,7 @@ def test_an_edit_of_a_deleted_key_is_kept(cluster: Cluster, page: Page) -> None:
     assert value(server, "/fleeting") == "2"
 
 
-def test_changes_of_others_appear_at_once(cluster: Cluster, page: Page) -> None:
+def test_changes_by_other_clients_appear_live(cluster: Cluster, page: Page) -> None:
     server = cluster.servers[1]
     put(server, "/live/a", "before")
     field = open_key(page, "/live/a")
@@ -70,12 +77,12 @@ def test_no_click_is_lost_while_others_write(cluster: Cluster, page: Page) -> No
         for name in ("other", "one") * 5:
             node(page, name).hover(position={"x": 40, "y": 10})
             page.mouse.down()
-            page.wait_for_timeout(100)
+            page.wait_for_timeout(100)  # hold the button while rows are redrawn
             page.mouse.up()
             expect(page.locator("h2.path")).to_have_text(f"/pressed/{name}")
 
 
-def test_giving_up_in_a_conflict_shows_what_the_cluster_has(cluster: Cluster, page: Page) -> None:
+def test_cancelling_in_a_conflict_shows_the_stored_value(cluster: Cluster, page: Page) -> None:
     put(cluster.servers[0], "/given-up", "first")
     field = open_key(page, "/given-up")
     expect(field).to_have_value("first")
@@ -87,14 +94,14 @@ def test_giving_up_in_a_conflict_shows_what_the_cluster_has(cluster: Cluster, pa
     expect(page.locator(".conflict")).to_be_hidden()
 
 
-def test_a_ttl_counts_down_to_the_end(cluster: Cluster, page: Page) -> None:
+def test_a_ttl_counts_down_until_the_key_expires(cluster: Cluster, page: Page) -> None:
     put(cluster.servers[0], "/short", "x")
     open_key(page, "/short")
     page.get_by_role("timer").evaluate(RECORD_TEXTS)
     put(cluster.servers[0], "/short", "y", "ttl=5")
     expect(page.locator(".conflict")).to_contain_text("expired")
     expect(node(page, "short")).to_have_count(0)
-    left = re.findall(r"(\d+) s more", "\n".join(page.evaluate("window.texts")))
+    left = re.findall(r"in (\d+) s", "\n".join(page.evaluate("window.texts")))
     assert len(set(left)) > 1
     assert left == sorted(left, reverse=True)
 
@@ -111,7 +118,7 @@ def test_saving_keeps_the_ttl(cluster: Cluster, page: Page) -> None:
     assert 500 < saved["ttl"] <= 600
 
 
-def test_keys_are_made_and_deleted(cluster: Cluster, page: Page) -> None:
+def test_keys_are_created_and_deleted(cluster: Cluster, page: Page) -> None:
     server = cluster.servers[0]
     page.keyboard.press("n")
     page.get_by_label("Key", exact=True).fill("/made/by hand?&#")
@@ -136,7 +143,7 @@ def test_a_new_key_overwrites_nothing(cluster: Cluster, page: Page) -> None:
 
 
 def test_a_key_is_edited_with_the_keyboard_alone(cluster: Cluster, page: Page) -> None:
-    put(cluster.servers[0], "/_alone", "")  # hidden: no row between those that are counted on
+    put(cluster.servers[0], "/_alone", "")  # a hidden key must not add a row
     put(cluster.servers[0], "/00/key", "old")
     page.keyboard.press("2")
     expect(node(page, "00")).to_be_visible()
@@ -169,8 +176,8 @@ def test_markup_in_keys_and_values_stays_text(cluster: Cluster, page: Page) -> N
     assert page.locator("img[onerror], main script").count() == 0
 
 
-def test_a_directory_of_thousands_stays_usable(cluster: Cluster, page: Page) -> None:
-    fill(cluster.leader(), 3000)
+@pytest.mark.usefixtures("many_keys")
+def test_a_directory_with_thousands_of_keys_stays_usable(page: Page) -> None:
     page.keyboard.press("2")
     node(page, "many").click()
     expect(node(page, "key0000")).to_be_visible()
@@ -185,8 +192,8 @@ def test_a_directory_of_thousands_stays_usable(cluster: Cluster, page: Page) -> 
     expect(node(page, "/many/key1700")).to_be_visible()
 
 
+@pytest.mark.usefixtures("many_keys")
 def test_a_link_scrolls_to_its_key(cluster: Cluster, page: Page) -> None:
-    fill(cluster.leader(), 3000)
     open_events(page)
     put(cluster.servers[0], "/many/key2500", "linked")
     page.get_by_role("link", name="/many/key2500").first.click()
@@ -194,18 +201,18 @@ def test_a_link_scrolls_to_its_key(cluster: Cluster, page: Page) -> None:
     expect(node(page, "key2500")).to_be_in_viewport()
 
 
-def test_what_happens_while_a_directory_is_read_is_neither_lost_nor_misplaced(page: Page) -> None:
+def test_events_during_a_directory_load_are_applied_in_order(page: Page) -> None:
     keys = page.evaluate("""async () => {
         const { Tree } = await import("/ui/tree.js");
         const event = (action, key, modifiedIndex) =>
             ({ action, node: { key, value: "", modifiedIndex } });
-        let answer;
-        const tree = new Tree(() => new Promise((resolve) => { answer = resolve; }));
+        let respond;
+        const tree = new Tree(() => new Promise((resolve) => { respond = resolve; }));
         const loaded = tree.load("/");
         tree.apply(event("set", "/z", 11));
         tree.apply(event("delete", "/b", 12));
         const nodes = ["/a", "/b", "/c"].map((key) => ({ key, value: "", modifiedIndex: 5 }));
-        answer({ ok: true, value: { index: 10, count: 3, more: false, node: null, nodes } });
+        respond({ ok: true, value: { index: 10, count: 3, more: false, node: null, nodes } });
         await loaded;
         tree.apply(event("set", "/aa", 13));
         return tree.rows().map((row) => row.key);
@@ -213,7 +220,7 @@ def test_what_happens_while_a_directory_is_read_is_neither_lost_nor_misplaced(pa
     assert keys == ["/a", "/aa", "/c", "/z"]
 
 
-def test_events_can_be_filtered_and_held(cluster: Cluster, page: Page) -> None:
+def test_events_can_be_filtered_and_paused(cluster: Cluster, page: Page) -> None:
     page.keyboard.press("3")
     events = page.locator(".events tbody tr")
     expect(page.get_by_role("status").filter(has_text="0 events")).to_be_visible()
@@ -230,7 +237,7 @@ def test_events_can_be_filtered_and_held(cluster: Cluster, page: Page) -> None:
     expect(events).to_have_count(2)
 
 
-def test_events_below_a_key_leave_the_view_of_keys_alone(cluster: Cluster, page: Page) -> None:
+def test_the_event_filter_does_not_affect_the_keys_view(cluster: Cluster, page: Page) -> None:
     put(cluster.servers[0], "/hosts/a", "1")
     field = open_key(page, "/hosts/a")
     open_events(page)

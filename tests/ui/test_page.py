@@ -1,4 +1,4 @@
-"""The page in a real browser, on three real members."""
+"""These browser tests check the Cluster view, sign-in and failover with three real members."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.ui.browser import expect_healthy, failed_checks, open_page
 from tests.ui.steps import edit, node, open_key, open_v3, put, put_v3, row, value
 
 
-def test_it_shows_the_members_and_who_leads(cluster: Cluster, page: Page) -> None:
+def test_the_members_and_the_leader_are_shown(cluster: Cluster, page: Page) -> None:
     leader = cluster.leader().endpoint
     expect_healthy(page)
     expect(row(page, leader.name).locator(".state")).to_have_text("Leader")
@@ -26,23 +26,25 @@ def test_it_shows_the_members_and_who_leads(cluster: Cluster, page: Page) -> Non
     expect(page.locator(".log li").first).to_contain_text(f"{leader.name} leads term")
 
 
-def test_charts_follow_what_is_asked(cluster: Cluster, page: Page) -> None:
+def test_charts_reflect_the_request_load(cluster: Cluster, page: Page) -> None:
     chart = page.get_by_role("img", name=re.compile("Requests a second"))
     expect(chart).to_have_attribute("aria-label", re.compile(r"PUT \d"))
 
-    def shown(name: str, pattern: str) -> bool:
-        """A label tells of the last moment only, so writes go on."""
+    def chart_matches(name: str, pattern: str) -> bool:
+        """Writes again before each check, because a label shows only the latest sample."""
         for number in range(10):
             put(cluster.servers[0], "/load", str(number))
         label = page.get_by_role("img", name=re.compile(name)).get_attribute("aria-label")
         return re.search(pattern, label or "") is not None
 
-    wait_until(lambda: shown("Requests a second", r"PUT [1-9]"), "PUTs in the chart")
-    wait_until(lambda: shown("Request time", r"n1 p99 [\d.]+ ms"), "their time in the chart")
+    wait_until(lambda: chart_matches("Requests a second", r"PUT [1-9]"), "PUTs in the chart")
+    wait_until(
+        lambda: chart_matches("Request time", r"n1 p99 [\d.]+ ms"), "their time in the chart"
+    )
 
 
-def test_the_leader_moves_when_asked_to(browser: Browser) -> None:
-    # A move is given up after an election timeout, and a busy machine shall cause no other.
+def test_the_leader_can_be_moved(browser: Browser) -> None:
+    # A long election timeout keeps a busy machine from aborting the transfer or electing another.
     with running_cluster("vard", 3, ["--election-timeout=5000"]) as cluster:
         to = cluster.followers()[0].endpoint
         with open_page(browser, to.client_url) as page:
@@ -52,7 +54,7 @@ def test_the_leader_moves_when_asked_to(browser: Browser) -> None:
         assert cluster.leader().endpoint == to
 
 
-def test_a_member_that_joins_later_is_asked_without_a_reload(browser: Browser) -> None:
+def test_a_member_that_joins_later_is_polled_without_a_reload(browser: Browser) -> None:
     with growing() as cluster, open_page(browser, cluster.found().endpoint.client_url) as page:
         expect(row(page, "n1").locator(".state")).to_have_text("Leader")
         cluster.join("n2")
@@ -60,31 +62,33 @@ def test_a_member_that_joins_later_is_asked_without_a_reload(browser: Browser) -
         expect(row(page, "n2")).to_contain_text(re.compile(r"\d+ ms"))
 
 
-def test_removing_a_member_asks_first_and_says_what_it_means(cluster: Cluster, page: Page) -> None:
+def test_removing_a_member_asks_for_confirmation_and_explains_the_quorum(
+    cluster: Cluster, page: Page
+) -> None:
     dialog = page.get_by_role("dialog")
 
-    def said() -> str:
-        """By who has answered lately, which on a busy machine is not always everybody."""
+    def dialog_text() -> str:
+        """Is retried, because on a busy machine not every member has responded recently."""
         page.get_by_role("button", name="Remove n2").click()
         text = dialog.inner_text()
         dialog.get_by_role("button", name="Cancel").click()
         return text
 
-    meaning = "Of 2 members 2 must be up. With 2 up, no more may fail."
-    wait_until(lambda: meaning in said(), meaning)
+    explanation = "Of 2 members 2 must be up. With 2 up, no more may fail."
+    wait_until(lambda: explanation in dialog_text(), explanation)
     expect(dialog).to_have_count(0)
-    expect(row(page, "n2").locator(".state")).not_to_have_text("no answer")
+    expect(row(page, "n2").locator(".state")).not_to_have_text("no response")
 
 
 @pytest.fixture
-def guarded(cluster: Cluster) -> Iterator[None]:
-    """Auth is on: root's password is "secret", ann's is "x", and she may read /app/* only."""
+def v2_auth(cluster: Cluster) -> Iterator[None]:
+    """Enables v2 auth. root's password is "secret"; ann's is "x", and ann may read only /app/*."""
 
     def administrate(method: str, path: str, body: object = None) -> None:
-        sent = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}
+        headers = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}
         with cluster.leader().connect() as connection:
             data = None if body is None else json.dumps(body).encode()
-            assert connection.request(method, f"/v2/auth/{path}", sent, data).status < 300
+            assert connection.request(method, f"/v2/auth/{path}", headers, data).status < 300
 
     administrate("PUT", "users/root", {"user": "root", "password": "secret"})
     read = {"kv": {"read": ["/app/*"]}}
@@ -102,7 +106,7 @@ def guarded(cluster: Cluster) -> Iterator[None]:
         administrate("DELETE", "roles/app")
 
 
-@pytest.mark.usefixtures("guarded")
+@pytest.mark.usefixtures("v2_auth")
 def test_with_auth_on_the_leader_moves_for_root_only(cluster: Cluster, page: Page) -> None:
     expect(page.get_by_role("button", name="Sign in")).to_be_visible()
     to = cluster.followers()[0].endpoint.name
@@ -117,11 +121,11 @@ def test_with_auth_on_the_leader_moves_for_root_only(cluster: Cluster, page: Pag
     expect(row(page, to).locator(".state")).to_have_text("Leader")
 
 
-def test_who_may_read_a_part_uses_the_page_for_that_part(
+def test_a_user_with_partial_access_browses_the_readable_keys(
     cluster: Cluster, page: Page, request: pytest.FixtureRequest
 ) -> None:
     put(cluster.servers[0], "/app/key", "seen")
-    request.getfixturevalue("guarded")
+    request.getfixturevalue("v2_auth")
     page.get_by_role("button", name="Sign in").click()
     page.get_by_label("User").fill("ann")
     page.get_by_label("Password").fill("x")
@@ -176,7 +180,7 @@ def test_colours_follow_the_system_and_the_switch(
         assert page.evaluate(brightness) < 128
 
 
-def test_it_goes_on_when_the_leader_that_served_it_is_killed(
+def test_the_ui_fails_over_when_the_leader_that_served_it_is_killed(
     cluster: Cluster, browser: Browser
 ) -> None:
     leader = cluster.leader()
@@ -195,7 +199,7 @@ def test_it_goes_on_when_the_leader_that_served_it_is_killed(
         expect(node(page, "after")).to_be_visible()
         page.get_by_role("tab", name="Cluster").click()
         expect(row(page, new).locator(".state")).to_have_text("Leader")
-        expect(row(page, leader.endpoint.name).locator(".state")).to_contain_text("no answer")
+        expect(row(page, leader.endpoint.name).locator(".state")).to_contain_text("no response")
         expect(page.locator(".log li").first).to_contain_text(f"{new} leads term")
         leader.restart()
         expect_healthy(page)
@@ -203,7 +207,7 @@ def test_it_goes_on_when_the_leader_that_served_it_is_killed(
     assert value(leader, "/survivor") == "after"
 
 
-def test_it_goes_on_when_a_member_hangs(cluster: Cluster, browser: Browser) -> None:
+def test_the_ui_fails_over_when_a_member_hangs(cluster: Cluster, browser: Browser) -> None:
     served, *others = cluster.servers
     with open_page(browser, served.endpoint.client_url) as page:
         expect_healthy(page)
@@ -218,8 +222,9 @@ def test_it_goes_on_when_a_member_hangs(cluster: Cluster, browser: Browser) -> N
         expect_healthy(page)
 
 
-def test_without_a_quorum_it_says_so(cluster: Cluster, browser: Browser) -> None:
-    first, others = cluster.leader(), cluster.followers()
+def test_the_loss_of_quorum_is_shown(cluster: Cluster, browser: Browser) -> None:
+    first = cluster.leader()
+    others = cluster.followers()
     with open_page(browser, first.endpoint.client_url) as page:
         expect_healthy(page)
         put(first, "/readable", "still")

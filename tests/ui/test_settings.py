@@ -1,4 +1,4 @@
-"""A setting is found, looked at and changed safely, as somebody does who has read nothing."""
+"""These browser tests check the editor's safeguards: validation, diffs, masking, read-only mode."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from tests.ui.steps import node, open_key, put, value
 from vard_http.backup.tree import TreeEntry
 from vard_http.ctl.dump_format import read_document
 
-NUMBER = "12345678901234567890"  # more digits than a script's numbers have
+NUMBER = "12345678901234567890"  # more digits than a JavaScript number can hold
 
 
-def test_a_value_is_viewed_then_edited_and_its_difference_seen_before_it_is_saved(
+def test_a_json_value_is_validated_formatted_and_diffed_before_saving(
     cluster: Cluster, page: Page
 ) -> None:
     server = cluster.servers[0]
@@ -37,7 +37,7 @@ def test_a_value_is_viewed_then_edited_and_its_difference_seen_before_it_is_save
     assert value(server, "/app/limits.json") == f'{{\n  "users": 50,\n  "id": {NUMBER}\n}}'
 
 
-TEXTS = {
+YAML_DOCUMENTS = {
     "a:\n    b: 1 # why\n\n    # c\n    c:\n    -   x: |\n          2\n\n            3": True,
     "a: 1\nb: [1, 'x']\nc:\n- 'x: y'\n- http://x:1/": True,
     "a: 1\n  b: 2": False,
@@ -48,22 +48,24 @@ TEXTS = {
     "a: &x 1\nb: *x": None,
     "a: two\n  lines": None,
 }
-"""Texts in YAML, and whether they are well-formed; None if that is not judged."""
+"""Maps YAML documents to whether they are valid, or to None if the UI does not check them."""
 
 
-def test_yaml_is_judged_as_its_parser_does_and_keeps_its_meaning(page: Page) -> None:
-    judge = "async (texts) => texts.map((await import('/ui/yaml.js')).yaml)"
-    for (text, right), told in zip(TEXTS.items(), page.evaluate(judge, list(TEXTS)), strict=True):
-        assert bool(told["trouble"]) is (right is False), text
-        assert (told["tidy"] is not None) is (right is True), text
-        if right:
-            assert yaml.safe_load(told["tidy"]) == yaml.safe_load(text)
-        elif right is False:
+def test_yaml_validation_and_formatting_agree_with_pyyaml(page: Page) -> None:
+    check_all = "async (texts) => texts.map((await import('/ui/yaml.js')).yaml)"
+    for (text, is_valid), result in zip(
+        YAML_DOCUMENTS.items(), page.evaluate(check_all, list(YAML_DOCUMENTS)), strict=True
+    ):
+        assert bool(result["problem"]) is (is_valid is False), text
+        assert (result["formatted"] is not None) is (is_valid is True), text
+        if is_valid:
+            assert yaml.safe_load(result["formatted"]) == yaml.safe_load(text)
+        elif is_valid is False:
             with pytest.raises(yaml.YAMLError):
                 yaml.safe_load(text)
 
 
-def test_secrets_are_masked_until_somebody_asks(cluster: Cluster, page: Page) -> None:
+def test_secrets_are_masked_until_revealed(cluster: Cluster, page: Page) -> None:
     put(cluster.servers[0], "/app/db-password", "hunter2")
     put(cluster.servers[0], "/app/db", "postgres://app:hunter2@db/app")
     field = open_key(page, "/app/db-password")
@@ -76,9 +78,7 @@ def test_secrets_are_masked_until_somebody_asks(cluster: Cluster, page: Page) ->
     expect(field).to_have_value(re.compile("^•+$"))
 
 
-def test_a_page_that_is_read_only_stays_so_and_changes_nothing(
-    cluster: Cluster, page: Page
-) -> None:
+def test_read_only_mode_persists_and_hides_all_writes(cluster: Cluster, page: Page) -> None:
     put(cluster.servers[0], "/kept", "x")
     page.get_by_role("button", name="Read only").click()
     page.reload()
@@ -93,7 +93,7 @@ def test_a_page_that_is_read_only_stays_so_and_changes_nothing(
     expect(page.get_by_role("button", name="Edit", exact=True)).to_be_visible()
 
 
-def test_a_directory_is_a_table_that_is_copied_renamed_exported_and_imported(
+def test_a_directory_can_be_sorted_renamed_exported_and_imported(
     cluster: Cluster, page: Page, tmp_path: Path
 ) -> None:
     server = cluster.servers[0]
@@ -120,7 +120,7 @@ def test_a_directory_is_a_table_that_is_copied_renamed_exported_and_imported(
     page.get_by_label("New name").fill("/store")
     page.get_by_role("button", name="Rename", exact=True).click()
     expect(page.locator("h2.path")).to_have_text("/store")
-    assert [value(server, f"/{one}/pool/size") for one in ("shop", "store")] == [None, "7"]
+    assert [value(server, f"/{name}/pool/size") for name in ("shop", "store")] == [None, "7"]
 
     put(server, "/store/host", "db2")
     with page.expect_file_chooser() as chooser:

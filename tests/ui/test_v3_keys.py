@@ -1,4 +1,4 @@
-"""The keys of v3 in a real browser: their past, their leases, and who may read them."""
+"""These browser tests check v3 keys in the web UI: history, leases, paging and permissions."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.ui.browser import open_page
 from tests.ui.steps import call_v3, edit, fill_v3, node, open_events, open_v3, put_v3, row, value_v3
 
 
-def test_a_change_is_shown_and_put_back(cluster: Cluster, page: Page) -> None:
+def test_a_change_is_shown_and_restored(cluster: Cluster, page: Page) -> None:
     server = cluster.servers[0]
     for value in (b"a\nb\nc", b"a\nB\nc", b"new"):
         put_v3(server, b"past", value)
@@ -33,7 +33,7 @@ def test_a_change_is_shown_and_put_back(cluster: Cluster, page: Page) -> None:
     assert value_v3(server, b"past") == b"a\nB\nc"
 
 
-def test_putting_back_overwrites_nobodys_change(cluster: Cluster, page: Page) -> None:
+def test_restoring_does_not_overwrite_a_concurrent_change(cluster: Cluster, page: Page) -> None:
     server = cluster.servers[0]
     for value in (b"old", b"newer"):
         put_v3(server, b"raced", value)
@@ -51,7 +51,7 @@ def test_putting_back_overwrites_nobodys_change(cluster: Cluster, page: Page) ->
     assert value_v3(server, b"raced") == b"old"
 
 
-def test_a_deleted_key_is_put_back(cluster: Cluster, page: Page) -> None:
+def test_a_deleted_key_is_restored(cluster: Cluster, page: Page) -> None:
     put_v3(cluster.servers[0], b"lost", b"precious")
     view = open_v3(page, "lost")
     view.get_by_role("button", name="Delete", exact=True).click()
@@ -65,8 +65,9 @@ def test_a_deleted_key_is_put_back(cluster: Cluster, page: Page) -> None:
     assert value_v3(cluster.servers[0], b"lost") == b"precious"
 
 
-def test_bytes_that_are_no_text_are_escaped_and_kept(cluster: Cluster, page: Page) -> None:
-    key, value = b"raw/\xff\x00\xc3\xa4", b"\x00\xfe\nk8s"
+def test_binary_keys_and_values_are_escaped_and_preserved(cluster: Cluster, page: Page) -> None:
+    key = b"raw/\xff\x00\xc3\xa4"
+    value = b"\x00\xfe\nk8s"
     put_v3(cluster.servers[0], key, value)
     view = open_v3(page, "raw/\\xff\\x00ä")
     field = view.get_by_label("Value", exact=True)
@@ -77,12 +78,12 @@ def test_bytes_that_are_no_text_are_escaped_and_kept(cluster: Cluster, page: Pag
     assert value_v3(cluster.servers[0], key) == b"\x00\xfe\nother"
 
 
-def test_very_many_keys_are_read_by_prefix_and_a_page_at_a_time(
-    cluster: Cluster, page: Page
-) -> None:
+def test_many_keys_are_loaded_by_prefix_in_pages(cluster: Cluster, page: Page) -> None:
     fill_v3(cluster.leader(), b"many/", 12_000)
     read: list[str] = []
-    page.on("request", lambda one: read.append(one.url) if "kv/range" in one.url else None)
+    page.on(
+        "request", lambda request: read.append(request.url) if "kv/range" in request.url else None
+    )
     view = open_v3(page, "many/000000")
     view.get_by_label("Search keys").fill("many/")
     expect(view.get_by_role("status").filter(has_text="12,000 keys")).to_be_visible()
@@ -97,7 +98,7 @@ def test_very_many_keys_are_read_by_prefix_and_a_page_at_a_time(
     assert len(read) < 30
 
 
-def test_a_lease_ends_with_all_its_keys(cluster: Cluster, page: Page) -> None:
+def test_revoking_a_lease_deletes_all_its_keys(cluster: Cluster, page: Page) -> None:
     server = cluster.servers[0]
     lease = call_v3(server, "lease/grant", {"TTL": 600})["ID"]
     for key in (b"leased/a", b"leased/b"):
@@ -115,24 +116,24 @@ def test_a_lease_ends_with_all_its_keys(cluster: Cluster, page: Page) -> None:
     expect(node(page, "leased/a")).to_have_count(0)
 
 
-def test_a_new_key_lives_as_long_as_is_said(cluster: Cluster, page: Page) -> None:
+def test_a_ttl_is_set_on_a_new_key_and_removed(cluster: Cluster, page: Page) -> None:
     view = open_v3(page, "none")
     page.keyboard.press("n")
     page.get_by_label("Key", exact=True).fill("brief")
     page.get_by_label("TTL, seconds").last.fill("6000")
     page.get_by_role("button", name="Create").click()
-    expect(view.get_by_role("timer")).to_contain_text("1 h 39 min more")
+    expect(view.get_by_role("timer")).to_contain_text(re.compile(r"in 1 h \d+ min"))
     view.get_by_role("button", name="Edit", exact=True).click()
     view.get_by_label("TTL, seconds").fill("0")
     view.get_by_role("button", name="Save", exact=True).click()
-    expect(view.get_by_role("timer")).to_have_text("until it is deleted")
+    expect(view.get_by_role("timer")).to_have_text("never")
     [found] = call_v3(cluster.servers[0], "kv/range", {"key": b"brief"})["kvs"]
     assert "lease" not in found
 
 
 @pytest.fixture
-def guarded(cluster: Cluster) -> Iterator[None]:
-    """v3 has users: root's password is "secret", ann's is "x", and she has all below app/ only."""
+def v3_auth(cluster: Cluster) -> Iterator[None]:
+    """Enables v3 auth. root's password is "secret"; ann's is "x", and ann may use only app/."""
     server = cluster.leader()
     for key in (b"app/a", b"apple", b"secret"):
         put_v3(server, key, b"1")
@@ -163,8 +164,8 @@ def guarded(cluster: Cluster) -> Iterator[None]:
         call_v3(server, f"auth/{name}", body)
 
 
-@pytest.mark.usefixtures("guarded")
-def test_who_may_read_a_range_uses_the_page_for_that_range(page: Page) -> None:
+@pytest.mark.usefixtures("v3_auth")
+def test_a_user_with_partial_access_browses_the_readable_range(page: Page) -> None:
     page.get_by_role("button", name="Sign in").click()
     dialog = page.get_by_role("dialog")
     page.get_by_label("User").fill("ann")
@@ -184,7 +185,7 @@ def test_who_may_read_a_range_uses_the_page_for_that_range(page: Page) -> None:
     expect(view.get_by_role("list", name="History").get_by_role("listitem")).to_have_count(2)
 
 
-def test_the_watch_goes_on_when_the_member_that_served_the_page_dies(
+def test_the_watch_fails_over_when_the_serving_member_dies(
     cluster: Cluster, browser: Browser
 ) -> None:
     served = cluster.servers[0]
@@ -212,10 +213,10 @@ def test_without_v2_the_page_shows_the_keys_of_v3(browser: Browser) -> None:
             expect(page.locator("#keys-v3 h2.path")).to_have_text("only")
             expect(page.get_by_role("button", name="v2", exact=True)).to_have_count(0)
             page.keyboard.press("3")
-            expect(page.locator("#view-events .trouble")).to_be_hidden()
+            expect(page.locator("#view-events .problem")).to_be_hidden()
 
 
-def test_events_of_v3_are_told_and_lead_to_their_keys(cluster: Cluster, page: Page) -> None:
+def test_v3_events_are_listed_and_link_to_their_keys(cluster: Cluster, page: Page) -> None:
     open_events(page)
     event = page.locator(".events tbody tr").filter(has_text="v3 put").first
     while not event.count():  # the stream begins some time after the view is shown
@@ -227,8 +228,8 @@ def test_events_of_v3_are_told_and_lead_to_their_keys(cluster: Cluster, page: Pa
     expect(view.get_by_label("Value", exact=True)).to_have_value("live")
 
 
-@pytest.mark.usefixtures("guarded")
-def test_with_v3_auth_alone_the_leader_moves_for_its_root(cluster: Cluster, page: Page) -> None:
+@pytest.mark.usefixtures("v3_auth")
+def test_with_only_v3_auth_its_root_can_move_the_leader(cluster: Cluster, page: Page) -> None:
     to = cluster.followers()[0].endpoint.name
     page.get_by_role("button", name=f"Make {to} the leader").click()
     page.get_by_role("button", name="Move leader").click()

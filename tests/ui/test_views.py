@@ -1,4 +1,4 @@
-"""Every view, judged by axe and by what does not fit, at the widths of a phone and a tablet."""
+"""These browser tests check each view for accessibility and overflow at phone and tablet widths."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.ui.steps import edit, open_events, open_key, open_v3, put, put_v3
 
 LONG = "/" + "a-rather-long-name-without-spaces" * 4
 
-# What sticks out of the window or has to be scrolled sideways.
+# Returns the elements that extend beyond the window or need horizontal scrolling.
 CUT_OFF = """() => {
     const width = document.documentElement.clientWidth;
     return [...document.querySelectorAll("body *")].filter((one) => one.checkVisibility()
@@ -25,6 +25,7 @@ CUT_OFF = """() => {
 
 
 def dialog(page: Page, button: str) -> Iterator[str]:
+    """Opens the dialog behind a button, yields its name, and closes it."""
     page.get_by_role("button", name=button).first.click()
     expect(page.get_by_role("dialog")).to_be_visible()
     yield button
@@ -33,7 +34,7 @@ def dialog(page: Page, button: str) -> Iterator[str]:
 
 
 def views(cluster: Cluster, page: Page) -> Iterator[str]:
-    """Go from one view to the next; their names."""
+    """Visits each view and dialog, and yields its name while it is shown."""
     expect_healthy(page)
     yield "cluster"
     yield from dialog(page, "Add member")
@@ -68,11 +69,11 @@ def test_nothing_is_cut_off_and_axe_finds_nothing(
 ) -> None:
     page.set_viewport_size({"width": width, "height": 844})
     page.emulate_media(color_scheme=scheme, reduced_motion="reduce")  # type: ignore[arg-type]
-    found = {}
+    problems = {}
     for name in views(cluster, page):
         result = Axe().run(page)
-        found[name] = (
+        problems[name] = (
             page.evaluate(CUT_OFF),
-            result.generate_report() * bool(result.violations_count),
+            result.generate_report() if result.violations_count else "",
         )
-    assert found == dict.fromkeys(found, ([], ""))
+    assert problems == dict.fromkeys(problems, ([], ""))

@@ -1,4 +1,4 @@
-"""`vard-http gateway`: etcd's v2 API in front of an etcd that has only the v3 one."""
+"""This module runs `vard-http gateway`, which serves the v2 API in front of a v3-only etcd."""
 
 import asyncio
 import re
@@ -30,14 +30,14 @@ from vard_http.v2.on_v3.users import GatewayService
 
 log = structlog.get_logger("gateway")
 
-_SERVED: Final = re.compile(
+_SERVED_PATHS: Final = re.compile(
     rb"(?s)/v2/(auth/.*|machines|members(/.*)?|stats/store)|/version|/health|/config/local/log"
 )
-"""The endpoints beside /v2/keys that a gateway has."""
+"""Matches the endpoints that a gateway serves in addition to /v2/keys."""
 
 
 class UpstreamConfig(msgspec.Struct, frozen=True):
-    """The etcd behind a gateway; `prefix` has no final slash."""
+    """An UpstreamConfig says how to reach the upstream etcd. `prefix` has no final slash."""
 
     endpoints: Sequence[str]
     prefix: bytes
@@ -46,24 +46,27 @@ class UpstreamConfig(msgspec.Struct, frozen=True):
 
 
 def parse_prefix(option: str) -> bytes:
-    """Without a final slash."""
+    """Returns the value of --prefix as bytes, without a final slash."""
     return option.rstrip("/").encode(errors="surrogateescape")
 
 
-async def run_gateway(config: Config, behind: UpstreamConfig) -> signal.Signals:
-    """Serve until a signal comes, which is returned.
+async def run_gateway(config: Config, upstream_config: UpstreamConfig) -> signal.Signals:
+    """Runs the gateway and returns the signal that stopped it.
 
-    Raises OSError, StartError, TlsError and Stopped.
+    Raises OSError, StartError, TlsError or Stopped during startup.
     """
     listening = bind(config.listen_client_urls)
     async with AsyncExitStack() as stack:
         tls = TlsContexts(peer_settings(config)).client_context()
         client = AsyncClient(
-            behind.endpoints, username=behind.user, password=behind.password, tls=tls
+            upstream_config.endpoints,
+            username=upstream_config.user,
+            password=upstream_config.password,
+            tls=tls,
         )
-        following = UpstreamWatcher(await stack.enter_async_context(client), behind.prefix)
-        notify("STATUS=waiting for the etcd behind")
-        await unless_stopped(serve(stack, following, config, listening))
+        upstream = UpstreamWatcher(await stack.enter_async_context(client), upstream_config.prefix)
+        notify("STATUS=waiting for the upstream etcd")
+        await unless_stopped(serve(stack, upstream, config, listening))
         stack.callback(asyncio.ensure_future(run_watchdog()).cancel)
         for url in config.listen_client_urls:
             log.info(f"serving v2 clients on {url}")
@@ -75,19 +78,19 @@ async def run_gateway(config: Config, behind: UpstreamConfig) -> signal.Signals:
 
 async def serve(
     stack: AsyncExitStack,
-    following: UpstreamWatcher,
+    upstream: UpstreamWatcher,
     config: Config,
     listening: Sequence[BoundSocket],
 ) -> None:
-    """Wait for the keys, then serve them until `stack` is closed. Raises TlsError."""
+    """Loads the mirror and starts serving clients until `stack` is closed. Raises TlsError."""
     connections = raise_open_file_limit()
     connections = min(config.max_connections or connections, connections)
-    for_clients = TlsContexts(client_settings(config))
-    stack.callback(asyncio.ensure_future(following.run()).cancel)
-    await following.start()
-    backend = GatewayBackend(following, _gateways(config), config.claim_version)
-    for work in (backend.run_expiry(), following.probe()):
-        stack.callback(asyncio.ensure_future(work).cancel)
+    client_tls = TlsContexts(client_settings(config))
+    stack.callback(asyncio.ensure_future(upstream.run()).cancel)
+    await upstream.start()
+    backend = GatewayBackend(upstream, _gateway_cluster(config), config.claim_version)
+    for job in (backend.run_expiry(), upstream.probe()):
+        stack.callback(asyncio.ensure_future(job).cancel)
     service = GatewayService(
         backend,
         backend,
@@ -95,40 +98,41 @@ async def serve(
         cors=config.cors,
         host_whitelist=config.host_whitelist,
         v2=True,
-        client_cert_auth=for_clients.settings.client_cert_auth,
+        client_cert_auth=client_tls.settings.client_cert_auth,
         limits=ClientLimits(connections=connections, watchers=config.max_watchers),
     )
     stack.callback(service.authorizer.passwords.close)
     frontend = await serve_clients(
-        service, listening, for_clients, ConnectionLimiter(connections), _route
+        service, listening, client_tls, ConnectionLimiter(connections), _route
     )
     stack.push_async_callback(frontend.aclose)
 
 
-def _gateways(config: Config) -> Cluster:
-    """One member for each URL that is advertised, as other gateways may be among them."""
+def _gateway_cluster(config: Config) -> Cluster:
+    """Returns a cluster with one member per advertised URL, since each may be another gateway."""
     members = {}
     for number, url in enumerate(config.advertise_client_urls or config.listen_client_urls):
-        one = member_id([url], "gateway")
-        members[one] = Member(one, (url,), f"gateway-{number}", (url,))
+        gateway_id = member_id([url], "gateway")
+        members[gateway_id] = Member(gateway_id, (url,), f"gateway-{number}", (url,))
     major, minor, _ = config.claim_version.split(".", 2)
     return Cluster(members, version=f"{major}.{minor}.0")
 
 
 async def _statistics(service: Service, request: Request) -> Response:
-    """GET /v2/stats/self and /v2/stats/leader, by which clients find the leader."""
+    """Handles GET /v2/stats/self and /v2/stats/leader, which clients use to find the leader."""
     leader = format_id(service.backend.leader)
-    led = {"leader": leader}
+    leader_info = {"leader": leader}
     if request.path == b"/v2/stats/leader":
-        return Response(200, (CONTENT_JSON,), orjson.dumps({**led, "followers": {}}))
-    told = {"name": "gateway", "id": leader, "state": "StateLeader", "leaderInfo": led}
-    return Response(200, (CONTENT_JSON,), orjson.dumps(told))
+        return Response(200, (CONTENT_JSON,), orjson.dumps({**leader_info, "followers": {}}))
+    body = {"name": "gateway", "id": leader, "state": "StateLeader", "leaderInfo": leader_info}
+    return Response(200, (CONTENT_JSON,), orjson.dumps(body))
 
 
 def _route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:
-    to = route(service, method, target, host)
-    if not isinstance(to, EndpointRoute) or _SERVED.fullmatch(to.path):
-        return to
-    if to.path in (b"/v2/stats/self", b"/v2/stats/leader"):
-        return EndpointRoute(_statistics, to.path, to.query)
+    """Routes a request as a member does, but hides the endpoints that a gateway lacks."""
+    resolved = route(service, method, target, host)
+    if not isinstance(resolved, EndpointRoute) or _SERVED_PATHS.fullmatch(resolved.path):
+        return resolved
+    if resolved.path in (b"/v2/stats/self", b"/v2/stats/leader"):
+        return EndpointRoute(_statistics, resolved.path, resolved.query)
     return not_found()

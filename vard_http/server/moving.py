@@ -1,4 +1,7 @@
-"""`vard-http move`: an import that follows, to or from a gateway within this process."""
+"""This module implements `vard-http move`, which copies v2 keys into a v3 store or back.
+
+It starts a private gateway in this process, and runs an import that keeps following the source.
+"""
 
 import socket
 from collections.abc import Iterator, Sequence
@@ -21,7 +24,7 @@ from vard_http.v2.on_v3.upstream import UpstreamWatcher
 from vard_http.v2.store import StoreError
 
 _FILES_PER_TRANSACTION: Final = 40
-"""Files in a transaction. etcd allows 128 conditions: two for each, one for each directory."""
+"""etcd allows 128 compares per transaction. Each file needs two, and each directory one."""
 
 
 def move_keys(
@@ -39,43 +42,49 @@ def move_keys(
     """
     url = etcd.endpoints[0]
     # Only this user can reach the gateway's socket, so the gateway needs no authentication.
-    following = UpstreamWatcher(etcd, prefix, requires_auth=lambda: False)
-    wait_for(following.current_revision())  # a wrong address or password ends the command
-    with TemporaryDirectory() as private, ExitStack() as stack:
-        serving, path = AsyncExitStack(), f"{private}/gateway"
+    upstream = UpstreamWatcher(etcd, prefix, requires_auth=lambda: False)
+    wait_for(upstream.current_revision())  # fails early on a wrong address or password
+    with TemporaryDirectory() as directory, ExitStack() as stack:
+        serving = AsyncExitStack()
+        path = f"{directory}/gateway"
         stack.callback(lambda: wait_for(serving.aclose()))
         listening = socket.create_server(path, family=socket.AF_UNIX)
-        wait_for(serve(serving, following, load([], {}), [BoundSocket(listening, True, False)]))
+        wait_for(serve(serving, upstream, load([], {}), [BoundSocket(listening, True, False)]))
         gateway = Client([url], timeout=REQUEST_TIMEOUT_SECONDS, unix_socket=path)
         copy_keys = partial(import_v2, hidden=hidden, overwrite=overwrite, follow=True)
         if to_v3:
-            copy_keys(v2_client, gateway, bulk_writer=partial(_create_files, following, url))
+            copy_keys(v2_client, gateway, bulk_writer=partial(_create_files, upstream, url))
         else:
             copy_keys(gateway, v2_client)
 
 
-def _create_files(following: UpstreamWatcher, url: str, plan: Plan) -> Iterator[StepResult]:
-    """A BulkWriter for the new files without a TTL that wait for no other step."""
-    others = {step.path for step in plan.steps if not _is_plain(step)}
-    files = [step for step in plan.steps if others.isdisjoint((step.path, *parents(step.path)))]
+def _create_files(upstream: UpstreamWatcher, url: str, plan: Plan) -> Iterator[StepResult]:
+    """Creates new files without a TTL in batches, if no other step must precede them.
+
+    This function is a BulkWriter. The import executes the steps for which it yields no result.
+    """
+    complex_paths = {step.path for step in plan.steps if not _is_plain_create(step)}
+    files = [
+        step for step in plan.steps if complex_paths.isdisjoint((step.path, *parents(step.path)))
+    ]
     for first in range(0, len(files), _FILES_PER_TRANSACTION):
         steps = files[first : first + _FILES_PER_TRANSACTION]
         try:
-            transaction = Transaction(following.prefix)
-            for above in {above for step in steps for above in parents(step.path)}:
-                transaction.if_absent(above)
+            transaction = Transaction(upstream.prefix)
+            for ancestor in {ancestor for step in steps for ancestor in parents(step.path)}:
+                transaction.if_absent(ancestor)
             for step in steps:
                 transaction.if_absent(step.path)
                 transaction.if_no_directory(step.path)
                 transaction.put(step.path, step.entry.value or b"")
-            revision, _ = wait_for(following.write(transaction.message()))
+            revision, _ = wait_for(upstream.write(transaction.message()))
         except (v3.Refused, StoreError):
-            continue  # too large, for one: they are tried one by one
+            continue  # The batch may be too large. The import then tries its files one by one.
         except ClientError as error:
             yield from (StepResult(step, OutcomeUnknown({url: str(error)})) for step in steps)
             return
         yield from (StepResult(step, None, revision) for step in steps if revision)
 
 
-def _is_plain(step: Step) -> bool:
+def _is_plain_create(step: Step) -> bool:
     return step.action == "create" and not step.entry.is_directory and step.entry.ttl is None

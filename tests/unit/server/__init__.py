@@ -1,0 +1,1 @@
+"""These tests cover the process-level parts of a member and a proxy."""

@@ -1,4 +1,4 @@
-"""What the service manager is told."""
+"""These tests check the notifications and watchdog pings that a process sends to systemd."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def notify_socket(address: str) -> socket.socket:
     return listening
 
 
-def test_the_state_goes_to_the_socket_that_the_manager_named(tmp_path: Path) -> None:
+def test_the_state_is_sent_to_the_notify_socket(tmp_path: Path) -> None:
     path = str(tmp_path / "notify")
     with notify_socket(path) as listening:
         notify("READY=1", {"NOTIFY_SOCKET": path})
@@ -34,7 +34,7 @@ def test_an_at_sign_names_an_abstract_socket(tmp_path: Path) -> None:
         assert listening.recv(100) == b"STOPPING=1"
 
 
-def test_without_a_manager_nothing_happens(tmp_path: Path) -> None:
+def test_notify_without_a_reachable_socket_does_not_raise(tmp_path: Path) -> None:
     for environ in ({}, {"NOTIFY_SOCKET": ""}, {"NOTIFY_SOCKET": str(tmp_path / "missing")}):
         notify("READY=1", environ)
 
@@ -50,11 +50,13 @@ def test_without_a_manager_nothing_happens(tmp_path: Path) -> None:
         ({"WATCHDOG_USEC": "soon"}, None),
     ],
 )
-def test_the_manager_says_how_long_it_waits(environ: dict[str, str], seconds: float | None) -> None:
+def test_the_watchdog_timeout_is_read_from_the_environment(
+    environ: dict[str, str], seconds: float | None
+) -> None:
     assert watchdog_seconds(environ) == seconds
 
 
-async def test_the_watchdog_hears_from_a_loop_that_runs(tmp_path: Path) -> None:
+async def test_the_watchdog_is_pinged_while_the_loop_runs(tmp_path: Path) -> None:
     path = str(tmp_path / "notify")
     with notify_socket(path) as listening:
         listening.setblocking(False)
@@ -66,5 +68,5 @@ async def test_the_watchdog_hears_from_a_loop_that_runs(tmp_path: Path) -> None:
         watchdog.cancel()
 
 
-async def test_without_a_watchdog_nobody_keeps_it(tmp_path: Path) -> None:
+async def test_run_watchdog_returns_if_the_watchdog_is_disabled(tmp_path: Path) -> None:
     await run_watchdog({"NOTIFY_SOCKET": str(tmp_path / "missing")})

@@ -1,4 +1,4 @@
-"""What is told of an event loop that stood still."""
+"""These tests check that stalls of the event loop are measured and attributed to a line."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ async def wait_until_recorded(stalls: StallMonitor) -> None:
     await until(lambda: stalls.longest >= HOUR - TICK_INTERVAL_SECONDS)
 
 
-def test_the_longest_stall_is_told_with_the_line_where_the_loop_stood() -> None:
+def test_the_longest_stall_is_reported_with_its_source_location() -> None:
     stalls = StallMonitor()
     product_function = FunctionType(
         block_loop.__code__,
@@ -47,7 +47,7 @@ def test_the_longest_stall_is_told_with_the_line_where_the_loop_stood() -> None:
     ]
 
 
-def test_a_process_that_did_not_run_is_not_blamed_on_our_code() -> None:
+def test_a_stall_without_a_sampled_frame_has_an_unknown_location() -> None:
     stalls = StallMonitor()
 
     async def run() -> None:
@@ -61,7 +61,7 @@ def test_a_process_that_did_not_run_is_not_blamed_on_our_code() -> None:
     assert stalls.longest_at == UNKNOWN_LOCATION
 
 
-def test_a_stall_in_generated_code_is_blamed_on_its_caller() -> None:
+def test_a_stall_in_generated_code_is_attributed_to_its_caller() -> None:
     stalls = StallMonitor()
     generated = FunctionType(block_loop.__code__, {"time": time, "HOUR": HOUR})
     caller = {"__name__": "vard_http.example", "generated": generated}

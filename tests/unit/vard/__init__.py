@@ -1,0 +1,1 @@
+"""These tests cover the server side of vard's wire protocol."""

@@ -1,4 +1,4 @@
-"""A client's end of a session, and answers as tuples."""
+"""This module provides a vard client that drives a Session without a socket."""
 
 from __future__ import annotations
 
@@ -11,15 +11,16 @@ BOB = b"0f5f33f091094d5db68a72e9f4cf9b14"
 
 
 def framed(*texts: bytes) -> bytes:
+    """Returns the payloads as consecutive frames."""
     return b"".join(len(text).to_bytes(4, "little") + text for text in texts)
 
 
 class FakeVardClient:
-    """A connection of a vard client, without a socket."""
+    """A FakeVardClient connects to a server and, unless `name` is None, sends its client ID."""
 
-    def __init__(self, clients: VardServer, name: bytes | None = ALICE) -> None:
+    def __init__(self, server: VardServer, name: bytes | None = ALICE) -> None:
         self.transport = FakeTransport()
-        self.session: Session = clients.make_session()
+        self.session: Session = server.make_session()
         self._buffer = bytearray()
         self.session.connection_made(self.transport)
         if name is not None:
@@ -29,7 +30,7 @@ class FakeVardClient:
         self.session.data_received(framed(*texts))
 
     def responses(self) -> list[bytes]:
-        """The answers since the last look."""
+        """Returns the responses that have arrived since the last call."""
         self._buffer += self.transport.take()
         texts = []
         while (text := take_frame(self._buffer)) is not None:

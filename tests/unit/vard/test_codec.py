@@ -1,4 +1,4 @@
-"""Frames and texts of vard's protocol, as its client and its server write them."""
+"""These tests check that frames, requests and responses match vard's own client and server."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from vard_http.vard.codec import (
 RESPONSE_OF_VARD_PY = re.compile(
     r"Response\W+([0-9]+)\W+([/A-Za-z0-9]+|-)\W+([/A-Za-z0-9]+|-)\W+([/A-Za-z0-9]+|-)"
 )
-"""What vard's own client looks for in an answer."""
+"""vard's own Python client parses responses with this pattern."""
 
 
 @pytest.mark.parametrize("piece", [1, 3, 5, 1000])
-def test_frames_come_out_however_their_bytes_come_in(piece: int) -> None:
+def test_frames_are_reassembled_from_pieces_of_any_size(piece: int) -> None:
     data = b"\x03\x00\x00\x00abc" + b"\x00\x00\x00\x00" + b"\x01\x00\x00\x00d" + b"\x02\x00"
     buffer = bytearray()
     taken = []
@@ -39,7 +39,7 @@ def test_frames_come_out_however_their_bytes_come_in(piece: int) -> None:
     assert len(buffer) == 2
 
 
-def test_a_frame_may_have_so_many_bytes_and_no_more() -> None:
+def test_a_frame_above_the_size_limit_is_rejected() -> None:
     buffer = bytearray()
     buffer += MAX_FRAME_BYTES.to_bytes(4, "little") + b"x" * MAX_FRAME_BYTES
     assert take_frame(buffer) == b"x" * MAX_FRAME_BYTES
@@ -50,7 +50,7 @@ def test_a_frame_may_have_so_many_bytes_and_no_more() -> None:
             take_frame(buffer)
 
 
-def test_a_client_is_a_random_uuid() -> None:
+def test_a_client_id_is_a_version_4_uuid() -> None:
     client = parse_client_id(b"0aac4d743ccc4473a2e04f4072734722")
     assert client.hex() == "0aac4d743ccc4473a2e04f4072734722"
 
@@ -69,7 +69,7 @@ def test_a_client_is_a_random_uuid() -> None:
         b"GET / HTTP/1.1\r\nHost: localhost",
     ],
 )
-def test_other_ids_are_refused(frame: bytes) -> None:
+def test_other_client_ids_are_rejected(frame: bytes) -> None:
     with pytest.raises(FrameError):
         parse_client_id(frame)
 
@@ -95,7 +95,7 @@ def test_other_ids_are_refused(frame: bytes) -> None:
         (b"0" * 1000 + b"1 GET a - -", Request(1, "get", b"a")),
     ],
 )
-def test_requests_are_read_as_vard_reads_them(frame: bytes, request_: Request) -> None:
+def test_requests_are_parsed_as_vard_parses_them(frame: bytes, request_: Request) -> None:
     assert parse_request(frame) == request_
 
 
@@ -122,7 +122,7 @@ def test_requests_are_read_as_vard_reads_them(frame: bytes, request_: Request) -
         b"\xff" * 100,
     ],
 )
-def test_what_is_not_wholly_understood_is_refused(frame: bytes) -> None:
+def test_a_malformed_request_is_rejected(frame: bytes) -> None:
     with pytest.raises(FrameError):
         parse_request(frame)
 
@@ -136,7 +136,7 @@ def test_what_is_not_wholly_understood_is_refused(frame: bytes) -> None:
         (Output(b"a", b"y", b"x"), b"Response 34 a y x"),
     ],
 )
-def test_answers_are_written_as_vard_writes_them(output: Output, text: bytes) -> None:
+def test_responses_are_encoded_as_vard_encodes_them(output: Output, text: bytes) -> None:
     frame = encode_response(34, output)
     assert frame == len(text).to_bytes(4, "little") + text
     match = RESPONSE_OF_VARD_PY.match(text.decode())
@@ -145,13 +145,13 @@ def test_answers_are_written_as_vard_writes_them(output: Output, text: bytes) ->
     assert list(match.groups()) == ["34", *words]
 
 
-def test_another_leader_is_told_of_without_a_name() -> None:
+def test_not_leader_does_not_name_the_leader() -> None:
     assert encode_not_leader(15) == b"\x0c\x00\x00\x00NotLeader 15"
 
 
-@pytest.mark.parametrize("refusal", [each for each in Rejection if each])
-def test_vards_client_takes_no_refusal_for_an_answer(refusal: Rejection) -> None:
-    frame = encode_response(3, Output(b"a", None, None, refusal))
+@pytest.mark.parametrize("rejection", [rejection for rejection in Rejection if rejection])
+def test_vards_client_does_not_mistake_an_error_for_a_response(rejection: Rejection) -> None:
+    frame = encode_response(3, Output(b"a", None, None, rejection))
     assert frame[4:].startswith(b"Error 3 a: ")
     assert RESPONSE_OF_VARD_PY.match(frame[4:].decode()) is None
     assert frame != encode_error(3, b"a", b"")

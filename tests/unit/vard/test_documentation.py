@@ -1,4 +1,4 @@
-"""docs/vard-protocol.md says what is so."""
+"""These tests execute the examples in docs/vard-protocol.md."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ FRAMES = re.findall(r"^    (client|server)  ((?:[0-9a-f]{2} ){4}) (.*)$", PAGE, 
 ROWS = re.findall(r"^\| `(1 [A-Z]{3} .*?)` \| .* \| `(.*?)` \| `(.*?)` \|$", PAGE, re.MULTILINE)
 
 
-def answer(machine: ServerMachine, text: str) -> bytes:
+def execute(machine: ServerMachine, text: str) -> bytes:
+    """Applies a request to `machine` and returns the response frame."""
     request = parse_request(text.encode())
     operation: Operation = request.operation
     client = b"c" * 16
@@ -30,24 +31,37 @@ def answer(machine: ServerMachine, text: str) -> bytes:
     return encode_response(last.number, last.output)
 
 
-def test_the_example_is_a_conversation() -> None:
-    (_, length, client), *talk = FRAMES
+def test_the_example_session_matches_the_server() -> None:
+    (_, length, client), *exchange = FRAMES
     assert int.from_bytes(bytes.fromhex(length), "little") == len(client)
     assert parse_client_id(client.encode())
     machine = ServerMachine()
-    assert len(talk) == 4
-    for (_, asked_length, asked), (_, told_length, told) in zip(talk[::2], talk[1::2], strict=True):
-        assert bytes.fromhex(asked_length) == len(asked).to_bytes(4, "little")
-        assert bytes.fromhex(told_length) + told.encode() == answer(machine, asked)
+    assert len(exchange) == 4
+    for (_, request_length, request_text), (_, response_length, response_text) in zip(
+        exchange[::2], exchange[1::2], strict=True
+    ):
+        assert bytes.fromhex(request_length) == len(request_text).to_bytes(4, "little")
+        assert bytes.fromhex(response_length) + response_text.encode() == execute(
+            machine, request_text
+        )
 
 
-@pytest.mark.parametrize(("asked", "with_x", "with_none"), ROWS)
-def test_the_table_of_requests_is_right(asked: str, with_x: str, with_none: str) -> None:
+@pytest.mark.parametrize(("request_text", "with_x", "with_none"), ROWS)
+def test_the_request_table_matches_the_server(
+    request_text: str, with_x: str, with_none: str
+) -> None:
     machine = ServerMachine()
     machine.store.set(b"/1/k", b"x", now=NOW)
-    assert answer(machine, asked)[4:].decode() == with_x
-    assert answer(ServerMachine(), asked)[4:].decode() == with_none
+    assert execute(machine, request_text)[4:].decode() == with_x
+    assert execute(ServerMachine(), request_text)[4:].decode() == with_none
 
 
-def test_all_rows_of_the_table_are_tried() -> None:
-    assert [asked.split()[1] for asked, *_ in ROWS] == ["GET", "PUT", "DEL", "CAS", "CAS", "CAD"]
+def test_the_request_table_covers_all_operations() -> None:
+    assert [request_text.split()[1] for request_text, *_ in ROWS] == [
+        "GET",
+        "PUT",
+        "DEL",
+        "CAS",
+        "CAS",
+        "CAD",
+    ]

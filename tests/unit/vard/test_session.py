@@ -1,4 +1,4 @@
-"""One connection: who it is, what it asks, and when it ends."""
+"""These tests check one vard connection: ordering, timeouts, backpressure and limits."""
 
 from __future__ import annotations
 
@@ -26,29 +26,28 @@ async def node() -> AsyncIterator[ServerReplica]:
 
 
 @pytest_asyncio.fixture
-async def clients(
-    node: ServerReplica, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[VardServer]:
+async def vard(node: ServerReplica, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[VardServer]:
     monkeypatch.setattr("vard_http.net.memory.CHECK_INTERVAL_SECONDS", 0.02)
-    clients = VardServer(node, ConnectionLimiter(10), timeout=0.2)
-    yield clients
-    clients.limiter.close()
+    vard = VardServer(node, ConnectionLimiter(10), timeout=0.2)
+    yield vard
+    vard.limiter.close()
 
 
-async def answers(caller: FakeVardClient, count: int = 1) -> list[bytes]:
-    heard: list[bytes] = []
+async def receive(client: FakeVardClient, count: int = 1) -> list[bytes]:
+    """Waits for `count` responses, or until the connection is closed."""
+    received: list[bytes] = []
 
     def enough() -> bool:
-        heard.extend(caller.responses())
-        return len(heard) >= count or caller.transport.closed
+        received.extend(client.responses())
+        return len(received) >= count or client.transport.closed
 
     await until(enough)
-    return heard
+    return received
 
 
-async def test_requests_are_answered_in_order(clients: VardServer) -> None:
-    caller = FakeVardClient(clients)
-    caller.send(
+async def test_responses_are_sent_in_request_order(vard: VardServer) -> None:
+    client = FakeVardClient(vard)
+    client.send(
         b"0 GET a - -",
         b"1 PUT a x -",
         b"2 CAS a x y",
@@ -56,7 +55,7 @@ async def test_requests_are_answered_in_order(clients: VardServer) -> None:
         b"4 DEL a - -",
         b"9 GET a - -",
     )
-    assert await answers(caller, 6) == [
+    assert await receive(client, 6) == [
         b"Response 0 a - -",
         b"Response 1 a x -",
         b"Response 2 a y x",
@@ -66,35 +65,35 @@ async def test_requests_are_answered_in_order(clients: VardServer) -> None:
     ]
 
 
-async def test_bytes_may_come_one_by_one(clients: VardServer) -> None:
-    caller = FakeVardClient(clients, None)
+async def test_a_request_may_arrive_byte_by_byte(vard: VardServer) -> None:
+    client = FakeVardClient(vard, None)
     for byte in framed(ALICE, b"5 PUT a x -"):
-        caller.session.data_received(bytes([byte]))
-    assert await answers(caller) == [b"Response 5 a x -"]
+        client.session.data_received(bytes([byte]))
+    assert await receive(client) == [b"Response 5 a x -"]
 
 
-async def test_a_retry_gets_the_same_answer_and_an_older_request_none(
-    node: ServerReplica, clients: VardServer
+async def test_a_retry_gets_the_cached_response_and_an_older_request_gets_none(
+    node: ServerReplica, vard: VardServer
 ) -> None:
-    first = FakeVardClient(clients)
+    first = FakeVardClient(vard)
     first.send(b"1 PUT a x -", b"2 CAS a x y")
-    assert (await answers(first, 2))[1] == b"Response 2 a y x"
-    again = FakeVardClient(clients)
+    assert (await receive(first, 2))[1] == b"Response 2 a y x"
+    reconnected = FakeVardClient(vard)
     index = node.store.index
-    again.send(b"2 CAS a x y", b"1 PUT a x -", b"3 GET a - -")
-    assert await answers(again, 2) == [b"Response 2 a y x", b"Response 3 a y y"]
+    reconnected.send(b"2 CAS a x y", b"1 PUT a x -", b"3 GET a - -")
+    assert await receive(reconnected, 2) == [b"Response 2 a y x", b"Response 3 a y y"]
     assert node.store.index == index
 
 
-async def test_the_newer_connection_of_a_client_ends_the_older(clients: VardServer) -> None:
-    old, other, new = FakeVardClient(clients), FakeVardClient(clients, BOB), FakeVardClient(clients)
+async def test_a_new_connection_of_a_client_closes_its_old_one(vard: VardServer) -> None:
+    old, other, new = FakeVardClient(vard), FakeVardClient(vard, BOB), FakeVardClient(vard)
     assert (old.transport.aborted, other.transport.aborted, new.transport.aborted) == (
         True,
         False,
         False,
     )
     old.disconnect()
-    newest = FakeVardClient(clients)
+    newest = FakeVardClient(vard)
     assert new.transport.aborted
     assert not newest.transport.aborted
 
@@ -111,121 +110,125 @@ async def test_the_newer_connection_of_a_client_ends_the_older(clients: VardServ
         framed(ALICE) + (MAX_FRAME_BYTES + 1).to_bytes(4, "little"),
     ],
 )
-async def test_what_is_not_understood_ends_the_connection_and_fills_no_log(
-    clients: VardServer, data: bytes
+async def test_invalid_input_closes_the_connection_with_only_a_debug_log(
+    vard: VardServer, data: bytes
 ) -> None:
-    caller = FakeVardClient(clients, None)
+    client = FakeVardClient(vard, None)
     with capture_logs() as logs:
-        caller.session.data_received(data)
-    assert caller.transport.aborted
+        client.session.data_received(data)
+    assert client.transport.aborted
     assert [entry["log_level"] for entry in logs] == ["debug"]
-    caller.disconnect()
-    other = FakeVardClient(clients)
+    client.disconnect()
+    other = FakeVardClient(vard)
     other.send(b"1 GET a - -")
-    assert await answers(other) == [b"Response 1 a - -"]
+    assert await receive(other) == [b"Response 1 a - -"]
 
 
-async def test_the_answers_of_a_broken_connection_go_nowhere(clients: VardServer) -> None:
-    caller = FakeVardClient(clients)
-    caller.send(b"1 PUT a x -")
-    caller.disconnect()
-    again = FakeVardClient(clients)
-    again.send(b"1 PUT a x -")
-    assert await answers(again) == [b"Response 1 a x -"]
-    assert not caller.transport.written
+async def test_no_response_is_written_to_a_closed_connection(vard: VardServer) -> None:
+    client = FakeVardClient(vard)
+    client.send(b"1 PUT a x -")
+    client.disconnect()
+    reconnected = FakeVardClient(vard)
+    reconnected.send(b"1 PUT a x -")
+    assert await receive(reconnected) == [b"Response 1 a x -"]
+    assert not client.transport.written
 
 
 @pytest.mark.parametrize(
     "data", [b"", framed(ALICE)[:-1], framed(ALICE, b"1 GET a - -")[:-1], framed(ALICE) + b"\x05"]
 )
-async def test_a_client_that_stops_in_the_middle_is_left_behind(
-    clients: VardServer, data: bytes
-) -> None:
-    caller = FakeVardClient(clients, None)
-    caller.session.data_received(data)
-    assert not caller.transport.aborted
-    await until(lambda: caller.transport.aborted)
+async def test_a_client_that_stalls_within_a_frame_times_out(vard: VardServer, data: bytes) -> None:
+    client = FakeVardClient(vard, None)
+    client.session.data_received(data)
+    assert not client.transport.aborted
+    await until(lambda: client.transport.aborted)
 
 
-async def test_a_client_that_waits_between_requests_is_left_alone(clients: VardServer) -> None:
-    caller, silent = FakeVardClient(clients), FakeVardClient(clients, None)
-    caller.send(b"1 GET a - -")
-    await answers(caller)
+async def test_a_client_that_is_idle_between_requests_stays_connected(vard: VardServer) -> None:
+    client, silent = FakeVardClient(vard), FakeVardClient(vard, None)
+    client.send(b"1 GET a - -")
+    await receive(client)
     await until(lambda: silent.transport.aborted)
-    assert not caller.transport.aborted
+    assert not client.transport.aborted
 
 
-async def test_a_client_whose_requests_come_in_other_pieces_is_left_alone(
-    clients: VardServer,
+async def test_a_client_that_keeps_completing_frames_stays_connected(
+    vard: VardServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    caller = FakeVardClient(clients)
-    silent = FakeVardClient(clients, None)
-    request = framed(b"1 GET a - -")
-    caller.session.data_received(request[:3])
-    while not silent.transport.aborted:
-        caller.session.data_received(request[3:] + request[:3])
-        await asyncio.sleep(0.005)
-    assert not caller.transport.aborted
+    """Runs in virtual time, so that a pause of the test process cannot time the client out."""
+    loop = asyncio.get_running_loop()
+    now = loop.time()
+    with monkeypatch.context() as patch:
+        patch.setattr(loop, "time", lambda: now)
+        client = FakeVardClient(vard)
+        silent = FakeVardClient(vard, None)
+        request = framed(b"1 GET a - -")
+        client.session.data_received(request[:3])
+        while not silent.transport.aborted:
+            client.session.data_received(request[3:] + request[:3])
+            now += 0.005
+            await asyncio.sleep(0)
+    assert not client.transport.aborted
 
 
-async def test_a_client_that_does_not_read_is_left_behind(clients: VardServer) -> None:
-    caller = FakeVardClient(clients)
-    caller.send(b"1 GET a - -")
-    await answers(caller)
-    caller.session.pause_writing()
-    caller.send(b"2 GET a - -")
-    await until(lambda: caller.transport.aborted)
-    assert caller.responses() == []
+async def test_a_client_that_does_not_read_times_out(vard: VardServer) -> None:
+    client = FakeVardClient(vard)
+    client.send(b"1 GET a - -")
+    await receive(client)
+    client.session.pause_writing()
+    client.send(b"2 GET a - -")
+    await until(lambda: client.transport.aborted)
+    assert client.responses() == []
 
 
-async def test_nothing_is_taken_in_from_a_client_that_does_not_read(clients: VardServer) -> None:
-    caller = FakeVardClient(clients)
-    caller.session.pause_writing()
+async def test_backpressure_pauses_reading_from_a_client_that_does_not_read(
+    vard: VardServer,
+) -> None:
+    client = FakeVardClient(vard)
+    client.session.pause_writing()
     requests = [b"%d PUT k %b -" % (number, b"x" * 1000) for number in range(100)]
-    caller.send(*requests)
-    assert not caller.transport.reading
-    assert caller.responses() == []
-    caller.session.resume_writing()
-    assert len(await answers(caller, 100)) == 100
-    assert caller.transport.reading
+    client.send(*requests)
+    assert not client.transport.reading
+    assert client.responses() == []
+    client.session.resume_writing()
+    assert len(await receive(client, 100)) == 100
+    assert client.transport.reading
 
 
-async def test_so_many_requests_of_a_connection_are_on_their_way_and_no_more(
-    node: ServerReplica, clients: VardServer
+async def test_pending_requests_per_connection_are_limited(
+    node: ServerReplica, vard: VardServer
 ) -> None:
-    caller = FakeVardClient(clients)
-    caller.send(*(b"%d GET a - -" % number for number in range(3 * MAX_PENDING_REQUESTS)))
+    client = FakeVardClient(vard)
+    client.send(*(b"%d GET a - -" % number for number in range(3 * MAX_PENDING_REQUESTS)))
     assert len(node.proposals.pending) == MAX_PENDING_REQUESTS
-    assert len(await answers(caller, 3 * MAX_PENDING_REQUESTS)) == 3 * MAX_PENDING_REQUESTS
+    assert len(await receive(client, 3 * MAX_PENDING_REQUESTS)) == 3 * MAX_PENDING_REQUESTS
 
 
-async def test_a_flood_lets_others_have_their_turn(
-    node: ServerReplica, clients: VardServer, monkeypatch: pytest.MonkeyPatch
+async def test_a_flood_of_requests_yields_to_the_event_loop(
+    node: ServerReplica, vard: VardServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(type(node), "is_leader", False)
-    caller = FakeVardClient(clients)
-    caller.send(*(b"%d GET a - -" % number for number in range(100 * MAX_FRAMES_PER_BATCH)))
-    assert len(caller.responses()) == MAX_FRAMES_PER_BATCH
-    assert not caller.transport.reading, (
-        "what comes faster than it is answered would fill the memory"
-    )
-    await answers(caller, 99 * MAX_FRAMES_PER_BATCH)
-    assert caller.transport.reading
+    client = FakeVardClient(vard)
+    client.send(*(b"%d GET a - -" % number for number in range(100 * MAX_FRAMES_PER_BATCH)))
+    assert len(client.responses()) == MAX_FRAMES_PER_BATCH
+    assert not client.transport.reading, "without backpressure the buffer would grow without bound"
+    await receive(client, 99 * MAX_FRAMES_PER_BATCH)
+    assert client.transport.reading
 
 
-async def test_there_is_room_for_so_many_connections(clients: VardServer) -> None:
-    callers = [FakeVardClient(clients, None) for _ in range(11)]
-    assert [caller.transport.aborted for caller in callers] == [False] * 10 + [True]
-    callers[0].disconnect()
-    callers[10].disconnect()
-    assert not FakeVardClient(clients, None).transport.aborted
+async def test_connections_above_the_limit_are_rejected(vard: VardServer) -> None:
+    clients = [FakeVardClient(vard, None) for _ in range(11)]
+    assert [client.transport.aborted for client in clients] == [False] * 10 + [True]
+    clients[0].disconnect()
+    clients[10].disconnect()
+    assert not FakeVardClient(vard, None).transport.aborted
 
 
-async def test_a_real_connection_ends_when_the_client_has_no_more_to_say(
-    clients: VardServer,
+async def test_a_tcp_connection_is_closed_after_the_clients_eof(
+    vard: VardServer,
 ) -> None:
     loop = asyncio.get_running_loop()
-    server = await loop.create_server(clients.make_session, "127.0.0.1", 0)
+    server = await loop.create_server(vard.make_session, "127.0.0.1", 0)
     reader, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
     writer.write(framed(ALICE))
     writer.write(framed(b"1 PUT a x -"))

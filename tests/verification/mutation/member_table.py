@@ -140,16 +140,16 @@ STORE = (
         nodes("nodes", "watch_complete"),
         unit(
             "store/test_watch_history.py"
-            "::test_the_removal_of_a_directory_matches_whatever_begins_like_it"
+            "::test_the_removal_of_a_directory_matches_any_path_with_that_prefix"
         ),
     ),
     caught(
         store.keep_no_history_in_a_snapshot,
-        unit("store/test_dump.py::test_a_loaded_store_is_the_dumped_one"),
+        unit("store/test_snapshot.py::test_a_restored_store_equals_the_original"),
     ),
     caught(
         store.skip_watchers_after_a_snapshot,
-        unit("store/test_dump.py::test_watchers_are_told_what_was_missed"),
+        unit("store/test_snapshot.py::test_watchers_receive_missed_events_after_a_restore"),
     ),
     caught(
         store.forget_events_early,
@@ -159,37 +159,36 @@ STORE = (
         store.notify_one_shot_watchers_again,
         unit(
             "store/test_watch_live.py"
-            "::test_a_one_shot_watcher_hears_one_event_even_when_it_is_in_and_above_the_removed"
+            "::test_one_shot_watchers_on_below_and_above_a_deleted_directory_get_one_event"
         ),
     ),
     caught(
         store.notify_watchers_of_refreshes,
-        unit("store/test_refresh.py::test_a_refresh_takes_an_index_but_no_watcher_is_told"),
+        unit("store/test_refresh.py::test_a_refresh_increments_the_index_but_notifies_no_watcher"),
     ),
     caught(
         store.use_an_index_for_a_rejection,
-        unit("store/test_checks.py::test_a_refused_operation_names_its_cause_and_changes_nothing"),
+        unit(
+            "store/test_checks.py::test_a_rejected_operation_reports_its_cause_and_changes_nothing"
+        ),
     ),
     caught(
         store.swap_without_comparing,
-        unit("store/test_checks.py::test_a_refused_operation_names_its_cause_and_changes_nothing"),
+        unit(
+            "store/test_checks.py::test_a_rejected_operation_reports_its_cause_and_changes_nothing"
+        ),
     ),
     caught(
         store.expire_what_is_not_due,
-        unit(
-            "store/test_ttl.py::test_what_is_due_at_the_cutoff_expires_and_what_is_due_later_stays"
-        ),
+        unit("store/test_ttl.py::test_a_node_expires_at_the_cutoff_and_not_before"),
     ),
     caught(
         store.expire_ties_in_order_of_writing,
-        unit(
-            "store/test_ttl.py"
-            "::test_due_nodes_expire_in_order_of_time_and_then_of_path_at_one_index_each"
-        ),
+        unit("store/test_ttl.py::test_nodes_expire_by_time_then_path_with_one_index_each"),
     ),
     caught(
         store.dump_concurrent_writes,
-        unit("store/test_dump.py::test_writes_between_the_chunks_do_not_reach_the_dump"),
+        unit("store/test_snapshot.py::test_writes_between_chunks_do_not_reach_the_snapshot"),
     ),
     caught(
         store.execute_duplicate_requests,

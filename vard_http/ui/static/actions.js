@@ -1,4 +1,5 @@
-// Changes of the cluster, each with what it means for the quorum, and signing in.
+// This module implements the administrative actions (move the leader, add or remove a member) and
+// the sign-in dialog. Each action first explains its effect on the quorum.
 
 import { PLAIN, buttons, confirm, dialog, h, notice, setText } from "./dom.js";
 import { Unreachable, reason } from "./cluster.js";
@@ -7,22 +8,24 @@ import { logIn } from "./v3.js";
 const majority = (n) => Math.floor(n / 2) + 1;
 const count = (n, one) => `${n} ${n === 1 ? one : `${one}s`}`;
 
-// What the cluster can bear with `voters`, of whom `alive` answer.
-const bears = (voters, alive) => `Of ${count(voters, "member")} ${majority(voters)} must be up. ${alive >= majority(voters) ? `With ${alive} up, ${alive - majority(voters) || "no"} more may fail.` : `With only ${alive} up, the cluster would stop taking writes.`}`;
+// Describes how many more failures a cluster of `voters` tolerates while `alive` of them are up.
+const faultTolerance = (voters, alive) => `Of ${count(voters, "member")} ${majority(voters)} must be up. ${alive >= majority(voters) ? `With ${alive} up, ${alive - majority(voters) || "no"} more may fail.` : `With only ${alive} up, the cluster would stop taking writes.`}`;
 
 const basic = (user, password) => `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)))}`;
 
-// A change of the cluster needs root of each API whose auth is on, so the password is sent even if only v3 knows the user.
+// Sends an administrative request. It needs the root role in every API that has auth enabled, so
+// the password is sent even if only v3 knows the user.
 const administer = (cluster, path, options) => cluster.request(path, { ...options, authorization: cluster.user ? basic(cluster.user, cluster.password) : null });
 
+// Runs `send` and reports the result in a notice. After a 401 it offers to sign in and retries.
 async function attempt(cluster, what, send) {
 	try {
-		const answer = await send();
-		if (answer.status === 401) {
+		const response = await send();
+		if (response.status === 401) {
 			notice("action", `${what}: root's credentials are needed.`, "error");
 			if (await signIn(cluster)) return attempt(cluster, what, send);
-		} else notice("action", answer.ok ? `${what}: done.` : `${what}: ${reason(answer)}`, answer.ok ? "info" : "error");
-		return answer.ok;
+		} else notice("action", response.ok ? `${what}: done.` : `${what}: ${reason(response)}`, response.ok ? "info" : "error");
+		return response.ok;
 	} catch (error) {
 		if (!(error instanceof Unreachable)) throw error;
 		notice("action", `${what}: ${error.message}`, "error");
@@ -33,23 +36,23 @@ async function attempt(cluster, what, send) {
 export async function moveLeader(cluster, member) {
 	const { leader } = cluster;
 	if (!leader) return;
-	const sure = await confirm(`Make ${member.label} the leader?`,
+	const confirmed = await confirm(`Make ${member.label} the leader?`,
 		[`${leader.label} hands over once ${member.label} has its whole log; writes wait for some milliseconds. The quorum stays as it is.`], "Move leader", { danger: false });
-	if (sure) await attempt(cluster, `Moving the leader to ${member.label}`, () => administer(cluster, "/ui/leader", { method: "POST", body: { to: member.id }, member: cluster.leader ?? leader }));
+	if (confirmed) await attempt(cluster, `Moving the leader to ${member.label}`, () => administer(cluster, "/ui/leader", { method: "POST", body: { to: member.id }, member: cluster.leader ?? leader }));
 }
 
 export async function removeMember(cluster, member) {
 	const voters = cluster.list.filter((one) => !one.learner);
-	const alive = voters.filter((one) => one.answers && one !== member).length;
+	const alive = voters.filter((one) => one.responding && one !== member).length;
 	const left = voters.length - (member.learner ? 0 : 1);
 	const texts = [
 		`${member.label} leaves for ever: its process ends, and its id never comes back. To have it again, add it as a new member with empty data.`,
-		left ? bears(left, alive) : "It is the last member.",
+		left ? faultTolerance(left, alive) : "It is the last member.",
 	];
-	if (member.status?.role === "Leader" && member.answers) texts.push("It is the leader: another is elected first.");
-	const sure = await confirm(`Remove ${member.label}?`, texts, `Remove ${member.label}`);
-	const other = cluster.answering.find((one) => one !== member && one.status.leader);
-	if (sure) await attempt(cluster, `Removing ${member.label}`, () => administer(cluster, `/ui/v2/members/${member.id}`, { method: "DELETE", member: other }));
+	if (member.status?.role === "Leader" && member.responding) texts.push("It is the leader: another is elected first.");
+	const confirmed = await confirm(`Remove ${member.label}?`, texts, `Remove ${member.label}`);
+	const other = cluster.respondingMembers.find((one) => one !== member && one.status.leader);
+	if (confirmed) await attempt(cluster, `Removing ${member.label}`, () => administer(cluster, `/ui/v2/members/${member.id}`, { method: "DELETE", member: other }));
 }
 
 export async function addMember(cluster) {
@@ -58,15 +61,16 @@ export async function addMember(cluster) {
 		const input = h("input", { id: "peer-urls", required: true, placeholder: "http://10.0.0.4:2380", ...PLAIN });
 		return h("form", { onsubmit: (event) => { event.preventDefault(); close(input.value.split(",").map((url) => url.trim()).filter(Boolean)); } },
 			h("label", { for: "peer-urls" }, "Its peer URLs, with commas between them"), input,
-			h("p", {}, `It counts from now on, before it has started. ${bears(voters + 1, cluster.answering.filter((one) => !one.learner).length)}`),
+			h("p", {}, `It counts from now on, before it has started. ${faultTolerance(voters + 1, cluster.respondingMembers.filter((one) => !one.learner).length)}`),
 			h("p", { class: "dim" }, "Then start it with --initial-cluster-state=existing and all members in --initial-cluster."),
 			buttons(close, h("button", { class: "primary" }, "Add member")));
 	});
 	if (urls?.length) await attempt(cluster, "Adding a member", () => administer(cluster, "/ui/v2/members", { method: "POST", body: { peerURLs: urls } }));
 }
 
-// Asks for a name and a password, which stay in this page's memory, and takes them to the APIs that want them: each has
-// users of its own. Whether `api` let them in, v2 or v3; without one, whether any did.
+// Prompts for a user name and password and logs in to every API that has auth enabled, because v2
+// and v3 have separate users. The credentials are held in memory only. Returns whether `api` ("v2"
+// or "v3") accepted them or, without `api`, whether any API did.
 export async function signIn(cluster, api) {
 	const given = await dialog("Sign in", (close) => {
 		const user = h("input", { id: "user", autocomplete: "username", value: "root", required: true });
@@ -78,10 +82,10 @@ export async function signIn(cluster, api) {
 			const given = { user: user.value, password: password.value };
 			const { v2, v3 } = cluster.auth;
 			try {
-				const asked = { v2: v2 || !v3 ? await cluster.request("/ui/account", { authorization }) : null, v3: v3 ? await logIn(cluster, given) : null };
-				const open = Object.keys(asked).filter((one) => asked[one]?.ok);
-				if (open.length && open.includes(api ?? open[0])) close({ ...given, open, authorization: asked.v2?.ok ? authorization : null });
-				else setText(message, reason(asked[api] ?? asked.v2 ?? asked.v3));
+				const responses = { v2: v2 || !v3 ? await cluster.request("/ui/account", { authorization }) : null, v3: v3 ? await logIn(cluster, given) : null };
+				const open = Object.keys(responses).filter((one) => responses[one]?.ok);
+				if (open.length && open.includes(api ?? open[0])) close({ ...given, open, authorization: responses.v2?.ok ? authorization : null });
+				else setText(message, reason(responses[api] ?? responses.v2 ?? responses.v3));
 			} catch (error) { setText(message, error.message); }
 		};
 		return h("form", { onsubmit: submit },

@@ -1,4 +1,5 @@
-// The page: views, colours, shortcuts, and what it says of the cluster's health.
+// This is the entry point of the web UI. It switches between the views and handles the colour
+// theme, the keyboard shortcuts and the health indicator.
 
 import { signIn } from "./actions.js";
 import { Cluster } from "./cluster.js";
@@ -30,7 +31,7 @@ let current = "";
 let keys = null;
 const views = {};
 
-// Shows the keys of an API, v2 or v3; each has a list and an editor of its own.
+// Shows the keys of one API, "v2" or "v3". Each API has its own list and editor.
 function choose(name) {
 	if (!views[name]) {
 		const button = (one) => h("button", { "aria-pressed": String(one === name), onclick: () => { choose(one).shown(); history.replaceState(null, "", `#${apis[one].view}`); } }, one);
@@ -45,9 +46,9 @@ function choose(name) {
 	return keys;
 }
 
-// Streams of v3 are open while somebody looks.
+// Opens the v3 watch streams that the visible view needs, and closes the others.
 async function watch() {
-	apis.v3.feed.look(current === "keys" && keys === views.v3);
+	apis.v3.feed.setActive(current === "keys" && keys === views.v3);
 	const spans = current === "events" ? await cluster.ready.then(() => apis.v3.spans()).catch(() => []) : [];
 	all.follow(current === "events" ? spans : []);
 }
@@ -90,13 +91,13 @@ for (const view of VIEWS) {
 }
 window.addEventListener("hashchange", followHash);
 
-// What the browser keeps for the next time, if it may.
+// Reads a preference from local storage. Returns null if the browser forbids that.
 function stored(name) {
 	try { return localStorage.getItem(`vard-${name}`); } catch { return null; }
 }
 
 function store(name, value) {
-	try { localStorage.setItem(`vard-${name}`, value); } catch { /* It is only for the next time. */ }
+	try { localStorage.setItem(`vard-${name}`, value); } catch { /* Saving a preference is optional. */ }
 }
 
 function setReadOnly(on) {
@@ -145,10 +146,10 @@ $("help").addEventListener("click", help);
 $("read-only").addEventListener("click", () => setReadOnly(!cluster.readOnly));
 $("sign-in").addEventListener("click", () => signIn(cluster));
 
-function tellState() {
-	const { leader, answering, check } = cluster;
+function renderClusterState() {
+	const { leader, respondingMembers, check } = cluster;
 	const state = $("state");
-	const [kind, text] = !answering.length ? ["bad", "no member answers"]
+	const [kind, text] = !respondingMembers.length ? ["bad", "no member responds"]
 		: !leader ? ["bad", "no leader"]
 		: !check ? ["", "checking"]
 		: { ok: ["good", "healthy"], warn: ["warn", "warnings"], fail: ["bad", "not healthy"] }[check.level];
@@ -159,13 +160,13 @@ function tellState() {
 	document.title = `${leader ? leader.label : "no leader"} · vard_http`;
 }
 
-cluster.addEventListener("change", tellState);
-cluster.addEventListener("credentials", tellState);
+cluster.addEventListener("change", renderClusterState);
+cluster.addEventListener("credentials", renderClusterState);
 cluster.addEventListener("credentials", watch);
 cluster.addEventListener("lost", ({ detail: member }) => {
 	if (member.id !== cluster.home) return;
-	const other = cluster.answering.find((one) => one.url);
-	notice("home", `${member.label}, which served this page, does not answer. ${other ? `The page goes on with ${other.label}; if you reload, take ${other.url}/ui` : "No other member answers either; it keeps trying."}`, "warn");
+	const other = cluster.respondingMembers.find((one) => one.url);
+	notice("home", `${member.label}, which served this page, does not respond. ${other ? `The page goes on with ${other.label}; if you reload, take ${other.url}/ui` : "No other member responds either; it keeps trying."}`, "warn");
 });
 cluster.addEventListener("back", ({ detail: member }) => { if (member.id === cluster.home) notice("home", ""); });
 

@@ -1,4 +1,4 @@
-// Line charts in SVG that move with time.
+// This module draws SVG line charts that scroll with time.
 
 import { h, s, setAttribute, setText } from "./dom.js";
 import { niceCeiling, span } from "./measure.js";
@@ -7,7 +7,7 @@ const HEIGHT = 132;
 const MARGIN = { left: 52, right: 8, top: 8, bottom: 18 };
 
 export class LineChart {
-	// `format` writes a value, `axis` one beside the axis.
+	// `format` formats a value for the legend, and `axis` formats one for the y axis.
 	constructor(title, note, format, axis = format) {
 		Object.assign(this, { format, axis, seconds: 120 });
 		this.series = [];
@@ -26,7 +26,8 @@ export class LineChart {
 		this.svg.addEventListener("pointerleave", () => { this.hover = null; this.draw(); });
 	}
 
-	// `series`: { name, colour (a class), dash, points: [[t, value or null]] }, at time `now`.
+	// Redraws the chart at time `now`. Each series is { name, colour (a CSS class), dash, points:
+	// [[time, value or null]] }.
 	update(series, now) {
 		this.series = series;
 		this.now = now;
@@ -38,20 +39,20 @@ export class LineChart {
 		const { left, right, top, bottom } = MARGIN;
 		const from = this.now - this.seconds * 1000;
 		const values = this.series.flatMap((one) => one.points.filter(([t, v]) => t >= from && v !== null).map(([, v]) => v));
-		const most = niceCeiling(Math.max(0, ...values));
+		const maximum = niceCeiling(Math.max(0, ...values));
 		const x = (t) => left + ((t - from) / (this.now - from)) * (this.width - left - right);
-		const y = (v) => HEIGHT - bottom - (v / most) * (HEIGHT - top - bottom);
+		const y = (v) => HEIGHT - bottom - (v / maximum) * (HEIGHT - top - bottom);
 		setAttribute(this.svg, "viewBox", `0 0 ${this.width} ${HEIGHT}`);
-		this.#drawGrid(most, x, y, from);
+		this.#drawGrid(maximum, x, y, from);
 		this.#drawLines(x, y, from);
 		this.#drawLegend(x);
 	}
 
-	#drawGrid(most, x, y, from) {
-		const key = `${most}/${this.width}/${this.seconds}`;
+	#drawGrid(maximum, x, y, from) {
+		const key = `${maximum}/${this.width}/${this.seconds}`;
 		if (this.gridKey === key) return;
 		this.gridKey = key;
-		const rules = [0, most / 2, most].map((v) => [
+		const rules = [0, maximum / 2, maximum].map((v) => [
 			s("line", { x1: MARGIN.left, x2: this.width - MARGIN.right, y1: y(v), y2: y(v) }),
 			s("text", { x: MARGIN.left - 6, y: y(v) + 3.5, "text-anchor": "end" }, this.axis(v)),
 		]);
@@ -97,11 +98,11 @@ export class LineChart {
 	}
 }
 
-// A line without axes for a cell of a table.
+// Returns a small line chart without axes for a table cell.
 export function sparkline(values, colour) {
 	const [w, height] = [84, 18];
-	const most = Math.max(1e-9, ...values.map((v) => v ?? 0));
+	const maximum = Math.max(1e-9, ...values.map((v) => v ?? 0));
 	const step = w / Math.max(1, values.length - 1);
-	const d = values.map((v, i) => `${i ? "L" : "M"}${(i * step).toFixed(1)} ${(height - 1 - ((v ?? 0) / most) * (height - 3)).toFixed(1)}`).join("");
+	const d = values.map((v, i) => `${i ? "L" : "M"}${(i * step).toFixed(1)} ${(height - 1 - ((v ?? 0) / maximum) * (height - 3)).toFixed(1)}`).join("");
 	return s("svg", { class: "spark", width: w, height, "aria-hidden": "true" }, s("path", { class: `line ${colour}`, d }));
 }

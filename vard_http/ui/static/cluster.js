@@ -1,159 +1,170 @@
-// The cluster as its members tell it: who is asked, how often, and whom to ask instead.
+// This module tracks the state of the cluster. It polls the status of every member, and it sends
+// the UI's requests to a member that responds, failing over to another when necessary.
 
 import { Samples } from "./samples.js";
 
-const POLL = 1000;
-const HIDDEN_POLL = 5000;
-const STATUS_TIMEOUT = 2000;
-const READ_TIMEOUT = 6000;
-const WRITE_TIMEOUT = 12000;
-const NEVER = 2 ** 31 - 1;
-const SILENT = 1500; // ms; a member that misses one answer is not gone yet
-const ELECTING_POLL = 250;
-const CHECK_PAUSE = 1000;
+const POLL_INTERVAL_MS = 1000;
+const HIDDEN_POLL_INTERVAL_MS = 5000;
+const STATUS_TIMEOUT_MS = 2000;
+const READ_TIMEOUT_MS = 6000;
+const WRITE_TIMEOUT_MS = 12000;
+const NO_TIMEOUT_MS = 2 ** 31 - 1;
+// A member counts as lost only after this long, so that one missed poll does not matter.
+const LOST_AFTER_MS = 1500;
+const ELECTION_POLL_INTERVAL_MS = 250;
+const HEALTH_INTERVAL_MS = 1000;
 
+// No member responded. If `sent` is true, a write may still have been applied.
 export class Unreachable extends Error {
 	constructor(sent) {
-		super(sent ? "The member did not answer; what was asked for may have been done." : "No member answers.");
+		super(sent ? "The member did not respond; the request may have been applied." : "No member responds.");
 		this.sent = sent;
 	}
 }
 
+// A Member holds the last status of one member and the state of its polling.
 class Member {
 	constructor(id) {
-		Object.assign(this, { id, name: "", urls: [], peerURLs: [], clientURLs: [], learner: false, status: null, missedAt: 0, lostAt: 0, offset: 0, turn: 0, asking: false, samples: new Samples() });
+		Object.assign(this, { id, name: "", urls: [], peerURLs: [], clientURLs: [], learner: false, status: null, missedAt: 0, lostAt: 0, offset: 0, urlIndex: 0, polling: false, samples: new Samples() });
 	}
 
 	get label() { return this.name || this.id; }
-	get url() { return this.urls[this.turn % this.urls.length]; }
-	get answers() { return this.status !== null && !this.lostAt; }
+	get url() { return this.urls[this.urlIndex % this.urls.length]; }
+	get responding() { return this.status !== null && !this.lostAt; }
 	get last() { return this.samples.last; }
 }
 
+// A Cluster dispatches the events "change", "credentials", "lost" and "back".
 export class Cluster extends EventTarget {
-	#begun;
+	#resolveReady;
 
 	constructor() {
 		super();
 		this.members = new Map();
 		this.home = null;
 		this.current = null;
-		this.authorization = null; // for v2
-		this.token = null; // for v3
-		this.readOnly = false; // as the user wants it
-		this.check = null; // what `vardctl check` finds, as one of the members sees it
-		this.ready = new Promise((resolve) => { this.#begun = resolve; });
+		// This Authorization header is sent with v2 requests.
+		this.authorization = null;
+		// This auth token is sent with v3 requests.
+		this.token = null;
+		// The user sets this with the "Read only" button.
+		this.readOnly = false;
+		// This holds the findings of `vardctl check`, as one of the members reports them.
+		this.check = null;
+		this.ready = new Promise((resolve) => { this.#resolveReady = resolve; });
 		this.allowed = document.querySelector("meta[name=vard-members]").content.split(" ").filter(Boolean);
 	}
 
-	// Members as a list in a steady order.
+	// Returns the members in a stable order.
 	get list() { return [...this.members.values()].sort((a, b) => a.label.localeCompare(b.label) || a.id.localeCompare(b.id)); }
-	get answering() { return this.list.filter((member) => member.answers); }
+	get respondingMembers() { return this.list.filter((member) => member.responding); }
 
-	// Of those who answer, the one who knows most.
+	// Returns the responding member with the highest term and applied index.
 	get view() {
-		return this.answering.reduce((best, one) => (!best || one.status.term > best.status.term || (one.status.term === best.status.term && one.status.applied > best.status.applied) ? one : best), null);
+		return this.respondingMembers.reduce((best, one) => (!best || one.status.term > best.status.term || (one.status.term === best.status.term && one.status.applied > best.status.applied) ? one : best), null);
 	}
 
-	// By the word of those who answered just now: who hears a quorum, or was heard lately.
+	// Returns the leader according to the members that responded to the last poll. A leader must be
+	// in contact with a quorum, and a follower must have heard from it recently.
 	get leader() {
-		const fresh = this.answering.filter((one) => !one.missedAt).sort((a, b) => b.status.term - a.status.term);
-		const hears = ({ role, progress, heard, timeout }) => (role === "Leader"
+		const fresh = this.respondingMembers.filter((one) => !one.missedAt).sort((a, b) => b.status.term - a.status.term);
+		const hasContact = ({ role, progress, heard, timeout }) => (role === "Leader"
 			? Object.values(progress).filter((one) => one.contact < timeout / 2).length >= this.quorum - 1 : heard < timeout / 2);
-		const one = fresh.find(({ status }) => status.term === fresh[0].status.term && status.leader && hears(status));
+		const one = fresh.find(({ status }) => status.term === fresh[0].status.term && status.leader && hasContact(status));
 		return one ? this.members.get(one.status.leader) ?? null : null;
 	}
 
 	get quorum() { return Math.floor(this.list.filter((one) => !one.learner).length / 2) + 1; }
-	// Where one has to sign in.
+	// Returns which APIs have auth enabled.
 	get auth() { return { v2: Boolean(this.view?.status.auth), v3: Boolean(this.view?.status.auth_v3) }; }
 
 	async start() {
 		for (;;) {
 			try {
-				const status = await this.#fetch(location.origin, "/ui/status", {}, STATUS_TIMEOUT).then((answer) => answer.json());
+				const status = await this.#fetch(location.origin, "/ui/status", {}, STATUS_TIMEOUT_MS).then((response) => response.json());
 				this.home = this.current = status.id;
 				const member = this.#member(status.id);
 				member.urls = [location.origin];
-				this.#note(member, status);
+				this.#recordStatus(member, status);
 				break;
 			} catch {
 				this.dispatchEvent(new Event("change"));
-				await new Promise((resolve) => setTimeout(resolve, POLL));
+				await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
 			}
 		}
-		this.#begun();
-		this.#round();
-		this.#judge();
-		document.addEventListener("visibilitychange", () => { if (!document.hidden) this.#round(); });
+		this.#resolveReady();
+		this.#pollAll();
+		this.#pollHealth();
+		document.addEventListener("visibilitychange", () => { if (!document.hidden) this.#pollAll(); });
 	}
 
-	#round() {
+	#pollAll() {
 		clearTimeout(this.timer);
-		this.round = Date.now();
-		for (const member of this.members.values()) this.#ask(member);
-		this.timer = setTimeout(() => this.#round(), document.hidden ? HIDDEN_POLL : this.leader ? POLL : ELECTING_POLL);
+		this.pollStartedAt = Date.now();
+		for (const member of this.members.values()) this.#poll(member);
+		this.timer = setTimeout(() => this.#pollAll(), document.hidden ? HIDDEN_POLL_INTERVAL_MS : this.leader ? POLL_INTERVAL_MS : ELECTION_POLL_INTERVAL_MS);
 		this.dispatchEvent(new Event("change"));
 	}
 
-	async #judge() {
+	async #pollHealth() {
 		for (;;) {
-			this.judging = new AbortController();
+			this.healthRequest = new AbortController();
 			try {
-				const answer = await this.request("/ui/check", { signal: this.judging.signal });
-				this.check = answer.ok ? answer.value : null;
+				const response = await this.request("/ui/check", { signal: this.healthRequest.signal });
+				this.check = response.ok ? response.value : null;
 			} catch { this.check = null; }
 			this.dispatchEvent(new Event("change"));
-			await new Promise((resolve) => setTimeout(resolve, document.hidden ? HIDDEN_POLL : CHECK_PAUSE));
+			await new Promise((resolve) => setTimeout(resolve, document.hidden ? HIDDEN_POLL_INTERVAL_MS : HEALTH_INTERVAL_MS));
 		}
 	}
 
-	// One that joined after the page was loaded is none that the page may ask: another asks it.
-	async #ask(member) {
+	// Polls one member. The content security policy forbids connections to a member that joined
+	// after the page was loaded, so another member relays its status.
+	async #poll(member) {
 		const by = member.url ? member : this.members.get(this.current);
 		const now = Date.now();
-		if (member.asking && now - member.askedAt > POLL / 2) member.missedAt ||= now;
-		if (member.asking || !(member.url || member.clientURLs.length)) return;
-		Object.assign(member, { asking: true, askedAt: now });
+		if (member.polling && now - member.polledAt > POLL_INTERVAL_MS / 2) member.missedAt ||= now;
+		if (member.polling || !(member.url || member.clientURLs.length)) return;
+		Object.assign(member, { polling: true, polledAt: now });
 		try {
-			const answer = await this.#fetch(by.url, by === member ? "/ui/status" : `/ui/status/${member.id}`, {}, STATUS_TIMEOUT);
-			if (answer.ok) this.#note(member, await answer.json());
-			else this.#miss(member);
-		} catch { this.#miss(member); }
-		member.asking = false;
+			const response = await this.#fetch(by.url, by === member ? "/ui/status" : `/ui/status/${member.id}`, {}, STATUS_TIMEOUT_MS);
+			if (response.ok) this.#recordStatus(member, await response.json());
+			else this.#recordMiss(member);
+		} catch { this.#recordMiss(member); }
+		member.polling = false;
 	}
 
-	#miss(member) {
+	#recordMiss(member) {
 		const { leader } = this;
-		member.turn++;
+		member.urlIndex++;
 		member.missedAt ||= Date.now();
-		if (leader && !this.leader) this.#round();
-		if (member.lostAt || Date.now() - member.missedAt < SILENT) return;
+		if (leader && !this.leader) this.#pollAll();
+		if (member.lostAt || Date.now() - member.missedAt < LOST_AFTER_MS) return;
 		member.lostAt = member.missedAt;
-		member.samples.miss(this.round);
-		if (member.id === this.current) this.judging?.abort();
+		member.samples.miss(this.pollStartedAt);
+		if (member.id === this.current) this.healthRequest?.abort();
 		this.dispatchEvent(new CustomEvent("lost", { detail: member }));
 	}
 
-	#note(member, status) {
+	#recordStatus(member, status) {
 		const now = Date.now();
 		member.missedAt = 0;
 		if (member.lostAt) {
 			member.lostAt = 0;
 			this.dispatchEvent(new CustomEvent("back", { detail: member }));
 		}
-		if (!(now - member.last?.t < POLL / 2)) member.samples.add(status, this.round ?? now);
+		if (!(now - member.last?.t < POLL_INTERVAL_MS / 2)) member.samples.add(status, this.pollStartedAt ?? now);
 		const isNew = !member.status;
 		Object.assign(member, { status, offset: now - status.now });
-		if (isNew && member.url) this.#remember(member);
+		if (isNew && member.url) this.#loadSamples(member);
 		const view = this.view;
-		if (view === member) this.#follow(status.members);
+		if (view === member) this.#updateMembers(status.members);
 	}
 
-	// Charts are full at once: members keep what they counted in the last hour.
-	async #remember(member) {
-		const kept = await this.#fetch(member.url, "/ui/figures", {}, READ_TIMEOUT).then((answer) => (answer.ok ? answer.json() : [])).catch(() => []);
-		member.samples.begin(kept, member.offset);
+	// Loads the samples that a member has recorded in the last hour, so the charts start filled.
+	async #loadSamples(member) {
+		const samples = await this.#fetch(member.url, "/ui/figures", {}, READ_TIMEOUT_MS).then((response) => (response.ok ? response.json() : [])).catch(() => []);
+		member.samples.begin(samples, member.offset);
 	}
 
 	#member(id) {
@@ -161,17 +172,17 @@ export class Cluster extends EventTarget {
 		return this.members.get(id);
 	}
 
-	#follow(told) {
-		for (const id of this.members.keys()) if (!told.some((one) => one.id === id)) this.members.delete(id);
-		for (const one of told) {
+	#updateMembers(reported) {
+		for (const id of this.members.keys()) if (!reported.some((one) => one.id === id)) this.members.delete(id);
+		for (const one of reported) {
 			const member = this.#member(one.id);
 			Object.assign(member, { name: one.name, learner: one.learner, peerURLs: one.peerURLs, clientURLs: one.clientURLs });
 			member.urls = one.id === this.home ? [location.origin] : one.clientURLs.filter((url) => this.allowed.includes(url)).sort((a, b) => b.startsWith(location.protocol) - a.startsWith(location.protocol));
 		}
 	}
 
-	// One request by way of whoever answers: reads are repeated elsewhere, writes are sent once.
-	// Throws Unreachable.
+	// Sends one request to a member that responds. A failed read is retried on other members; a
+	// write is sent only once. Throws Unreachable.
 	async request(path, { method = "GET", write = method !== "GET", body, form, member, signal, timeout, authorization = this.authorization } = {}) {
 		const options = { method, signal, headers: {} };
 		if (authorization) options.headers.Authorization = authorization;
@@ -182,11 +193,11 @@ export class Cluster extends EventTarget {
 		const candidates = member ? [member] : this.#candidates();
 		for (const one of write ? candidates.slice(0, 1) : candidates) {
 			try {
-				const answer = await this.#fetch(one.url, path, options, timeout ?? (write ? WRITE_TIMEOUT : READ_TIMEOUT));
-				const text = await answer.text();
-				if (answer.status >= 500 && !write && candidates.length > 1 && one !== candidates[candidates.length - 1]) continue;
+				const response = await this.#fetch(one.url, path, options, timeout ?? (write ? WRITE_TIMEOUT_MS : READ_TIMEOUT_MS));
+				const text = await response.text();
+				if (response.status >= 500 && !write && candidates.length > 1 && one !== candidates[candidates.length - 1]) continue;
 				if (!member) this.current = one.id;
-				return { status: answer.status, ok: answer.ok, value: parsed(text), index: Number(answer.headers.get("X-Etcd-Index")), member: one };
+				return { status: response.status, ok: response.ok, value: parsed(text), index: Number(response.headers.get("X-Etcd-Index")), member: one };
 			} catch (error) {
 				if (signal?.aborted) throw error;
 				if (write) throw new Unreachable(true);
@@ -195,15 +206,16 @@ export class Cluster extends EventTarget {
 		throw new Unreachable(false);
 	}
 
-	// An answer that goes on: `take` gets the values of its lines, some at a time. Throws if there is none, or it breaks off.
+	// Reads a streaming response and passes its JSON lines to `take` in batches. Throws if the
+	// stream cannot be opened or is interrupted.
 	async stream(path, body, take, { authorization, signal }) {
 		const headers = { "Content-Type": "application/json", "X-Vard-UI": "1", ...(authorization && { Authorization: authorization }) };
 		const [member] = this.#candidates();
 		if (!member) throw new Unreachable(false);
-		const answer = await this.#fetch(member.url, path, { method: "POST", headers, body, signal }, NEVER);
-		if (!answer.ok) throw new Error(reason({ status: answer.status, value: parsed(await answer.text()) }));
+		const response = await this.#fetch(member.url, path, { method: "POST", headers, body, signal }, NO_TIMEOUT_MS);
+		if (!response.ok) throw new Error(reason({ status: response.status, value: parsed(await response.text()) }));
 		this.current = member.id;
-		const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+		const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
 		let rest = "";
 		for (let part = await reader.read(); !part.done; part = await reader.read()) {
 			const lines = (rest + part.value).split("\n");
@@ -212,10 +224,11 @@ export class Cluster extends EventTarget {
 		}
 	}
 
-	// Those who answer and can see a leader first; the one that served before stays.
+	// Orders the members for a request. Those that respond and know a leader come first, and among
+	// them the one that served the last request.
 	#candidates() {
-		const worth = (one) => (one.answers ? 4 : 0) + (one.status?.leader ? 2 : 0) + (one.id === this.current ? 1 : 0);
-		return this.list.filter((one) => one.url).sort((a, b) => worth(b) - worth(a));
+		const score = (one) => (one.responding ? 4 : 0) + (one.status?.leader ? 2 : 0) + (one.id === this.current ? 1 : 0);
+		return this.list.filter((one) => one.url).sort((a, b) => score(b) - score(a));
 	}
 
 	#fetch(base, path, options, timeout) {
@@ -228,8 +241,8 @@ function parsed(text) {
 	try { return JSON.parse(text); } catch { return { message: text.trim() }; }
 }
 
-// What an answer that is no success says.
-export const reason = (answer) => answer.value?.cause && answer.value?.message ? `${answer.value.message} (${answer.value.cause})` : answer.value?.message || `Status ${answer.status}`;
+// Returns the error message of a failed response.
+export const reason = (response) => response.value?.cause && response.value?.message ? `${response.value.message} (${response.value.cause})` : response.value?.message || `Status ${response.status}`;
 
 export const path = (key) => key.split("/").map(encodeURIComponent).join("/");
 

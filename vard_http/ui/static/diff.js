@@ -1,12 +1,13 @@
-// The lines in which two texts differ, with some of the others around them.
+// This module computes and renders a line diff of two strings, with some lines of context.
 
 import { h } from "./dom.js";
 
-const AROUND = 3;
-const MOST_PAIRS = 2e6; // of lines that are compared
-const MOST_SHOWN = 1000;
+const CONTEXT_LINES = 3;
+// Above this many pairs of lines, the comparison would take too long.
+const MAX_LINE_PAIRS = 2e6;
+const MAX_SHOWN_LINES = 1000;
 
-// As [sign, line], the sign one of "-", "+", " " and "…", which stands for lines that are left out.
+// Returns the diff as [sign, line] pairs. The sign is "-", "+", " ", or "…" for omitted lines.
 export function difference(before, after) {
 	const [old, now] = [before, after].map((text) => (text === undefined ? [] : text.split("\n")));
 	let start = 0;
@@ -18,10 +19,11 @@ export function difference(before, after) {
 	return shortened([...same(old.slice(0, start)), ...middle, ...same(old.slice(old.length - end))]);
 }
 
-// By the longest common subsequence; what is too long for that is all old, and all new.
+// Diffs by longest common subsequence. If the input is too large for that, all old lines count as
+// removed and all new ones as added.
 function changed(old, now) {
 	const [rows, columns] = [old.length + 1, now.length + 1];
-	const common = rows * columns <= MOST_PAIRS ? new Uint32Array(rows * columns) : null;
+	const common = rows * columns <= MAX_LINE_PAIRS ? new Uint32Array(rows * columns) : null;
 	for (let i = old.length - 1; common && i >= 0; i--) {
 		for (let j = now.length - 1; j >= 0; j--) common[i * columns + j] = old[i] === now[j] ? common[(i + 1) * columns + j + 1] + 1 : Math.max(common[(i + 1) * columns + j], common[i * columns + j + 1]);
 	}
@@ -35,17 +37,18 @@ function changed(old, now) {
 	return lines;
 }
 
+// Replaces unchanged lines that are far from any change by "…".
 function shortened(lines) {
 	const near = new Uint8Array(lines.length);
-	lines.forEach(([sign], at) => { if (sign !== " ") near.fill(1, Math.max(0, at - AROUND), at + AROUND + 1); });
+	lines.forEach(([sign], at) => { if (sign !== " ") near.fill(1, Math.max(0, at - CONTEXT_LINES), at + CONTEXT_LINES + 1); });
 	const shown = [];
-	for (let at = 0; at < lines.length && shown.length < MOST_SHOWN; at++) {
+	for (let at = 0; at < lines.length && shown.length < MAX_SHOWN_LINES; at++) {
 		if (near[at]) shown.push(lines[at]); else if (shown[shown.length - 1]?.[0] !== "…") shown.push(["…", ""]);
 	}
 	return shown;
 }
 
-const CLASSES = { "-": "gone", "+": "come", "…": "dim" };
+const CLASSES = { "-": "removed", "+": "added", "…": "dim" };
 
-export const drawn = (lines) =>
+export const rendered = (lines) =>
 	h("pre", { class: "difference", tabindex: "0", "aria-label": "Difference" }, lines.map(([sign, line]) => h("span", { class: CLASSES[sign] }, `${sign} ${line}\n`)));

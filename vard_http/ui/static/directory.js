@@ -1,13 +1,16 @@
-// A directory, or the keys of v3 with a prefix, as a table that can be sorted and filtered.
+// This module shows a v2 directory, or the v3 keys with a prefix, as a table that the user can sort
+// and filter.
 
 import { PLAIN, h, onPress, setText } from "./dom.js";
 import { bytes, integer, left, span } from "./measure.js";
 
-const FIRST = 1000; // entries that are read at once
-const SHOWN = 500;
-const PAUSE = 500; // between two drawings while much happens
+// The table loads this many entries until the user presses "Read all".
+const INITIAL_ENTRIES = 1000;
+const MAX_SHOWN_ROWS = 500;
+// Events cause at most one redraw in this interval.
+const REDRAW_INTERVAL_MS = 500;
 
-// What a column is sorted by. Directories have a number of entries in place of a size.
+// Maps each column to its sort key. For a directory, the size is its number of entries.
 const COLUMNS = {
 	Name: (entry) => entry.key,
 	Value: (entry) => entry.value ?? "",
@@ -17,7 +20,7 @@ const COLUMNS = {
 };
 
 export class Directory {
-	// `open(key)` shows an entry; `api` is V2Keys or V3Keys.
+	// `api` is V2Keys or V3Keys, and `open(key)` shows an entry.
 	constructor(api, open) {
 		Object.assign(this, { api, key: null, entries: new Map(), by: "Name", down: false });
 		this.filter = h("input", { type: "search", placeholder: "Filter", "aria-label": "Filter the table", ...PLAIN, oninput: () => this.#draw() });
@@ -30,19 +33,19 @@ export class Directory {
 		onPress(this.body, "a", ({ entry }) => open(entry.key));
 	}
 
-	// Of a directory, or of none (null).
+	// Shows the directory `key`, or nothing if it is null.
 	show(key) {
 		if (key !== this.key) Object.assign(this, { key, entries: new Map(), more: false });
-		return key === null ? undefined : this.#read(FIRST);
+		return key === null ? undefined : this.#read(INITIAL_ENTRIES);
 	}
 
 	async #read(wanted) {
 		const { key } = this;
 		const entries = new Map();
 		let last = null;
-		this.trouble = "";
+		this.problem = "";
 		do {
-			const { nodes, more } = await this.api.list(key, last).catch((error) => { this.trouble = error.message; return { nodes: [], more: false }; });
+			const { nodes, more } = await this.api.list(key, last).catch((error) => { this.problem = error.message; return { nodes: [], more: false }; });
 			if (key !== this.key) return;
 			for (const node of nodes) entries.set(node.key, node);
 			last = more ? nodes[nodes.length - 1].key : null;
@@ -51,13 +54,13 @@ export class Directory {
 		this.#draw();
 	}
 
-	// Takes in what happened.
+	// Applies a change event to the table.
 	apply({ action, node }) {
 		const { key } = node;
 		if (this.key === null || !this.api.isIn(key, this.key)) return;
 		if (["delete", "compareAndDelete", "expire"].includes(action)) this.entries.delete(key);
 		else this.entries.set(key, { bytes: new TextEncoder().encode(node.value ?? "").length, ...node });
-		this.planned ??= setTimeout(() => { this.planned = null; this.#draw(); }, PAUSE);
+		this.planned ??= setTimeout(() => { this.planned = null; this.#draw(); }, REDRAW_INTERVAL_MS);
 	}
 
 	#sort(name) {
@@ -73,9 +76,9 @@ export class Directory {
 		found.sort((a, b) => { const [x, y] = [value(a), value(b)]; return (x < y ? -1 : x > y ? 1 : 0) * (this.down ? -1 : 1); });
 		this.heads.forEach((head) => head.setAttribute("aria-sort", head.textContent !== this.by ? "none" : this.down ? "descending" : "ascending"));
 		const number = found.length === this.entries.size ? integer(found.length) : `${integer(found.length)} of ${integer(this.entries.size)}`;
-		setText(this.note, this.trouble || `${number} ${this.entries.size === 1 ? "entry" : "entries"}${this.more ? ", and there are more" : ""}${found.length > SHOWN ? `; ${SHOWN} are shown` : ""}`);
+		setText(this.note, this.problem || `${number} ${this.entries.size === 1 ? "entry" : "entries"}${this.more ? ", and there are more" : ""}${found.length > MAX_SHOWN_ROWS ? `; ${MAX_SHOWN_ROWS} are shown` : ""}`);
 		this.all.hidden = !this.more;
-		this.body.replaceChildren(...found.slice(0, SHOWN).map((entry) => this.#row(entry)));
+		this.body.replaceChildren(...found.slice(0, MAX_SHOWN_ROWS).map((entry) => this.#row(entry)));
 	}
 
 	#row(entry) {

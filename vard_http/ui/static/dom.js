@@ -1,4 +1,5 @@
-// Elements from code. What is a value anywhere becomes text here, never HTML.
+// This module builds DOM elements, dialogs and notices. Strings always become text nodes and are
+// never parsed as HTML.
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -14,13 +15,15 @@ function fill(element, properties, children) {
 	return element;
 }
 
+// Creates an HTML element with the given attributes, event handlers and children.
 export const h = (tag, properties, ...children) =>
 	fill(document.createElement(tag), properties, children);
 
+// Does the same for an SVG element.
 export const s = (tag, properties, ...children) =>
 	fill(document.createElementNS(SVG, tag), properties, children);
 
-// Of fields for names and values, which are no prose.
+// These attributes suit input fields for keys and values, which need no spell check.
 export const PLAIN = { spellcheck: "false", autocomplete: "off" };
 export const NUMBER = { ...PLAIN, inputmode: "numeric", placeholder: "none", size: 8 };
 
@@ -34,8 +37,8 @@ export function setAttribute(element, name, value) {
 	if (element.getAttribute(name) !== value) element.setAttribute(name, value);
 }
 
-// Calls `act(element)` for a click on one of those below `root` that match `selector`. It is the one that was pressed, even if
-// others moved under the pointer before it was released.
+// Calls `act(element)` for a click on a descendant of `root` that matches `selector`. It reports
+// the element that was pressed, even if another moved under the pointer before the release.
 export function onPress(root, selector, act) {
 	const under = (event) => event.target.closest(selector);
 	let pressed = null;
@@ -51,7 +54,8 @@ export function onPress(root, selector, act) {
 	});
 }
 
-// Makes `root` hold `wanted`, elements in order, without taking out what stays: a click on it would be lost.
+// Makes `wanted` the children of `root`. Elements that stay are not detached, because that would
+// lose a click in progress.
 export function keep(root, wanted) {
 	const staying = new Set(wanted);
 	for (const old of [...root.children]) if (!staying.has(old)) old.remove();
@@ -59,8 +63,8 @@ export function keep(root, wanted) {
 	for (const element of wanted) if (element === next) next = next.nextElementSibling; else root.insertBefore(element, next);
 }
 
-// A modal dialog; its promise is what `close` was called with, undefined if it was dismissed.
-// `build(close)` gives what stands below the title.
+// Shows a modal dialog whose content comes from `build(close)`. Resolves to the argument of
+// `close`, or to undefined if the dialog was dismissed.
 export function dialog(title, build, { wide = false } = {}) {
 	return new Promise((resolve) => {
 		let result;
@@ -75,18 +79,18 @@ export function dialog(title, build, { wide = false } = {}) {
 	});
 }
 
-// The lowest line of a dialog: a way out, and `more`.
+// Returns a dialog's button row: "Cancel", followed by `more`.
 export const buttons = (close, ...more) =>
 	h("div", { class: "buttons" }, h("button", { type: "button", class: "quiet", onclick: () => close() }, "Cancel"), more);
 
-// Asks first. Resolves to true only if `action` was pressed.
+// Shows a confirmation dialog. Resolves to true only if the `action` button was pressed.
 export const confirm = (title, paragraphs, action, { danger = true } = {}) =>
 	dialog(title, (close) => [
 		paragraphs.map((text) => (typeof text === "string" ? h("p", {}, text) : text)),
 		buttons(close, h("button", { class: danger ? "danger" : "primary", onclick: () => close(true) }, action)),
 	]);
 
-// A line at the top that stays until it is closed, or until `notice` with the same id is called.
+// Shows a banner at the top until it is closed or replaced by a notice with the same id.
 export function notice(id, text, kind = "info", ...more) {
 	const old = document.getElementById(`notice-${id}`);
 	if (!text) return old?.remove();

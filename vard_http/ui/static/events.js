@@ -1,17 +1,18 @@
-// The event stream: the latest first, with a filter and a pause.
+// This module shows the live event table, newest first, with a filter and a pause button.
 
 import { PLAIN, h, keep, onPress, setText } from "./dom.js";
 import { clock, integer } from "./measure.js";
 import { masked } from "./secrets.js";
 
-const KEPT = 2000;
-const SHOWN = 200;
-const FRESH = 500; // ms; when much happens nothing stands out
+const MAX_EVENTS = 2000;
+const MAX_SHOWN_ROWS = 200;
+// New rows are highlighted for this long, unless so many arrive that nothing would stand out.
+const HIGHLIGHT_MS = 500;
 
 export class Events {
-	// `sources` are feeds, each with its V2Keys or V3Keys.
+	// `sources` is a list of [feed, api] pairs, where `api` is V2Keys or V3Keys.
 	constructor(root, sources) {
-		this.kept = [];
+		this.buffer = [];
 		this.rows = new Map();
 		this.seen = 0;
 		this.live = false;
@@ -19,35 +20,35 @@ export class Events {
 		this.below = h("input", { value: "/", "aria-label": "Below this key", size: 14, ...PLAIN, oninput: () => this.draw(true) });
 		this.pauseButton = h("button", { "aria-pressed": "false", onclick: () => this.pause() }, "Pause");
 		this.count = h("span", { class: "dim", role: "status" }, "waiting for the stream");
-		this.trouble = h("p", { class: "trouble", hidden: true });
+		this.problem = h("p", { class: "problem", hidden: true });
 		this.body = h("tbody");
 		root.append(
 			h("div", { class: "toolbar" }, this.filter,
 				h("label", {}, "Below ", this.below),
-				this.pauseButton, h("button", { class: "quiet", onclick: () => { this.kept = []; this.draw(true); } }, "Clear"), this.count),
-			this.trouble,
+				this.pauseButton, h("button", { class: "quiet", onclick: () => { this.buffer = []; this.draw(true); } }, "Clear"), this.count),
+			this.problem,
 			h("div", { class: "panel scroll" }, h("table", { class: "events" },
 				h("thead", {}, h("tr", {}, ["Time", "Index", "Action", "Key", "Value"].map((name) => h("th", { scope: "col" }, name)))), this.body)),
 			this.empty = h("p", { class: "empty" }, "Nothing has happened since the page was opened. Writes show here at once."));
 		onPress(this.body, "a", (link) => { location.hash = link.hash; });
-		const troubles = new Map();
+		const problems = new Map();
 		for (const [feed, api] of sources) {
 			feed.addEventListener("live", () => { this.live = true; this.draw(true); });
 			feed.addEventListener("events", ({ detail }) => this.#take(detail, api));
-			feed.addEventListener("hole", () => this.#take([{ action: "missed", node: { key: "", modifiedIndex: "" }, text: "Some events were too many or too old to be told." }], api));
-			feed.addEventListener("trouble", ({ detail }) => {
-				troubles.set(api, detail);
-				const text = [...new Set(troubles.values())].filter(Boolean).join(" ");
-				this.trouble.hidden = !text;
-				setText(this.trouble, text);
+			feed.addEventListener("gap", () => this.#take([{ action: "missed", node: { key: "", modifiedIndex: "" }, text: "Some events were missed: there were too many, or they were too old." }], api));
+			feed.addEventListener("problem", ({ detail }) => {
+				problems.set(api, detail);
+				const text = [...new Set(problems.values())].filter(Boolean).join(" ");
+				this.problem.hidden = !text;
+				setText(this.problem, text);
 			});
 		}
 	}
 
 	#take(events, api) {
 		const now = Date.now();
-		for (const event of events) this.kept.unshift({ ...event, api, key: api.show(event.node.key), at: now, number: ++this.seen });
-		this.kept.length = Math.min(this.kept.length, KEPT);
+		for (const event of events) this.buffer.unshift({ ...event, api, key: api.show(event.node.key), at: now, number: ++this.seen });
+		this.buffer.length = Math.min(this.buffer.length, MAX_EVENTS);
 		this.draw();
 	}
 
@@ -59,10 +60,10 @@ export class Events {
 		this.draw(true);
 	}
 
-	// A frame draws once, however many events came.
-	draw(anyway = false) {
+	// Schedules one redraw for the next animation frame, however many events have arrived.
+	draw(force = false) {
 		this.#drawCount();
-		if ((this.paused && !anyway) || this.planned) return;
+		if ((this.paused && !force) || this.planned) return;
 		this.planned = requestAnimationFrame(() => { this.planned = null; this.#drawRows(); });
 	}
 
@@ -79,17 +80,17 @@ export class Events {
 		const below = `/${this.below.value.replace(/^\/+|\/+$/g, "")}`;
 		const inside = ({ key, api }) => below === "/" || !key || (api.find ? key === below || key.startsWith(`${below}/`) || below.startsWith(`${key}/`) : key.startsWith(this.below.value.trim()));
 		const rows = new Map();
-		const recent = this.kept.findIndex((event) => Date.now() - event.at > FRESH);
-		const calm = recent >= 0 && recent < 10;
-		for (const event of this.kept) {
+		const recent = this.buffer.findIndex((event) => Date.now() - event.at > HIGHLIGHT_MS);
+		const highlight = recent >= 0 && recent < 10;
+		for (const event of this.buffer) {
 			if (event.number > until || !inside(event)) continue;
 			const { node, prevNode } = event;
 			const value = event.text ?? masked(node.key, node.value) ?? (node.dir ? "directory" : prevNode?.value !== undefined ? `was ${masked(node.key, prevNode.value)}` : "");
 			if (wanted && !`${event.action} ${event.key} ${value}`.toLowerCase().includes(wanted)) continue;
 			const row = this.rows.get(event.number) ?? this.#row(event, value);
-			row.className = calm && Date.now() - event.at < FRESH ? "fresh" : "";
+			row.className = highlight && Date.now() - event.at < HIGHLIGHT_MS ? "fresh" : "";
 			rows.set(event.number, row);
-			if (rows.size === SHOWN) break;
+			if (rows.size === MAX_SHOWN_ROWS) break;
 		}
 		this.rows = rows;
 		keep(this.body, [...rows.values()]);

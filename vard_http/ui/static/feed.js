@@ -1,21 +1,22 @@
-// What happens to keys, from one endless question to whoever answers it.
+// This module receives v2 events by long polling /ui/events on any member that responds.
 
 import { reason } from "./cluster.js";
 
-const PAUSE = 1000;
-const TIMEOUT = 30_000;
+const RETRY_DELAY_MS = 1000;
+const POLL_TIMEOUT_MS = 30_000;
 
-// Events: "live" when it begins, "events" with a list of etcd's events, "hole" when some were missed, "trouble" with a
-// text, empty when there is none any more.
+// A Feed dispatches "live" when it starts, "events" with a list of etcd events, "gap" when events
+// were missed, and "problem" with a message, which is empty once the problem is over.
 export class Feed extends EventTarget {
 	constructor(cluster) {
 		super();
 		this.cluster = cluster;
-		this.trouble = "";
+		this.problem = "";
 		this.restart();
 		cluster.addEventListener("credentials", () => this.restart());
-		// A member that hangs holds its answer back: do not wait for it longer than for its status.
-		cluster.addEventListener("lost", ({ detail }) => { if (detail.id === cluster.current) this.again?.abort(); });
+		// A hung member would stall the long poll, so abort it as soon as the member counts as
+		// lost.
+		cluster.addEventListener("lost", ({ detail }) => { if (detail.id === cluster.current) this.attempt?.abort(); });
 	}
 
 	restart() {
@@ -28,37 +29,39 @@ export class Feed extends EventTarget {
 		let after = "";
 		await this.cluster.ready;
 		while (!stop.aborted) {
-			if (document.hidden) await visible(stop); // A browser has few connections for all its tabs.
-			this.again = new AbortController();
+			// A browser shares a few connections among all tabs, so a hidden tab does not poll.
+			if (document.hidden) await visible(stop);
+			this.attempt = new AbortController();
 			try {
-				const answer = await this.cluster.request(`/ui/events${after === "" ? "" : `?after=${after}`}`, { signal: AbortSignal.any([stop, this.again.signal]), timeout: TIMEOUT });
-				if (after === "" && (answer.ok || answer.status === 404)) this.dispatchEvent(new Event("live"));
-				if (!answer.ok) {
-					this.#report(answer.status === 401 ? "You may read no keys: sign in." : answer.status === 404 ? "" : reason(answer));
-					await pause(5 * PAUSE, stop);
+				const response = await this.cluster.request(`/ui/events${after === "" ? "" : `?after=${after}`}`, { signal: AbortSignal.any([stop, this.attempt.signal]), timeout: POLL_TIMEOUT_MS });
+				if (after === "" && (response.ok || response.status === 404)) this.dispatchEvent(new Event("live"));
+				if (!response.ok) {
+					this.#report(response.status === 401 ? "You may read no keys: sign in." : response.status === 404 ? "" : reason(response));
+					await pause(5 * RETRY_DELAY_MS, stop);
 					continue;
 				}
 				this.#report("");
-				const { index, missed, events } = answer.value;
-				if (missed) this.dispatchEvent(new Event("hole"));
+				const { index, missed, events } = response.value;
+				if (missed) this.dispatchEvent(new Event("gap"));
 				if (events.length) this.dispatchEvent(new CustomEvent("events", { detail: events }));
 				after = index;
 			} catch {
 				if (stop.aborted) return;
-				if (!this.again.signal.aborted) this.#report("No member answers; trying again.");
-				await pause(PAUSE, stop);
+				if (!this.attempt.signal.aborted) this.#report("No member responds; trying again.");
+				await pause(RETRY_DELAY_MS, stop);
 			}
 		}
 	}
 
-	#report(trouble) {
-		if (trouble === this.trouble) return;
-		this.trouble = trouble;
-		this.dispatchEvent(new CustomEvent("trouble", { detail: trouble }));
+	#report(problem) {
+		if (problem === this.problem) return;
+		this.problem = problem;
+		this.dispatchEvent(new CustomEvent("problem", { detail: problem }));
 	}
 }
 
 export const visible = (stop) => new Promise((resolve) => {
+	// Resolves when the tab's visibility changes or `stop` is aborted.
 	document.addEventListener("visibilitychange", resolve, { once: true, signal: stop });
 	stop.addEventListener("abort", resolve, { once: true });
 });

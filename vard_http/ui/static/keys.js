@@ -1,4 +1,5 @@
-// The view of keys: a tree of which only what is in sight is drawn, a search, and the editor.
+// This module implements the Keys view: a tree that renders only its visible rows, a search field
+// and the editor.
 
 import { signIn } from "./actions.js";
 import { reason } from "./cluster.js";
@@ -7,57 +8,58 @@ import { Editor } from "./editor.js";
 import { showLeases } from "./leases.js";
 import { integer, left, span } from "./measure.js";
 
-const ROW = 28;
-const SPARE = 12;
-const MANY = 25_000; // keys of a page on the way to the end
-const SEARCH_DELAY = 250;
+const ROW_HEIGHT_PX = 28;
+const OVERSCAN_ROWS = 12;
+// The End key loads pages of this size on its way to the last key.
+const MAX_PAGE_SIZE = 25_000;
+const SEARCH_DELAY_MS = 250;
 
 export class Keys {
-	// `api` is V2Keys or V3Keys; `more` stands in the toolbar.
+	// `api` is V2Keys or V3Keys. The element `more` is added to the toolbar.
 	constructor(root, api, more) {
 		const { cluster, feed, tree, name } = api;
 		Object.assign(this, { api, cluster, tree });
 		this.found = null;
 		this.active = 0;
 		this.touched = new Map();
-		this.drawn = new Map();
+		this.rendered = new Map();
 		this.search = h("input", { type: "search", placeholder: api.hint, "aria-label": "Search keys", ...PLAIN, oninput: () => this.#searchSoon() });
 		this.search.addEventListener("keydown", (event) => this.#searchKey(event));
 		this.values = h("input", { type: "checkbox", id: `values-${name}`, onchange: () => this.#searchSoon() });
 		this.note = h("span", { class: "dim", role: "status" });
-		this.trouble = h("p", { class: "trouble", hidden: true });
-		this.stale = h("p", { class: "trouble", hidden: true }, "There is no leader: nothing can be written, and what is shown may be old.");
-		cluster.addEventListener("change", () => { this.stale.hidden = !cluster.answering.length || Boolean(cluster.leader); });
+		this.problem = h("p", { class: "problem", hidden: true });
+		this.stale = h("p", { class: "problem", hidden: true }, "There is no leader: nothing can be written, and what is shown may be old.");
+		cluster.addEventListener("change", () => { this.stale.hidden = !cluster.respondingMembers.length || Boolean(cluster.leader); });
 		this.space = h("div", { class: "space", role: "none" });
 		this.list = h("div", { class: "tree", role: "tree", tabindex: "0", "aria-label": "Keys" }, this.space);
 		onPress(this.space, ".node", ({ row }) => { this.active = this.rows.findIndex((one) => one.key === row.key); this.#enter(row); });
-		this.list.addEventListener("scroll", () => this.#plan());
+		this.list.addEventListener("scroll", () => this.#scheduleDraw());
 		this.list.addEventListener("keydown", (event) => this.#key(event));
-		this.list.addEventListener("focus", () => this.#plan());
-		this.list.addEventListener("blur", () => this.#plan());
+		this.list.addEventListener("focus", () => this.#scheduleDraw());
+		this.list.addEventListener("blur", () => this.#scheduleDraw());
 		const detail = h("div", { class: "detail panel" });
 		this.split = h("div", { class: "split" }, h("div", { class: "panel list" }, this.list), detail);
 		root.append(
 			h("div", { class: "toolbar" }, more, this.search, api.find ? h("label", { class: "check", for: `values-${name}` }, this.values, "values too") : null,
 				h("button", { class: "primary writes", onclick: () => this.create() }, "New key"), api.leases ? h("button", { class: "quiet", onclick: () => showLeases(api) }, "Leases") : null,
-				h("button", { class: "quiet narrow", onclick: () => this.split.classList.add("open") }, "Table"), this.note), this.stale, this.trouble, this.split);
+				h("button", { class: "quiet narrow", onclick: () => this.split.classList.add("open") }, "Table"), this.note), this.stale, this.problem, this.split);
 		this.editor = new Editor(detail, api, { go: (key) => this.open(key), leave: (key) => this.#leave(key), create: () => this.create() });
-		feed.addEventListener("events", ({ detail: events }) => this.#take(events));
-		feed.addEventListener("hole", () => this.#reload());
-		feed.addEventListener("trouble", ({ detail: text }) => { this.trouble.hidden = !text; setText(this.trouble, text); });
+		feed.addEventListener("events", ({ detail: events }) => this.#applyEvents(events));
+		feed.addEventListener("gap", () => this.#reload());
+		feed.addEventListener("problem", ({ detail: text }) => { this.problem.hidden = !text; setText(this.problem, text); });
 		cluster.addEventListener("credentials", () => this.#reload());
-		new ResizeObserver(() => this.#plan()).observe(this.list);
-		setInterval(() => { if (!root.hidden) this.#plan(); }, 1000);
+		new ResizeObserver(() => this.#scheduleDraw()).observe(this.list);
+		setInterval(() => { if (!root.hidden) this.#scheduleDraw(); }, 1000);
 	}
 
 	async shown() {
 		await this.cluster.ready;
 		await this.api.begin();
 		if (this.editor.card.hidden) this.editor.close();
-		this.#plan();
+		this.#scheduleDraw();
 	}
 
-	// Shows a key, and the way to it in the tree.
+	// Opens a key in the editor and reveals it in the tree.
 	async open(key) {
 		await this.shown();
 		const known = this.found?.find((node) => node.key === key) ?? this.tree.entry(key);
@@ -83,7 +85,7 @@ export class Keys {
 		else this.open(key).then(() => this.split.classList.remove("open"));
 		this.list.focus();
 		this.#reveal();
-		this.#plan();
+		this.#scheduleDraw();
 	}
 
 	async #reload() {
@@ -91,55 +93,55 @@ export class Keys {
 		await this.tree.reload();
 		if (this.found) await this.#find();
 		if (this.editor.node && !this.editor.dirty) await (this.editor.isPart ? this.editor.open(this.editor.node.key) : this.editor.close());
-		this.#plan();
+		this.#scheduleDraw();
 	}
 
-	// What a search has found shows its new value, or goes.
-	#follow({ action, node }) {
+	// Updates or removes the search result that an event concerns.
+	#updateResults({ action, node }) {
 		const gone = ["delete", "compareAndDelete", "expire"].includes(action);
 		this.found = gone ? this.found.filter(({ key }) => !`${key}/`.startsWith(`${node.key}/`))
 			: this.found.map((one) => (one.key === node.key && !node.dir ? node : one));
 	}
 
-	#take(events) {
+	#applyEvents(events) {
 		const now = Date.now();
 		for (const event of events) {
 			if (this.tree.opened.size) this.touched.set(this.tree.apply(event), now);
 			this.editor.event(event);
-			if (this.found) this.#follow(event);
+			if (this.found) this.#updateResults(event);
 		}
 		if (this.touched.size > 5000) this.touched.clear();
-		this.#plan();
+		this.#scheduleDraw();
 	}
 
-	// Search.
+	// The following methods implement the search.
 
 	#searchSoon() {
 		clearTimeout(this.timer);
-		this.timer = setTimeout(() => this.#find(), SEARCH_DELAY);
+		this.timer = setTimeout(() => this.#find(), SEARCH_DELAY_MS);
 	}
 
 	async #find() {
 		const text = this.search.value.trim();
 		this.searching?.abort();
-		if (!this.api.find) return this.tree.narrow(this.api.bytes(text)).then(() => { if (this.editor.node?.dir) this.editor.close(); this.list.scrollTop = this.active = 0; this.#plan(); });
-		if (!text) { this.found = null; setText(this.note, ""); return this.#plan(); }
+		if (!this.api.find) return this.tree.narrow(this.api.bytes(text)).then(() => { if (this.editor.node?.dir) this.editor.close(); this.list.scrollTop = this.active = 0; this.#scheduleDraw(); });
+		if (!text) { this.found = null; setText(this.note, ""); return this.#scheduleDraw(); }
 		this.searching = new AbortController();
 		const { signal } = this.searching;
 		setText(this.note, "searching…");
 		try {
-			const answer = await this.api.find(text, this.values.checked, signal);
-			if (answer.ok) {
-				this.found = answer.value.nodes;
+			const response = await this.api.find(text, this.values.checked, signal);
+			if (response.ok) {
+				this.found = response.value.nodes;
 				this.active = 0;
 				this.list.scrollTop = 0;
-				setText(this.note, `${integer(this.found.length)} found${answer.value.more ? ", and there are more" : ""}`);
-			} else setText(this.note, reason(answer));
+				setText(this.note, `${integer(this.found.length)} found${response.value.more ? ", and there are more" : ""}`);
+			} else setText(this.note, reason(response));
 		} catch (error) {
 			if (signal.aborted) return undefined;
 			setText(this.note, error.message);
 		}
-		return this.#plan();
+		return this.#scheduleDraw();
 	}
 
 	#searchKey(event) {
@@ -153,48 +155,48 @@ export class Keys {
 		this.open(this.api.bytes(text));
 	}
 
-	// The list: only the rows in sight are in the document.
+	// The following methods render the list. Only the visible rows are in the DOM.
 
 	#rows() {
 		if (this.found) return this.found.map((node) => ({ key: node.key, level: 1, kind: node.dir ? "dir" : "key", node }));
 		return this.tree.rows();
 	}
 
-	#plan() { this.planned ??= requestAnimationFrame(() => { this.planned = null; this.#draw(); }); }
+	#scheduleDraw() { this.planned ??= requestAnimationFrame(() => { this.planned = null; this.#draw(); }); }
 
 	#draw() {
 		const rows = this.rows = this.#rows();
 		this.active = Math.max(0, Math.min(this.active, rows.length - 1));
-		const first = Math.max(0, Math.floor(this.list.scrollTop / ROW) - SPARE);
-		const last = Math.min(rows.length, Math.ceil((this.list.scrollTop + this.list.clientHeight) / ROW) + SPARE);
-		this.space.style.height = `${rows.length * ROW}px`;
+		const first = Math.max(0, Math.floor(this.list.scrollTop / ROW_HEIGHT_PX) - OVERSCAN_ROWS);
+		const last = Math.min(rows.length, Math.ceil((this.list.scrollTop + this.list.clientHeight) / ROW_HEIGHT_PX) + OVERSCAN_ROWS);
+		this.space.style.height = `${rows.length * ROW_HEIGHT_PX}px`;
 		if (this.tree.note !== undefined) setText(this.note, this.tree.note);
-		const drawn = new Map();
+		const rendered = new Map();
 		for (let i = first; i < last; i++) {
 			const name = `${rows[i].kind} ${rows[i].key}`;
-			const element = this.drawn.get(name) ?? this.#node(rows[i].kind);
+			const element = this.rendered.get(name) ?? this.#node(rows[i].kind);
 			this.#fill(element, rows[i], i, rows.length);
-			drawn.set(name, element);
-			if (["more", "trouble"].includes(rows[i].kind)) this.#loadMore(rows[i].of);
+			rendered.set(name, element);
+			if (["more", "problem"].includes(rows[i].kind)) this.#loadMore(rows[i].of);
 		}
-		this.drawn = drawn;
-		keep(this.space, [...drawn.values()]);
+		this.rendered = rendered;
+		keep(this.space, [...rendered.values()]);
 		if (rows.length) this.list.setAttribute("aria-activedescendant", `row-${this.active}`);
 		else this.list.removeAttribute("aria-activedescendant");
 	}
 
 	#loadMore(directory) {
 		const listing = this.tree.opened.get(directory);
-		if (listing && !listing.loading && (listing.more || listing.again)) this.tree.load(directory).then(() => this.#plan());
+		if (listing && !listing.loading && (listing.more || listing.again)) this.tree.load(directory).then(() => this.#scheduleDraw());
 	}
 
-	// Reads all open directories to their ends, until another key is pressed.
-	async #readOn() {
-		const turn = this.reading = {};
+	// Loads all open directories to their last page, until the user presses another key.
+	async #loadToEnd() {
+		const token = this.reading = {};
 		for (const [directory, listing] of this.tree.opened) {
-			while (this.reading === turn && listing.more) {
-				await this.tree.load(directory, MANY);
-				if (listing.trouble) break;
+			while (this.reading === token && listing.more) {
+				await this.tree.load(directory, MAX_PAGE_SIZE);
+				if (listing.problem) break;
 				this.active = this.#rows().length - 1;
 				this.#draw();
 				this.#reveal();
@@ -202,7 +204,7 @@ export class Keys {
 		}
 	}
 
-	// A row without content. It stays the same one while its key is in sight.
+	// Creates an empty row element, which is reused for as long as its key is visible.
 	#node(kind) {
 		const element = h("div", { role: "treeitem" });
 		if (kind !== "dir" && kind !== "key") return element;
@@ -220,10 +222,10 @@ export class Keys {
 		element.row = row;
 		for (const [name, value] of Object.entries({ id: `row-${i}`, "aria-level": row.level, "aria-setsize": count, "aria-posinset": i + 1, "aria-selected": chosen })) setAttribute(element, name, String(value));
 		if (open === null) element.removeAttribute("aria-expanded"); else setAttribute(element, "aria-expanded", String(open));
-		element.className = `node ${{ dir: "dir", key: "key", trouble: "bad" }[kind] ?? "dim"}${i === this.active ? " active" : ""}${chosen ? " chosen" : ""}${fresh ? " fresh" : ""}`;
-		element.style.top = `${i * ROW}px`;
+		element.className = `node ${{ dir: "dir", key: "key", problem: "bad" }[kind] ?? "dim"}${i === this.active ? " active" : ""}${chosen ? " chosen" : ""}${fresh ? " fresh" : ""}`;
+		element.style.top = `${i * ROW_HEIGHT_PX}px`;
 		element.style.paddingLeft = `${row.level * 16 - 8}px`;
-		const text = { more: "more…", before: "Those before…", empty: row.of === "/" ? "No keys yet." : "empty", trouble: row.text }[kind];
+		const text = { more: "more…", before: "Those before…", empty: row.of === "/" ? "No keys yet." : "empty", problem: row.text }[kind];
 		if (text !== undefined) { setText(element, text); return; }
 		const entry = row.node ?? this.tree.entry(row.key);
 		const [, name, what, ttl] = element.children;
@@ -236,39 +238,40 @@ export class Keys {
 
 	async #enter(row) {
 		if (row.kind === "key" || this.found) return this.open(row.key);
-		if (row.kind === "before") return this.tree.reload().then(() => this.#plan());
+		if (row.kind === "before") return this.tree.reload().then(() => this.#scheduleDraw());
 		if (row.kind !== "dir") return undefined;
 		await this.#toggle(row);
 		await this.editor.open(row.key);
-		this.#plan();
+		this.#scheduleDraw();
 		return undefined;
 	}
 
 	async #toggle(row) {
 		if (this.tree.isOpen(row.key)) this.tree.close(row.key);
 		else await this.tree.load(row.key);
-		this.#plan();
+		this.#scheduleDraw();
 	}
 
 	#activate(key) {
 		const at = this.#rows().findIndex((row) => row.key === key);
 		if (at >= 0) this.active = at;
-		this.#draw(); // There is nowhere to scroll to before the rows have their height.
+		// The list cannot scroll until drawing has given it its height.
+		this.#draw();
 		this.#reveal();
-		this.#plan();
+		this.#scheduleDraw();
 	}
 
 	#reveal() {
-		const top = this.active * ROW;
+		const top = this.active * ROW_HEIGHT_PX;
 		if (top < this.list.scrollTop) this.list.scrollTop = top;
-		else if (top + ROW > this.list.scrollTop + this.list.clientHeight) this.list.scrollTop = top + ROW - this.list.clientHeight;
+		else if (top + ROW_HEIGHT_PX > this.list.scrollTop + this.list.clientHeight) this.list.scrollTop = top + ROW_HEIGHT_PX - this.list.clientHeight;
 	}
 
 	#key(event) {
 		if (event.ctrlKey || event.metaKey || event.altKey) return;
 		const row = this.rows?.[this.active];
 		this.reading = null;
-		const page = Math.max(1, Math.floor(this.list.clientHeight / ROW) - 1);
+		const page = Math.max(1, Math.floor(this.list.clientHeight / ROW_HEIGHT_PX) - 1);
 		const step = { ArrowDown: 1, ArrowUp: -1, PageDown: page, PageUp: -page, Home: -Infinity, End: Infinity }[event.key];
 		if (step !== undefined) this.active = Math.max(0, Math.min(this.rows.length - 1, this.active + step));
 		else if (!row) return;
@@ -276,11 +279,11 @@ export class Keys {
 		else if (event.key === "ArrowLeft" && !this.found) { if (row.kind === "dir" && this.tree.isOpen(row.key)) this.#toggle(row); else this.#activate(this.api.parent(row.of ?? row.key)); }
 		else if (event.key === "Enter" || event.key === " ") this.#enter(row).then(() => { if (event.key === "Enter" && row.kind === "key" && !this.editor.form.hidden) this.editor.editButton.focus(); });
 		else return;
-		if (event.key === "End") this.#readOn();
+		if (event.key === "End") this.#loadToEnd();
 		event.preventDefault();
 		event.stopPropagation();
 		this.#reveal();
-		this.#plan();
+		this.#scheduleDraw();
 	}
 
 	async create() {

@@ -1,7 +1,7 @@
-// Numbers: from counters to rates and percentiles, and how they are written.
+// This module derives rates and percentiles from counters, and formats numbers for display.
 
-// The quantile `q` of a histogram, in the unit of its bounds; null if nothing was counted.
-// Within a bucket values are taken to be spread evenly.
+// Returns the quantile `q` of a histogram in the unit of its bounds, or null if it is empty. Values
+// are assumed to be spread evenly within a bucket.
 export function quantile(counts, bounds, q) {
 	const total = counts.reduce((a, b) => a + b, 0);
 	if (!total) return null;
@@ -17,7 +17,7 @@ export function quantile(counts, bounds, q) {
 	return bounds[bounds.length - 1];
 }
 
-// Counted between two readings; a process that started anew began at nothing.
+// Returns the increase between two readings. A restarted process counts from zero again.
 export const counted = (now, before) =>
 	before && now.every((n, i) => n >= before[i]) ? now.map((n, i) => n - before[i]) : now;
 
@@ -41,7 +41,7 @@ export function seconds(value) {
 	return `${ms < 10 ? ms.toFixed(2) : ms.toFixed(ms < 100 ? 1 : 0)} ms`;
 }
 
-// The same beside an axis.
+// Formats seconds compactly for an axis label.
 export const shortSeconds = (value) => (value >= 1 ? `${+value.toFixed(1)} s` : `${+(value * 1000).toFixed(2)} ms`);
 
 export function bytes(n) {
@@ -51,7 +51,7 @@ export function bytes(n) {
 	return `${unit && n < 100 ? n.toFixed(1) : Math.round(n)} ${units[unit]}`;
 }
 
-// A span of whole seconds, as a countdown or an age.
+// Formats whole seconds as a countdown or an age.
 export function span(total) {
 	total = Math.max(0, Math.round(total));
 	const [d, hours, m, sec] = [Math.floor(total / 86400), Math.floor(total / 3600) % 24, Math.floor(total / 60) % 60, total % 60];
@@ -63,12 +63,13 @@ export function span(total) {
 
 export const clock = (ms) => new Date(ms).toLocaleTimeString("en-GB");
 
-// The axis' end: at least `value`, and 1, 2 or 5 times a power of ten.
+// Returns the end of an axis: the next 1, 2 or 5 times a power of ten that is at least `value`.
 export function niceCeiling(value) {
 	if (!(value > 0)) return 1;
 	const power = 10 ** Math.floor(Math.log10(value));
 	return [1, 2, 5, 10].map((n) => n * power).find((n) => n >= value * 0.999);
 }
 
-// The seconds that a key has left, null if it lives until it is deleted; `offset` is by how much our clock is ahead.
+// Returns the seconds until a key expires, or null if it has no TTL. `offset` is how many
+// milliseconds the browser's clock is ahead of the member's.
 export const left = ({ expiration }, offset) => (expiration ? (Date.parse(expiration) + offset - Date.now()) / 1000 : null);

@@ -1,4 +1,5 @@
-// The cluster's view: figures, members, elections and charts.
+// This module implements the Cluster view: headline metrics, health findings, the member table, the
+// election timeline and the charts.
 
 import { addMember, moveLeader, removeMember } from "./actions.js";
 import { LineChart, sparkline } from "./charts.js";
@@ -7,13 +8,13 @@ import { bytes, integer, rate, seconds, shortSeconds, span } from "./measure.js"
 import { Timeline } from "./timeline.js";
 
 const KINDS = [["GET", "reads", "c1"], ["QGET", "quorum reads", "c2"], ["PUT", "PUT", "c3"], ["POST", "POST", "c4"], ["DELETE", "DELETE", "c5"]];
-const BEAT = 1000;
+const LATE_HEARTBEAT_MS = 1000;
 
 export class Overview {
 	constructor(root, cluster) {
 		this.cluster = cluster;
 		this.colours = new Map();
-		this.figures = new Map();
+		this.tileParts = new Map();
 		this.tiles = h("dl", { class: "tiles" });
 		this.body = h("tbody");
 		this.rows = new Map();
@@ -55,37 +56,37 @@ export class Overview {
 		this.#drawCharts(members);
 	}
 
-	#figure(name, value, note = "", kind = "") {
-		if (!this.figures.has(name)) {
+	#setTile(name, value, note = "", kind = "") {
+		if (!this.tileParts.has(name)) {
 			const parts = [h("b"), h("span", { class: "dim" })];
-			this.figures.set(name, parts);
+			this.tileParts.set(name, parts);
 			this.tiles.append(h("div", {}, h("dt", {}, name), h("dd", {}, parts)));
 		}
-		const [strong, dim] = this.figures.get(name);
+		const [strong, dim] = this.tileParts.get(name);
 		setText(strong, value);
 		setText(dim, note);
 		strong.className = kind;
 	}
 
 	#drawTiles(members) {
-		const { leader, view, quorum, answering } = this.cluster;
+		const { leader, view, quorum, respondingMembers } = this.cluster;
 		if (!view) return;
 		const { status } = view;
-		const last = answering.map((one) => one.last);
+		const last = respondingMembers.map((one) => one.last);
 		const sum = (name) => last.reduce((total, one) => total + (one?.[name] ?? 0), 0);
 		const worst = (name) => last.reduce((most, one) => (one?.[name] > (most ?? -1) ? one[name] : most), null);
-		this.#figure("Leader", leader?.label ?? "none", leader ? `term ${status.term}` : "election", leader ? "" : "bad");
-		this.#figure("Members", integer(members.length), `quorum ${quorum}`);
-		this.#figure("Requests/s", rate(sum("rate")), "");
-		this.#figure("Request p99", seconds(worst("p99")), "");
-		this.#figure("fsync p99", seconds(worst("fsync99")), "");
-		this.#figure("Commit", integer(status.commit), `${rate(leader?.last?.commits)}/s`);
-		this.#figure("etcd index", integer(status.store.index), "");
-		this.#figure("Data", bytes(status.store.bytes), status.store.quota ? `of ${bytes(status.store.quota)}` : "");
-		this.#figure("Watches", integer(answering.reduce((n, one) => n + one.status.store.watchers, 0)), "");
+		this.#setTile("Leader", leader?.label ?? "none", leader ? `term ${status.term}` : "election", leader ? "" : "bad");
+		this.#setTile("Members", integer(members.length), `quorum ${quorum}`);
+		this.#setTile("Requests/s", rate(sum("rate")), "");
+		this.#setTile("Request p99", seconds(worst("p99")), "");
+		this.#setTile("fsync p99", seconds(worst("fsync99")), "");
+		this.#setTile("Commit", integer(status.commit), `${rate(leader?.last?.commits)}/s`);
+		this.#setTile("etcd index", integer(status.store.index), "");
+		this.#setTile("Data", bytes(status.store.bytes), status.store.quota ? `of ${bytes(status.store.quota)}` : "");
+		this.#setTile("Watches", integer(respondingMembers.reduce((n, one) => n + one.status.store.watchers, 0)), "");
 	}
 
-	// What is wrong and what to do about it, or that nothing is.
+	// Shows the failed health checks with their advice, or says that all have passed.
 	#drawFindings() {
 		const { check } = this.cluster;
 		const key = JSON.stringify(check);
@@ -95,11 +96,11 @@ export class Overview {
 		const wrong = (check?.findings ?? []).filter((one) => one.level !== "ok").sort((a, b) => a.level.localeCompare(b.level));
 		this.findings.replaceChildren(...wrong.map((one) => h("li", {}, h("span", { class: `pill ${one.level === "fail" ? "bad" : "warn"}` }, one.check),
 			h("span", {}, one.member ? h("b", {}, `${one.member}: `) : null, one.finding), h("span", { class: "dim" }, one.advice))));
-		if (!wrong.length) this.findings.append(h("li", { class: "dim" }, check ? `Nothing is wrong: ${check.findings.length} checks.` : "Nobody has told yet."));
+		if (!wrong.length) this.findings.append(h("li", { class: "dim" }, check ? `Nothing is wrong: ${check.findings.length} checks.` : "No member has reported yet."));
 	}
 
 	#drawMembers(members) {
-		const furthest = Math.max(0, ...this.cluster.answering.map((one) => one.status.commit));
+		const furthest = Math.max(0, ...this.cluster.respondingMembers.map((one) => one.status.commit));
 		for (const [id, row] of this.rows) if (!members.some((one) => one.id === id)) { row.root.remove(); this.rows.delete(id); }
 		members.forEach((member, i) => {
 			if (!this.rows.has(member.id)) this.rows.set(member.id, this.#row(member));
@@ -129,18 +130,18 @@ export class Overview {
 	#fillRow(row, member, furthest) {
 		const { leader } = this.cluster;
 		const { status, last } = member;
-		const alive = member.answers;
+		const alive = member.responding;
 		const progress = leader?.status?.progress[member.id];
 		setText(row.name, member.label);
 		setText(row.where, member.url ?? member.clientURLs?.[0] ?? "not started yet");
-		const state = alive ? (member.learner ? "Learner" : status.role) : status || !member.clientURLs?.length ? "no answer" : "asking";
-		setText(row.state, !alive && member.lostAt && status ? `no answer for ${span((Date.now() - member.lostAt) / 1000)}` : state);
+		const state = alive ? (member.learner ? "Learner" : status.role) : status || !member.clientURLs?.length ? "no response" : "connecting";
+		setText(row.state, !alive && member.lostAt && status ? `no response for ${span((Date.now() - member.lostAt) / 1000)}` : state);
 		row.state.className = `state ${alive ? status.role.toLowerCase() : "silent"}`;
 		setText(row.term, alive ? integer(status.term) : "–");
-		// What the leader knows of a member stands in for one that cannot be asked.
+		// For a member that does not respond, show what the leader knows about it.
 		const heard = alive ? (status.role === "Leader" ? 0 : status.leader ? status.heard : null) : progress ? progress.contact : null;
 		setText(row.heard, alive && status.role === "Leader" ? "leads" : heard === null ? "–" : heard > 9999 ? span(heard / 1000) : `${heard} ms`);
-		row.beat.className = `beat ${alive && status.leader ? (heard < BEAT ? "on" : "late") : ""}`;
+		row.beat.className = `beat ${alive && status.leader ? (heard < LATE_HEARTBEAT_MS ? "on" : "late") : ""}`;
 		setText(row.commit, alive ? integer(status.commit) : "–");
 		setText(row.applied, alive ? integer(status.applied) : progress?.match ? `≥ ${integer(progress.match)}` : "–");
 		const lag = alive ? Math.max(0, furthest - status.applied) : progress?.match ? furthest - progress.match : null;
@@ -169,7 +170,7 @@ export class Overview {
 		this.charts.commits.update(members.map((member) => ({ name: member.label, colour: this.colour(member), points: points(member, "commits") })), now);
 	}
 
-	// Sums over the members, round by round.
+	// Sums the request rates of all members for each polling round.
 	#totals(members) {
 		const sums = new Map();
 		for (const member of members) for (const one of member.samples.list) {
@@ -179,10 +180,10 @@ export class Overview {
 			sum.seen++;
 			for (const [kind, n] of Object.entries(one.rates)) sum[kind] = (sum[kind] ?? 0) + n;
 		}
-		// The newest round is not whole before all have answered.
-		const asked = this.cluster.answering.length;
+		// The newest round is incomplete until all members have responded.
+		const expected = this.cluster.respondingMembers.length;
 		const entries = [...sums.entries()].sort((a, b) => a[0] - b[0]);
-		while (entries.length > 1 && entries[entries.length - 1][1].seen < asked) entries.pop();
+		while (entries.length > 1 && entries[entries.length - 1][1].seen < expected) entries.pop();
 		return entries;
 	}
 }

@@ -1,36 +1,40 @@
-// What one member counted, as rates and percentiles: each second of the last minutes, each ten seconds of the last hour.
+// This module turns one member's counters into rates and percentiles. It holds one sample per
+// second for the last minutes, and one per ten seconds for the last hour.
 
 import { counted, quantile, summed } from "./measure.js";
 
-const FINE = 150; // samples, one a second
-const COARSE = 10_000; // ms between those before, and the time that percentiles are of
-const HOUR = 3_600_000;
+// This many of the newest samples have a resolution of one second.
+const FINE_SAMPLES = 150;
+// Older samples are this far apart. Percentiles are computed over a window of the same length.
+const COARSE_INTERVAL_MS = 10_000;
+const HOUR_MS = 3_600_000;
 
-const tenth = ({ t }) => Math.round(t / COARSE);
+const coarseSlot = ({ t }) => Math.round(t / COARSE_INTERVAL_MS);
 
 export class Samples {
 	list = [];
 
 	get last() { return this.list[this.list.length - 1] ?? null; }
 
-	// What the member tells of itself now, at `t` in the browser's time.
+	// Adds a status that the member reported at browser time `t`.
 	add({ seconds, fsync, ...status }, t) {
 		this.bounds = { seconds: seconds.bounds, fsync: fsync.bounds };
 		this.#add({ ...status, seconds: summed(Object.values(seconds.counts), seconds.bounds.length + 1), fsync: fsync.counts }, t);
 	}
 
-	// The member did not answer.
+	// Records a poll to which the member did not respond.
 	miss(t) { this.list.push({ t }); }
 
-	// What the member kept before anybody looked; its clock is behind ours by `offset`.
-	begin(kept, offset) {
-		const looked = this.list;
+	// Prepends the samples that the member recorded before the page was opened. Its clock is
+	// `offset` milliseconds behind the browser's.
+	begin(recorded, offset) {
+		const polled = this.list;
 		this.list = [];
-		for (const one of kept) {
-			const t = tenth({ t: one.now + offset }) * COARSE;
-			if (!(t >= looked[0]?.t)) this.#add(one, t);
+		for (const one of recorded) {
+			const t = coarseSlot({ t: one.now + offset }) * COARSE_INTERVAL_MS;
+			if (!(t >= polled[0]?.t)) this.#add(one, t);
 		}
-		for (const { counts, t } of looked) if (counts) this.#add(counts, t); else this.miss(t);
+		for (const { counts, t } of polled) if (counts) this.#add(counts, t); else this.miss(t);
 	}
 
 	#add({ now, started, commit, received, seconds, fsync }, t) {
@@ -40,7 +44,7 @@ export class Samples {
 		if (before) {
 			const elapsed = (now - before.now) / 1000;
 			if (elapsed <= 0) return;
-			const old = recent.find((counts) => now - counts.now <= COARSE) ?? before;
+			const old = recent.find((counts) => now - counts.now <= COARSE_INTERVAL_MS) ?? before;
 			one.rates = Object.fromEntries(Object.entries(received).map(([kind, n]) => [kind, Math.max(0, n - (before.received[kind] ?? 0)) / elapsed]));
 			one.rate = Object.values(one.rates).reduce((a, b) => a + b, 0);
 			one.commits = Math.max(0, commit - before.commit) / elapsed;
@@ -50,8 +54,8 @@ export class Samples {
 			}
 		}
 		this.list.push(one);
-		const fine = this.list.length - FINE;
-		if (fine > 0 && tenth(this.list[fine]) === tenth(this.list[fine - 1])) this.list.splice(fine, 1);
-		while (this.list[0].t < t - HOUR) this.list.shift();
+		const fine = this.list.length - FINE_SAMPLES;
+		if (fine > 0 && coarseSlot(this.list[fine]) === coarseSlot(this.list[fine - 1])) this.list.splice(fine, 1);
+		while (this.list[0].t < t - HOUR_MS) this.list.shift();
 	}
 }

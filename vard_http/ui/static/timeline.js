@@ -1,18 +1,21 @@
-// Who led when: one lane a member, put together from what all of them noted.
+// This module draws the election timeline. It has one lane per member, and combines the leader
+// changes that all members have recorded.
 
 import { h, s, setAttribute } from "./dom.js";
 import { clock, span } from "./measure.js";
 
-const LANE = 26;
-const BOTTOM = 18;
-const LEFT = 74;
+const LANE_HEIGHT_PX = 26;
+const BOTTOM_MARGIN_PX = 18;
+const LEFT_MARGIN_PX = 74;
 const SPANS = [[120, "2 min"], [600, "10 min"], [3600, "1 h"]];
 
-// The reigns [{ term, id, from, to }] in order, by the members' notes alone; `to` is null while one lasts. Each notes a leader
-// when it hears of him, and his loss under the time when it last heard him. He is gone once too few hear him for a quorum;
-// where too few tell, when the next one comes. Times are the browser's.
-export function reigns(members) {
-	const others = Math.floor(members.filter((one) => !one.learner).length / 2); // that make a quorum with the leader
+// Returns the leadership periods [{ term, id, from, to }] in order and in browser time; `to` is
+// null for the current one. Each member records a leader when it first hears from it, and the
+// leader's loss with the time of the last contact. A period ends when the leader is in contact with
+// less than a quorum or, if too few members report, when the next period begins.
+export function leaderships(members) {
+	// This many followers form a quorum with the leader.
+	const others = Math.floor(members.filter((one) => !one.learner).length / 2);
 	const found = new Map();
 	for (const member of members) {
 		let followed = null;
@@ -24,18 +27,19 @@ export function reigns(members) {
 			followed = found.get(key) ?? null;
 			if (followed) followed.from = Math.min(followed.from, when);
 		}
-		if (member.answers) followed?.heard.set(member.id, Infinity);
+		if (member.responding) followed?.heard.set(member.id, Infinity);
 	}
-	return [...found.values()].sort((a, b) => a.term - b.term).map(({ heard, ...reign }, i, all) => {
-		const own = heard.get(reign.id) ?? Infinity; // when he gave up himself
-		heard.delete(reign.id);
+	return [...found.values()].sort((a, b) => a.term - b.term).map(({ heard, ...leadership }, i, all) => {
+		// This is when the leader itself stepped down.
+		const own = heard.get(leadership.id) ?? Infinity;
+		heard.delete(leadership.id);
 		const end = Math.min(own, [...heard.values()].sort((a, b) => b - a)[others - 1] ?? Infinity, all[i + 1]?.from ?? Infinity);
-		return { ...reign, to: end === Infinity ? null : end };
+		return { ...leadership, to: end === Infinity ? null : end };
 	});
 }
 
 export class Timeline {
-	// `chosen(seconds)` is called when another span is to be shown.
+	// `chosen(seconds)` is called when the user selects another time span.
 	constructor(colour, chosen) {
 		Object.assign(this, { colour, chosen });
 		this.seconds = 120;
@@ -57,7 +61,7 @@ export class Timeline {
 
 	update(members) {
 		this.members = members;
-		this.reigns = reigns(members);
+		this.leaderships = leaderships(members);
 		this.draw();
 		this.#drawLog();
 	}
@@ -66,43 +70,43 @@ export class Timeline {
 		if (!this.members || this.width < 120) return;
 		const now = Date.now();
 		const from = now - this.seconds * 1000;
-		const height = this.members.length * LANE + BOTTOM;
-		const x = (t) => LEFT + ((Math.max(from, Math.min(now, t)) - from) / (now - from)) * (this.width - LEFT - 4);
+		const height = this.members.length * LANE_HEIGHT_PX + BOTTOM_MARGIN_PX;
+		const x = (t) => LEFT_MARGIN_PX + ((Math.max(from, Math.min(now, t)) - from) / (now - from)) * (this.width - LEFT_MARGIN_PX - 4);
 		setAttribute(this.svg, "viewBox", `0 0 ${this.width} ${height}`);
 		setAttribute(this.svg, "height", String(height));
 		const lanes = this.members.map((member, i) => {
-			const y = i * LANE + 4;
+			const y = i * LANE_HEIGHT_PX + 4;
 			const started = member.status ? member.status.started + member.offset : now;
 			const until = member.lostAt || now;
-			const led = this.reigns.filter((reign) => reign.id === member.id && (reign.to ?? now) > from);
+			const led = this.leaderships.filter((leadership) => leadership.id === member.id && (leadership.to ?? now) > from);
 			return [
 				s("text", { x: 0, y: y + 13, class: "label" }, member.label.length > 10 ? `${member.label.slice(0, 9)}…` : member.label),
 				s("rect", { class: "lane", x: x(started), y: y + 7, width: Math.max(0, x(until) - x(started)), height: 4, rx: 2 }),
-				led.map((reign) => [
-					s("rect", { class: `reign ${this.colour(member)}`, x: x(reign.from), y, width: Math.max(3, x(reign.to ?? now) - x(reign.from)), height: 18, rx: 4 },
-						s("title", {}, `${member.label} led term ${reign.term} from ${clock(reign.from)}${reign.to ? ` for ${span((reign.to - reign.from) / 1000)}` : ""}`)),
-					x(reign.to ?? now) - x(reign.from) > 30 ? s("text", { x: (x(reign.from) + x(reign.to ?? now)) / 2, y: y + 13, class: "term" }, String(reign.term)) : null,
+				led.map((leadership) => [
+					s("rect", { class: `leadership ${this.colour(member)}`, x: x(leadership.from), y, width: Math.max(3, x(leadership.to ?? now) - x(leadership.from)), height: 18, rx: 4 },
+						s("title", {}, `${member.label} led term ${leadership.term} from ${clock(leadership.from)}${leadership.to ? ` for ${span((leadership.to - leadership.from) / 1000)}` : ""}`)),
+					x(leadership.to ?? now) - x(leadership.from) > 30 ? s("text", { x: (x(leadership.from) + x(leadership.to ?? now)) / 2, y: y + 13, class: "term" }, String(leadership.term)) : null,
 				]),
 			];
 		});
-		const marks = [0, 0.5, 1].map((part) => s("text", { x: LEFT + part * (this.width - LEFT - 4), y: height - 3, class: "time", "text-anchor": ["start", "middle", "end"][part * 2] }, clock(from + part * (now - from))));
+		const marks = [0, 0.5, 1].map((part) => s("text", { x: LEFT_MARGIN_PX + part * (this.width - LEFT_MARGIN_PX - 4), y: height - 3, class: "time", "text-anchor": ["start", "middle", "end"][part * 2] }, clock(from + part * (now - from))));
 		this.svg.replaceChildren(...lanes.flat(4).filter(Boolean), ...marks);
-		const latest = this.reigns[this.reigns.length - 1];
+		const latest = this.leaderships[this.leaderships.length - 1];
 		setAttribute(this.svg, "aria-label", latest ? `Who led when; the latest is ${this.#label(latest.id)}, term ${latest.term}` : "Who led when: nobody yet");
 	}
 
 	#label(id) { return this.members.find((one) => one.id === id)?.label ?? id; }
 
 	#drawLog() {
-		const latest = this.reigns.slice(-5).reverse();
+		const latest = this.leaderships.slice(-5).reverse();
 		const gone = latest[0]?.to ? `No leader for ${((Date.now() - latest[0].to) / 1000).toFixed(1)} s.` : "";
-		const key = JSON.stringify([latest, this.reigns.length, gone]);
+		const key = JSON.stringify([latest, this.leaderships.length, gone]);
 		if (key === this.logKey) return;
 		this.logKey = key;
-		this.log.replaceChildren(...latest.map((reign) => {
-			const before = this.reigns[this.reigns.indexOf(reign) - 1];
-			const pause = before?.to ? (reign.from - before.to) / 1000 : 0;
-			return h("li", {}, h("time", {}, clock(reign.from)), h("span", {}, h("b", {}, this.#label(reign.id)), ` leads term ${reign.term}`,
+		this.log.replaceChildren(...latest.map((leadership) => {
+			const before = this.leaderships[this.leaderships.indexOf(leadership) - 1];
+			const pause = before?.to ? (leadership.from - before.to) / 1000 : 0;
+			return h("li", {}, h("time", {}, clock(leadership.from)), h("span", {}, h("b", {}, this.#label(leadership.id)), ` leads term ${leadership.term}`,
 				pause >= 0.05 ? h("span", { class: "dim" }, `, after ${pause < 10 ? pause.toFixed(1) : Math.round(pause)} s without a leader`) : null));
 		}));
 		if (gone) this.log.prepend(h("li", {}, h("time", {}, clock(latest[0].to)), h("span", { class: "bad" }, gone)));

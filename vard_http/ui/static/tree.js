@@ -1,28 +1,31 @@
-// The keys that are known, and the rows that they make: a directory is read when it is opened, a
-// page at a time.
+// This module caches the v2 keys that have been loaded and turns them into the rows of the tree. A
+// directory is loaded when it is opened, one page at a time.
 
 import { path } from "./cluster.js";
 
-const PAGE = 200;
-const LARGE_PAGE = 1000;
-const FAR = 10; // large pages
-const LONG = 30_000; // ms, for a larger one
+const PAGE_SIZE = 200;
+const LARGE_PAGE_SIZE = 1000;
+// `reach` reads at most this many large pages.
+const MAX_LARGE_PAGES = 10;
+// This timeout applies to pages larger than LARGE_PAGE_SIZE.
+const LARGE_PAGE_TIMEOUT_MS = 30_000;
 
 export const parentOf = (key) => key.slice(0, Math.max(1, key.lastIndexOf("/"))) || "/";
 export const nameOf = (key) => key.slice(key.lastIndexOf("/") + 1);
 const below = (key, directory) => key.startsWith(directory === "/" ? "/" : `${directory}/`);
 
-// The order of the server: by bytes of UTF-8, which is that of code points.
+// Compares names as the server does: by UTF-8 bytes, which is the order of code points.
 function compare(a, b) {
 	const length = Math.min(a.length, b.length);
 	let i = 0;
 	while (i < length && a.charCodeAt(i) === b.charCodeAt(i)) i++;
-	const rank = (unit) => (unit >= 0xd800 && unit < 0xe000 ? unit + 0x10000 : unit); // halves of what is above all others
+	// Surrogates encode the highest code points, so they must sort above all other code units.
+	const rank = (unit) => (unit >= 0xd800 && unit < 0xe000 ? unit + 0x10000 : unit);
 	return i === length ? a.length - b.length : rank(a.charCodeAt(i)) - rank(b.charCodeAt(i));
 }
 
-// Where a key is, or belongs, among those of its directory.
-function placeOf(key, keys) {
+// Returns the position of `key` among the sorted keys of its directory, or where to insert it.
+function positionOf(key, keys) {
 	let [low, high] = [0, keys.length];
 	while (low < high) { const middle = (low + high) >> 1; if (compare(nameOf(keys[middle]), nameOf(key)) < 0) low = middle + 1; else high = middle; }
 	return low;
@@ -32,30 +35,32 @@ export class Tree {
 	constructor(request) {
 		this.request = request;
 		this.entries = new Map([["/", { key: "/", dir: true, count: 0 }]]);
-		this.opened = new Map(); // directory -> { keys, more, loading, trouble }
+		// Maps each open directory to { keys, more, loading, problem }.
+		this.opened = new Map();
 		this.loads = 0;
-		this.meanwhile = []; // events that came while something was being read
+		// Events that arrive during a load are applied again after it.
+		this.pendingEvents = [];
 	}
 
 	entry(key) { return this.entries.get(key); }
 	isOpen(key) { return this.opened.has(key); }
 	close(key) { this.opened.delete(key); }
 
-	// Reads a directory, or the next page of one that is open.
-	load(directory, limit = PAGE) {
+	// Loads a directory, or the next page of one that is already open.
+	load(directory, limit = PAGE_SIZE) {
 		const listing = this.opened.get(directory) ?? { keys: [], more: false };
 		this.opened.set(directory, listing);
 		listing.loading ??= this.#read(directory, listing, limit);
 		return listing.loading;
 	}
 
-	// Has a directory open, and read as far as `name`, if that is not very far.
+	// Opens a directory and loads it up to `name`, unless that takes too many pages.
 	async reach(directory, name = "") {
 		await (this.isOpen(directory) ? this.opened.get(directory).loading : this.load(directory));
-		for (let page = 0; page < FAR; page++) {
+		for (let page = 0; page < MAX_LARGE_PAGES; page++) {
 			const listing = this.opened.get(directory);
-			if (!listing?.more || listing.trouble || compare(nameOf(listing.keys[listing.keys.length - 1]), name) >= 0) return;
-			await this.load(directory, LARGE_PAGE);
+			if (!listing?.more || listing.problem || compare(nameOf(listing.keys[listing.keys.length - 1]), name) >= 0) return;
+			await this.load(directory, LARGE_PAGE_SIZE);
 		}
 	}
 
@@ -65,47 +70,48 @@ export class Tree {
 		try {
 			const last = listing.keys[listing.keys.length - 1];
 			const after = last ? `&after=${encodeURIComponent(nameOf(last))}` : "";
-			const answer = await this.request(`/ui/tree${directory === "/" ? "" : path(directory)}?limit=${limit}${after}`, limit > LARGE_PAGE ? { timeout: LONG } : {});
-			listing.trouble = answer.ok ? "" : (answer.value.message ?? "");
-			if (answer.status === 404 && directory !== "/") this.#forget(directory);
-			if (!answer.ok) return;
-			for (const node of answer.value.nodes) {
+			const response = await this.request(`/ui/tree${directory === "/" ? "" : path(directory)}?limit=${limit}${after}`, limit > LARGE_PAGE_SIZE ? { timeout: LARGE_PAGE_TIMEOUT_MS } : {});
+			listing.problem = response.ok ? "" : (response.value.message ?? "");
+			if (response.status === 404 && directory !== "/") this.#forget(directory);
+			if (!response.ok) return;
+			for (const node of response.value.nodes) {
 				this.entries.set(node.key, node);
 				listing.keys.push(node.key);
 			}
-			listing.more = answer.value.more;
+			listing.more = response.value.more;
 			const entry = this.entries.get(directory);
-			if (entry) entry.count = answer.value.count;
+			if (entry) entry.count = response.value.count;
 		} catch (error) {
-			Object.assign(listing, { trouble: error.message, again: true });
+			Object.assign(listing, { problem: error.message, again: true });
 		} finally {
 			listing.loading = null;
-			const again = this.meanwhile;
-			if (!--this.loads) this.meanwhile = [];
-			for (const event of again) this.#act(event);
+			const again = this.pendingEvents;
+			if (!--this.loads) this.pendingEvents = [];
+			for (const event of again) this.#applyNow(event);
 		}
 	}
 
-	// After a hole in the events nothing that is shown is certain.
+	// Reloads all open directories, because after a gap in the events any row may be stale.
 	async reload() {
 		const directories = [...this.opened.entries()];
 		for (const [directory, listing] of directories) {
 			const wanted = listing.keys.length;
 			this.opened.delete(directory);
 			await this.load(directory);
-			for (let now = this.opened.get(directory); now?.more && now.keys.length < wanted && !now.trouble;) await this.load(directory);
+			for (let now = this.opened.get(directory); now?.more && now.keys.length < wanted && !now.problem;) await this.load(directory);
 		}
 	}
 
-	// Takes an event in; the key of the row that it changed, if one did.
+	// Applies an event and returns the key of the row that it changed, if any.
 	apply(event) {
-		if (this.loads) this.meanwhile.push(event);
-		return this.#act(event);
+		if (this.loads) this.pendingEvents.push(event);
+		return this.#applyNow(event);
 	}
 
-	#act({ action, node, prevNode }) {
+	#applyNow({ action, node, prevNode }) {
 		const { key } = node;
-		if (this.entries.get(key)?.modifiedIndex > node.modifiedIndex) return key; // It was read later.
+		// Ignore an event that is older than the listed entry.
+		if (this.entries.get(key)?.modifiedIndex > node.modifiedIndex) return key;
 		if (["delete", "compareAndDelete", "expire"].includes(action)) {
 			this.#forget(key);
 			return parentOf(key);
@@ -117,20 +123,22 @@ export class Tree {
 		return key;
 	}
 
-	// Puts what is new where it belongs: itself, or the first directory on the way to it that is new.
+	// Inserts a new key into its listing or, if its parents are new too, the topmost new directory.
 	#place(entry, isNew) {
 		let { key } = entry;
 		while (key !== "/" && !this.opened.has(parentOf(key))) key = parentOf(key);
 		if (key === "/" ) return false;
 		const directory = parentOf(key);
 		const listing = this.opened.get(directory);
-		const at = placeOf(key, listing.keys);
+		const at = positionOf(key, listing.keys);
 		if (listing.keys[at] === key) return key === entry.key;
-		if (listing.loading) return false; // Its turn comes when the directory has been read.
+		// The event is applied again when the directory has been loaded.
+		if (listing.loading) return false;
 		if (nameOf(key).startsWith("_")) return false;
 		const parent = this.entries.get(directory);
 		if (parent && (isNew || key !== entry.key)) parent.count = (parent.count ?? 0) + 1;
-		if (at === listing.keys.length && listing.more) return false; // Its page has not been read yet.
+		// The key belongs to a page that has not been loaded yet.
+		if (at === listing.keys.length && listing.more) return false;
 		listing.keys.splice(at, 0, key);
 		if (key !== entry.key) this.entries.set(key, { key, dir: true, count: 1, modifiedIndex: entry.modifiedIndex, createdIndex: entry.modifiedIndex });
 		return key === entry.key;
@@ -138,7 +146,7 @@ export class Tree {
 
 	#forget(key) {
 		const listing = this.opened.get(parentOf(key));
-		const at = listing ? placeOf(key, listing.keys) : 0;
+		const at = listing ? positionOf(key, listing.keys) : 0;
 		if (listing?.keys[at] === key) listing.keys.splice(at, 1);
 		const parent = this.entries.get(parentOf(key));
 		if (parent?.count) parent.count--;
@@ -147,7 +155,8 @@ export class Tree {
 		for (const one of this.opened.keys()) if (one === key || below(one, key)) this.opened.delete(one);
 	}
 
-	// What is visible, from the top: { key, level, kind }, kind one of dir, key, more, empty.
+	// Returns the visible rows as { key, level, kind }, where kind is "dir", "key", "more", "empty"
+	// or "problem".
 	rows() {
 		const rows = [];
 		const walk = (directory, level) => {
@@ -159,7 +168,7 @@ export class Tree {
 				rows.push({ key, level, kind: entry.dir ? "dir" : "key" });
 				if (entry.dir) walk(key, level + 1);
 			}
-			if (listing.trouble) rows.push({ key: `${directory}\n`, of: directory, level, kind: "trouble", text: listing.trouble });
+			if (listing.problem) rows.push({ key: `${directory}\n`, of: directory, level, kind: "problem", text: listing.problem });
 			else if (listing.more || listing.loading) rows.push({ key: `${directory}\n`, of: directory, level, kind: "more" });
 			else if (!listing.keys.length) rows.push({ key: `${directory}\n`, of: directory, level, kind: "empty" });
 		};

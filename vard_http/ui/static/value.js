@@ -1,44 +1,45 @@
-// The value of a key: viewed first, masked if it is a secret; and while it is edited, what that changes.
+// This module implements the value field. It starts read-only, masks secrets, and shows a diff
+// against the stored value during an edit.
 
-import { difference, drawn } from "./diff.js";
+import { difference, rendered } from "./diff.js";
 import { PLAIN, h, setText } from "./dom.js";
-import { formOf } from "./forms.js";
-import { ask, isSecret, masked } from "./secrets.js";
+import { detectFormat } from "./formats.js";
+import { reveal, isSecret, masked } from "./secrets.js";
 
 const unixLines = (text) => text.replaceAll("\r\n", "\n").replaceAll("\r", "\n");
 
-// Into the clipboard, also where the page came without TLS.
+// Copies text to the clipboard. Unlike navigator.clipboard, this also works without TLS.
 function copy(text) {
 	document.addEventListener("copy", (event) => { event.clipboardData.setData("text/plain", text); event.preventDefault(); }, { once: true });
 	document.execCommand("copy");
 }
 
 export class Value {
-	// `edited()` is called when the text has changed, `save()` for Ctrl Enter.
+	// `edited()` is called when the text changes, and `save()` when the user presses Ctrl+Enter.
 	constructor({ edited, save }) {
 		this.stored = { key: "", value: "" };
 		this.editing = false;
 		this.field = h("textarea", { "aria-label": "Value", ...PLAIN, rows: 2, readonly: true, oninput: () => { this.#draw(); edited(); } });
 		this.field.addEventListener("keydown", (event) => { if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) { event.preventDefault(); save(); } });
 		this.form = h("span", { class: "form", role: "status" });
-		this.tidy = h("button", { class: "quiet small", onclick: () => { this.field.value = this.formatted; this.#draw(); edited(); } }, "Format");
-		this.mask = h("button", { class: "quiet small", onclick: () => { ask(this.stored.key, this.hidden); this.#fill(this.stored); edited(); } });
+		this.formatButton = h("button", { class: "quiet small", onclick: () => { this.field.value = this.formatted; this.#draw(); edited(); } }, "Format");
+		this.mask = h("button", { class: "quiet small", onclick: () => { reveal(this.stored.key, this.hidden); this.#fill(this.stored); edited(); } });
 		this.copy = h("button", { class: "quiet small", onclick: () => { copy(this.stored.value); setText(this.copy, "Copied"); } });
 		this.changes = h("div", { class: "changes" });
-		this.element = h("div", {}, this.field, h("div", { class: "row under" }, this.form, this.tidy, h("span", { class: "grow" }), this.mask, this.copy), this.changes);
+		this.element = h("div", {}, this.field, h("div", { class: "row under" }, this.form, this.formatButton, h("span", { class: "grow" }), this.mask, this.copy), this.changes);
 	}
 
-	// What the cluster has. What was typed stays, and is compared with that.
+	// Shows the stored value. An edit in progress is preserved and compared with the new value.
 	show(node) {
-		const kept = this.changed;
+		const hasEdits = this.changed;
 		this.stored = node;
-		if (kept) this.#draw(); else this.#fill(node);
+		if (hasEdits) this.#draw(); else this.#fill(node);
 	}
 
-	// From `node` on, or from what is stored.
+	// Starts an edit from the value of `node`, which defaults to the stored one.
 	edit(node = this.stored) {
 		this.editing = true;
-		ask(this.stored.key);
+		reveal(this.stored.key);
 		this.#fill(node);
 	}
 
@@ -51,7 +52,8 @@ export class Value {
 	get changed() { return this.editing && (this.field.value !== unixLines(this.stored.value) || this.escaped !== Boolean(this.stored.escaped)); }
 	get hidden() { return masked(this.stored.key, this.stored.value) !== this.stored.value; }
 
-	// Whether the text is not quite the value: a field keeps only some line ends, and only text.
+	// Returns whether saving would alter the value. A text field holds only valid text and
+	// normalizes line endings.
 	get lossy() { return this.stored.value.includes("\ufffd") || (unixLines(this.stored.value) !== this.stored.value && !this.crlf); }
 
 	#fill({ value, escaped = false }) {
@@ -65,14 +67,14 @@ export class Value {
 
 	#draw() {
 		const { key, value } = this.stored;
-		const form = this.hidden ? null : formOf(key, this.field.value);
-		this.formatted = form?.tidy;
-		setText(this.form, !form ? "" : form.trouble ? `${form.name}: ${form.trouble}` : form.tidy === null ? form.name : `${form.name}, well-formed`);
-		this.form.className = `form ${form?.trouble ? "bad" : "good"}`;
-		this.tidy.hidden = !this.editing || !form?.tidy || form.tidy === this.field.value;
+		const form = this.hidden ? null : detectFormat(key, this.field.value);
+		this.formatted = form?.formatted;
+		setText(this.form, !form ? "" : form.problem ? `${form.name}: ${form.problem}` : form.formatted === null ? form.name : `${form.name}, well-formed`);
+		this.form.className = `form ${form?.problem ? "bad" : "good"}`;
+		this.formatButton.hidden = !this.editing || !form?.formatted || form.formatted === this.field.value;
 		this.mask.hidden = this.editing || !isSecret(key, value);
 		this.copy.hidden = this.editing;
 		setText(this.mask, this.hidden ? "Show" : "Hide");
-		this.changes.replaceChildren(...(this.changed ? [h("h3", {}, "What saving changes"), drawn(difference(unixLines(value), this.field.value))] : []));
+		this.changes.replaceChildren(...(this.changed ? [h("h3", {}, "What saving changes"), rendered(difference(unixLines(value), this.field.value))] : []));
 	}
 }

@@ -1,55 +1,57 @@
-// What happens to keys of v3: a stream of watches on the ranges that are shown. It has the events of feed.js.
+// This module receives v3 events through one watch stream for the ranges that are shown. It
+// dispatches the same events as feed.js.
 
 import { pause, visible } from "./feed.js";
 
-const PAUSE = 1000;
+const RETRY_DELAY_MS = 1000;
 
 export class Watch extends EventTarget {
 	constructor(v3) {
 		super();
-		Object.assign(this, { v3, trouble: "", awake: true });
-		v3.cluster.addEventListener("lost", ({ detail }) => { if (detail.id === v3.cluster.current) this.again?.abort(); });
+		Object.assign(this, { v3, problem: "", active: true });
+		v3.cluster.addEventListener("lost", ({ detail }) => { if (detail.id === v3.cluster.current) this.attempt?.abort(); });
 	}
 
-	// Tell of changes in `spans`, each [first, end], behind a revision, or from now on; until the next call.
+	// Watches `spans`, each [first, end], after `revision` or from now on, until the next call.
 	follow(spans, revision = -1) {
 		this.stop?.abort();
 		this.stop = new AbortController();
 		if (spans.length) this.#run(spans.map(([first, end]) => ({ first, end, next: revision + 1 })), this.stop.signal);
 	}
 
-	// Whether anybody looks. What happens meanwhile is told later.
-	look(awake) {
-		if (awake === this.awake) return;
-		this.awake = awake;
-		if (awake) this.wake?.(); else this.again?.abort();
+	// Pauses or resumes the stream. Events that happen during a pause are delivered after it.
+	setActive(active) {
+		if (active === this.active) return;
+		this.active = active;
+		if (active) this.wake?.(); else this.attempt?.abort();
 	}
 
 	async #run(ranges, stop) {
 		while (!stop.aborted) {
-			if (!this.awake) await new Promise((resolve) => { this.wake = resolve; stop.addEventListener("abort", resolve, { once: true }); });
+			if (!this.active) await new Promise((resolve) => { this.wake = resolve; stop.addEventListener("abort", resolve, { once: true }); });
 			if (document.hidden) await visible(stop);
 			if (stop.aborted) return;
-			this.again = new AbortController();
+			this.attempt = new AbortController();
 			const body = ranges.map(({ first, end, next }, at) => JSON.stringify({ create_request: { watch_id: at + 1, key: btoa(first), range_end: btoa(end), start_revision: String(next) } })).join("\n");
 			try {
-				await this.v3.cluster.stream("/ui/v3/watch", body, (results) => this.#take(ranges, results), { authorization: this.v3.cluster.token, signal: AbortSignal.any([stop, this.again.signal]) });
+				await this.v3.cluster.stream("/ui/v3/watch", body, (results) => this.#handleResponses(ranges, results), { authorization: this.v3.cluster.token, signal: AbortSignal.any([stop, this.attempt.signal]) });
 			} catch (error) {
 				if (stop.aborted) return;
-				if (!this.again.signal.aborted) this.#report(error.message);
+				if (!this.attempt.signal.aborted) this.#report(error.message);
 			}
-			this.again.abort(); // what is left of the stream
-			if (this.awake) await pause(PAUSE, stop);
+			// Close whatever remains of the stream.
+			this.attempt.abort();
+			if (this.active) await pause(RETRY_DELAY_MS, stop);
 		}
 	}
 
-	#take(ranges, results) {
+	#handleResponses(ranges, results) {
 		const events = [];
 		for (const { result, error } of results) {
 			if (error) throw new Error(error.message);
-			if (result.compact_revision) { this.stop.abort(); this.v3.since = undefined; this.dispatchEvent(new Event("hole")); return; }
+			if (result.compact_revision) { this.stop.abort(); this.v3.since = undefined; this.dispatchEvent(new Event("gap")); return; }
 			if (result.cancel_reason) {
-				if (/Unauthenticated|store is old/.test(result.cancel_reason)) this.v3.enter();
+				if (/Unauthenticated|store is old/.test(result.cancel_reason)) this.v3.reauthenticate();
 				throw new Error(this.v3.why({ value: { code: 3, message: result.cancel_reason.replace(/.* desc = /, "") } }));
 			}
 			const range = ranges[result.watch_id - 1];
@@ -63,9 +65,9 @@ export class Watch extends EventTarget {
 		if (events.length) this.dispatchEvent(new CustomEvent("events", { detail: events }));
 	}
 
-	#report(trouble) {
-		if (trouble === this.trouble) return;
-		this.trouble = trouble;
-		this.dispatchEvent(new CustomEvent("trouble", { detail: trouble }));
+	#report(problem) {
+		if (problem === this.problem) return;
+		this.problem = problem;
+		this.dispatchEvent(new CustomEvent("problem", { detail: problem }));
 	}
 }

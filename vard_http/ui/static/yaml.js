@@ -1,39 +1,44 @@
-// Checks a text in YAML line by line, and indents it by two spaces. Comments, order and values stay as they are. What this does
-// not know, such as anchors and texts over several lines, it neither judges nor changes.
+// This module checks YAML line by line and re-indents it by two spaces, preserving comments, order
+// and values. It neither validates nor changes documents with features that it does not support,
+// such as anchors and multi-line scalars.
 
 const KEY = /^("(?:[^"\\]|\\.)*"|'(?:[^']|'')*'|[^\s\-?:,[\]{}#&*!|>'"%@`](?:[^:#]|:(?=\S)|(?<=\S)#)*?|-(?=[^\s])(?:[^:#]|:(?=\S)|(?<=\S)#)*?)\s*:(?=\s|$)/;
 const QUOTED = /^("(?:[^"\\]|\\.)*"|'(?:[^']|'')*')\s*(?:\s#.*)?$/;
 const FLAT = `(?:[^[\\]{}"'#]|"(?:[^"\\\\]|\\\\.)*"|'[^']*')*`;
 const FLOW = new RegExp(`^(?:\\[${FLAT}\\]|\\{${FLAT}\\})\\s*(?:\\s#.*)?$`);
-const LONGEST = 10_000; // characters of a line
-const UNKNOWN = { trouble: "", tidy: null };
+// A document with a longer line is not checked.
+const MAX_LINE_LENGTH = 10_000;
+const UNKNOWN = { problem: "", formatted: null };
 
-class Trouble extends Error {}
+class YamlError extends Error {}
 
-// { trouble, tidy }: what is wrong, empty if nothing is; and the text in good order, null if that is not known.
+// Returns { problem, formatted }. `problem` is the syntax error, or empty if there is none.
+// `formatted` is the re-indented text, or null if it cannot be produced.
 export function yaml(text) {
 	try {
-		const tidy = indented(text.split("\n"));
-		return tidy === null ? UNKNOWN : { trouble: "", tidy };
+		const formatted = indented(text.split("\n"));
+		return formatted === null ? UNKNOWN : { problem: "", formatted };
 	} catch (error) {
-		if (error instanceof Trouble) return { trouble: error.message, tidy: null };
+		if (error instanceof YamlError) return { problem: error.message, formatted: null };
 		throw error;
 	}
 }
 
 function indented(lines) {
-	if (lines.some((line) => line.length > LONGEST)) return null;
-	const told = [];
-	// What is open, from the outside in: its column, the one it gets, a list or a map, and whether its last entry lacks a value.
+	if (lines.some((line) => line.length > MAX_LINE_LENGTH)) return null;
+	const output = [];
+	// This is the stack of open collections, outermost first. Each has its input column, its output
+	// column (`to`), whether it is a list, and whether its last entry still lacks a value (`open`).
 	let levels = [{ column: -1, to: -2, open: true }];
-	let comments = []; // that belong to what comes next
+	// These comment lines get the indentation of the next entry.
+	let comments = [];
 	for (let at = 0; at < lines.length; at++) {
-		const fail = (what) => { throw new Trouble(`line ${at + 1}: ${what}`); };
+		const fail = (what) => { throw new YamlError(`line ${at + 1}: ${what}`); };
 		const line = lines[at].trimEnd();
-		if (/^ *(#|$)/.test(line)) { comments.push(told.push(line) - 1); continue; }
+		if (/^ *(#|$)/.test(line)) { comments.push(output.push(line) - 1); continue; }
 		if (/^(---|\.\.\.|%)/.test(line)) {
-			if (line !== "---" || told.length > comments.length) return null;
-			told.push(line);
+			if (line !== "---" || output.length > comments.length) return null;
+			output.push(line);
 			continue;
 		}
 		let column = line.search(/[^ ]/);
@@ -55,7 +60,7 @@ function indented(lines) {
 			} else if (level.list !== Boolean(item)) fail("an item of a list begins with -");
 			if (first) {
 				shown = " ".repeat(level.to);
-				for (const one of comments) if (told[one]) told[one] = shown + told[one].trim();
+				for (const one of comments) if (output[one]) output[one] = shown + output[one].trim();
 				comments = [];
 			}
 			level.open = false;
@@ -76,23 +81,23 @@ function indented(lines) {
 			if (!rest || rest[0] === "#") { level.open = true; break; }
 			level.open = false;
 			if (/^[|>][+-]?(\s+#.*)?$/.test(rest)) {
-				told.push(shown + rest);
+				output.push(shown + rest);
 				const inside = (one) => one.trim() === "" || one.search(/[^ ]/) > (item ? column - 1 : level.column);
 				let end = at + 1;
 				while (end < lines.length && inside(lines[end])) end++;
 				const block = lines.slice(at + 1, end);
 				const depth = block.find((one) => one.trim())?.search(/[^ ]/) ?? 0;
 				if (!depth || block.some((one) => one.slice(0, depth).trim())) return null;
-				told.push(...block.map((one) => (one.trim() || one.length > depth ? " ".repeat(level.to + 2) + one.slice(depth) : "")));
+				output.push(...block.map((one) => (one.trim() || one.length > depth ? " ".repeat(level.to + 2) + one.slice(depth) : "")));
 				at = end - 1;
 				rest = null;
 			} else if (/^["']/.test(rest)) { if (!QUOTED.test(rest)) return null; }
 			else if (/^[[{]/.test(rest)) { if (!FLOW.test(rest)) return null; }
 			else if (/^[&*!|>?%@`,\]}]/.test(rest)) return null;
-			else if (/:(\s|$)/.test(rest.replace(/\s#.*/, ""))) fail("a text with a colon and a space needs quotes");
+			else if (/:(\s|$)/.test(rest.replace(/\s#.*/, ""))) fail("a string with a colon and a space needs quotes");
 			break;
 		}
-		if (rest !== null) told.push((shown + rest).trimEnd());
+		if (rest !== null) output.push((shown + rest).trimEnd());
 	}
-	return told.join("\n");
+	return output.join("\n");
 }

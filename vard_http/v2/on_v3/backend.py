@@ -115,8 +115,8 @@ class GatewayBackend:
     def cluster_id(self) -> int:
         return int(self.upstream.header.get("cluster_id", 0))
 
-    def do(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
-        """Executes a command in the background and passes its outcome to the callback."""
+    def do(self, command: Command, done: OutcomeCallback, by: str = "") -> None:
+        """Executes a command in the background and passes its outcome to `done`."""
 
         async def work() -> None:
             try:
@@ -124,20 +124,20 @@ class GatewayBackend:
                     outcome = await self._write(command)
             except (ClientError, StoreError, TimeoutError) as error:
                 outcome = to_v2_error(error)
-            callback(outcome)
+            done(outcome)
 
         self.spawn(work())
 
-    def confirm(self, callback: Callable[[ReplicaError | None], None]) -> None:
-        """Calls the callback once a read of the mirror is linearizable, or with an error."""
+    def confirm(self, done: Callable[[ReplicaError | None], None]) -> None:
+        """Calls `done` once a read of the mirror is linearizable, or with an error."""
 
         async def work() -> None:
             try:
                 await self.caught_up()
             except ReplicaError as error:
-                callback(error)
+                done(error)
             else:
-                callback(None)
+                done(None)
 
         self.spawn(work())
 

@@ -99,9 +99,9 @@ class UpstreamWatcher:
         self.mirror = TreeMirror(prefix)
         self.ready = asyncio.Event()
         self.header: Mapping[str, str] = {}
+        self._auth_enabled = False
         self.requires_auth = requires_auth or (lambda: self._auth_enabled)
         """Returns whether v2 clients must authenticate. By default, `probe` finds that out."""
-        self._auth_enabled = False
         self._client = client
         self.prefix = prefix
         self._needs_reload = False

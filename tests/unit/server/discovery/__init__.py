@@ -1,0 +1,1 @@
+"""These tests cover how a new cluster discovers its members."""

@@ -1,4 +1,4 @@
-"""Members found in DNS, by a server on loopback that knows a few records."""
+"""These tests check discovery by DNS SRV records against a name server on loopback."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ async def members(
     return dict(await members_in_dns(config))
 
 
-async def test_the_own_record_has_the_name_and_others_have_numbers_by_priority(
+async def test_the_local_member_keeps_its_name_and_others_are_numbered_by_priority(
     records: dict[str, list[str]],
 ) -> None:
     records[PLAIN] = [f"{9 - n} 0 2380 {host}.example.com." for n, host in enumerate("cba")]
@@ -97,7 +97,7 @@ async def test_the_own_record_has_the_name_and_others_have_numbers_by_priority(
     }
 
 
-async def test_secure_and_plain_services_are_added_up(records: dict[str, list[str]]) -> None:
+async def test_secure_and_plain_services_are_combined(records: dict[str, list[str]]) -> None:
     records[SECURE] = ["0 0 2380 a.example.com."]
     records[PLAIN] = ["0 0 2380 b.example.com."]
     assert await members() == {
@@ -111,12 +111,12 @@ async def test_a_service_name_is_a_suffix(records: dict[str, list[str]]) -> None
     assert await members("blue") == {"me": ("http://b.example.com:2380",)}
 
 
-async def test_targets_without_an_address_are_left_out(records: dict[str, list[str]]) -> None:
+async def test_targets_without_an_address_are_skipped(records: dict[str, list[str]]) -> None:
     records[PLAIN] = ["0 0 2380 gone.example.com.", "1 0 2380 b.example.com."]
     assert await members() == {"me": ("http://b.example.com:2380",)}
 
 
-async def test_a_scheme_other_than_the_advertised_one_is_refused(
+async def test_a_scheme_other_than_the_advertised_one_is_rejected(
     records: dict[str, list[str]],
 ) -> None:
     records[PLAIN] = ["0 0 2380 b.example.com."]
@@ -124,14 +124,16 @@ async def test_a_scheme_other_than_the_advertised_one_is_refused(
         await members(own="https://b.example.com:2380")
 
 
-async def test_a_domain_without_records_is_told() -> None:
+async def test_a_domain_without_records_reports_both_lookups() -> None:
     with pytest.raises(DiscoveryError) as caught:
         await members()
     for service in ("_etcd-server-ssl", "_etcd-server"):
         assert f"error querying DNS SRV records for {service} lookup" in str(caught.value)
 
 
-async def test_a_silent_server_is_a_failed_lookup(resolver: dns.asyncresolver.Resolver) -> None:
+async def test_an_unresponsive_name_server_fails_the_lookup(
+    resolver: dns.asyncresolver.Resolver,
+) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))
         resolver.port = silent.getsockname()[1]

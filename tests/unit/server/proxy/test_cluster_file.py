@@ -1,4 +1,4 @@
-"""The file with the peer URLs."""
+"""These tests check the file in which the proxy stores the members' peer URLs."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from vard_http.server.proxy.endpoints import read_peer_urls, write_peer_urls
 
 
-def test_it_is_etcds_file(tmp_path: Path) -> None:
+def test_the_file_has_etcds_format_and_mode(tmp_path: Path) -> None:
     path = tmp_path / "cluster"
     write_peer_urls(path, ["http://a:1", "http://b:2"])
     assert path.read_bytes() == b'{"PeerURLs":["http://a:1","http://b:2"]}'
@@ -18,12 +18,12 @@ def test_it_is_etcds_file(tmp_path: Path) -> None:
     assert read_peer_urls(path) == ("http://a:1", "http://b:2")
 
 
-def test_without_a_file_nothing_is_known(tmp_path: Path) -> None:
+def test_a_missing_file_reads_as_none(tmp_path: Path) -> None:
     assert read_peer_urls(tmp_path / "cluster") is None
 
 
 @pytest.mark.parametrize("content", [b"", b"no json", b'{"PeerURLs":"a"}', b"\xff"])
-def test_another_file_is_refused(tmp_path: Path, content: bytes) -> None:
+def test_a_malformed_file_is_rejected(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "cluster"
     path.write_bytes(content)
     with pytest.raises(OSError, match="is not a proxy's list of peers"):

@@ -1,4 +1,4 @@
-"""Which endpoints are tried, in which order, and when one that failed is tried again."""
+"""These tests check which endpoints the proxy tries, and when it retries one that failed."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Make = Callable[[int], Upstreams]
 
 @pytest.fixture
 async def make(tmp_path: Path) -> AsyncIterator[Make]:
-    """Endpoints that rest for so many milliseconds."""
+    """Returns a factory for Upstreams with a given --proxy-failure-wait in milliseconds."""
     async with aiohttp.ClientSession() as session:
         security = TlsContexts(TlsSettings())
         yield lambda milliseconds: Upstreams(
@@ -26,44 +26,44 @@ async def make(tmp_path: Path) -> AsyncIterator[Make]:
         )
 
 
-async def test_there_are_none_at_first(make: Make) -> None:
+async def test_no_endpoint_is_available_initially(make: Make) -> None:
     assert make(1000).available() == []
 
 
-async def test_one_that_failed_rests(make: Make) -> None:
-    some = make(60_000)
-    some.replace(["a", "b"])
-    some.mark_failed("a")
-    assert some.available() == ["b"]
+async def test_a_failed_endpoint_is_unavailable(make: Make) -> None:
+    upstreams = make(60_000)
+    upstreams.replace(["a", "b"])
+    upstreams.mark_failed("a")
+    assert upstreams.available() == ["b"]
 
 
-async def test_one_that_has_rested_is_asked_again(make: Make) -> None:
-    some = make(1)
-    some.replace(["a", "b"])
-    some.mark_failed("a")
+async def test_a_failed_endpoint_is_available_after_the_failure_wait(make: Make) -> None:
+    upstreams = make(1)
+    upstreams.replace(["a", "b"])
+    upstreams.mark_failed("a")
     await asyncio.sleep(0.01)
-    assert set(some.available()) == {"a", "b"}
+    assert set(upstreams.available()) == {"a", "b"}
 
 
-async def test_new_endpoints_do_not_rest(make: Make) -> None:
-    some = make(60_000)
-    some.replace(["a"])
-    some.mark_failed("a")
-    some.replace(["a"])
-    assert some.available() == ["a"]
+async def test_replacing_the_endpoints_clears_their_failures(make: Make) -> None:
+    upstreams = make(60_000)
+    upstreams.replace(["a"])
+    upstreams.mark_failed("a")
+    upstreams.replace(["a"])
+    assert upstreams.available() == ["a"]
 
 
-async def test_one_that_is_none_any_more_may_still_fail(make: Make) -> None:
-    some = make(60_000)
-    some.replace(["a"])
-    some.mark_failed("b")
-    assert some.available() == ["a"]
+async def test_a_failure_of_an_unknown_endpoint_is_ignored(make: Make) -> None:
+    upstreams = make(60_000)
+    upstreams.replace(["a"])
+    upstreams.mark_failed("b")
+    assert upstreams.available() == ["a"]
 
 
 async def test_the_order_is_random(make: Make) -> None:
-    some = make(1000)
+    upstreams = make(1000)
     firsts = set()
     for _ in range(50):
-        some.replace(["a", "b", "c"])
-        firsts.add(some.available()[0])
+        upstreams.replace(["a", "b", "c"])
+        firsts.add(upstreams.available()[0])
     assert firsts == {"a", "b", "c"}

@@ -1,4 +1,4 @@
-"""What becomes of headers on both ways."""
+"""These tests check how the proxy rewrites the headers of requests and responses."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from vard_http.server.proxy.headers import HOP_BY_HOP_HEADERS, request_headers, 
 
 
 @pytest.mark.parametrize("name", sorted(HOP_BY_HOP_HEADERS))
-def test_headers_of_one_connection_stay_there(name: bytes) -> None:
+def test_hop_by_hop_headers_are_not_forwarded(name: bytes) -> None:
     pair = (name.upper(), b"x")
     assert request_headers([pair], "1.2.3.4") == [("X-Forwarded-For", "1.2.3.4")]
     assert response_block([pair], []) == b""
@@ -22,12 +22,12 @@ def test_headers_of_one_connection_stay_there(name: bytes) -> None:
         ([b"9.9.9.9, 8.8.8.8", b"7.7.7.7"], "9.9.9.9, 8.8.8.8, 7.7.7.7, 1.2.3.4"),
     ],
 )
-def test_the_clients_address_is_added(before: list[bytes], after: str) -> None:
+def test_the_client_address_is_appended_to_x_forwarded_for(before: list[bytes], after: str) -> None:
     received = [(b"x-forwarded-for", value) for value in before]
     assert request_headers(received, "1.2.3.4") == [("X-Forwarded-For", after)]
 
 
-def test_other_headers_go_through_with_the_host() -> None:
+def test_other_headers_are_forwarded_including_host() -> None:
     received = [(b"Host", b"a:1"), (b"Authorization", b"Basic x"), (b"Content-Length", b"3")]
     assert request_headers(received, "::1") == [
         ("Host", "a:1"),
@@ -36,7 +36,7 @@ def test_other_headers_go_through_with_the_host() -> None:
     ]
 
 
-def test_headers_for_the_client_are_sorted_and_double() -> None:
+def test_response_headers_are_sorted_and_may_repeat() -> None:
     theirs = [(b"x-etcd-index", b"3"), (b"Access-Control-Allow-Origin", b"*"), (b"Date", b"D")]
     ours = [(b"Access-Control-Allow-Origin", b"http://a")]
     assert response_block(theirs, ours) == (

@@ -1,4 +1,4 @@
-"""v2 commands on v3 keys: what they do, and what a gateway shows, is what a v2 store has."""
+"""These tests check that v2 commands on v3 keys behave as they do in a native v2 store."""
 
 from __future__ import annotations
 
@@ -42,22 +42,22 @@ from vard_http.v3.pb.protobuf import decode
 PREFIX = b"/legacy"
 
 
-class Etcd:
-    """A v3 store, and what a watch of it tells."""
+class FakeEtcd:
+    """A FakeEtcd is a v3 store whose writes return the changes that a watch would report."""
 
     def __init__(self) -> None:
         self.store = V3Store(MemoryRows())
         self.numbers = count()
 
     def run(self, message: Mapping[str, Any]) -> Sequence[KeyChange] | None:
-        """The changes that a transaction makes; None if its compares fail."""
+        """Executes a transaction and returns its changes, or None if a compare fails."""
         request = from_json(messages.TxnRequest, read_value(json.dumps(message))[0])
         if not finished(self.store.txn(request)).succeeded:
             return None
         return [_change(decode(messages.KeyValue, row.kv)) for row in self.store.changes]
 
     def put(self, key: bytes, value: bytes = b"v") -> Sequence[KeyChange]:
-        """What a client of v3 does by itself."""
+        """Puts a key as a v3 client would, without an action record."""
         self.store.put(messages.PutRequest(key=PREFIX + key, value=value))
         return [_change(decode(messages.KeyValue, row.kv)) for row in self.store.changes]
 
@@ -66,8 +66,8 @@ class Etcd:
         return [_change(decode(messages.KeyValue, row.kv)) for row in self.store.changes]
 
     def keys(self) -> Iterator[KeyValue]:
-        answer = finished(self.store.range(messages.RangeRequest(key=b"\0", range_end=b"\0")))
-        for kv in answer.kvs:
+        response = finished(self.store.range(messages.RangeRequest(key=b"\0", range_end=b"\0")))
+        for kv in response.kvs:
             yield _change(decode(messages.KeyValue, kv)).kv
 
     @property
@@ -77,14 +77,14 @@ class Etcd:
 
 def _change(kv: messages.KeyValue) -> KeyChange:
     key = kv.key.removeprefix(PREFIX)
-    shown = KeyValue(key, kv.value, kv.lease, kv.mod_revision, kv.create_revision)
-    return KeyChange(shown, deleted=not kv.version)
+    mirrored = KeyValue(key, kv.value, kv.lease, kv.mod_revision, kv.create_revision)
+    return KeyChange(mirrored, deleted=not kv.version)
 
 
 class Gateway:
-    """A mirror that has seen all that happened when it was last asked to follow."""
+    """A Gateway has a mirror that sees only the changes that the test passes to it."""
 
-    def __init__(self, etcd: Etcd) -> None:
+    def __init__(self, etcd: FakeEtcd) -> None:
         self.etcd = etcd
         self.mirror = TreeMirror(PREFIX)
         self.refill()
@@ -112,22 +112,22 @@ class Gateway:
 
 
 def tree(store: Store, *, created: bool = True) -> dict[bytes, Node]:
-    """All nodes; without `created` that index is left out."""
-    found: dict[bytes, Node] = {}
-    waiting: list[tuple[bytes, Node | Directory]] = [(b"/1", store.root.children[b"1"])]
-    while waiting:
-        path, here = waiting.pop()
-        node = here.node if isinstance(here, Directory) else here
+    """Returns all nodes by path. Without `created`, their createdIndex is set to 0."""
+    nodes_by_path: dict[bytes, Node] = {}
+    pending: list[tuple[bytes, Node | Directory]] = [(b"/1", store.root.children[b"1"])]
+    while pending:
+        path, entry = pending.pop()
+        node = entry.node if isinstance(entry, Directory) else entry
         if not created:
             node = msgspec.structs.replace(node, created=0)
-        found[path] = node
-        if isinstance(here, Directory):
-            waiting += [(b"%b/%b" % (path, name), child) for name, child in here.children.items()]
-    return found
+        nodes_by_path[path] = node
+        if isinstance(entry, Directory):
+            pending += [(b"%b/%b" % (path, name), child) for name, child in entry.children.items()]
+    return nodes_by_path
 
 
 def _in_seconds(command: Command) -> Command:
-    """A lease's id tells milliseconds."""
+    """Rounds the expiry down, because a lease ID cannot encode nanoseconds."""
     expires = getattr(command, "expires", None)
     if expires is None:
         return command
@@ -141,8 +141,9 @@ _writes = commands.filter(
 
 @settings(deadline=None)
 @given(st.lists(_writes, max_size=25))
-def test_a_command_does_what_it_does_in_a_v2_store(written: list[Command]) -> None:
-    model, gateway = Store(), Gateway(Etcd())
+def test_a_command_has_the_same_effect_as_in_a_v2_store(written: list[Command]) -> None:
+    model = Store()
+    gateway = Gateway(FakeEtcd())
     model.index = gateway.mirror.index
     for command in written:
         if isinstance(command, Sync):
@@ -158,27 +159,29 @@ def test_a_command_does_what_it_does_in_a_v2_store(written: list[Command]) -> No
 
 @settings(deadline=None)
 @given(st.lists(st.tuples(_writes, st.booleans()), max_size=25))
-def test_what_was_planned_on_old_keys_is_done_only_if_it_is_right_now(
+def test_a_plan_from_a_stale_mirror_commits_only_if_it_is_still_valid(
     written: list[tuple[Command, bool]],
 ) -> None:
-    model, etcd = Store(), Etcd()
-    current, late = Gateway(etcd), Gateway(etcd)
+    model = Store()
+    etcd = FakeEtcd()
+    current = Gateway(etcd)
+    stale = Gateway(etcd)
     model.index = current.mirror.index
     missed: list[tuple[int, Sequence[KeyChange]]] = []
     for command, catches_up in written:
         if isinstance(command, Sync):
             continue
         if catches_up:
-            for revision, happened in missed:
-                late.mirror.apply_revision(revision, happened, command.now)
+            for revision, old_changes in missed:
+                stale.mirror.apply_revision(revision, old_changes, command.now)
             missed = []
         try:
-            changes = etcd.run(late.plan(command).transaction.message())
+            changes = etcd.run(stale.plan(command).transaction.message())
         except StoreError:
             continue
         if changes is not None:
             missed.append((etcd.revision, changes))
-            assert told(current.follow(changes, command.now)) == expected(model, command)
+            assert comparable(current.follow(changes, command.now)) == expected(model, command)
     assert tree(current.mirror, created=False) == tree(model, created=False)
 
 
@@ -201,10 +204,10 @@ _transactions = st.dictionaries(st.sampled_from(_KEYS), st.booleans(), min_size=
 
 @settings(deadline=None)
 @given(st.lists(_transactions, max_size=15))
-def test_whatever_clients_of_v3_do_all_gateways_show_the_same(
+def test_all_gateways_show_the_same_tree_after_any_v3_writes(
     written: list[dict[bytes, bool]],
 ) -> None:
-    gateway = Gateway(etcd := Etcd())
+    gateway = Gateway(etcd := FakeEtcd())
     for keys in written:
         transaction = Transaction(PREFIX)
         for key, deleted in keys.items():
@@ -221,11 +224,11 @@ def test_whatever_clients_of_v3_do_all_gateways_show_the_same(
         assert shape(gateway.mirror) == shape(Gateway(etcd).mirror)
 
 
-def test_a_directory_is_removed_with_as_many_keys_as_a_transaction_may_have(
+def test_a_directory_with_the_maximum_number_of_keys_can_be_deleted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(v3_store, "MAX_KEYS", 50)
-    gateway = Gateway(Etcd())
+    gateway = Gateway(FakeEtcd())
     for number in range(50):
         gateway.run(gateway.plan(Set(NOW, b"/1/a/%d" % number, b"v")), NOW)
     gateway.run(gateway.plan(Delete(NOW, b"/1/a", recursive=True)), NOW)
@@ -238,20 +241,20 @@ def shape(store: Store) -> dict[bytes, bytes | None]:
 
 def outcome(gateway: Gateway, command: Command) -> object:
     try:
-        return told(gateway.run(gateway.plan(command), command.now))
+        return comparable(gateway.run(gateway.plan(command), command.now))
     except StoreError as error:
         return error.code, error.cause, error.index
 
 
 def expected(model: Store, command: Command) -> object:
     try:
-        return told(apply(model, command))
+        return comparable(apply(model, command))
     except StoreError as error:
         return error.code, error.cause, error.index
 
 
-def told(event: Event | None) -> object:
-    """What is the same in both: all but when a node was created."""
+def comparable(event: Event | None) -> object:
+    """Returns the fields of an event that both stores must agree on: all but createdIndex."""
     assert event is not None
     nodes = [
         node and (node.value, node.modified, node.expires) for node in (event.node, event.prev)

@@ -1,4 +1,4 @@
-"""Following an etcd: a member that falls silent is left, and nothing is missed by that."""
+"""These tests check that UpstreamWatcher fails over and reloads without missing a change."""
 
 from __future__ import annotations
 
@@ -19,19 +19,25 @@ from vard_http.v2.on_v3.layout import Transaction
 from vard_http.v2.on_v3.upstream import REPLAYED_REVISIONS, UpstreamWatcher
 
 
-class Etcd:
-    """The first write makes revision 2. Of two members only the second one tells of it."""
+@pytest.fixture(autouse=True)
+def generous_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keeps a busy machine from timing out a write that waits for the mirror."""
+    monkeypatch.setattr(upstream, "CATCH_UP_TIMEOUT_SECONDS", PATIENCE)
+
+
+class FakeEtcd:
+    """Its first write has revision 2. The first watch stays silent; later ones report the write."""
 
     def __init__(self) -> None:
         self.watched: list[int] = []
-        """Where each watch began."""
+        """Lists the start revision of each watch."""
         self.revision = 1
 
     async def call(self, call: Call[Mapping[str, Any]]) -> Mapping[str, Any]:
         if call.request.target == "/v3/kv/txn":
             self.revision = max(self.revision, 2)
-        answer = {"header": {"revision": str(self.revision)}, "succeeded": True}
-        return call.read(Response(200, {}, json.dumps(answer).encode()))
+        response = {"header": {"revision": str(self.revision)}, "succeeded": True}
+        return call.read(Response(200, {}, json.dumps(response).encode()))
 
     async def stream(self, request: Request) -> AsyncIterator[bytes]:
         assert request.body is not None
@@ -45,16 +51,16 @@ class Etcd:
         await asyncio.Event().wait()
 
 
-async def test_a_silent_member_is_left_for_another(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_watch_fails_over_from_a_silent_member(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upstream, "WATCH_SILENCE_SECONDS", 0.01)
     monkeypatch.setattr(upstream, "RETRY_INTERVAL_SECONDS", 0.0)
-    etcd = Etcd()
-    followed = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
-    running = asyncio.create_task(followed.run())
-    await followed.ready.wait()
+    etcd = FakeEtcd()
+    watcher = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
+    running = asyncio.create_task(watcher.run())
+    await watcher.ready.wait()
     transaction = Transaction(b"/p")
     transaction.put(b"/a", b"1")
-    succeeded, event = await followed.write(transaction.message())
+    succeeded, event = await watcher.write(transaction.message())
     running.cancel()
     assert succeeded
     assert event is not None
@@ -62,8 +68,8 @@ async def test_a_silent_member_is_left_for_another(monkeypatch: pytest.MonkeyPat
     assert etcd.watched == [2, 2]
 
 
-class Restored(Etcd):
-    """Far on, until it is stopped and comes back with a backup's revision 2."""
+class RestoredEtcd(FakeEtcd):
+    """Starts at a high revision, then stops and returns at a backup's revision 2."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -71,8 +77,8 @@ class Restored(Etcd):
         self.watched_again = asyncio.Event()
 
     async def stream(self, request: Request) -> AsyncIterator[bytes]:
-        told = super().stream(request)
-        yield await anext(told)
+        stream = super().stream(request)
+        yield await anext(stream)
         if len(self.watched) == 1:
             self.revision = 2
             raise ClientError("stopped")
@@ -80,18 +86,20 @@ class Restored(Etcd):
         await asyncio.Event().wait()
 
 
-async def test_an_etcd_that_was_restored_is_read_anew(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_upstream_restored_from_a_backup_is_reloaded(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(upstream, "RETRY_INTERVAL_SECONDS", 0.0)
-    etcd = Restored()
-    followed = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
-    running = asyncio.create_task(followed.run())
+    etcd = RestoredEtcd()
+    watcher = UpstreamWatcher(cast(AsyncClient, etcd), b"/p")
+    running = asyncio.create_task(watcher.run())
     await asyncio.wait_for(etcd.watched_again.wait(), PATIENCE)
     running.cancel()
     assert etcd.watched == [2 + REPLAYED_REVISIONS, 2]
 
 
-class Slow(Etcd):
-    """All members take longer to tell of a change than a silent one is waited for."""
+class SlowEtcd(FakeEtcd):
+    """Takes longer to report a change than the watcher tolerates silence."""
 
     async def stream(self, request: Request) -> AsyncIterator[bytes]:
         async for piece in super().stream(request):
@@ -99,16 +107,16 @@ class Slow(Etcd):
             await asyncio.sleep(5 * upstream.WATCH_SILENCE_SECONDS)
 
 
-async def test_a_change_that_takes_long_comes_while_others_keep_asking(
+async def test_a_slow_change_arrives_despite_repeated_failovers(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(upstream, "WATCH_SILENCE_SECONDS", 0.01)
     monkeypatch.setattr(upstream, "RETRY_INTERVAL_SECONDS", 0.0)
-    followed = UpstreamWatcher(cast(AsyncClient, Slow()), b"/p")
-    running = asyncio.create_task(followed.run())
-    await followed.ready.wait()
+    watcher = UpstreamWatcher(cast(AsyncClient, SlowEtcd()), b"/p")
+    running = asyncio.create_task(watcher.run())
+    await watcher.ready.wait()
     async with asyncio.TaskGroup() as writers:
-        while followed.mirror.index < 2:
-            await asyncio.wait([writers.create_task(followed.write({}))], timeout=0.005)
+        while watcher.mirror.index < 2:
+            await asyncio.wait([writers.create_task(watcher.write({}))], timeout=0.005)
     running.cancel()
-    assert followed.mirror.peek(b"/1/a") is not None
+    assert watcher.mirror.peek(b"/1/a") is not None

@@ -1,4 +1,4 @@
-"""What the tests of the store share: a fixed time, short ways to write, and random commands."""
+"""This module has helpers for the store's tests: a fixed time, shortcuts and random commands."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from vard_http.v2.store import (
 
 SECOND = 1_000_000_000
 NOW = 1_764_000_000 * SECOND
-"""2025-11-24T16:00:00Z"""
+"""This is 2025-11-24T16:00:00Z."""
 
 
 def store_with(*files: bytes, directories: tuple[bytes, ...] = ()) -> Store:
-    """A store in which each file was set to `v`, then each directory made."""
+    """Returns a store in which each file was set to `v`, and then each directory was created."""
     store = Store()
     for path in files:
         store.set(path, b"v", now=NOW)
@@ -40,13 +40,13 @@ def store_with(*files: bytes, directories: tuple[bytes, ...] = ()) -> Store:
 
 
 def body_of(event: Event) -> dict[str, Any]:
-    """The body of an event, parsed."""
+    """Returns the parsed JSON body of an event."""
     body: dict[str, Any] = json.loads(event.to_json())
     return body
 
 
 def keys(event: Event) -> list[str]:
-    """The keys of all nodes in a listing, the listed directory left out, in order."""
+    """Returns the keys of all nodes in a listing, in order and without the listed directory."""
 
     def below(node: dict[str, Any]) -> list[str]:
         return [key for child in node.get("nodes", []) for key in (child["key"], *below(child))]
@@ -55,7 +55,7 @@ def keys(event: Event) -> list[str]:
 
 
 class EventCollector:
-    """A receiver of events that remembers them and takes `room` of them."""
+    """An EventCollector is a watcher callback that records up to `capacity` events."""
 
     def __init__(self, capacity: int = 1_000_000) -> None:
         self.events: list[Event] = []
@@ -75,14 +75,14 @@ class EventCollector:
 def watch(
     store: Store, path: bytes, *, recursive: bool = False, stream: bool = False, since: int = 0
 ) -> tuple[EventCollector, Watcher]:
-    """A watch together with what it hears."""
-    heard = EventCollector()
-    watcher = store.watch(path, recursive=recursive, stream=stream, since=since, deliver=heard)
-    return heard, watcher
+    """Starts a watch and returns its collector and the watcher."""
+    collector = EventCollector()
+    watcher = store.watch(path, recursive=recursive, stream=stream, since=since, deliver=collector)
+    return collector, watcher
 
 
 def run(store: Store, commands: list[Command]) -> None:
-    """Apply commands, refused ones included."""
+    """Applies commands and ignores those that the store rejects."""
     for command in commands:
         try:
             apply(store, command)
@@ -91,7 +91,7 @@ def run(store: Store, commands: list[Command]) -> None:
 
 
 def swept(store: Store) -> Store:
-    """`store`, with nothing left to do of what was removed."""
+    """Finishes the cleanup of deleted directories and returns `store`."""
     while store.sweep():
         pass
     return store
@@ -118,4 +118,4 @@ commands: st.SearchStrategy[Command] = st.one_of(
     st.builds(QuorumGet, _times, _paths, _flags, _flags),
     st.builds(Sync, _times),
 )
-"""Any command on a few paths that get in each other's way."""
+"""Generates commands of all kinds on a few paths that often conflict."""

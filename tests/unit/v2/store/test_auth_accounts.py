@@ -1,4 +1,4 @@
-"""Users and roles as the store has them."""
+"""These tests check how Accounts reads and caches the users and roles in the store."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _counted(store: Store) -> tuple[int, int]:
     return counters["getsSuccess"], counters["getsFail"]
 
 
-def test_in_a_fresh_store_there_is_nobody() -> None:
+def test_a_new_store_has_no_users_and_only_the_root_role() -> None:
     accounts = Accounts(Store())
     assert not accounts.enabled
     assert accounts.user(b"root") is None
@@ -37,7 +37,7 @@ def test_in_a_fresh_store_there_is_nobody() -> None:
 
 
 @pytest.mark.parametrize(("value", "enabled"), [(b"true", True), (b"false", False), (b"", False)])
-def test_the_switch_is_read(value: bytes, enabled: bool) -> None:
+def test_the_enabled_flag_is_read(value: bytes, enabled: bool) -> None:
     store = Store()
     store.set(ENABLED_PATH, value, now=0)
     assert Accounts(store).enabled == enabled
@@ -59,7 +59,7 @@ def test_root_has_role_root_although_it_is_not_stored() -> None:
     assert accounts.user(b"root") == User(b"root", b"hash", (b"root",))
 
 
-def test_what_is_parsed_once_is_kept_until_the_node_is_another() -> None:
+def test_a_parsed_user_is_cached_until_its_node_is_replaced() -> None:
     store = _store(users=(User(b"u", b"old"),))
     accounts = Accounts(store)
     first = accounts.user(b"u")
@@ -70,7 +70,7 @@ def test_what_is_parsed_once_is_kept_until_the_node_is_another() -> None:
     assert accounts.user(b"u") is None
 
 
-def test_a_snapshot_takes_the_place_of_what_was_known() -> None:
+def test_restoring_a_snapshot_invalidates_the_cache() -> None:
     store = _store(users=(User(b"u", b"old"), User(b"v", b"hash")))
     accounts = Accounts(store)
     assert accounts.user(b"u") is not None
@@ -81,20 +81,20 @@ def test_a_snapshot_takes_the_place_of_what_was_known() -> None:
 
 
 @pytest.mark.parametrize("name", [b"", b"u/", b"../roles/r", b"x/y"])
-def test_names_are_no_paths(name: bytes) -> None:
+def test_names_are_not_interpreted_as_paths(name: bytes) -> None:
     accounts = Accounts(_store(users=(User(b"u", b"hash"),), roles=(Role(b"r"),)))
     assert accounts.user(name) is None
     assert accounts.role(name) is None
 
 
 @pytest.mark.parametrize("value", [b"", b"x", b"[]", b'{"user":1}'])
-def test_a_damaged_user_is_nobody(value: bytes) -> None:
+def test_a_malformed_user_is_not_found(value: bytes) -> None:
     store = Store()
     store.set(b"%b/u" % USERS_PATH, value, now=0)
     assert Accounts(store).user(b"u") is None
 
 
-def test_each_look_counts_as_a_get_but_one_at_the_built_in_role() -> None:
+def test_each_lookup_counts_as_a_get_except_for_the_root_role() -> None:
     store = _store(users=(User(b"u", b"hash"),))
     accounts = Accounts(store)
     accounts.user(b"u")

@@ -1,4 +1,4 @@
-"""What grants and revokes make of users and roles, and what they are refused for."""
+"""These tests check how grants and revokes change users and roles, and when they are rejected."""
 
 from __future__ import annotations
 
@@ -39,7 +39,9 @@ def _user(roles: Names, password: bytes = b"old") -> User:
         (None, (b"g",), (b"g",), ()),
     ],
 )
-def test_a_user_s_roles_change(before: Names, grant: Names, revoke: Names, after: Names) -> None:
+def test_grants_and_revokes_change_a_users_roles(
+    before: Names, grant: Names, revoke: Names, after: Names
+) -> None:
     change = UserChange(b"u", b"", None, grant, revoke)
     assert apply_user_change(_user(before), change, None) == _user(after)
 
@@ -60,12 +62,12 @@ def test_a_new_password_alone_is_a_change() -> None:
         ((b"a", b"b"), None, (), 400, _NOT_UPDATED),
     ],
 )
-def test_a_change_of_a_user_is_refused(
+def test_an_invalid_change_of_a_user_is_rejected(
     before: Names, grant: Names, revoke: Names, status: int, message: bytes
 ) -> None:
-    with pytest.raises(AuthError) as refused:
+    with pytest.raises(AuthError) as raised:
         apply_user_change(_user(before), UserChange(b"u", b"", None, grant, revoke), None)
-    assert (refused.value.status, refused.value.message) == (status, message)
+    assert (raised.value.status, raised.value.message) == (status, message)
 
 
 @pytest.mark.parametrize(
@@ -97,13 +99,13 @@ def _role(read: Names, write: Names) -> Role:
         (_role(None, None), None, Permissions((b"z",)), _role((), ())),
     ],
 )
-def test_a_role_s_permissions_change(
+def test_grants_and_revokes_change_a_roles_permissions(
     before: Role, grant: Permissions | None, revoke: Permissions | None, after: Role
 ) -> None:
     assert apply_role_change(before, Role(b"r", Permissions(), grant, revoke)) == after
 
 
-def test_empty_grants_kept_from_the_creation_go_with_the_first_change() -> None:
+def test_the_first_change_drops_the_empty_grants_stored_at_creation() -> None:
     before = Role(b"r", Permissions((), ()), grant=Permissions((), ()))
     change = Role(b"r", revoke=Permissions((b"z",)))
     assert apply_role_change(before, change) == _role((), ())
@@ -130,13 +132,13 @@ def test_empty_grants_kept_from_the_creation_go_with_the_first_change() -> None:
         (_role((), ()), Permissions((b"/z",)), Permissions((b"/z",)), 400, _ROLE_NOT_UPDATED),
     ],
 )
-def test_a_change_of_a_role_is_refused(
+def test_an_invalid_change_of_a_role_is_rejected(
     before: Role,
     grant: Permissions | None,
     revoke: Permissions | None,
     status: int,
     message: bytes,
 ) -> None:
-    with pytest.raises(AuthError) as refused:
+    with pytest.raises(AuthError) as raised:
         apply_role_change(before, Role(b"r", Permissions(), grant, revoke))
-    assert (refused.value.status, refused.value.message) == (status, message)
+    assert (raised.value.status, raised.value.message) == (status, message)

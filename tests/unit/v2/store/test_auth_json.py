@@ -1,4 +1,4 @@
-"""Users and roles from and to JSON by the rules of Go (contract 14.1)."""
+"""These tests check that users and roles follow Go's JSON rules (v2 contract 14.1)."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from vard_http.v2.store.auth_model import Permissions, Role, User, UserChange
         (b'{"x":' + b"1" * 5000 + b',"user":"u"}', UserChange(b"u")),
     ],
 )
-def test_a_request_for_a_user_is_read(text: bytes, change: UserChange) -> None:
+def test_a_user_request_is_parsed(text: bytes, change: UserChange) -> None:
     assert parse_user_change(text) == change
 
 
@@ -66,7 +66,7 @@ def test_a_request_for_a_user_is_read(text: bytes, change: UserChange) -> None:
         b'{"x":' + b"[" * 100_000,
     ],
 )
-def test_what_is_no_user_raises(text: bytes) -> None:
+def test_an_invalid_user_raises(text: bytes) -> None:
     with pytest.raises(ValueError):  # noqa: PT011
         parse_user_change(text)
 
@@ -90,7 +90,7 @@ def test_what_is_no_user_raises(text: bytes) -> None:
         (b'{"role":"r","grant":{"kv":{"read":["a"]}},"grant":null}', Role(b"r")),
     ],
 )
-def test_a_role_is_read(text: bytes, role: Role) -> None:
+def test_a_role_is_parsed(text: bytes, role: Role) -> None:
     assert parse_role(text) == role
 
 
@@ -102,7 +102,7 @@ def test_a_role_is_read(text: bytes, role: Role) -> None:
         b'{"role":"r","grant":{"kv":[]}}',
     ],
 )
-def test_what_is_no_role_raises(text: bytes) -> None:
+def test_an_invalid_role_raises(text: bytes) -> None:
     with pytest.raises(ValueError):  # noqa: PT011
         parse_role(text)
 
@@ -118,7 +118,7 @@ def test_what_is_no_role_raises(text: bytes) -> None:
         ),
     ],
 )
-def test_a_user_is_stored_as_etcd_does(user: User, text: bytes) -> None:
+def test_a_user_is_encoded_as_etcd_encodes_it(user: User, text: bytes) -> None:
     assert encode_user(user) == text
     assert parse_user(text) == user
 
@@ -138,6 +138,6 @@ def test_a_user_is_stored_as_etcd_does(user: User, text: bytes) -> None:
         ),
     ],
 )
-def test_a_role_is_stored_as_etcd_does(role: Role, text: bytes) -> None:
+def test_a_role_is_encoded_as_etcd_encodes_it(role: Role, text: bytes) -> None:
     assert encode_role(role) == text
     assert parse_role(text) == role

@@ -1,4 +1,4 @@
-"""Which keys a role opens (contract 14.5)."""
+"""These tests check which keys a role's patterns give access to (v2 contract 14.5)."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_a_pattern_matches(
     assert allows(reader, key, write=False, recursive=True) == matches_recursively
 
 
-def test_reading_and_writing_are_apart() -> None:
+def test_read_and_write_permissions_are_independent() -> None:
     role = Role(b"r", Permissions(read=(b"/r",), write=(b"/w",)))
     assert allows(role, b"/r", write=False, recursive=False)
     assert not allows(role, b"/r", write=True, recursive=False)
@@ -56,7 +56,7 @@ def test_without_patterns_nothing_is_allowed(lists: Permissions) -> None:
 
 @pytest.mark.parametrize("write", [False, True])
 @pytest.mark.parametrize("recursive", [False, True])
-def test_root_may_do_all_whatever_is_listed(write: bool, recursive: bool) -> None:
+def test_the_root_role_allows_everything(write: bool, recursive: bool) -> None:
     assert allows(Role(ROOT), b"", write=write, recursive=recursive)
 
 

@@ -1,4 +1,4 @@
-"""What each operation refuses, in which order (contract 5.2, 5.4)."""
+"""These tests check the errors of each operation and their precedence (v2 contract 5.2, 5.4)."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ Operation = Callable[[Store], Event]
 
 
 def _store() -> Store:
-    """/f is a file of value v and index 1, /d/f another, /e an empty directory; index 3."""
+    """Returns a store at index 3 with the files /f (index 1) and /d/f and an empty directory /e."""
     return store_with(b"/1/f", b"/1/d/f", directories=(b"/1/e",))
 
 
-REFUSALS: list[tuple[str, Operation, int, bytes]] = [
+REJECTIONS: list[tuple[str, Operation, int, bytes]] = [
     ("get: missing", lambda s: s.get(b"/1/x/y", now=NOW), 100, b"/1/x"),
     ("get: last name missing", lambda s: s.get(b"/1/d/x/y", now=NOW), 100, b"/1/d/x"),
     ("get: below a file", lambda s: s.get(b"/1/f/x/y", now=NOW), 104, b"/1/f"),
@@ -26,7 +26,7 @@ REFUSALS: list[tuple[str, Operation, int, bytes]] = [
     ("set: deep below a file", lambda s: s.set(b"/1/d/f/x/y", b"", now=NOW), 104, b"/1/d/f"),
     ("set: root", lambda s: s.set(b"/1", b"", now=NOW), 107, b"/"),
     ("set: root of all", lambda s: s.set(b"/", b"", now=NOW), 107, b"/"),
-    ("set: bookkeeping root", lambda s: s.set(b"/0", b"", now=NOW), 107, b"/"),
+    ("set: cluster metadata root", lambda s: s.set(b"/0", b"", now=NOW), 107, b"/"),
     ("set: over a directory", lambda s: s.set(b"/1/d", b"", now=NOW), 102, b"/1/d"),
     (
         "set: directory over a directory",
@@ -62,43 +62,43 @@ REFUSALS: list[tuple[str, Operation, int, bytes]] = [
     ("update: below a file", lambda s: s.update(b"/1/f/x", b"", now=NOW), 104, b"/1/f"),
     ("update: value of a directory", lambda s: s.update(b"/1/d", b"v", now=NOW), 102, b"/1/d"),
     (
-        "swap: root",
+        "compare and swap: root",
         lambda s: s.compare_and_swap(b"/1", b"", prev_index=9, now=NOW),
         107,
         b"/",
     ),
     (
-        "swap: missing",
+        "compare and swap: missing",
         lambda s: s.compare_and_swap(b"/1/x", b"", prev_index=9, now=NOW),
         100,
         b"/1/x",
     ),
     (
-        "swap: below a file",
+        "compare and swap: below a file",
         lambda s: s.compare_and_swap(b"/1/f/x", b"", prev_index=9, now=NOW),
         104,
         b"/1/f",
     ),
     (
-        "swap: directory, before comparing",
+        "compare and swap: directory, before comparing",
         lambda s: s.compare_and_swap(b"/1/d", b"", prev_index=9, now=NOW),
         102,
         b"/1/d",
     ),
     (
-        "swap: other value",
+        "compare and swap: other value",
         lambda s: s.compare_and_swap(b"/1/f", b"", prev_value=b"w", prev_index=1, now=NOW),
         101,
         b"[w != v]",
     ),
     (
-        "swap: other index",
+        "compare and swap: other index",
         lambda s: s.compare_and_swap(b"/1/f", b"", prev_value=b"v", prev_index=9, now=NOW),
         101,
         b"[9 != 1]",
     ),
     (
-        "swap: both differ, value first",
+        "compare and swap: both differ, value first",
         lambda s: s.compare_and_swap(b"/1/f", b"", prev_value=b"w", prev_index=9, now=NOW),
         101,
         b"[w != v] [9 != 1]",
@@ -148,18 +148,18 @@ REFUSALS: list[tuple[str, Operation, int, bytes]] = [
 
 @pytest.mark.parametrize(
     ("operation", "code", "cause"),
-    [pytest.param(*row[1:], id=row[0]) for row in REFUSALS],
+    [pytest.param(*row[1:], id=row[0]) for row in REJECTIONS],
 )
-def test_a_refused_operation_names_its_cause_and_changes_nothing(
+def test_a_rejected_operation_reports_its_cause_and_changes_nothing(
     operation: Operation, code: int, cause: bytes
 ) -> None:
     store = _store()
     before = digest(store)
 
-    with pytest.raises(StoreError) as refusal:
+    with pytest.raises(StoreError) as raised:
         operation(store)
 
-    assert (refusal.value.code, refusal.value.cause, refusal.value.index) == (code, cause, 3)
+    assert (raised.value.code, raised.value.cause, raised.value.index) == (code, cause, 3)
     assert digest(store) == before
     assert len(list(store.history.since(0))) == 3
 
@@ -176,7 +176,7 @@ ACCEPTED: list[tuple[str, Operation]] = [
         lambda s: s.compare_and_swap(b"/1/f", b"w", prev_value=b"", prev_index=1, now=NOW),
     ),
     (
-        "swap by value alone",
+        "compare and swap by value alone",
         lambda s: s.compare_and_swap(b"/1/f", b"", prev_value=b"v", now=NOW),
     ),
     (
@@ -187,19 +187,19 @@ ACCEPTED: list[tuple[str, Operation]] = [
 
 
 @pytest.mark.parametrize("operation", [pytest.param(row[1], id=row[0]) for row in ACCEPTED])
-def test_a_successful_write_takes_one_index(operation: Operation) -> None:
+def test_a_successful_write_increments_the_index_by_one(operation: Operation) -> None:
     store = _store()
     assert operation(store).index == 4
     assert store.index == 4
 
 
-def test_an_in_order_name_that_is_taken_stays_taken_until_the_index_moves() -> None:
+def test_an_in_order_create_fails_on_a_taken_name_until_the_index_advances() -> None:
     store = store_with(b"/1/q/00000000000000000002")
     for _ in range(2):
-        with pytest.raises(StoreError) as refusal:
+        with pytest.raises(StoreError) as raised:
             store.create(b"/1/q", b"", in_order=True, now=NOW)
-        assert refusal.value.code == 105
-        assert refusal.value.cause == b"/1/q/00000000000000000002"
+        assert raised.value.code == 105
+        assert raised.value.cause == b"/1/q/00000000000000000002"
     store.set(b"/1/other", b"", now=NOW)
     event = store.create(b"/1/q", b"", in_order=True, now=NOW)
     assert event.path == b"/1/q/00000000000000000003"
@@ -207,6 +207,6 @@ def test_an_in_order_name_that_is_taken_stays_taken_until_the_index_moves() -> N
 
 def test_a_directory_of_only_hidden_children_is_not_empty() -> None:
     store = store_with(b"/1/d/_hidden")
-    with pytest.raises(StoreError) as refusal:
+    with pytest.raises(StoreError) as raised:
         store.delete(b"/1/d", directory=True, now=NOW)
-    assert refusal.value.code == 108
+    assert raised.value.code == 108

@@ -1,4 +1,4 @@
-"""Replicated commands."""
+"""These tests check how the v2 commands of the Raft log are encoded, decoded and applied."""
 
 from __future__ import annotations
 
@@ -62,14 +62,14 @@ JUNK = [
 
 
 @pytest.mark.parametrize("data", JUNK)
-def test_junk_is_refused(data: bytes) -> None:
+def test_malformed_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises(CommandError):
         decode(data)
 
 
 @settings(deadline=None)
 @given(st.binary())
-def test_any_bytes_are_a_command_or_refused(data: bytes) -> None:
+def test_arbitrary_bytes_decode_or_raise_command_error(data: bytes) -> None:
     try:
         command = decode(data)
     except CommandError:
@@ -89,7 +89,7 @@ def test_any_bytes_are_a_command_or_refused(data: bytes) -> None:
         (QuorumGet(NOW, b"/1/f"), "get"),
     ],
 )
-def test_each_command_is_its_operation(command: Command, action: str) -> None:
+def test_each_command_executes_its_operation(command: Command, action: str) -> None:
     event = apply(store_with(b"/1/f"), command)
     assert event is not None
     assert (event.action, event.path, event.now) == (action, command.path, NOW)  # type: ignore[union-attr]
@@ -120,22 +120,23 @@ def test_every_field_reaches_the_operation() -> None:
     assert apply(store, Delete(NOW, b"/1/d", recursive=True)) is not None
 
 
-def test_sync_expires_what_is_due_and_answers_nothing() -> None:
+def test_sync_expires_due_nodes_and_returns_no_event() -> None:
     store = Store()
     store.set(b"/1/t", b"", expires=NOW, now=NOW)
     assert apply(store, Sync(NOW)) is None
     assert store.peek(b"/1/t") is None
 
 
-def test_a_refusal_comes_out_as_it_is() -> None:
+def test_apply_propagates_a_store_error() -> None:
     with pytest.raises(StoreError):
         apply(Store(), Delete(NOW, b"/1/none"))
 
 
 @settings(deadline=None)
 @given(st.lists(commands, max_size=30))
-def test_replicas_that_apply_the_same_commands_are_the_same(log: list[Command]) -> None:
-    first, second = Store(), Store()
+def test_replicas_that_apply_the_same_commands_converge(log: list[Command]) -> None:
+    first = Store()
+    second = Store()
     run(first, log)
     run(second, [decode(encode(command)) for command in log])
     assert digest(first) == digest(second)

@@ -1,4 +1,4 @@
-"""What each operation does and answers (contract 5.3, 5.5, 6)."""
+"""These tests check the effect and the response of each operation (v2 contract 5.3, 5.5, 6)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ SHOWN_TTL = b'"expiration":"2025-11-24T16:00:03Z","ttl":3,'
 
 Step = Callable[[Store], Event]
 
-# Each row: the steps, then status-201 flag and exact body of the last one.
+# Each row has a name, the steps, and whether the last step returns 201, with its exact body.
 BODIES: list[tuple[str, list[Step], bool, bytes]] = [
     (
         "set on nothing creates",
@@ -163,7 +163,7 @@ BODIES: list[tuple[str, list[Step], bool, bytes]] = [
 @pytest.mark.parametrize(
     ("steps", "is_new", "body"), [pytest.param(*row[1:], id=row[0]) for row in BODIES]
 )
-def test_body(steps: list[Step], is_new: bool, body: bytes) -> None:
+def test_the_response_body_is_exact(steps: list[Step], is_new: bool, body: bytes) -> None:
     store = Store()
     events = [step(store) for step in steps]
     assert events[-1].to_json() == body
@@ -185,7 +185,9 @@ BRIEF: list[tuple[Step, bytes | None]] = [
 
 
 @pytest.mark.parametrize(("step", "brief"), BRIEF)
-def test_no_value_on_success_shortens_only_what_stores(step: Step, brief: bytes | None) -> None:
+def test_no_value_on_success_shortens_only_writes_of_a_value(
+    step: Step, brief: bytes | None
+) -> None:
     event = step(store_with(b"/1/f"))
     assert event.to_brief_json() == (brief or event.to_json())
     assert len(event.to_json()) > 30
@@ -201,7 +203,7 @@ def test_missing_parents_become_permanent_directories_of_the_same_index() -> Non
         assert "expiration" not in node
 
 
-def test_empty_parents_stay() -> None:
+def test_empty_parents_remain_after_a_delete() -> None:
     store = store_with(b"/1/a/b")
     store.delete(b"/1/a/b", now=NOW)
     assert body_of(store.get(b"/1/a", now=NOW))["node"] == {
@@ -212,14 +214,14 @@ def test_empty_parents_stay() -> None:
     }
 
 
-def test_a_directory_s_update_changes_its_ttl_but_not_its_stored_index() -> None:
+def test_updating_a_directory_changes_its_ttl_but_not_its_stored_index() -> None:
     store = store_with(directories=(b"/1/d",))
     store.update(b"/1/d", b"", now=NOW, expires=SOON)
     node = body_of(store.get(b"/1/d", now=NOW))["node"]
     assert (node["modifiedIndex"], node["ttl"]) == (1, 3)
 
 
-def test_an_event_s_body_does_not_change_with_the_node() -> None:
+def test_an_event_body_is_unaffected_by_later_writes() -> None:
     store = store_with(directories=(b"/1/d",))
     event = store.update(b"/1/d", b"", now=NOW, expires=SOON)
     store.update(b"/1/d", b"", now=NOW)

@@ -1,4 +1,4 @@
-"""JSON strings and times (contract 2)."""
+"""These tests check that JSON strings and times are written as Go writes them (v2 contract 2)."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def _rune(data: bytes) -> bytes:
-    """The UTF-8 sequence at the beginning of `data`, empty if that is not valid.
+    """Returns the UTF-8 sequence at the start of `data`, or b"" if it is invalid.
 
-    The ranges are those of the Unicode standard's table of well-formed byte sequences.
+    The ranges come from the Unicode standard's table of well-formed byte sequences.
     """
     well_formed = [
         [(0x00, 0x7F)],
@@ -40,7 +40,7 @@ def _rune(data: bytes) -> bytes:
 
 
 def _as_go_writes(value: bytes) -> bytes:
-    """One character after the other, as Go's encoding/json does with its HTML escaping on."""
+    """Encodes one character at a time, as Go's encoding/json does with HTML escaping enabled."""
     written = b""
     while value:
         rune = _rune(value)
@@ -94,7 +94,7 @@ _awkward = st.sampled_from(
 
 @settings(deadline=None)
 @given(st.lists(_awkward).map(b"".join))
-def test_pieces_of_characters_are_written_as_go_writes_them(value: bytes) -> None:
+def test_partial_characters_are_written_as_go_writes_them(value: bytes) -> None:
     assert json_string(value) == _as_go_writes(value)
 
 
@@ -118,7 +118,7 @@ def test_rfc3339(nanoseconds: int, written: bytes) -> None:
 
 @settings(deadline=None)
 @given(st.integers(-(2**63) // 1000 + 1, 2**63 // 1000 - 1))
-def test_any_time_in_range_is_the_calendar_s(microseconds: int) -> None:
+def test_rfc3339_agrees_with_datetime(microseconds: int) -> None:
     calendar = (EPOCH + timedelta(microseconds=microseconds)).isoformat(timespec="microseconds")
     date_time, fraction = calendar.removesuffix("+00:00").split(".")
     expected = f"{date_time}.{fraction}".rstrip("0").rstrip(".") if int(fraction) else date_time

@@ -1,4 +1,4 @@
-"""Bodies and statuses of errors (contract 7.1)."""
+"""These tests check the status and body of each v2 error (v2 contract 7.1)."""
 
 from __future__ import annotations
 
@@ -60,5 +60,5 @@ BODIES = [
 
 
 @pytest.mark.parametrize(("error", "body"), BODIES)
-def test_body(error: StoreError, body: bytes) -> None:
+def test_the_error_body_is_exact(error: StoreError, body: bytes) -> None:
     assert error.to_json() == body

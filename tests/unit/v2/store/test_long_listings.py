@@ -1,4 +1,4 @@
-"""Long listings are rendered many files at a time, and read as if each had been by itself."""
+"""These tests check that batched rendering of a listing equals rendering node by node."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def listing_node_by_node(store: Store, directory: bytes, names: list[bytes]) -> 
 @pytest.mark.parametrize(
     "count", [1, FILES_PER_BATCH - 1, FILES_PER_BATCH, FILES_PER_BATCH + 1, 3 * FILES_PER_BATCH]
 )
-def test_files_in_a_row(directory: bytes, count: int) -> None:
+def test_consecutive_files_match_at_every_batch_boundary(directory: bytes, count: int) -> None:
     store = Store()
     names = [b"%06d" % number for number in range(count)]
     for name in names:
@@ -60,7 +60,7 @@ def test_files_in_a_row(directory: bytes, count: int) -> None:
 
 
 @pytest.mark.parametrize("odd", SPECIAL_STRINGS, ids=repr)
-def test_an_odd_name_or_value_among_plain_ones(odd: bytes) -> None:
+def test_a_name_or_value_that_needs_escaping_among_plain_ones(odd: bytes) -> None:
     store = Store()
     names = sorted([b"a", b"b", odd, b"z" + odd])
     for name in names:
@@ -70,7 +70,7 @@ def test_an_odd_name_or_value_among_plain_ones(odd: bytes) -> None:
     )
 
 
-def test_bytes_that_only_together_are_a_character_are_not_taken_together() -> None:
+def test_partial_characters_in_adjacent_values_are_not_joined() -> None:
     store = Store()
     store.set(b"/1/d/a", b"\xc3", now=NOW)
     store.set(b"/1/d/b", b"\xa9", now=NOW)
@@ -91,7 +91,7 @@ def test_directories_hidden_names_and_expiries_between_files() -> None:
     )
 
 
-def test_one_that_is_held_is_rendered_in_slices_while_writes_go_on() -> None:
+def test_a_pinned_listing_is_unaffected_by_writes_between_slices() -> None:
     store = Store()
     for number in range(3 * FILES_PER_BATCH):
         expires = NOW + SECOND if number % 3 == 0 else None
@@ -119,7 +119,7 @@ class Name(bytes):
         return super().__lt__(other)
 
 
-def test_one_that_is_sorted_has_no_slice_that_grows_with_it() -> None:
+def test_the_work_per_slice_of_a_sorted_listing_is_bounded() -> None:
     store = Store()
     store.set(b"/1/d", b"", directory=True, now=NOW)
     directory = store.peek(b"/1/d")

@@ -1,4 +1,4 @@
-"""Reading files and directories (contract 5.6, 5.7)."""
+"""These tests check gets of files and directories (v2 contract 5.6, 5.7)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ def test_the_empty_root_has_no_key_and_no_indexes() -> None:
     assert Store().get(b"/1", now=NOW).to_json() == b'{"action":"get","node":{"dir":true}}\n'
 
 
-def test_a_file() -> None:
+def test_a_get_of_a_file_has_the_exact_body() -> None:
     event = store_with(b"/1/foo").get(b"/1/foo", now=NOW)
     assert event.to_json() == (
         b'{"action":"get","node":{"key":"/foo","value":"v","modifiedIndex":1,"createdIndex":1}}\n'
@@ -20,13 +20,13 @@ def test_a_file() -> None:
     assert not event.is_new
 
 
-def test_a_get_carries_the_store_s_index_not_the_node_s() -> None:
+def test_a_get_carries_the_store_index_not_the_node_index() -> None:
     store = store_with(b"/1/a", b"/1/b")
     assert store.get(b"/1/a", now=NOW).index == 2
     assert store.get(b"/1", now=NOW).index == 2
 
 
-def test_nested_directories_are_closed_without_recursive_and_nodes_come_before_indexes() -> None:
+def test_a_non_recursive_get_does_not_expand_subdirectories() -> None:
     store = store_with(b"/1/x/y/z", b"/1/x/a")
     assert store.get(b"/1/x", sorted=True, now=NOW).to_json() == (
         b'{"action":"get","node":{"key":"/x","dir":true,"nodes":['
@@ -57,7 +57,7 @@ def test_sorting_is_by_bytes() -> None:
 
 
 @pytest.mark.parametrize("recursive", [False, True])
-def test_hidden_nodes_are_left_out_with_all_below_them(recursive: bool) -> None:
+def test_hidden_nodes_and_their_descendants_are_omitted(recursive: bool) -> None:
     store = store_with(b"/1/_h/x", b"/1/d/_f", b"/1/d/g_")
     event = store.get(b"/1", recursive=recursive, sorted=True, now=NOW)
     assert keys(event) == (["/d", "/d/g_"] if recursive else ["/d"])
@@ -68,7 +68,7 @@ def test_a_hidden_directory_lists_its_visible_children() -> None:
     assert keys(store.get(b"/1/_h", now=NOW)) == ["/_h/x"]
 
 
-def test_a_directory_of_only_hidden_children_has_no_nodes_member() -> None:
+def test_a_directory_of_only_hidden_children_has_no_nodes_field() -> None:
     store = store_with(b"/1/d/_x")
     assert "nodes" not in body_of(store.get(b"/1/d", now=NOW))["node"]
 
@@ -81,13 +81,13 @@ def test_directories_in_listings_show_their_ttl() -> None:
         assert node["ttl"] == 1
 
 
-def test_the_ttl_shown_is_the_reader_s() -> None:
+def test_the_ttl_is_computed_from_the_time_of_the_read() -> None:
     store = Store()
     store.set(b"/1/t", b"", expires=NOW + 10 * SECOND, now=NOW)
     assert body_of(store.get(b"/1/t", now=NOW + 4 * SECOND + 1))["node"]["ttl"] == 6
 
 
-def test_keys_that_nest_deeper_than_python_recurses_are_listed() -> None:
+def test_keys_nested_beyond_the_recursion_limit_are_listed() -> None:
     store = store_with(b"/1" + b"/d" * 3000)
     body = store.get(b"/1", recursive=True, now=NOW).to_json()
     assert body.count(b'"nodes":[') == 3000

@@ -1,4 +1,4 @@
-"""refresh=true (contract 9)."""
+"""These tests check writes with refresh=true (v2 contract 9)."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_only_the_set_form_changes_created_index(action: str) -> None:
 
 
 @refreshes
-def test_a_refresh_takes_an_index_but_no_watcher_is_told(action: str) -> None:
+def test_a_refresh_increments_the_index_but_notifies_no_watcher(action: str) -> None:
     store = _store()
     live, watcher = watch(store, b"/1/l", stream=True)
     REFRESHES[action](store)
@@ -55,13 +55,13 @@ def test_a_refresh_takes_an_index_but_no_watcher_is_told(action: str) -> None:
     assert past.events == []
 
 
-def test_the_expiry_after_a_refresh_is_told_and_is_the_new_one() -> None:
+def test_a_refreshed_key_expires_at_its_new_time_and_notifies_watchers() -> None:
     store = _store()
     REFRESHES["update"](store)
-    heard, _ = watch(store, b"/1/l")
+    collector, _ = watch(store, b"/1/l")
     assert store.delete_expired(NOW + 6 * SECOND) == []
     store.delete_expired(LATER)
-    assert heard.received == [("expire", b"/1/l")]
+    assert collector.received == [("expire", b"/1/l")]
 
 
 def test_update_refreshes_directories() -> None:
@@ -78,6 +78,6 @@ def test_update_refreshes_directories() -> None:
     }
 
 
-def test_a_write_that_is_no_refresh_empties_the_value() -> None:
+def test_an_update_without_refresh_empties_the_value() -> None:
     event = _store().update(b"/1/l", b"", expires=LATER, now=NOW)
     assert body_of(event)["node"]["value"] == ""

@@ -1,4 +1,4 @@
-"""What the store says it holds is what is in its tree."""
+"""These tests check that `Store.size` matches the content of the tree."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_replacing_a_value_costs_the_difference() -> None:
     assert store.size == EMPTY + 1 + 4 + NODE_BYTES
 
 
-def test_deleting_and_expiring_give_everything_back() -> None:
+def test_deleting_and_expiring_release_all_bytes() -> None:
     store = Store()
     store.set(b"/1/d/e/k", b"value", now=NOW)
     store.set(b"/1/f/k", b"value", now=NOW)

@@ -1,4 +1,4 @@
-"""The counters of /v2/stats/store, oddities included (contract 12.1)."""
+"""These tests check the counters of /v2/stats/store, with etcd's quirks (v2 contract 12.1)."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ COUNTS: list[tuple[str, Callable[[Store], object], dict[str, int]]] = [
     ),
     ("expire", lambda s: s.delete_expired(NOW), {"expireCount": 1}),
     ("watch", lambda s: watch(s, b"/1/f"), {"watchers": 1}),
-    ("watch answered from history", lambda s: watch(s, b"/1/f", since=1), {}),
+    ("watch served from history", lambda s: watch(s, b"/1/f", since=1), {}),
     ("auth was never set up", lambda s: s.auth_enabled(), {"getsFail": 1}),
 ]
 
@@ -92,7 +92,7 @@ def _counters(store: Store) -> dict[str, int]:
 @pytest.mark.parametrize(
     ("operation", "changes"), [pytest.param(*row[1:], id=row[0]) for row in COUNTS]
 )
-def test_what_an_operation_counts(
+def test_each_operation_increments_the_counters_that_etcd_increments(
     operation: Callable[[Store], object], changes: dict[str, int]
 ) -> None:
     store = store_with(b"/1/f", b"/1/d/f")
@@ -106,13 +106,13 @@ def test_what_an_operation_counts(
     )
 
 
-def test_the_auth_lookup_succeeds_once_the_switch_exists() -> None:
+def test_the_auth_lookup_counts_as_a_success_once_the_enabled_key_exists() -> None:
     store = store_with(b"/2/enabled")
     store.auth_enabled()
     assert _counters(store)["getsSuccess"] == 1
 
 
-def test_watchers_counts_those_registered_now() -> None:
+def test_the_watchers_gauge_counts_registered_watchers() -> None:
     store = Store()
     _, cancelled = watch(store, b"/1/a", stream=True)
     watch(store, b"/1/a")
@@ -122,7 +122,7 @@ def test_watchers_counts_those_registered_now() -> None:
     assert _counters(store)["watchers"] == 1
 
 
-def test_the_body_lists_the_counters_in_etcd_s_order_without_a_newline() -> None:
+def test_the_body_lists_the_counters_in_etcds_order_without_a_newline() -> None:
     assert Store().stats_json() == (
         b'{"getsSuccess":0,"getsFail":0,"setsSuccess":0,"setsFail":0,"deleteSuccess":0,'
         b'"deleteFail":0,"updateSuccess":0,"updateFail":0,"createSuccess":0,"createFail":0,'

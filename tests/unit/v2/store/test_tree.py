@@ -1,4 +1,4 @@
-"""The tree under the store: what the collector sees of it, and that it can be taken apart."""
+"""These tests check the tree's copy-on-write, garbage collection and handling of deep keys."""
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ from tests.unit.v2.store.support import NOW, SECOND, store_with, swept
 from vard_http.v2.store import Directory, Store
 
 
-def test_the_cyclic_collector_has_nothing_to_walk_in_the_tree() -> None:
+def test_the_garbage_collector_tracks_no_part_of_the_tree() -> None:
     store = Store()
     store.set(b"/1/d/e/f", b"v", expires=NOW + SECOND, now=NOW)
     pending: list[object] = [store.root]
     seen = 0
     while pending:
-        here = pending.pop()
+        entry = pending.pop()
         seen += 1
-        assert not gc.is_tracked(here)
-        if isinstance(here, Directory):
-            assert not gc.is_tracked(here.children)
-            pending.extend(here.children.values())
+        assert not gc.is_tracked(entry)
+        if isinstance(entry, Directory):
+            assert not gc.is_tracked(entry.children)
+            pending.extend(entry.children.values())
     assert seen == 6
 
 
@@ -32,7 +32,8 @@ def test_unfrozen_directories_are_changed_in_place() -> None:
 
 def test_after_a_freeze_only_the_written_path_is_copied_and_only_once() -> None:
     store = store_with(b"/1/d/a", b"/1/e/a")
-    written, other = store.peek(b"/1/d"), store.peek(b"/1/e")
+    written = store.peek(b"/1/d")
+    other = store.peek(b"/1/e")
     frozen = store.freeze()
     store.get(b"/1/d", recursive=True, now=NOW)
     assert store.root is frozen.root

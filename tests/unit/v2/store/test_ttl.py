@@ -1,4 +1,4 @@
-"""Expiry: arithmetic, order, what goes with what (contract 8)."""
+"""These tests check the arithmetic of TTLs and the order of expiry (v2 contract 8)."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_an_overdue_node_is_readable_with_a_negative_ttl() -> None:
 
 
 @pytest.mark.parametrize("expires", [YEAR_2000 - 1, -1, expiration(NOW, 9_223_372_036)])
-def test_set_and_create_take_a_time_before_2000_for_no_ttl(expires: int) -> None:
+def test_set_and_create_treat_a_time_before_2000_as_no_ttl(expires: int) -> None:
     store = store_with(b"/1/f")
     events = [
         store.set(b"/1/s", b"", expires=expires, now=NOW),
@@ -73,11 +73,11 @@ def test_set_and_create_take_a_time_before_2000_for_no_ttl(expires: int) -> None
     assert not store.has_ttl
 
 
-def test_set_takes_the_first_moment_of_2000_as_it_is() -> None:
+def test_set_accepts_the_start_of_2000_as_an_expiry() -> None:
     assert _store_with_ttl(YEAR_2000).has_ttl
 
 
-def test_update_and_compare_and_swap_use_a_wrapped_time_as_it_is() -> None:
+def test_update_and_compare_and_swap_store_a_wrapped_time_unchanged() -> None:
     store = store_with(b"/1/u", b"/1/c")
     wrapped = expiration(NOW, 9_223_372_036)
     events = [
@@ -90,14 +90,14 @@ def test_update_and_compare_and_swap_use_a_wrapped_time_as_it_is() -> None:
     assert len(store.delete_expired(NOW)) == 2
 
 
-def test_what_is_due_at_the_cutoff_expires_and_what_is_due_later_stays() -> None:
+def test_a_node_expires_at_the_cutoff_and_not_before() -> None:
     store = _store_with_ttl(NOW + SECOND)
     assert store.delete_expired(NOW + SECOND - 1) == []
     assert [event.path for event in store.delete_expired(NOW + SECOND)] == [b"/1/t"]
     assert not store.has_ttl
 
 
-def test_due_nodes_expire_in_order_of_time_and_then_of_path_at_one_index_each() -> None:
+def test_nodes_expire_by_time_then_path_with_one_index_each() -> None:
     store = Store()
     for name, seconds in ((b"c", 2), (b"b", 1), (b"d", 3), (b"a", 2)):
         store.set(b"/1/" + name, b"", expires=NOW + seconds * SECOND, now=NOW)
@@ -110,7 +110,7 @@ def test_due_nodes_expire_in_order_of_time_and_then_of_path_at_one_index_each() 
     ]
 
 
-def test_a_directory_expires_with_all_below_it_in_one_event() -> None:
+def test_a_directory_expires_with_its_descendants_in_one_event() -> None:
     store = Store()
     store.set(b"/1/d", b"", directory=True, expires=NOW + SECOND, now=NOW)
     store.set(b"/1/d/e/f", b"", expires=NOW + 2 * SECOND, now=NOW)
@@ -134,7 +134,7 @@ def test_the_expiry_of_a_child_leaves_its_parents() -> None:
     assert store.peek(b"/1/d") is not None
 
 
-def test_a_later_write_decides_about_the_ttl() -> None:
+def test_a_later_write_replaces_the_ttl() -> None:
     store = _store_with_ttl(NOW + SECOND)
     store.update(b"/1/t", b"", expires=NOW + 5 * SECOND, now=NOW)
     assert store.delete_expired(NOW + 2 * SECOND) == []
@@ -143,7 +143,7 @@ def test_a_later_write_decides_about_the_ttl() -> None:
     assert store.delete_expired(NOW + 9 * SECOND) == []
 
 
-def test_a_deleted_node_takes_its_ttl_along() -> None:
+def test_deleting_a_node_removes_its_ttl() -> None:
     store = _store_with_ttl(NOW + SECOND)
     store.delete(b"/1/t", now=NOW)
     store.set(b"/1/t", b"", now=NOW)
@@ -175,7 +175,9 @@ def test_a_path_refreshed_many_times_does_not_fill_the_index() -> None:
     ("now", "limit", "cutoff"),
     [(100, 2, 20), (100, 4, 40), (100, 5, 50), (100, 6, 100), (35, 3, 30), (35, 4, 35), (5, 1, 5)],
 )
-def test_a_cutoff_is_when_so_many_have_expired(now: int, limit: int, cutoff: int) -> None:
+def test_the_cutoff_is_the_time_at_which_limit_paths_have_expired(
+    now: int, limit: int, cutoff: int
+) -> None:
     index = TTLIndex()
     for expires in (30, 10, 99, 50, 20, 40):
         index.set(b"/%d" % expires, expires)

@@ -1,4 +1,4 @@
-"""Watches from an index on (contract 10.3, 10.5)."""
+"""These tests check watches that start at an index in the history (v2 contract 10.3, 10.5)."""
 
 from __future__ import annotations
 
@@ -9,91 +9,91 @@ from tests.unit.v2.store.support import NOW, store_with, watch
 from vard_http.v2.store import Store, StoreError, event_history
 
 
-def test_the_first_match_from_the_index_on_is_the_answer_at_once() -> None:
+def test_the_first_match_in_the_history_is_delivered_immediately() -> None:
     store = store_with(b"/1/a", b"/1/b", b"/1/a", b"/1/a")
-    heard, watcher = watch(store, b"/1/a", since=2)
-    assert [event.index for event in heard.events] == [3]
+    collector, watcher = watch(store, b"/1/a", since=2)
+    assert [event.index for event in collector.events] == [3]
     assert watcher.hub is None
 
 
 def test_without_a_match_the_watch_waits() -> None:
     store = store_with(b"/1/a", b"/1/b")
-    heard, watcher = watch(store, b"/1/a", since=2)
+    collector, watcher = watch(store, b"/1/a", since=2)
     assert watcher.hub is not None
     store.set(b"/1/a", b"", now=NOW)
-    assert [event.index for event in heard.events] == [3]
+    assert [event.index for event in collector.events] == [3]
 
 
-def test_an_index_in_the_future_ignores_what_comes_before_it() -> None:
+def test_a_watch_from_a_future_index_ignores_earlier_events() -> None:
     store = store_with(b"/1/a")
-    heard, _ = watch(store, b"/1/a", since=4)
+    collector, _ = watch(store, b"/1/a", since=4)
     for _ in range(4):
         store.set(b"/1/a", b"", now=NOW)
-    assert [event.index for event in heard.events] == [4]
+    assert [event.index for event in collector.events] == [4]
 
 
-def test_the_very_first_event_can_be_waited_for_before_it_happens() -> None:
+def test_a_watch_from_index_one_on_an_empty_store_gets_the_first_event() -> None:
     store = Store()
-    heard, _ = watch(store, b"/1/a", since=1)
+    collector, _ = watch(store, b"/1/a", since=1)
     store.set(b"/1/a", b"", now=NOW)
-    assert [event.index for event in heard.events] == [1]
+    assert [event.index for event in collector.events] == [1]
 
 
-def test_index_zero_is_no_index() -> None:
+def test_index_zero_watches_from_now_on() -> None:
     store = store_with(b"/1/a")
-    heard, _ = watch(store, b"/1/a", since=0)
-    assert heard.events == []
+    collector, _ = watch(store, b"/1/a", since=0)
+    assert collector.events == []
 
 
 def test_recursive_matches_below_and_hidden_names_too() -> None:
     store = store_with(b"/1/hx", b"/1/h/_x/y")
-    heard, _ = watch(store, b"/1/h", recursive=True, since=1)
-    assert heard.received == [("set", b"/1/h/_x/y")]
+    collector, _ = watch(store, b"/1/h", recursive=True, since=1)
+    assert collector.received == [("set", b"/1/h/_x/y")]
 
 
-def test_recursive_on_the_root_skips_bookkeeping() -> None:
+def test_recursive_on_the_root_skips_cluster_metadata() -> None:
     store = store_with(b"/0/members/1", b"/1/a")
-    heard, _ = watch(store, b"/1", recursive=True, since=1)
-    assert heard.received == [("set", b"/1/a")]
+    collector, _ = watch(store, b"/1", recursive=True, since=1)
+    assert collector.received == [("set", b"/1/a")]
 
 
 @pytest.mark.parametrize("path", [b"/1/p", b"/1/p/q", b"/1/p/none", b"/1/px", b"/1/px/y"])
-def test_the_removal_of_a_directory_matches_whatever_begins_like_it(path: bytes) -> None:
+def test_the_removal_of_a_directory_matches_any_path_with_that_prefix(path: bytes) -> None:
     store = store_with(b"/1/p/q")
     store.delete(b"/1/p", recursive=True, now=NOW)
-    heard, _ = watch(store, path, since=2)
-    assert heard.received == [("delete", b"/1/p")]
+    collector, _ = watch(store, path, since=2)
+    assert collector.received == [("delete", b"/1/p")]
 
 
 def test_the_expiry_of_a_directory_matches_like_its_deletion() -> None:
     store = Store()
     store.set(b"/1/p", b"", directory=True, expires=NOW, now=NOW)
     store.delete_expired(NOW)
-    heard, _ = watch(store, b"/1/px", since=2)
-    assert heard.received == [("expire", b"/1/p")]
+    collector, _ = watch(store, b"/1/px", since=2)
+    assert collector.received == [("expire", b"/1/p")]
 
 
 def test_the_removal_of_a_file_matches_only_itself() -> None:
     store = store_with(b"/1/p")
     store.delete(b"/1/p", now=NOW)
-    heard, watcher = watch(store, b"/1/px", since=2)
-    assert heard.events == []
+    collector, watcher = watch(store, b"/1/px", since=2)
+    assert collector.events == []
     assert watcher.hub is not None
 
 
-def test_a_stream_answered_from_history_hears_nothing_more() -> None:
+def test_a_stream_served_from_the_history_gets_no_further_events() -> None:
     store = store_with(b"/1/a", b"/1/a")
-    heard, _ = watch(store, b"/1/a", stream=True, since=1)
+    collector, _ = watch(store, b"/1/a", stream=True, since=1)
     store.set(b"/1/a", b"", now=NOW)
-    assert [event.index for event in heard.events] == [1]
+    assert [event.index for event in collector.events] == [1]
 
 
 def test_a_stream_without_a_match_in_history_streams() -> None:
     store = store_with(b"/1/b")
-    heard, _ = watch(store, b"/1/a", stream=True, since=1)
+    collector, _ = watch(store, b"/1/a", stream=True, since=1)
     store.set(b"/1/a", b"", now=NOW)
     store.set(b"/1/a", b"", now=NOW)
-    assert [event.index for event in heard.events] == [2, 3]
+    assert [event.index for event in collector.events] == [2, 3]
 
 
 def _store_at(index: int) -> Store:
@@ -108,49 +108,51 @@ def _store_at(index: int) -> Store:
 )
 def test_history_holds_the_last_thousand_events(index: int, oldest: int) -> None:
     store = _store_at(index)
-    heard, _ = watch(store, b"/1", recursive=True, since=oldest)
-    assert [event.index for event in heard.events] == [oldest]
+    collector, _ = watch(store, b"/1", recursive=True, since=oldest)
+    assert [event.index for event in collector.events] == [oldest]
     if oldest > 1:
-        with pytest.raises(StoreError) as refusal:
+        with pytest.raises(StoreError) as raised:
             watch(store, b"/1/any", since=oldest - 1)
-        assert (refusal.value.code, refusal.value.index) == (401, index)
-        assert refusal.value.cause == (
+        assert (raised.value.code, raised.value.index) == (401, index)
+        assert raised.value.cause == (
             b"the requested history has been cleared [%d/%d]" % (oldest, oldest - 1)
         )
 
 
-def test_a_refused_watch_is_not_registered() -> None:
+def test_a_rejected_watch_is_not_registered() -> None:
     store = _store_at(1001)
     with pytest.raises(StoreError):
         watch(store, b"/1/0", since=1)
     assert b'"watchers":0' in store.stats_json()
 
 
-def test_of_large_events_fewer_are_kept_and_the_same_after_a_restore(
+def test_large_events_shorten_the_history_equally_after_a_restore(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(event_history, "MAX_HISTORY_BYTES", 10_000)
     store = Store()
     for _ in range(30):
         store.set(b"/1/a", b"v" * 1000, now=NOW)
-    # Each has the value before and after: four fit.
+    # Each event holds the old and the new value, so four of them fit.
     assert store.history.start_index == 27
     assert store.history.size <= 10_000
-    with pytest.raises(StoreError) as refused:
+    with pytest.raises(StoreError) as raised:
         watch(store, b"/1/a", since=26)
-    assert (refused.value.code, refused.value.cause) == (
+    assert (raised.value.code, raised.value.cause) == (
         401,
         b"the requested history has been cleared [27/26]",
     )
     restored = load(dump(store))
-    for each in (store, restored):
-        each.set(b"/1/a", b"v" * 3000, now=NOW)
+    for replica in (store, restored):
+        replica.set(b"/1/a", b"v" * 3000, now=NOW)
     assert restored.history.start_index == store.history.start_index == 29
     assert restored.history.size == store.history.size
 
 
-def test_the_latest_event_is_kept_whatever_its_size(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_latest_event_is_retained_regardless_of_its_size(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(event_history, "MAX_HISTORY_BYTES", 10)
     store = store_with(b"/1/a", b"/1/b")
-    heard, _ = watch(store, b"/1/b", since=2)
-    assert [event.index for event in heard.events] == [2]
+    collector, _ = watch(store, b"/1/b", since=2)
+    assert [event.index for event in collector.events] == [2]

@@ -1,4 +1,4 @@
-"""Who is told of events as they happen (contract 10.1, 10.2, 10.4, 10.6)."""
+"""These tests check which watchers get live events (v2 contract 10.1, 10.2, 10.4, 10.6)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ def _delete(path: bytes) -> Write:
     return lambda store: store.delete(path, recursive=True, now=NOW)
 
 
-# What was there before, the watched path, whether recursive, the write, whether it is heard.
+# Each row has a name, the existing files, the watched path, whether the watch is recursive, the
+# write, and whether its event is delivered.
 LIVE: list[tuple[str, list[bytes], bytes, bool, Write, bool]] = [
     ("own key", [], b"/1/a", False, _set(b"/1/a"), True),
     ("own key, recursive", [], b"/1/a", True, _set(b"/1/a"), True),
@@ -31,7 +32,7 @@ LIVE: list[tuple[str, list[bytes], bytes, bool, Write, bool]] = [
     ("child, recursive", [], b"/1/a", True, _set(b"/1/a/b"), True),
     ("grandchild, recursive", [], b"/1/a", True, _set(b"/1/a/b/c"), True),
     ("anything, recursive on the root", [], b"/1", True, _set(b"/1/a"), True),
-    ("bookkeeping, recursive on the root", [], b"/1", True, _set(b"/0/members"), False),
+    ("cluster metadata, recursive on the root", [], b"/1", True, _set(b"/0/members"), False),
     ("hidden child, recursive", [], b"/1/a", True, _set(b"/1/a/_x"), False),
     ("below a hidden child, recursive", [], b"/1/a", True, _set(b"/1/a/_x/y"), False),
     ("hidden on the root, recursive", [], b"/1", True, _set(b"/1/_x"), False),
@@ -53,33 +54,33 @@ LIVE: list[tuple[str, list[bytes], bytes, bool, Write, bool]] = [
 
 
 @pytest.mark.parametrize(
-    ("before", "path", "recursive", "write", "heard"),
+    ("before", "path", "recursive", "write", "delivered"),
     [pytest.param(*row[1:], id=row[0]) for row in LIVE],
 )
-def test_who_hears_what(
-    before: list[bytes], path: bytes, recursive: bool, write: Write, heard: bool
+def test_a_watcher_receives_only_matching_events(
+    before: list[bytes], path: bytes, recursive: bool, write: Write, delivered: bool
 ) -> None:
     store = store_with(*before)
-    receiver, watcher = watch(store, path, recursive=recursive)
+    collector, watcher = watch(store, path, recursive=recursive)
     event = write(store)
-    assert receiver.events == ([event] if heard else [])
-    assert (watcher.hub is None) is heard
+    assert collector.events == ([event] if delivered else [])
+    assert (watcher.hub is None) is delivered
 
 
-def test_an_update_of_a_directory_s_ttl_tells_its_watcher() -> None:
+def test_updating_a_directory_notifies_its_watcher() -> None:
     store = store_with(directories=(b"/1/d",))
-    heard, _ = watch(store, b"/1/d")
+    collector, _ = watch(store, b"/1/d")
     store.update(b"/1/d", b"", now=NOW)
-    assert heard.received == [("update", b"/1/d")]
+    assert collector.received == [("update", b"/1/d")]
 
 
-def test_a_one_shot_watcher_hears_one_event_even_when_it_is_in_and_above_the_removed() -> None:
+def test_one_shot_watchers_on_below_and_above_a_deleted_directory_get_one_event() -> None:
     store = store_with(b"/1/p/q")
     on_it, _ = watch(store, b"/1/p", recursive=True)
     in_it, _ = watch(store, b"/1/p/q")
     above, _ = watch(store, b"/1", recursive=True)
     store.delete(b"/1/p", recursive=True, now=NOW)
-    assert [len(heard.events) for heard in (on_it, in_it, above)] == [1, 1, 1]
+    assert [len(collector.events) for collector in (on_it, in_it, above)] == [1, 1, 1]
 
 
 REMOVALS: dict[str, Callable[[Store], object]] = {
@@ -90,7 +91,7 @@ REMOVALS: dict[str, Callable[[Store], object]] = {
 
 
 @pytest.mark.parametrize("action", list(REMOVALS))
-def test_a_stream_on_the_removed_key_hears_it_twice_and_one_above_once(action: str) -> None:
+def test_a_stream_on_a_deleted_key_gets_the_event_twice_and_one_above_once(action: str) -> None:
     store = Store()
     store.set(b"/1/p/k", b"", expires=NOW, now=NOW)
     on_it, _ = watch(store, b"/1/p/k", stream=True)
@@ -100,42 +101,42 @@ def test_a_stream_on_the_removed_key_hears_it_twice_and_one_above_once(action: s
     assert above.received == [(action, b"/1/p/k")]
 
 
-def test_a_stream_below_the_removed_directory_hears_it_once() -> None:
+def test_a_stream_below_a_deleted_directory_gets_the_event_once() -> None:
     store = store_with(b"/1/p/k")
     below, _ = watch(store, b"/1/p/k", stream=True)
     store.delete(b"/1/p", recursive=True, now=NOW)
     assert below.received == [("delete", b"/1/p")]
 
 
-def test_a_stream_on_a_file_that_set_replaces_hears_it_once() -> None:
+def test_a_stream_on_a_replaced_file_gets_the_event_once() -> None:
     store = store_with(b"/1/k")
-    heard, _ = watch(store, b"/1/k", stream=True)
+    collector, _ = watch(store, b"/1/k", stream=True)
     store.set(b"/1/k", b"", now=NOW)
-    assert heard.received == [("set", b"/1/k")]
+    assert collector.received == [("set", b"/1/k")]
 
 
-def test_a_stream_goes_on_until_it_is_cancelled() -> None:
+def test_a_stream_continues_until_it_is_cancelled() -> None:
     store = Store()
-    heard, watcher = watch(store, b"/1/k", stream=True)
+    collector, watcher = watch(store, b"/1/k", stream=True)
     for _ in range(3):
         store.set(b"/1/k", b"", now=NOW)
     watcher.cancel()
     watcher.cancel()
     store.set(b"/1/k", b"", now=NOW)
-    assert [event.index for event in heard.events] == [1, 2, 3]
+    assert [event.index for event in collector.events] == [1, 2, 3]
     assert watcher.hub is None
 
 
-def test_all_watchers_share_the_writer_s_event_and_its_body() -> None:
+def test_all_watchers_share_one_event_and_its_rendered_body() -> None:
     store = Store()
-    receivers = [watch(store, b"/1/k")[0] for _ in range(3)]
+    collectors = [watch(store, b"/1/k")[0] for _ in range(3)]
     event = store.set(b"/1/k", b"v", now=NOW)
     body = event.to_json()
-    assert all(heard.events[0] is event for heard in receivers)
-    assert all(heard.events[0].to_json() is body for heard in receivers)
+    assert all(collector.events[0] is event for collector in collectors)
+    assert all(collector.events[0].to_json() is body for collector in collectors)
 
 
-def test_watchers_of_one_key_are_told_in_order_of_registration() -> None:
+def test_watchers_of_one_key_are_notified_in_registration_order() -> None:
     store = Store()
     order: list[int] = []
 
@@ -149,19 +150,19 @@ def test_watchers_of_one_key_are_told_in_order_of_registration() -> None:
     assert order == [0, 1, 2, 3, 4]
 
 
-def test_a_stream_that_can_take_no_more_is_dropped_silently() -> None:
+def test_a_stream_whose_callback_returns_false_is_dropped() -> None:
     store = Store()
-    heard = EventCollector(capacity=2)
-    watcher = store.watch(b"/1/k", stream=True, deliver=heard)
+    collector = EventCollector(capacity=2)
+    watcher = store.watch(b"/1/k", stream=True, deliver=collector)
     for _ in range(4):
         store.set(b"/1/k", b"", now=NOW)
-    heard.capacity = 9
+    collector.capacity = 9
     store.set(b"/1/k", b"", now=NOW)
-    assert [event.index for event in heard.events] == [1, 2]
+    assert [event.index for event in collector.events] == [1, 2]
     assert watcher.hub is None
 
 
-def test_a_stream_that_fills_up_between_the_two_tellings_of_a_removal_is_dropped() -> None:
+def test_a_stream_that_fills_up_between_the_two_deliveries_of_a_delete_is_dropped() -> None:
     store = store_with(b"/1/k")
     watcher = store.watch(b"/1/k", stream=True, deliver=EventCollector(capacity=1))
     store.delete(b"/1/k", now=NOW)
@@ -169,7 +170,7 @@ def test_a_stream_that_fills_up_between_the_two_tellings_of_a_removal_is_dropped
 
 
 @pytest.mark.parametrize("stream", [False, True])
-def test_a_receiver_that_raises_is_dropped_and_reported_and_the_others_hear(stream: bool) -> None:
+def test_a_callback_that_raises_is_dropped_without_affecting_others(stream: bool) -> None:
     store = Store()
     failures: list[Exception] = []
     store.on_deliver_error(failures.append)
@@ -178,19 +179,19 @@ def test_a_receiver_that_raises_is_dropped_and_reported_and_the_others_hear(stre
         raise OSError("gone")
 
     broken = store.watch(b"/1/k", stream=stream, deliver=fail)
-    heard, _ = watch(store, b"/1/k")
+    collector, _ = watch(store, b"/1/k")
     event = store.set(b"/1/k", b"v", now=NOW)
 
-    assert heard.events == [event]
+    assert collector.events == [event]
     assert broken.hub is None
     assert [str(failure) for failure in failures] == ["gone"]
     assert store.index == 1
 
 
-def test_a_receiver_may_cancel_others_and_watch_again() -> None:
+def test_a_callback_may_cancel_other_watchers_and_watch_again() -> None:
     store = Store()
     again = EventCollector()
-    victim_heard = EventCollector()
+    victim_collector = EventCollector()
 
     def meddle(event: Event) -> bool:
         victim.cancel()
@@ -198,15 +199,15 @@ def test_a_receiver_may_cancel_others_and_watch_again() -> None:
         return True
 
     store.watch(b"/1/k", deliver=meddle)
-    victim = store.watch(b"/1/k", deliver=victim_heard)
+    victim = store.watch(b"/1/k", deliver=victim_collector)
     store.set(b"/1/k", b"", now=NOW)
-    assert victim_heard.events == []
+    assert victim_collector.events == []
     assert again.events == []
     store.set(b"/1/k", b"", now=NOW)
     assert [event.index for event in again.events] == [2]
 
 
-def test_a_removed_watcher_lets_go_of_its_receiver() -> None:
+def test_a_removed_watcher_releases_its_callback() -> None:
     store = Store()
     _, one_shot = watch(store, b"/1/k")
     _, cancelled = watch(store, b"/1/k")

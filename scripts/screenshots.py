@@ -1,7 +1,7 @@
-"""python -m tests.ui.screenshots: docs/images/ui-*.png from three members at work.
+"""This script takes the screenshots docs/images/ui-*.png of a three-member cluster under load.
 
-For two minutes clients read and write, a leader is killed and comes back, so that charts and
-elections have something to show. Nothing is drawn by hand.
+Run it with `python -m scripts.screenshots`. Clients read and write for two minutes, and the leader
+is killed and restarted, so that the charts and the election timeline have real content.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from tests.harness.wire import FORM, Connection, ConnectionEnded, Deadline
 from tests.ui.browser import open_page, running_browser
 from tests.ui.steps import call_v3, edit, open_v3, put_v3
 
-IMAGES: Final = Path(__file__).parents[2] / "docs" / "images"
-SECONDS: Final = 125
+IMAGES: Final = Path(__file__).parents[1] / "docs" / "images"
+RECORDING_SECONDS: Final = 125
 DESKTOP: Final = {"width": 1200, "height": 900}
 PHONE: Final = {"width": 390, "height": 844}
 
@@ -46,44 +46,49 @@ SERVICES: Final = ("billing", "search", "web", "mail")
 
 
 def main() -> None:
+    """Takes all screenshots and prints their sizes."""
     IMAGES.mkdir(exist_ok=True)
-    with running_cluster("vard", 3) as cluster, running_browser() as browser, busy(cluster):
-        served = cluster.followers()[0]
-        with open_page(browser, served.endpoint.client_url, viewport=DESKTOP) as page:
-            watch(cluster, page, served)
-            picture(page, "ui-cluster-light", full=True)
+    with (
+        running_cluster("vard", 3) as cluster,
+        running_browser() as browser,
+        background_load(cluster),
+    ):
+        member = cluster.followers()[0]
+        with open_page(browser, member.endpoint.client_url, viewport=DESKTOP) as page:
+            wait_through_an_election(cluster, page, member)
+            save_screenshot(page, "ui-cluster-light", full=True)
             page.emulate_media(color_scheme="dark")
-            picture(page, "ui-cluster-dark", full=True)
-            phone(browser, served)
+            save_screenshot(page, "ui-cluster-dark", full=True)
+            capture_phone(browser, member)
             page.emulate_media(color_scheme="light")
             browse(page)
-            picture(page, "ui-keys")
+            save_screenshot(page, "ui-keys")
             page.keyboard.press("Escape")
-            browse_v3(page, served)
-            picture(page, "ui-v3")
+            browse_v3(page, member)
+            save_screenshot(page, "ui-v3")
             page.emulate_media(color_scheme="dark")
             page.keyboard.press("Escape")
             page.keyboard.press("3")
             time.sleep(1)
-            picture(page, "ui-events-dark")
+            save_screenshot(page, "ui-events-dark")
     for image in sorted(IMAGES.glob("ui-*.png")):
         print(f"{image.name}: {image.stat().st_size // 1024} KiB")
 
 
-def watch(cluster: Cluster, page: Page, served: Server) -> None:
-    """Let time go by, and a leader die and come back."""
-    begun = time.monotonic()
+def wait_through_an_election(cluster: Cluster, page: Page, member: Server) -> None:
+    """Waits for RECORDING_SECONDS, and kills and restarts the leader in that time."""
+    started = time.monotonic()
     page.wait_for_timeout(50_000)
     leader = cluster.leader()
-    if leader is not served:
+    if leader is not member:
         leader.kill()
         page.wait_for_timeout(9_000)
         leader.start()
-    page.wait_for_timeout(max(0.0, SECONDS - (time.monotonic() - begun)) * 1000)
+    page.wait_for_timeout(max(0.0, RECORDING_SECONDS - (time.monotonic() - started)) * 1000)
 
 
 def browse(page: Page) -> None:
-    """Open some directories, and a key in them that is being edited."""
+    """Opens some directories and starts to edit a key."""
     page.keyboard.press("2")
     for key in ("/services/search", "/services", "/config/search/feature.json"):
         page.keyboard.press("/")
@@ -94,17 +99,17 @@ def browse(page: Page) -> None:
     time.sleep(1.5)
 
 
-def browse_v3(page: Page, served: Server) -> None:
-    """Open a key of v3 that has a past, and what its last change did."""
+def browse_v3(page: Page, member: Server) -> None:
+    """Opens a v3 key that has a history, and shows the diff of its last change."""
     feature = SETTINGS["/config/search/feature.json"]
     for value in ("{}", feature, feature.replace("bm25", "tfidf").replace("2.5", "3")):
-        put_v3(served, b"config/search/feature.json", value.encode())
-    lease = call_v3(served, "lease/grant", {"TTL": 60})["ID"]
-    for key, each in (("config/web/theme", {}), ("locks/nightly", {"lease": lease})):
-        put_v3(served, key.encode(), b"calm", **each)
+        put_v3(member, b"config/search/feature.json", value.encode())
+    lease = call_v3(member, "lease/grant", {"TTL": 60})["ID"]
+    for key, options in (("config/web/theme", {}), ("locks/nightly", {"lease": lease})):
+        put_v3(member, key.encode(), b"calm", **options)
     for number in range(24):
         key = f"registry/pods/default/web-{number:02d}"
-        put_v3(served, key.encode(), b"k8s\x00", lease=lease if number % 5 == 3 else 0)
+        put_v3(member, key.encode(), b"k8s\x00", lease=lease if number % 5 == 3 else 0)
     view = open_v3(page, "config/search/feature.json")
     view.get_by_role("list", name="History").get_by_role("listitem").first.click()
     view.get_by_role("button", name="Undo this change").wait_for()
@@ -112,22 +117,23 @@ def browse_v3(page: Page, served: Server) -> None:
     time.sleep(1.5)
 
 
-def phone(browser: Browser, served: Server) -> None:
-    url = served.endpoint.client_url
+def capture_phone(browser: Browser, member: Server) -> None:
+    """Takes the screenshot at the size of a phone."""
+    url = member.endpoint.client_url
     with open_page(browser, url, viewport=PHONE, color_scheme="dark", is_mobile=True) as page:
         page.wait_for_timeout(6_000)
-        picture(page, "ui-phone")
+        save_screenshot(page, "ui-phone")
 
 
-def picture(page: Page, name: str, *, full: bool = False) -> None:
-    """A screenshot of 256 colours, which is a third of one of millions and looks the same."""
+def save_screenshot(page: Page, name: str, *, full: bool = False) -> None:
+    """Saves a screenshot with 256 colours, which looks the same at a third of the size."""
     with Image.open(io.BytesIO(page.screenshot(full_page=full))) as shot:
         shot.convert("RGB").quantize(256).save(IMAGES / f"{name}.png", optimize=True)
 
 
 @contextlib.contextmanager
-def busy(cluster: Cluster) -> Iterator[None]:
-    """Clients on every member, until the end of the block."""
+def background_load(cluster: Cluster) -> Iterator[None]:
+    """Runs clients against every member for the duration of the block."""
     with cluster.leader().connect() as connection:
         for key, value in SETTINGS.items():
             put(connection, key, value)
@@ -135,44 +141,46 @@ def busy(cluster: Cluster) -> Iterator[None]:
         put(connection, "/locks/schema", "migrate-42", ttl=900)
     stop = threading.Event()
     clients = [
-        threading.Thread(target=client, args=(server, stop, seed))
+        threading.Thread(target=run_client, args=(server, stop, seed))
         for seed, server in enumerate(cluster.servers * 2)
     ]
-    for each in clients:
-        each.start()
+    for thread in clients:
+        thread.start()
     try:
         yield
     finally:
         stop.set()
-        for each in clients:
-            each.join()
+        for thread in clients:
+            thread.join()
 
 
-def client(server: Server, stop: threading.Event, seed: int) -> None:
-    """A service that reads settings and tells that it is alive; comes back when a member does."""
-    chance = random.Random(seed)
-    gone = (OSError, ConnectionEnded, Deadline, ServerDied)
+def run_client(server: Server, stop: threading.Event, seed: int) -> None:
+    """Simulates a service that reads settings and registers itself. It reconnects after errors."""
+    rng = random.Random(seed)
+    connection_errors = (OSError, ConnectionEnded, Deadline, ServerDied)
     while not stop.wait(0.2):
-        with contextlib.suppress(*gone), server.connect() as connection:
-            while not stop.wait(chance.uniform(0.005, 0.02)):
-                act(connection, chance)
+        with contextlib.suppress(*connection_errors), server.connect() as connection:
+            while not stop.wait(rng.uniform(0.005, 0.02)):
+                send_random_request(connection, rng)
 
 
-def act(connection: Connection, chance: random.Random) -> None:
-    key = chance.choice(list(SETTINGS))
-    what = chance.random()
-    if what < 0.6:
+def send_random_request(connection: Connection, rng: random.Random) -> None:
+    """Sends a read, a quorum read, a registration with a TTL, or a queued job."""
+    key = rng.choice(list(SETTINGS))
+    roll = rng.random()
+    if roll < 0.6:
         connection.request("GET", f"/v2/keys{key}")
-    elif what < 0.75:
+    elif roll < 0.75:
         connection.request("GET", f"/v2/keys{key}?quorum=true")
-    elif what < 0.97:
-        host = f"/services/{chance.choice(SERVICES)}/host{chance.randrange(6)}"
-        put(connection, host, f"10.0.{chance.randrange(4)}.{chance.randrange(250)}:8080", ttl=60)
+    elif roll < 0.97:
+        host = f"/services/{rng.choice(SERVICES)}/host{rng.randrange(6)}"
+        put(connection, host, f"10.0.{rng.randrange(4)}.{rng.randrange(250)}:8080", ttl=60)
     else:
         connection.request("POST", "/v2/keys/queue", {"Content-Type": FORM}, b"value=job&ttl=5")
 
 
 def put(connection: Connection, key: str, value: str, ttl: int | None = None) -> None:
+    """Sets a v2 key."""
     form = {"value": value} | ({"ttl": str(ttl)} if ttl else {})
     connection.request("PUT", f"/v2/keys{key}", {"Content-Type": FORM}, urlencode(form).encode())
 

@@ -1,4 +1,4 @@
-"""A page of this cluster may use it by way of a browser; a page of anybody else may not."""
+"""These tests check that only the cluster's own origins may use /ui from a browser."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ MEMBERS = (
 )
 WHITELISTED = b"ui.example"
 
-OURS = [
+TRUSTED = [
     ("http://10.0.0.1:2379", "10.0.0.9:2379"),  # another member's page
     ("https://b.example", "10.0.0.1:2379"),
     ("http://localhost:2379", "127.0.0.1:2379"),
-    ("http://192.168.7.7:4001", "192.168.7.7:4001"),  # by an address that is not advertised
+    ("http://192.168.7.7:4001", "192.168.7.7:4001"),  # an address that is not advertised
     ("http://localhost:4001", "localhost:4001"),
     ("http://[::1]:2379", "[::1]:2379"),
     ("http://ui.example:80", "ui.example:80"),
@@ -39,7 +39,7 @@ FOREIGN = [
 ]
 
 
-def trust() -> OriginPolicy:
+def policy() -> OriginPolicy:
     return OriginPolicy(MEMBERS, {b"*", WHITELISTED})
 
 
@@ -47,21 +47,25 @@ def headers(origin: str, host: str) -> dict[bytes, bytes]:
     return {b"origin": origin.encode(), b"host": host.encode()}
 
 
-@pytest.mark.parametrize(("origin", "host"), OURS)
-def test_a_page_of_the_cluster_may_read_and_write(origin: str, host: str) -> None:
-    sent = headers(origin, host)
-    assert trust().may_read(sent)
-    assert trust().may_write(sent)
-    assert (b"Access-Control-Allow-Origin", origin.encode()) in trust().cors(sent)
-    assert (b"Access-Control-Allow-Origin", origin.encode()) in trust().preflight(sent)
+@pytest.mark.parametrize(("origin", "host"), TRUSTED)
+def test_an_origin_of_the_cluster_may_read_and_write(origin: str, host: str) -> None:
+    request_headers = headers(origin, host)
+    assert policy().may_read(request_headers)
+    assert policy().may_write(request_headers)
+    assert (b"Access-Control-Allow-Origin", origin.encode()) in policy().cors(request_headers)
+    assert (b"Access-Control-Allow-Origin", origin.encode()) in policy().preflight(request_headers)
 
 
 @pytest.mark.parametrize(("origin", "host"), FOREIGN)
-def test_a_foreign_page_may_not(origin: str, host: str) -> None:
-    sent = headers(origin, host)
-    assert not trust().may_read(sent)
-    assert not trust().may_write(sent)
-    assert trust().cors(sent) == trust().preflight(sent) == ((b"Vary", b"Origin"),)
+def test_a_foreign_origin_may_neither_read_nor_write(origin: str, host: str) -> None:
+    request_headers = headers(origin, host)
+    assert not policy().may_read(request_headers)
+    assert not policy().may_write(request_headers)
+    assert (
+        policy().cors(request_headers)
+        == policy().preflight(request_headers)
+        == ((b"Vary", b"Origin"),)
+    )
 
 
 @pytest.mark.parametrize(
@@ -76,34 +80,34 @@ def test_a_foreign_page_may_not(origin: str, host: str) -> None:
         ("", False),
     ],
 )
-def test_a_strangers_name_that_points_here_is_not_ours(host: str, allowed: bool) -> None:
-    assert trust().accepts_host({b"host": host.encode()}) is allowed
+def test_an_unknown_host_name_is_rejected(host: str, allowed: bool) -> None:
+    assert policy().accepts_host({b"host": host.encode()}) is allowed
 
 
 @pytest.mark.parametrize(
     ("site", "reads"),
     [("none", True), ("same-origin", True), ("same-site", False), ("cross-site", False)],
 )
-def test_a_browser_that_tells_no_origin_writes_nothing(site: str, reads: bool) -> None:
-    sent = {b"sec-fetch-site": site.encode()}
-    assert trust().may_read(sent) is reads
-    assert not trust().may_write(sent)
+def test_a_browser_request_without_an_origin_may_not_write(site: str, reads: bool) -> None:
+    request_headers = {b"sec-fetch-site": site.encode()}
+    assert policy().may_read(request_headers) is reads
+    assert not policy().may_write(request_headers)
 
 
-def test_who_is_no_browser_may_read_and_write() -> None:
-    assert trust().may_read({})
-    assert trust().may_write({})
+def test_a_client_that_is_not_a_browser_may_read_and_write() -> None:
+    assert policy().may_read({})
+    assert policy().may_write({})
 
 
-def test_only_what_a_browser_can_use_and_a_policy_can_hold_is_connectable() -> None:
-    assert trust().connectable == (
+def test_only_well_formed_http_urls_are_connectable() -> None:
+    assert policy().connectable == (
         "http://10.0.0.1:2379",
         "http://127.0.0.1:2379",
         "https://b.example:443",
     )
 
 
-# The same over the wire: what a browser would send for a foreign page, and what comes of it.
+# The following tests send a real member the requests that a foreign page would cause.
 
 EVIL = "http://evil.example"
 FORM_POST = {"Content-Type": FORM, "Origin": EVIL, "Sec-Fetch-Site": "cross-site"}
@@ -124,31 +128,36 @@ REQUESTS = [
 ]
 
 
-@pytest.mark.parametrize(("method", "target", "sent"), REQUESTS)
-def test_a_forged_request_is_refused(
-    server: Server, method: str, target: str, sent: dict[str, str]
+@pytest.mark.parametrize(("method", "target", "request_headers"), REQUESTS)
+def test_a_cross_site_request_is_rejected(
+    server: Server, method: str, target: str, request_headers: dict[str, str]
 ) -> None:
     with server.connect() as connection:
-        answer = connection.request(method, target, sent, b"value=1" if method != "GET" else None)
-        assert answer.status == 403
-        assert answer.head.get("Access-Control-Allow-Origin") is None
+        response = connection.request(
+            method, target, request_headers, b"value=1" if method != "GET" else None
+        )
+        assert response.status == 403
+        assert response.head.get("Access-Control-Allow-Origin") is None
         assert connection.request("GET", "/v2/keys/forged").status == 404
 
 
-def test_a_preflight_lets_in_a_member_and_nobody_else(server: Server) -> None:
-    asked = {"Access-Control-Request-Method": "POST", "Access-Control-Request-Headers": "x-vard-ui"}
+def test_a_preflight_allows_only_the_clusters_origins(server: Server) -> None:
+    preflight = {
+        "Access-Control-Request-Method": "POST",
+        "Access-Control-Request-Headers": "x-vard-ui",
+    }
     own = server.endpoint.client_url
     with server.connect() as connection:
-        ours = connection.request("OPTIONS", "/ui/leader", {**asked, "Origin": own})
-        foreign = connection.request("OPTIONS", "/ui/leader", {**asked, "Origin": EVIL})
-    assert ours.head.get("Access-Control-Allow-Origin") == own
-    assert "x-vard-ui" in (ours.head.get("Access-Control-Allow-Headers") or "")
+        trusted = connection.request("OPTIONS", "/ui/leader", {**preflight, "Origin": own})
+        foreign = connection.request("OPTIONS", "/ui/leader", {**preflight, "Origin": EVIL})
+    assert trusted.head.get("Access-Control-Allow-Origin") == own
+    assert "x-vard-ui" in (trusted.head.get("Access-Control-Allow-Headers") or "")
     assert foreign.head.get("Access-Control-Allow-Origin") is None
     assert foreign.head.get("Access-Control-Allow-Headers") is None
 
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
-    """One member, whose own API is open to all origins, as etcd's is."""
+    """Starts one member, whose etcd API allows all origins by default."""
     with start_server("vard") as started:
         yield started

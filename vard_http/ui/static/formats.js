@@ -1,23 +1,25 @@
-// What a value is written in: whether it is right, and the same in good order.
+// This module detects whether a value is JSON or YAML, validates it and formats it.
 
 import { yaml } from "./yaml.js";
 
 const TOKEN = /"(?:[^"\\]+|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
 
-// { name, trouble, tidy }: `trouble` is what is wrong, `tidy` the formatted text if nothing is; null for other texts.
-export function formOf(key, text) {
+// Returns { name, problem, formatted }, or null if the value is neither JSON nor YAML. `problem` is
+// the syntax error, if any; otherwise `formatted` is the formatted value.
+export function detectFormat(key, text) {
 	if (/\.json$/i.test(key) || /^\s*[{[]/.test(text)) return json(text);
 	if (/\.ya?ml$/i.test(key) || text.startsWith("---\n")) return { name: "YAML", ...yaml(text) };
 	return null;
 }
 
 function json(text) {
-	try { JSON.parse(text); } catch (error) { return { name: "JSON", trouble: error.message.replace(/ in JSON at position \d+/, ""), tidy: null }; }
-	return { name: "JSON", trouble: "", tidy: laidOut(text.match(TOKEN)) + (text.endsWith("\n") ? "\n" : "") };
+	try { JSON.parse(text); } catch (error) { return { name: "JSON", problem: error.message.replace(/ in JSON at position \d+/, ""), formatted: null }; }
+	return { name: "JSON", problem: "", formatted: indentTokens(text.match(TOKEN)) + (text.endsWith("\n") ? "\n" : "") };
 }
 
-// Tokens on lines of their own, each as it was: a number may have more digits than a script can keep.
-function laidOut(tokens) {
+// Indents the tokens without parsing them, because a number may have more digits than JavaScript
+// can represent.
+function indentTokens(tokens) {
 	let text = "";
 	let indent = "\n";
 	tokens.forEach((token, at) => {

@@ -1,4 +1,4 @@
-"""What a removed directory held goes a little at a time, and nobody sees a difference."""
+"""These tests check that the incremental cleanup of deleted directories is unobservable."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ EMPTY = Store().size
 
 
 @pytest.mark.parametrize("key", [b"/1/d/%d", b"/1/d/%d/k"])
-def test_a_sweep_takes_so_many_nodes_apart_and_no_more(key: bytes) -> None:
+def test_a_sweep_frees_a_bounded_number_of_nodes(key: bytes) -> None:
     store = Store()
     for number in range(2 * NODES_PER_SWEEP):
         store.set(key % number, b"v", expires=NOW + SECOND, now=NOW)
@@ -27,25 +27,28 @@ def test_a_sweep_takes_so_many_nodes_apart_and_no_more(key: bytes) -> None:
     sizes.append(store.size)
     while store.sweep():
         sizes.append(store.size)
-    most = NODES_PER_SWEEP * (NODE_BYTES + len(b"9999v"))
-    assert all(before - after <= most for before, after in pairwise(sizes))
+    max_bytes = NODES_PER_SWEEP * (NODE_BYTES + len(b"9999v"))
+    assert all(before - after <= max_bytes for before, after in pairwise(sizes))
     assert store.size == EMPTY
     assert not store.has_ttl
 
 
 @settings(deadline=None)
 @given(st.lists(commands), st.data())
-def test_when_it_is_swept_makes_no_difference(steps: list[Command], data: st.DataObject) -> None:
-    store, never = Store(), Store()
+def test_the_timing_of_sweeps_does_not_affect_the_content(
+    steps: list[Command], data: st.DataObject
+) -> None:
+    store = Store()
+    unswept = Store()
     for step in steps:
         run(store, [step])
-        run(never, [step])
+        run(unswept, [step])
         store._sweeper.sweep(data.draw(st.integers(0, 2)))
-    assert list(dump(store)) == list(dump(never))
-    assert swept(store).size == swept(never).size
+    assert list(dump(store)) == list(dump(unswept))
+    assert swept(store).size == swept(unswept).size
 
 
-def test_what_was_frozen_before_it_was_removed_stays_whole() -> None:
+def test_a_sweep_leaves_an_earlier_snapshot_intact() -> None:
     store = Store()
     for number in range(10):
         store.set(b"/1/d/%d/k" % number, b"v", now=NOW)

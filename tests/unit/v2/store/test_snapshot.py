@@ -1,4 +1,4 @@
-"""Dumps, restores and digests."""
+"""These tests check that a store can be snapshotted, restored and compared by digest."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def _bodies(store: Store) -> list[bytes]:
 
 
 def _large_store() -> Store:
-    """A store whose dump takes several chunks, of events and of nodes."""
+    """Returns a store whose snapshot has several chunks of events and several of nodes."""
     store = Store()
     for number in range(1200):
         store.set(b"/1/d%d/k%d" % (number % 7, number), b"x" * 200, now=NOW)
@@ -48,7 +48,7 @@ def _large_store() -> Store:
 
 @settings(deadline=None)
 @given(logs)
-def test_a_loaded_store_is_the_dumped_one(log: list[Command]) -> None:
+def test_a_restored_store_equals_the_original(log: list[Command]) -> None:
     store = Store()
     run(store, log)
     loaded = load(dump(store))
@@ -63,7 +63,7 @@ def test_a_loaded_store_is_the_dumped_one(log: list[Command]) -> None:
 
 @settings(deadline=None)
 @given(logs, logs)
-def test_a_loaded_store_goes_on_like_the_dumped_one(
+def test_a_restored_store_applies_later_commands_like_the_original(
     before: list[Command], after: list[Command]
 ) -> None:
     store = Store()
@@ -77,16 +77,18 @@ def test_a_loaded_store_goes_on_like_the_dumped_one(
 
 @settings(deadline=None)
 @given(logs, logs)
-def test_a_dump_is_of_the_moment_it_began(before: list[Command], meanwhile: list[Command]) -> None:
+def test_a_snapshot_is_unaffected_by_later_writes(
+    before: list[Command], later: list[Command]
+) -> None:
     store = Store()
     run(store, before)
     expected = digest(store)
     chunks = dump(store)
-    run(store, meanwhile)
+    run(store, later)
     assert digest(load(chunks)) == expected
 
 
-def test_writes_between_the_chunks_do_not_reach_the_dump() -> None:
+def test_writes_between_chunks_do_not_reach_the_snapshot() -> None:
     store = _large_store()
     expected = digest(store)
     chunks = []
@@ -101,11 +103,13 @@ def test_writes_between_the_chunks_do_not_reach_the_dump() -> None:
     assert digest(store) != expected
 
 
-def test_two_dumps_may_overlap() -> None:
+def test_two_snapshots_may_overlap() -> None:
     store = _large_store()
-    first, first_digest = dump(store), digest(store)
+    first = dump(store)
+    first_digest = digest(store)
     store.set(b"/1/d0/k0", b"", now=NOW)
-    second, second_digest = dump(store), digest(store)
+    second = dump(store)
+    second_digest = digest(store)
     store.set(b"/1/d0/k0", b"again", now=NOW)
     assert digest(load(second)) == second_digest
     assert digest(load(first)) == first_digest
@@ -116,13 +120,13 @@ def test_chunks_are_of_moderate_size() -> None:
     assert max(sizes) < 80 * 1024
 
 
-def test_a_value_larger_than_a_chunk_is_dumped() -> None:
+def test_a_value_larger_than_a_chunk_survives() -> None:
     store = Store()
     store.set(b"/1/big", b"x" * 300_000, now=NOW)
     assert digest(load(dump(store))) == digest(store)
 
 
-def test_deep_trees_are_dumped() -> None:
+def test_a_deep_tree_survives() -> None:
     store = store_with(b"/1" + b"/d" * 3000)
     assert digest(load(dump(store))) == digest(store)
 
@@ -132,11 +136,11 @@ def test_order_of_insertion_survives() -> None:
     assert keys(load(dump(store)).get(b"/1", now=NOW)) == ["/c", "/a", "/b"]
 
 
-def test_history_refreshes_stay_untold() -> None:
+def test_restored_refresh_events_are_not_delivered_to_watchers() -> None:
     store = store_with(b"/1/l")
     store.update(b"/1/l", b"", expires=NOW + SECOND, refresh=True, now=NOW)
-    heard, _ = watch(load(dump(store)), b"/1/l", since=2)
-    assert heard.events == []
+    collector, _ = watch(load(dump(store)), b"/1/l", since=2)
+    assert collector.events == []
 
 
 def _without(chunks: list[bytes], number: int) -> list[bytes]:
@@ -169,7 +173,7 @@ def _damaged() -> list[tuple[str, list[bytes]]]:
 
 
 @pytest.mark.parametrize("chunks", [pytest.param(row[1], id=row[0]) for row in _damaged()])
-def test_damage_is_noticed_and_the_store_stays_as_it_was(chunks: list[bytes]) -> None:
+def test_a_corrupt_snapshot_is_rejected_and_the_store_is_unchanged(chunks: list[bytes]) -> None:
     store = store_with(b"/1/mine")
     before = digest(store)
     with pytest.raises(StoreSnapshotError):
@@ -177,26 +181,26 @@ def test_damage_is_noticed_and_the_store_stays_as_it_was(chunks: list[bytes]) ->
     assert digest(store) == before
 
 
-def test_a_history_that_does_not_lead_up_to_the_index_is_refused() -> None:
-    image = store_with(b"/1/a", b"/1/b").freeze()
-    image.history.pop()
+def test_a_history_that_does_not_end_at_the_index_is_rejected() -> None:
+    snapshot = store_with(b"/1/a", b"/1/b").freeze()
+    snapshot.history.pop()
     with pytest.raises(StoreSnapshotError):
-        Store().restore(encode_store_snapshot(image))
+        Store().restore(encode_store_snapshot(snapshot))
 
 
 def test_restored_stores_keep_their_watchers() -> None:
     ahead = store_with(b"/1/a")
     behind = Store()
-    heard, watcher = watch(behind, b"/1/later", since=5)
+    collector, watcher = watch(behind, b"/1/later", since=5)
     behind.restore(dump(ahead))
     assert watcher.hub is not None
     assert b'"watchers":1' in behind.stats_json()
     for _ in range(5):
         behind.set(b"/1/later", b"", now=NOW)
-    assert [event.index for event in heard.events] == [5]
+    assert [event.index for event in collector.events] == [5]
 
 
-def test_watchers_are_told_what_was_missed() -> None:
+def test_watchers_receive_missed_events_after_a_restore() -> None:
     ahead = store_with(b"/1/a", b"/1/p/q")
     behind = load(dump(ahead))
     ahead.set(b"/1/a", b"2", now=NOW)
@@ -212,24 +216,28 @@ def test_watchers_are_told_what_was_missed() -> None:
     assert below.received == [("delete", b"/1/p")]
 
 
-def test_watchers_who_may_have_missed_what_the_history_forgot_are_ended() -> None:
+def test_watchers_with_a_gap_in_the_restored_history_are_dropped() -> None:
     ahead = store_with(b"/1/a")
     behind = load(dump(ahead))
     for _ in range(MAX_HISTORY_EVENTS + 1):
         ahead.set(b"/1/b", b"", now=NOW)
-    ended: list[str] = []
-    heard = EventCollector()
+    dropped: list[str] = []
+    collector = EventCollector()
     for name, since in (("now", 0), ("later", ahead.history.start_index)):
         behind.watch(
-            b"/1/b", stream=True, since=since, deliver=heard, on_gap=partial(ended.append, name)
+            b"/1/b",
+            stream=True,
+            since=since,
+            deliver=collector,
+            on_gap=partial(dropped.append, name),
         )
     behind.restore(dump(ahead))
-    assert ended == ["now"]
+    assert dropped == ["now"]
     assert behind.watchers == 1
-    assert len(heard.events) == MAX_HISTORY_EVENTS
+    assert len(collector.events) == MAX_HISTORY_EVENTS
 
 
-def test_counters_come_from_the_dump() -> None:
+def test_counters_are_restored_from_the_snapshot() -> None:
     store = store_with(b"/1/a")
     behind = Store()
     behind.auth_enabled()
@@ -249,26 +257,27 @@ def test_counters_come_from_the_dump() -> None:
         Set(NOW, b"/1/a", b"v", expires=NOW + SECOND),
     ],
 )
-def test_the_digest_tells_stores_apart(difference: Set) -> None:
-    one, other = store_with(b"/1/a", b"/1/b"), store_with(b"/1/a", b"/1/b")
-    assert digest(one) == digest(other)
+def test_different_stores_have_different_digests(difference: Set) -> None:
+    first = store_with(b"/1/a", b"/1/b")
+    other = store_with(b"/1/a", b"/1/b")
+    assert digest(first) == digest(other)
     run(other, [difference])
-    one.set(b"/1/b", b"v", now=NOW)
-    assert one.index == other.index
-    assert digest(one) != digest(other)
+    first.set(b"/1/b", b"v", now=NOW)
+    assert first.index == other.index
+    assert digest(first) != digest(other)
 
 
-def test_the_digest_looks_neither_at_counters_nor_at_order_of_insertion() -> None:
-    one = store_with(b"/1/x", b"/1/y", b"/1/x", b"/1/x")
+def test_the_digest_ignores_counters_and_insertion_order() -> None:
+    first = store_with(b"/1/x", b"/1/y", b"/1/x", b"/1/x")
     other = store_with(b"/1/x", b"/1/y")
     other.delete(b"/1/x", now=NOW)
     other.set(b"/1/x", b"v", now=NOW)
-    assert one.stats != other.stats
-    assert keys(one.get(b"/1", now=NOW)) != keys(other.get(b"/1", now=NOW))
-    assert digest(one) == digest(other)
+    assert first.stats != other.stats
+    assert keys(first.get(b"/1", now=NOW)) != keys(other.get(b"/1", now=NOW))
+    assert digest(first) == digest(other)
 
 
-def test_a_digest_is_of_one_moment_although_others_write_between_its_slices() -> None:
+def test_a_digest_is_unaffected_by_writes_between_its_slices() -> None:
     store = Store()
     for number in range(3 * NODES_PER_DIGEST_SLICE):
         store.set(b"/k/%d" % number, b"1", now=0)

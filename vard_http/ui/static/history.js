@@ -1,19 +1,22 @@
-// What is known of a key beside its value: its lease, and who changed it when, with differences and a way back.
+// This module shows a key's lease and its history: which user changed it and when, with a diff and
+// a button that restores an old value.
 
-import { difference, drawn } from "./diff.js";
+import { difference, rendered } from "./diff.js";
 import { h, keep, onPress, setText } from "./dom.js";
-import { tell } from "./leases.js";
+import { renderLease } from "./leases.js";
 import { bytes, integer } from "./measure.js";
 import { masked } from "./secrets.js";
 import { value, written } from "./text.js";
 
-const LOOK = 2000;
-const PAUSE = 200; // on a key that changes all the time
+const LEASE_REFRESH_INTERVAL_MS = 2000;
+// This limits the reloads of the history of a key that changes constantly.
+const RELOAD_DELAY_MS = 200;
 const moment = (ms) => (ms ? new Date(ms).toLocaleString("sv-SE") : "an earlier time");
-const author = ({ at, by }) => by || (at ? "the cluster" : "somebody"); // of the oldest only the value may be known
+// For the oldest change, only the value may be known.
+const author = ({ at, by }) => by || (at ? "the cluster" : "somebody");
 
-export class Past {
-	// `editor` shows the key of `api`, V2Keys or V3Keys, and writes what is put back.
+export class KeyHistory {
+	// `api` is V2Keys or V3Keys. `editor` shows the key and writes restored values.
 	constructor(api, editor) {
 		Object.assign(this, { api, editor, key: null, changes: [], rows: new Map() });
 		this.lease = h("p", { class: "lease", hidden: true });
@@ -22,10 +25,10 @@ export class Past {
 		this.change = h("div", { class: "change", hidden: true });
 		this.element = h("section", { class: "past", hidden: true }, this.lease, h("h3", {}, "History"), this.list, this.more, this.change);
 		onPress(this.list, "li", ({ change }) => this.#choose(change));
-		setInterval(() => { if (this.element.offsetParent && !document.hidden) this.#lookAtLease(); }, LOOK);
+		setInterval(() => { if (this.element.offsetParent && !document.hidden) this.#refreshLease(); }, LEASE_REFRESH_INTERVAL_MS);
 	}
 
-	// Of a key that is there, or was; null: of none.
+	// Shows the history of an existing or deleted key, or nothing if `key` is null.
 	show(key) {
 		const other = key !== this.key;
 		this.element.hidden = key === null;
@@ -35,12 +38,13 @@ export class Past {
 			this.draw();
 		}
 		if (key === null) return;
-		// A key that changes all the time keeps its lease, which is looked at now and then anyway.
-		if (this.known && this.known.ID === this.editor.node?.lease) this.editor.renew(this.known); else this.#lookAtLease();
+		// The lease is refreshed periodically anyway, so do not fetch it for every change of the
+		// key.
+		if (this.known && this.known.ID === this.editor.node?.lease) this.editor.renew(this.known); else this.#refreshLease();
 		this.#load();
 	}
 
-	async #lookAtLease() {
+	async #refreshLease() {
 		const { key, editor } = this;
 		const id = this.api.lease && editor.node?.lease;
 		this.lease.hidden = !id || editor.gone;
@@ -49,24 +53,25 @@ export class Past {
 		if (!lease || key !== this.key || editor.node?.lease !== id) return;
 		this.known = lease;
 		editor.renew(lease);
-		tell(this.lease, this.api, lease);
+		renderLease(this.lease, this.api, lease);
 	}
 
-	// The latest changes, or those before a revision. While it is being asked for, it is asked for once more at most.
+	// Loads the latest changes, or those before a revision. At most one more load is queued while a
+	// request is in flight.
 	async #load(before) {
 		if (this.loading) { this.again = { before }; return; }
 		this.loading = true;
 		const { key } = this;
-		const told = await this.api.history(key, before).catch(() => null);
+		const page = await this.api.history(key, before).catch(() => null);
 		this.loading = false;
-		if (told && key === this.key) {
-			const joined = told.changes.findIndex(({ revision }) => revision === this.changes[0]?.revision);
-			if (before) this.changes.push(...told.changes);
-			else this.changes = joined < 0 ? told.changes : [...told.changes.slice(0, joined), ...this.changes];
-			if (before || joined < 0) this.more.hidden = !told.more;
+		if (page && key === this.key) {
+			const joined = page.changes.findIndex(({ revision }) => revision === this.changes[0]?.revision);
+			if (before) this.changes.push(...page.changes);
+			else this.changes = joined < 0 ? page.changes : [...page.changes.slice(0, joined), ...this.changes];
+			if (before || joined < 0) this.more.hidden = !page.more;
 			this.draw();
 		}
-		if (this.again) setTimeout(({ before: next }) => this.#load(next), PAUSE, this.again);
+		if (this.again) setTimeout(({ before: next }) => this.#load(next), RELOAD_DELAY_MS, this.again);
 		this.again = null;
 	}
 
@@ -91,16 +96,17 @@ export class Past {
 		return row;
 	}
 
-	// Shows what a change did, or what has changed since.
+	// Shows the diff of a change or, with `withNow`, the diff from that change to the current
+	// value.
 	async #choose(change, withNow = false) {
 		this.chosen = change;
 		this.draw();
 		const { key } = this;
 		const { revision, deleted } = change;
 		const node = (one) => (one && !one.deleted ? { key, ...value(atob(one.value)), modifiedIndex: one.revision } : undefined);
-		const told = await this.api.history(key, revision + 1, true).catch(() => null);
-		if (!told?.changes.length || key !== this.key || this.chosen !== change) return;
-		const [after, before] = [node(told.changes[0]), node(told.changes[1])];
+		const page = await this.api.history(key, revision + 1, true).catch(() => null);
+		if (!page?.changes.length || key !== this.key || this.chosen !== change) return;
+		const [after, before] = [node(page.changes[0]), node(page.changes[1])];
 		const old = deleted ? before : after;
 		const now = this.editor.gone ? undefined : this.editor.node;
 		const seen = this.editor.node?.modifiedIndex;
@@ -109,12 +115,12 @@ export class Past {
 		const toggle = (text, since) => h("button", { class: "small", "aria-pressed": String(withNow === since), onclick: () => this.#choose(change, since) }, text);
 		const title = `${deleted ? "Deleted" : `${bytes(change.bytes)} written`} at ${moment(change.at)} by ${author(change)}`;
 		const same = old && now && old.value === now.value && old.escaped === now.escaped;
-		// The last change needs no putting back: who clicks on it wants what was before.
+		// Restoring the latest change would do nothing, so the button undoes it instead.
 		const undo = !deleted && before && revision === now?.modifiedIndex;
 		this.change.replaceChildren(
 			h("div", { class: "head" }, h("h3", {}, title), h("div", { class: "group" }, toggle("What it changed", false), toggle("From it to now", true))),
 			hidden ? h("p", { class: "dim" }, "The value is masked: \"Show\" it first.")
-				: lines.some(([sign]) => "+-".includes(sign)) ? drawn(lines) : h("p", { class: "dim" }, "No difference."),
+				: lines.some(([sign]) => "+-".includes(sign)) ? rendered(lines) : h("p", { class: "dim" }, "No difference."),
 			h("div", { class: "buttons" }, h("button", { class: "primary writes", disabled: !undo && (!old || same), onclick: () => this.editor.restore(undo ? before : old, seen).then(() => this.#choose(change, withNow)) }, undo ? "Undo this change" : deleted ? "Put back what was deleted" : "Put this back")));
 		this.change.hidden = false;
 	}
