@@ -46,14 +46,14 @@ def submit(requests: RequestProposer, request: Request) -> asyncio.Future[bytes 
 class Trio:
     """A Trio is an in-process cluster of three members, each with its RequestProposer."""
 
-    def __init__(self, directory: Path, *, patience: float = PATIENCE) -> None:
+    def __init__(self, directory: Path, *, timeout: float = PATIENCE) -> None:
         self.network = Network()
         self.nodes = [
             make_replica(
                 new_storage(directory / f"{me}", me, 3),
                 self.network,
                 settings=RELAXED_TIMEOUTS,
-                timeout=patience,
+                timeout=timeout,
                 snapshot_count=50,
                 catch_up_entries=5,
             )
@@ -156,7 +156,7 @@ async def test_an_installed_snapshot_resolves_a_pending_request(trio: Trio, retr
 
 
 async def test_without_a_quorum_the_request_times_out(tmp_path: Path) -> None:
-    trio = Trio(tmp_path, patience=1)
+    trio = Trio(tmp_path, timeout=1)
     for node in trio.nodes:
         node.start()
     await wait_until_ready(*trio.nodes)

@@ -37,7 +37,7 @@ export async function moveLeader(cluster, member) {
 	const { leader } = cluster;
 	if (!leader) return;
 	const confirmed = await confirm(`Make ${member.label} the leader?`,
-		[`${leader.label} hands over once ${member.label} has its whole log; writes wait for some milliseconds. The quorum stays as it is.`], "Move leader", { danger: false });
+		[`${leader.label} transfers leadership once ${member.label} has its whole log; writes wait for some milliseconds. The quorum stays as it is.`], "Move leader", { danger: false });
 	if (confirmed) await attempt(cluster, `Moving the leader to ${member.label}`, () => administer(cluster, "/ui/leader", { method: "POST", body: { to: member.id }, member: cluster.leader ?? leader }));
 }
 

@@ -166,7 +166,7 @@ cluster.addEventListener("credentials", watch);
 cluster.addEventListener("lost", ({ detail: member }) => {
 	if (member.id !== cluster.home) return;
 	const other = cluster.respondingMembers.find((one) => one.url);
-	notice("home", `${member.label}, which served this page, does not respond. ${other ? `The page goes on with ${other.label}; if you reload, take ${other.url}/ui` : "No other member responds either; it keeps trying."}`, "warn");
+	notice("home", `${member.label}, which served this page, does not respond. ${other ? `The page now uses ${other.label}; if you reload, open ${other.url}/ui` : "No other member responds either; it keeps trying."}`, "warn");
 });
 cluster.addEventListener("back", ({ detail: member }) => { if (member.id === cluster.home) notice("home", ""); });
 

@@ -209,7 +209,7 @@ export class Editor {
 		const keep = () => { this.#hideConflict(); this.#show(theirs); this.save(); };
 		this.value.show({ ...theirs, key: this.node.key });
 		this.#conflict([
-			h("p", {}, `Somebody changed this key while you edited it (${this.api.counter} ${integer(this.node.modifiedIndex)} → ${integer(theirs.modifiedIndex)}). Above is what yours changes of theirs.`),
+			h("p", {}, `Another client changed this key while you edited it (${this.api.counter} ${integer(this.node.modifiedIndex)} → ${integer(theirs.modifiedIndex)}). Above is what yours changes of theirs.`),
 			h("div", { class: "buttons" }, h("button", { class: "quiet", onclick: () => this.#view() }, "Take theirs"), h("button", { class: "writes", onclick: keep }, "Save mine over it"))], theirs);
 	}
 

@@ -29,7 +29,7 @@ export class Events {
 			this.problem,
 			h("div", { class: "panel scroll" }, h("table", { class: "events" },
 				h("thead", {}, h("tr", {}, ["Time", "Index", "Action", "Key", "Value"].map((name) => h("th", { scope: "col" }, name)))), this.body)),
-			this.empty = h("p", { class: "empty" }, "Nothing has happened since the page was opened. Writes show here at once."));
+			this.empty = h("p", { class: "empty" }, "Nothing has happened since the page was opened. Writes appear here immediately."));
 		onPress(this.body, "a", (link) => { location.hash = link.hash; });
 		const problems = new Map();
 		for (const [feed, api] of sources) {

@@ -13,7 +13,7 @@ const LEASE_REFRESH_INTERVAL_MS = 2000;
 const RELOAD_DELAY_MS = 200;
 const moment = (ms) => (ms ? new Date(ms).toLocaleString("sv-SE") : "an earlier time");
 // For the oldest change, only the value may be known.
-const author = ({ at, by }) => by || (at ? "the cluster" : "somebody");
+const author = ({ at, by }) => by || (at ? "the cluster" : "an unknown client");
 
 export class KeyHistory {
 	// `api` is V2Keys or V3Keys. `editor` shows the key and writes restored values.

@@ -119,7 +119,7 @@ export class Overview {
 		row.lead = h("button", { class: "quiet small", onclick: () => moveLeader(this.cluster, member) }, "Make leader");
 		row.remove = h("button", { class: "quiet small danger-text", onclick: () => removeMember(this.cluster, member) }, "Remove");
 		row.root = h("tr", {},
-			h("th", { scope: "row" }, h("div", { class: "member" }, h("i", { class: `swatch ${this.colour(member)}` }), h("span", { class: "who" }, row.name, row.where))),
+			h("th", { scope: "row" }, h("div", { class: "member" }, h("i", { class: `swatch ${this.colour(member)}` }), h("span", { class: "identity" }, row.name, row.where))),
 			h("td", { "data-label": "State" }, row.state), row.term,
 			h("td", { "data-label": "Heard", class: "number" }, h("span", {}, row.heard, row.beat)), row.commit, row.applied, row.lag,
 			h("td", { "data-label": "Requests/s", class: "number" }, row.spark, row.rate), row.p99, row.fsync,

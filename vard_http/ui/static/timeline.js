@@ -43,7 +43,7 @@ export class Timeline {
 	constructor(colour, chosen) {
 		Object.assign(this, { colour, chosen });
 		this.seconds = 120;
-		this.svg = s("svg", { class: "timeline", role: "img", "aria-label": "Who led when" });
+		this.svg = s("svg", { class: "timeline", role: "img", "aria-label": "Leaders over time" });
 		this.log = h("ol", { class: "log", "aria-label": "Changes of leader, the latest first" });
 		const choices = SPANS.map(([seconds, text]) => h("button", { class: "quiet small", "aria-pressed": String(seconds === this.seconds), onclick: (event) => this.#choose(seconds, event.target) }, text));
 		this.root = h("div", { class: "panel" },
@@ -92,7 +92,7 @@ export class Timeline {
 		const marks = [0, 0.5, 1].map((part) => s("text", { x: LEFT_MARGIN_PX + part * (this.width - LEFT_MARGIN_PX - 4), y: height - 3, class: "time", "text-anchor": ["start", "middle", "end"][part * 2] }, clock(from + part * (now - from))));
 		this.svg.replaceChildren(...lanes.flat(4).filter(Boolean), ...marks);
 		const latest = this.leaderships[this.leaderships.length - 1];
-		setAttribute(this.svg, "aria-label", latest ? `Who led when; the latest is ${this.#label(latest.id)}, term ${latest.term}` : "Who led when: nobody yet");
+		setAttribute(this.svg, "aria-label", latest ? `Leaders over time; the latest is ${this.#label(latest.id)}, term ${latest.term}` : "Leaders over time: none yet");
 	}
 
 	#label(id) { return this.members.find((one) => one.id === id)?.label ?? id; }

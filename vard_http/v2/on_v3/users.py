@@ -239,7 +239,7 @@ class GatewayService(Service):
 
     def _authorize_and_execute(
         self,
-        asked: KeysRequest,
+        keys_request: KeysRequest,
         operation: Operation,
         credentials: Credentials,
         respond: Respond,
@@ -255,8 +255,8 @@ class GatewayService(Service):
                     allowed.backend = limited = self._keys.restricted_to(identity.rights)
                     if isinstance(operation, Watch):
                         limited.check_access(operation.path, recursive=operation.recursive)
-                by = self.authorizer.author(credentials)
-                allowed._execute(asked.method, operation, by, respond, watch)
+                author = self.authorizer.author(credentials)
+                allowed._execute(keys_request.method, operation, author, respond, watch)
             except (ClientError, StoreError) as error:
                 respond(self.error_response(to_v2_error(error)))
 
