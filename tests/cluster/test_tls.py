@@ -169,7 +169,7 @@ def test_a_renewed_certificate_is_used_without_a_restart(authority: Authority) -
             Path(new.cert_file).read_text()
         )
         assert ask(server.tls_port, authority.client(), "GET", "/version") == 200
-        assert len(server.lines_with("the certificate in use stays")) == 1
+        assert len(server.lines_with("keeping the current certificate")) == 1
         assert len(server.lines_with("certificate renewed")) == 1
 
 

@@ -1,1 +1,1 @@
-"""This package parses and formats JSON, numbers and times exactly as Go does, since etcd does."""
+"""Reproduces how Go's standard library parses and formats values, where etcd's users see it."""

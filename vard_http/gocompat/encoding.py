@@ -1,4 +1,7 @@
-"""JSON text as Go's encoding/json writes it, and RFC 3339 times (contract 2)."""
+"""Writes JSON strings and RFC 3339 times exactly as Go does (v2 contract 2).
+
+The v2 store imports this module, so it must not do I/O or read the clock.
+"""
 
 import re
 from datetime import datetime, timedelta
@@ -8,12 +11,14 @@ from typing import Final
 import msgspec
 
 KEYS_PREFIX: Final = b"/1"
-"""Where user keys live in the tree; cut from every path a client sees."""
+"""User keys are stored below this path of the v2 tree. Clients never see it."""
 
 _PLAIN: Final = bytes(
     byte if 0x20 <= byte < 0x80 and byte not in b'"\\<>&' else 0x20 for byte in range(256)
 )
-"""A translation that changes just what needs escaping: faster than any regular expression."""
+"""This translation table changes exactly the bytes that may need escaping. Comparing a string with
+its translation is faster than any regular expression.
+"""
 
 _ESCAPED_BY_GO_ONLY: Final = tuple(
     (character, character.encode(), b"\\u%04x" % ord(character)) for character in "<>&\u2028\u2029"
@@ -26,26 +31,26 @@ _EPOCH: Final = datetime(1970, 1, 1)
 
 
 def public_path(path: bytes) -> bytes:
-    """A path or error cause as clients see it: without the leading `/1`, once."""
+    """Returns a path or an error's cause as clients see it, without the leading `/1`."""
     return path.removeprefix(KEYS_PREFIX)
 
 
 def json_string(value: bytes) -> bytes:
-    """A JSON string with its quotes."""
+    """Returns `value` as a quoted JSON string."""
     return b'"%b"' % escape(value)
 
 
 def escape(value: bytes) -> bytes:
-    """The inside of a JSON string.
+    """Escapes `value` for use between the quotes of a JSON string.
 
-    Each byte that is not part of valid UTF-8 becomes `\\ufffd`, as Go decodes it: overlong forms,
-    encoded surrogates and cut-off sequences count byte by byte.
+    As in Go, each byte that is not valid UTF-8 becomes U+FFFD. That applies to every single byte of
+    an overlong form, an encoded surrogate or a truncated sequence.
     """
     return value if value.translate(_PLAIN) == value else _escape(value)
 
 
 def is_plain(value: bytes) -> bool:
-    """Whether `escape` leaves `value`, and whatever part of it, as it is."""
+    """Returns whether `escape` leaves `value`, and every substring of it, unchanged."""
     return value.translate(_PLAIN) == value
 
 
@@ -64,7 +69,7 @@ def _escape(value: bytes) -> bytes:
 
 
 def _escape_slowly(value: bytes) -> bytes:
-    """For what msgspec writes differently (`\\b`, `\\f`) or not at all (invalid UTF-8)."""
+    """Escapes what msgspec writes differently (backspace, form feed) or rejects (invalid UTF-8)."""
     # surrogateescape turns each undecodable byte into one code point of U+DC80..U+DCFF, which
     # valid UTF-8 cannot contain.
     text = value.decode("utf-8", "surrogateescape")
@@ -79,7 +84,7 @@ def _escape_character(match: re.Match[str]) -> str:
 
 
 def rfc3339(nanoseconds: int) -> bytes:
-    """UTC time of `nanoseconds` since 1970 (negative before), fraction without trailing zeros."""
+    """Formats nanoseconds since 1970 (negative before) in UTC, without trailing zeros."""
     seconds, fraction = divmod(nanoseconds, _NANOSECONDS_PER_SECOND)
     if not fraction:
         return b"%bZ" % _date_time(seconds)

@@ -1,7 +1,7 @@
-"""Go's encoding/json as clients meet it: what it reads, which texts it refuses, in what words.
+"""Parses JSON request bodies as Go's encoding/json does, with its error messages.
 
-Values are read as Go does into a struct: names count in any case, unknown ones are passed over,
-null leaves things as they are, and bytes that are not UTF-8 become U+FFFD.
+It follows Go's rules for unmarshalling into a struct: names match in any case, unknown names are
+ignored, null leaves a field unchanged, and invalid UTF-8 becomes U+FFFD.
 """
 
 import json
@@ -22,15 +22,15 @@ _GO_SYNTAX_ERRORS: Final = {
     "Invalid control character at": "in string literal",
     "Extra data": "after top-level value",
 }
-"""Go's words for what Python says of a syntax error."""
+"""Maps Python's messages for syntax errors to the matching part of Go's."""
 
 
 class GoJsonError(ValueError):
-    """The text is refused; the message is Go's, or near it."""
+    """Reports invalid JSON. The message is Go's, or close to it."""
 
 
 class JsonObject(list[tuple[str, Any]]):
-    """A JSON object: its members in order, a name perhaps more than once."""
+    """Holds the fields of a JSON object in order, including repeated names."""
 
 
 def _reject_constant(name: str) -> NoReturn:
@@ -43,7 +43,7 @@ _decoder: Final = json.JSONDecoder(
 
 
 def to_go_error(error: Exception, at_end: str = "unexpected end of JSON input") -> GoJsonError:
-    """What Go says where Python's decoder has raised `error`; `at_end` if the text is cut off."""
+    """Converts an error of Python's decoder to Go's. Truncated input gets the message `at_end`."""
     if isinstance(error, RecursionError):
         return GoJsonError("exceeded max depth")
     if not isinstance(error, json.JSONDecodeError):
@@ -51,15 +51,15 @@ def to_go_error(error: Exception, at_end: str = "unexpected end of JSON input") 
     if error.pos >= len(error.doc) or error.msg.startswith("Unterminated string"):
         return GoJsonError(at_end)
     byte = error.doc[error.pos].encode("utf-8", "surrogateescape")[:1]
-    # Go quotes the character that has the number of the byte.
-    shown = {b"'": r"\'", b'"': '"'}.get(byte) or quote(byte.decode("latin-1"))[1:-1]
+    # Go reports the first byte only, as the character with that code point.
+    quoted = {b"'": r"\'", b'"': '"'}.get(byte) or quote(byte.decode("latin-1"))[1:-1]
     return GoJsonError(
-        f"invalid character '{shown}' {_GO_SYNTAX_ERRORS.get(error.msg, 'in a value')}"
+        f"invalid character '{quoted}' {_GO_SYNTAX_ERRORS.get(error.msg, 'in a value')}"
     )
 
 
 def decode_value(text: str, decoder: json.JSONDecoder = _decoder) -> object:
-    """What a text says that is one JSON value. Raises GoJsonError."""
+    """Decodes a document that consists of exactly one JSON value. Raises GoJsonError."""
     try:
         return decoder.decode(text)
     except (RecursionError, ValueError) as error:
@@ -67,28 +67,25 @@ def decode_value(text: str, decoder: json.JSONDecoder = _decoder) -> object:
 
 
 def read_peer_urls(text: bytes) -> Sequence[str]:
-    """The list of strings `peerURLs` of the object that `text` is; empty if it has none.
-
-    Raises GoJsonError.
-    """
-    whole = decode_value(text.decode("utf-8", "surrogateescape"))
-    if whole is not None and not isinstance(whole, JsonObject):
-        raise type_mismatch(whole, f"value of type {_PEER_URLS_TYPE}")
+    """Returns the `peerURLs` list of a JSON object, or an empty list. Raises GoJsonError."""
+    document = decode_value(text.decode("utf-8", "surrogateescape"))
+    if document is not None and not isinstance(document, JsonObject):
+        raise type_mismatch(document, f"value of type {_PEER_URLS_TYPE}")
     urls: list[str] = []
-    for name, given in object_fields(whole):
+    for name, field_value in object_fields(document):
         if name == "peerurls":
-            if given is not None and type(given) is not list:
-                raise type_mismatch(given, "struct field .peerURLs of type []string")
+            if field_value is not None and type(field_value) is not list:
+                raise type_mismatch(field_value, "struct field .peerURLs of type []string")
             urls = []
-            for one in given or ():
-                if one is not None and not isinstance(one, str):
-                    raise type_mismatch(one, "struct field .peerURLs of type string")
-                urls.append(_SURROGATE.sub("\ufffd", one or ""))
+            for url in field_value or ():
+                if url is not None and not isinstance(url, str):
+                    raise type_mismatch(url, "struct field .peerURLs of type string")
+                urls.append(_SURROGATE.sub("\ufffd", url or ""))
     return urls
 
 
 def type_mismatch(value: object, target: str) -> GoJsonError:
-    """For a value that does not go into `target`."""
+    """Returns Go's error for a `value` that cannot be unmarshalled into `target`."""
     names = {JsonObject: "object", dict: "object", list: "array", str: "string", bool: "bool"}
     return GoJsonError(
         f"json: cannot unmarshal {names.get(type(value), 'number')} into Go {target}"
@@ -96,8 +93,8 @@ def type_mismatch(value: object, target: str) -> GoJsonError:
 
 
 def decode_first_value(text: bytes) -> object:
-    """What `text` begins with; whatever comes behind it is ignored. Raises ValueError."""
-    # surrogateescape keeps undecodable bytes apart, one character each, as Go does.
+    """Decodes the first JSON value in `text` and ignores the rest. Raises ValueError."""
+    # Like Go, surrogateescape decodes each invalid byte to one character.
     decoded = text.decode("utf-8", "surrogateescape").lstrip(" \t\r\n")
     try:
         return _decoder.raw_decode(decoded)[0]
@@ -106,19 +103,20 @@ def decode_first_value(text: bytes) -> object:
 
 
 def object_fields(value: object) -> Iterator[tuple[str, object]]:
-    """Members of an object with folded names; none of null. Raises ValueError."""
+    """Yields an object's fields with case-folded names, and nothing for null. Raises ValueError."""
     if value is None:
         return
     if not isinstance(value, JsonObject):
         raise ValueError("not an object")
-    for name, member in value:
-        yield name.lower().replace("ſ", "s"), member
+    for name, field_value in value:
+        # Go's case folding also equates the long s with s.
+        yield name.lower().replace("ſ", "s"), field_value
 
 
-def string_or(value: object, before: bytes) -> bytes:
-    """The UTF-8 of a string; null is `before`. Raises ValueError."""
+def string_or(value: object, previous: bytes) -> bytes:
+    """Returns a JSON string as UTF-8, or `previous` for null. Raises ValueError for other types."""
     if value is None:
-        return before
+        return previous
     if not isinstance(value, str):
         raise ValueError("not a string")
     return _SURROGATE.sub("\ufffd", value).encode()

@@ -1,6 +1,6 @@
-"""Booleans, numbers and durations as Go's flag package reads them, and texts as Go quotes them.
+"""Parses booleans, integers and durations as Go's flag package does, and quotes like Go's %q.
 
-Each parser takes the text of one value and raises ValueError with the reason Go gives.
+Each parser takes one value as a string, and raises ValueError with Go's message.
 """
 
 import re
@@ -10,7 +10,7 @@ _FALSE = frozenset({"0", "f", "F", "FALSE", "false", "False"})
 
 _INTEGER = re.compile(r"0[xX](_?[0-9a-fA-F])+|0[bB](_?[01])+|0[oO](_?[0-7])+|[1-9](_?[0-9])*")
 _OLD_OCTAL = re.compile(r"0(_?[0-7])*")
-"""Go's one form of a number that is none of Python's."""
+"""Matches octal with a bare leading zero, the only Go literal that Python does not accept."""
 
 _DURATION_PART = re.compile(r"([0-9]+\.?[0-9]*|\.[0-9]+)([^0-9.]*)")
 _NANOSECONDS_PER_UNIT = {
@@ -26,10 +26,11 @@ _NANOSECONDS_PER_UNIT = {
 _MAX_INT64 = 2**63 - 1
 
 _ESCAPES = {"\a": "\\a", "\b": "\\b", "\f": "\\f", "\v": "\\v", '"': '\\"'}
-"""Those of Go's that Python's repr does not write."""
+"""Lists the escapes that Go writes and Python's repr does not."""
 
 
 def parse_bool(text: str) -> bool:
+    """Parses a boolean like Go's strconv.ParseBool."""
     if text in _TRUE:
         return True
     if text in _FALSE:
@@ -38,7 +39,7 @@ def parse_bool(text: str) -> bool:
 
 
 def parse_unsigned(text: str) -> int:
-    """A whole number in Go's literal syntax: `10`, `0x0a`, `0b1010`, `012`, `1_000`."""
+    """Parses an unsigned 64-bit Go literal, such as `10`, `0x0a`, `0b1010`, `012` or `1_000`."""
     number = _parse_integer(text)
     if number >= 1 << 64:
         raise ValueError("value out of range")
@@ -46,20 +47,22 @@ def parse_unsigned(text: str) -> int:
 
 
 def parse_signed(text: str) -> int:
-    """As `parse_unsigned`, with an optional sign."""
+    """Parses a signed 64-bit Go literal. See `parse_unsigned`."""
     negative = text.startswith("-")
     magnitude = _parse_integer(text[1:] if text.startswith(("+", "-")) else text)
+    # The negative range is larger by one.
     if magnitude >= (1 << 63) + negative:
         raise ValueError("value out of range")
     return -magnitude if negative else magnitude
 
 
 def parse_duration(text: str) -> int:
-    """Nanoseconds of a duration such as `300ms`, `-1.5h` or `2h45m`; a bare `0` is zero."""
+    """Returns the nanoseconds of a duration such as `300ms`, `-1.5h`, `2h45m` or a bare `0`."""
     body = text[1:] if text.startswith(("+", "-")) else text
     if body == "0":
         return 0
-    total, position = 0, 0
+    total = 0
+    position = 0
     while position < len(body):
         part = _DURATION_PART.match(body, position)
         if part is None or part[2] not in _NANOSECONDS_PER_UNIT:
@@ -73,8 +76,8 @@ def parse_duration(text: str) -> int:
 
 
 def quote(text: str) -> str:
-    """`text` in double quotes, control characters escaped, as Go's %q prints it."""
-    escaped = (_ESCAPES.get(one) or _escape_character(one) for one in text)
+    """Returns `text` in double quotes with control characters escaped, as Go's %q does."""
+    escaped = (_ESCAPES.get(character) or _escape_character(character) for character in text)
     return f'"{"".join(escaped)}"'
 
 
@@ -89,6 +92,6 @@ def _parse_integer(text: str) -> int:
 def _escape_character(character: str) -> str:
     code = ord(character)
     if 0xDC80 <= code <= 0xDCFF:
-        return f"\\x{code - 0xDC00:02x}"  # a byte that is no character, by surrogateescape
-    shown = repr(character)[1:-1]
-    return shown if code < 0x80 else shown.replace("\\x", "\\u00")
+        return f"\\x{code - 0xDC00:02x}"  # surrogateescape made this from an invalid byte.
+    literal = repr(character)[1:-1]
+    return literal if code < 0x80 else literal.replace("\\x", "\\u00")

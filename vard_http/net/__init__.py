@@ -1,4 +1,8 @@
-"""Sockets and HTTP/1: a stranger's bytes in, whole checked requests out, answers back."""
+"""Implements the network layer: listeners, TLS, HTTP/1, HTTP/2 and limits on clients.
+
+It turns the bytes of untrusted clients into complete, validated requests, and responses back into
+bytes. It knows nothing about keys or Raft.
+"""
 
 from vard_http.net.body import BrokenBody as BrokenBody
 from vard_http.net.connection import Http1Connection as Http1Connection

@@ -1,4 +1,4 @@
-"""The body of a request as it arrives: by its length, or in chunks (contract 1.5)."""
+"""Reads an HTTP/1 request body incrementally, by Content-Length or chunked (v2 contract 1.5)."""
 
 import re
 from dataclasses import dataclass, field
@@ -8,55 +8,58 @@ import msgspec
 
 MAX_CHUNK_LINE_BYTES: Final = 4096
 MAX_TRAILER_BYTES: Final = 4096
-"""Bytes behind the last chunk, which nobody wants."""
+"""Limits the trailer fields after the last chunk, which are read and discarded."""
 
 MAX_CHUNKS_PER_FEED: Final = 100
-"""Chunks that are read at a time."""
+"""Limits the work of one call, so that a flood of tiny chunks cannot block the event loop."""
 
+_MAX_CHUNK_SIZE_DIGITS: Final = 16  # Go parses the size into 64 bits.
 _HEX = re.compile(rb"[0-9A-Fa-f]+")
 
 
 class BrokenBody(msgspec.Struct, frozen=True):
-    """A body that could not be read; `error` is Go's text for why."""
+    """Replaces a body that could not be read. `error` is the message that Go would give."""
 
     error: str
 
 
 @dataclass(slots=True, eq=False, repr=False)
 class BodyReader:
-    """Collects a body as its bytes arrive, up to `limit` of them; the rest is only counted.
-
-    `more` says that `feed` has left chunks in the buffer, so that others have their turn. `error`
-    is Go's text for what breaks the chunked coding, or for the lack of an end.
-    """
+    """Collects up to `limit` bytes of a body as they arrive, and only counts the rest."""
 
     remaining: int | None
+    """Counts the bytes still expected. It is None until a chunked body has ended."""
     limit: int
     data: bytearray = field(default_factory=bytearray)
     overflow: int = 0
+    """Counts the bytes that were discarded because they exceed `limit`."""
     has_more_chunks: bool = False
+    """True if `feed` stopped at MAX_CHUNKS_PER_FEED and must be called again."""
     error: str | None = None
+    """Holds Go's message for a malformed or truncated body."""
     _chunk_remaining: int = 0
     _trailer_bytes: int = 0
     _state: str = "size"
+    """Names what comes next: a "size" line, chunk "data", the CRLF at its "end", or the "trailer".
+    """
 
     @property
     def complete(self) -> bool:
-        """Whether the body has ended as it should."""
+        """True if the body has been read to its end."""
         return self.remaining == 0
 
     @property
     def full(self) -> bool:
-        """Whether further bytes are not kept."""
+        """True if `data` has reached `limit`, so that further bytes are discarded."""
         return len(self.data) >= self.limit
 
     @property
     def chunked(self) -> bool:
-        """Whether its length is not known beforehand."""
+        """True while a body in chunked encoding has not ended."""
         return self.remaining is None
 
     def feed(self, buffer: bytearray) -> None:
-        """Take what belongs to the body off the front of `buffer`."""
+        """Removes the bytes that belong to the body from the front of `buffer`."""
         if self.remaining is not None:
             taken = min(self.remaining, len(buffer))
             self._consume(buffer, taken)
@@ -68,17 +71,17 @@ class BodyReader:
                 break
 
     def feed_eof(self) -> None:
-        """The client has stopped sending."""
+        """Records that the client stopped sending before the end of the body."""
         self.error = "unexpected EOF"
 
     def _consume(self, buffer: bytearray, count: int) -> None:
-        room = min(count, self.limit - len(self.data))
-        self.data += buffer[:room]
-        self.overflow += count - room
+        stored = min(count, self.limit - len(self.data))
+        self.data += buffer[:stored]
+        self.overflow += count - stored
         del buffer[:count]
 
     def _read_chunk(self, buffer: bytearray) -> bool:
-        """One chunk, or a part of it; False if there is nothing to go on with."""
+        """Reads one chunk or a part of it. Returns False if it cannot or need not continue."""
         if self._state == "data":
             taken = min(self._chunk_remaining, len(buffer))
             self._consume(buffer, taken)
@@ -105,7 +108,7 @@ class BodyReader:
         return self.remaining is None and self.error is None
 
     def _parse_line(self, line: bytes) -> None:
-        """The size of a chunk, or a line of the trailer, which is not kept."""
+        """Parses a chunk's size line, or skips a line of the trailer."""
         if self._state == "trailer":
             self._trailer_bytes += len(line)
             if not line:
@@ -113,10 +116,11 @@ class BodyReader:
             elif self._trailer_bytes > MAX_TRAILER_BYTES:
                 self.error = "http: suspiciously long trailer after chunked body"
             return
+        # Chunk extensions follow a semicolon and are ignored.
         size = line.partition(b";")[0].rstrip(b" \t")
         if not _HEX.fullmatch(size):
             self.error = "invalid byte in chunk length"
-        elif len(size) > 16:
+        elif len(size) > _MAX_CHUNK_SIZE_DIGITS:
             self.error = "http chunk length too large"
         else:
             self._chunk_remaining = int(size, 16)

@@ -1,7 +1,7 @@
-"""HPACK, the compression of HTTP/2's header fields (RFC 7541).
+"""Encodes and decodes HPACK, the header compression of HTTP/2 (RFC 7541).
 
-A block changes the table that later blocks refer to, so every block that arrives has to be decoded,
-and in order. Fields are pairs of bytes, the name in lower case.
+A header block can change the dynamic table that later blocks refer to, so every block must be
+decoded, in the order of arrival. A field is a pair of byte strings with a lower-case name.
 """
 
 import functools
@@ -11,7 +11,7 @@ from typing import Final
 Field = tuple[bytes, bytes]
 
 DEFAULT_TABLE_BYTES: Final = 4096
-"""What a dynamic table may hold unless the other side says otherwise (RFC 9113 6.5.2)."""
+"""The dynamic table has this size unless the peer sets another (RFC 9113 6.5.2)."""
 
 _ENTRY_OVERHEAD_BYTES: Final = 32
 
@@ -48,33 +48,43 @@ _CODE_LENGTHS: Final = bytes.fromhex(
     "1716171714161616171616171a1a1413161716191a1a1a1b1b1a181913151a1b1b1a1b1815151a1a1c1b1b1b14"
     "181415161515171616191918181a171a1b1a1a1b1b1b1b1b1c1b1b1b1b1b1a1e"
 )
-"""How many bits the Huffman code of each byte has, and at the end that of the end of a string."""
+"""Lists the length in bits of the Huffman code of each byte, and then of EOS (RFC 7541 B)."""
 
 
 class HpackError(Exception):
-    """A block that cannot be decoded: the connection is of no use any more."""
+    """Reports a header block that cannot be decoded. The connection must be closed."""
 
 
 _ONE_BYTE_INDEXES: Final = bytes(range(0x81, 0xFF))
-"""What most blocks begin with: fields that are in the tables whole, a byte each."""
+"""Each of these bytes is a whole indexed field. Most blocks begin with a run of them."""
 
+# The high bits of an instruction's first byte select its kind (RFC 7541 6).
 _INDEXED: Final = 0x80
+_LITERAL_WITH_INDEXING: Final = 0x40
+_SIZE_UPDATE: Final = 0x20
+_SIZE_UPDATE_MASK: Final = 0xE0
+_LITERAL_WITHOUT_INDEXING: Final = 0x00
+
 _NEWEST_POSITION: Final = _INDEXED + len(_STATIC_TABLE) + 1
+"""New entries are inserted at this position of `Decoder._table`, after the static table."""
 _MAX_CACHED_TAIL_BYTES: Final = 32
-"""Bytes of a block's end that are worth remembering, such as a deadline."""
+"""The rest of a block after that run is parsed through a cache if it is this short. It is typically
+just a grpc-timeout.
+"""
 
 _END_OF_STRING: Final = 256
 
 
 def _huffman_tree() -> tuple[list[list[int]], frozenset[int]]:
-    """The code as a tree, and the nodes where a string may end.
+    """Returns the Huffman code as a tree, and the nodes at which a string may end.
 
-    A node has what follows on a 0 and on a 1: an inner node, or -1 - the symbol. The code is
-    canonical: shorter codes come first, those of equal length in the order of their symbols. Node 0
-    is the root. A string is padded with ones, seven at most.
+    A node lists its children for the bits 0 and 1. A child is the index of an inner node, or
+    `-1 - symbol` for a leaf. Node 0 is the root. The code is canonical: shorter codes come first,
+    and codes of equal length are ordered by symbol. A string is padded with up to seven 1 bits.
     """
     tree: list[list[int]] = [[0, 0]]
-    code = length = 0
+    code = 0
+    length = 0
     for bits, symbol in sorted((bits, symbol) for symbol, bits in enumerate(_CODE_LENGTHS)):
         code <<= bits - length
         length = bits
@@ -87,7 +97,8 @@ def _huffman_tree() -> tuple[list[list[int]], frozenset[int]]:
             node = tree[node][bit]
         tree[node][code & 1] = -1 - symbol
         code += 1
-    ends, node = {0}, 0
+    ends = {0}
+    node = 0
     for _ in range(7):
         node = tree[node][1]
         ends.add(node)
@@ -99,51 +110,56 @@ _TREE, _PADDING_NODES = _huffman_tree()
 
 @functools.cache
 def _decode_huffman_byte(node: int, byte: int) -> tuple[int, bytes]:
-    """Where eight more bits lead from a node, and what they complete; there are 65,536 steps."""
-    found = b""
+    """Walks eight bits from `node`, and returns the node reached and the bytes decoded.
+
+    The cache is bounded, because there are only 65,536 pairs of a node and a byte.
+    """
+    decoded = b""
     for shift in range(7, -1, -1):
         node = _TREE[node][byte >> shift & 1]
         if node == -1 - _END_OF_STRING:
-            raise HpackError("a string in no Huffman code")
+            raise HpackError("invalid Huffman code")
         if node < 0:
-            found += bytes((-1 - node,))
+            decoded += bytes((-1 - node,))
             node = 0
-    return node, found
+    return node, decoded
 
 
 def decode_huffman(data: bytes) -> bytes:
-    """Raises HpackError."""
-    node, out = 0, []
+    """Decodes a Huffman-coded string. Raises HpackError."""
+    node = 0
+    out = []
     for byte in data:
-        node, found = _decode_huffman_byte(node, byte)
-        out.append(found)
+        node, decoded = _decode_huffman_byte(node, byte)
+        out.append(decoded)
     if node not in _PADDING_NODES:
-        raise HpackError("a string in no Huffman code")
+        raise HpackError("invalid Huffman code")
     return b"".join(out)
 
 
 class Decoder:
-    """Reads the blocks of one connection; `changes` counts what was added to the table."""
+    """Decodes the header blocks of one connection. `changes` counts changes to its table."""
 
     def __init__(self, max_list: int) -> None:
-        """`max_list`: bytes of a decoded list, counted as in RFC 9113 6.5.2."""
+        """`max_list` limits the size of a decoded list in bytes, counted as in RFC 9113 6.5.2."""
         self.changes = 0
         self._max_list = max_list
         self._table: list[Field] = [*[(b"", b"")] * (_INDEXED + 1), *_STATIC_TABLE]
-        """Both tables, each field at its index plus _INDEXED: that is the byte that names it."""
+        """Holds the static and the dynamic table. Entry n is at position _INDEXED + n, so that
+        the byte of an indexed field is its position in this list."""
         self._size = 0
         self._limit = DEFAULT_TABLE_BYTES
 
     def decode(self, block: bytes) -> list[Field]:
-        """The fields of a block. Raises HpackError."""
-        table, rest = self._table, block.lstrip(_ONE_BYTE_INDEXES)
+        """Returns the fields of a block. Raises HpackError."""
+        table = self._table
+        rest = block.lstrip(_ONE_BYTE_INDEXES)
         try:
+            # Fast path: the leading one-byte indexes are looked up without a Python loop.
             fields = [*map(table.__getitem__, block.removesuffix(rest))]
-            for index, name, value, added in (
-                _parse_instructions_cached
-                if len(rest) <= _MAX_CACHED_TAIL_BYTES
-                else _parse_instructions
-            )(rest):
+            is_short = len(rest) <= _MAX_CACHED_TAIL_BYTES
+            parse = _parse_instructions_cached if is_short else _parse_instructions
+            for index, name, value, added in parse(rest):
                 if value is not None:
                     fields.append((table[_INDEXED + index][0] if index else name, value))
                     if added:
@@ -151,13 +167,14 @@ class Decoder:
                 elif index > 0:
                     fields.append(table[_INDEXED + index])
                 elif fields or -index > DEFAULT_TABLE_BYTES:
-                    raise HpackError("a change of the table's size behind a field, or too large")
+                    raise HpackError("table size update is too large or follows a field")
                 else:
                     self._limit = -index
                     self._evict()
         except IndexError:
-            raise HpackError("a block that ends early, or an index beyond the table") from None
-        # An entry of the table is no larger than all of it, and other text little more than coded.
+            raise HpackError("truncated header block, or index out of range") from None
+        # Summing the sizes is slow, so an upper bound is checked first. An entry is at most as
+        # large as the table, and Huffman decoding less than doubles a string.
         if len(fields) * DEFAULT_TABLE_BYTES + 2 * len(block) > self._max_list:
             size = sum(len(name) + len(value) + _ENTRY_OVERHEAD_BYTES for name, value in fields)
             if size > self._max_list:
@@ -177,69 +194,82 @@ class Decoder:
 
 
 def _parse_instructions(block: bytes) -> Sequence[tuple[int, bytes, bytes | None, bool]]:
-    """What a block says whatever the table holds. Raises HpackError, IndexError.
+    """Parses a block without consulting the table, so that the result can be cached.
 
-    | index | name | value | added | means |
-    | --- | --- | --- | --- | --- |
-    | n > 0 | | None | | field n |
-    | -n <= 0 | | None | | the table has n bytes from now on |
-    | n, or 0 | if n is 0 | bytes | whether to the table | a field with this name, or field n's |
+    Raises HpackError or IndexError. Each instruction is a tuple (index, name, value, added):
+
+    | index   | value | meaning                                                                |
+    | ------- | ----- | ---------------------------------------------------------------------- |
+    | n > 0   | None  | the field is entry n of the table                                      |
+    | -n <= 0 | None  | the table's size limit becomes n bytes                                 |
+    | n > 0   | bytes | the field has entry n's name, and goes into the table if `added`       |
+    | 0       | bytes | the field has the name `name`, and goes into the table if `added`      |
     """
-    found, position = [], 0
+    instructions = []
+    position = 0
     while position < len(block):
-        first, name, value = block[position], b"", None
+        first = block[position]
+        name = b""
+        value = None
         if first == _INDEXED:
-            raise HpackError("an index beyond the table")
+            # Index 0 does not exist.
+            raise HpackError("index out of range")
         if first & _INDEXED:
             index, position = _read_integer(block, position, 7)
-        elif first & 0xE0 == 0x20:
+        elif first & _SIZE_UPDATE_MASK == _SIZE_UPDATE:
             size, position = _read_integer(block, position, 5)
             index = -size
         else:
-            index, position = _read_integer(block, position, 6 if first & 0x40 else 4)
+            prefix = 6 if first & _LITERAL_WITH_INDEXING else 4
+            index, position = _read_integer(block, position, prefix)
             if not index:
                 name, position = _read_string(block, position)
             value, position = _read_string(block, position)
-        found.append((index, name, value, bool(first & 0x40)))
-    return found
+        instructions.append((index, name, value, bool(first & _LITERAL_WITH_INDEXING)))
+    return instructions
 
 
 _parse_instructions_cached: Final = functools.lru_cache(maxsize=4096)(_parse_instructions)
 
 
 def _read_integer(block: bytes, position: int, prefix: int) -> tuple[int, int]:
-    """A number whose first `prefix` bits are in the byte at `position`, and where it ends."""
-    most = (1 << prefix) - 1
-    number = block[position] & most
+    """Reads an integer with a prefix of `prefix` bits. Returns it and the next position."""
+    prefix_max = (1 << prefix) - 1
+    number = block[position] & prefix_max
     position += 1
-    if number < most:
+    if number < prefix_max:
         return number, position
+    # Up to four more bytes carry seven bits each. The high bit says that another byte follows.
     for shift in range(0, 28, 7):
         byte = block[position]
         position += 1
         number += (byte & 0x7F) << shift
         if byte < 0x80:
             return number, position
-    raise HpackError("too large a number")
+    raise HpackError("integer too large")
 
 
 def _read_string(block: bytes, position: int) -> tuple[bytes, int]:
+    """Reads a string literal. Returns it and the next position."""
     first = block[position]
-    coded, size = first & 0x80, first & 0x7F
+    # The high bit flags Huffman coding. The low seven bits are the length, or 0x7F if it is longer.
+    is_huffman = first & 0x80
+    size = first & 0x7F
     position += 1
     if size == 0x7F:
         size, position = _read_integer(block, position - 1, 7)
     end = position + size
     if end > len(block):
-        raise HpackError("a block that ends early")
+        raise HpackError("truncated header block")
     text = block[position:end]
-    return decode_huffman(text) if coded else text, end
+    return decode_huffman(text) if is_huffman else text, end
 
 
 class Encoder:
-    """Writes blocks. What comes in every answer is put into the other side's table once.
+    """Encodes header blocks, and adds only the `common` fields to the peer's dynamic table.
 
-    `common` are such fields; together they must be far smaller than its table.
+    These are the fields that nearly every response has. Together they must be much smaller than the
+    table, because the encoder does not track evictions.
     """
 
     def __init__(self, common: Iterable[Field]) -> None:
@@ -247,41 +277,39 @@ class Encoder:
         self._added: dict[Field, int] = {}
         self._limited = False
         self.cached_blocks: dict[tuple[Field, ...], bytes] = {}
-        """Blocks of common fields that are all in the other side's table: these change nothing."""
+        """Caches the blocks that consist of indexes only, once those can no longer shift."""
 
     def limit_table_size(self, size: int) -> None:
-        """Follow the other side's SETTINGS_HEADER_TABLE_SIZE: a smaller table is not used."""
+        """Applies the peer's SETTINGS_HEADER_TABLE_SIZE. A table below the default is not used."""
         if size < DEFAULT_TABLE_BYTES:
             self._limited = True
             self.cached_blocks.clear()
 
     def encode(self, fields: tuple[Field, ...]) -> bytes:
-        """The block to be sent next; no other one may be sent between."""
+        """Returns the block for `fields`. Blocks must be sent in the order they are encoded."""
         if (block := self.cached_blocks.get(fields)) is not None:
             return block
         out = bytearray()
         if self._limited and self._common:
-            # The other side has to be told that its table is empty from now on.
+            # A size update of 0 tells the peer that its table is no longer used.
             self._common = frozenset()
             self._added.clear()
-            out += b"\x20"
-        known = not out
+            out.append(_SIZE_UPDATE)
+        cacheable = not out
         for field in fields:
             if field in _STATIC_INDEX:
-                out.append(0x80 | _STATIC_INDEX[field])
+                out.append(_INDEXED | _STATIC_INDEX[field])
             elif field in self._added:
-                out.append(0x80 | len(_STATIC_TABLE) + len(self._added) - self._added[field])
+                # The newest entry has the lowest index after the static table.
+                out.append(_INDEXED | len(_STATIC_TABLE) + len(self._added) - self._added[field])
             else:
-                known = False
+                cacheable = False
                 common = field in self._common
                 if common:
                     self._added[field] = len(self._added)
-                out += (
-                    (b"\x40" if common else b"\x00")
-                    + _encode_string(field[0])
-                    + _encode_string(field[1])
-                )
-        if len(self._added) == len(self._common) and known:
+                out.append(_LITERAL_WITH_INDEXING if common else _LITERAL_WITHOUT_INDEXING)
+                out += _encode_string(field[0]) + _encode_string(field[1])
+        if len(self._added) == len(self._common) and cacheable:
             self.cached_blocks[fields] = bytes(out)
         return bytes(out)
 
@@ -290,8 +318,9 @@ _STATIC_INDEX: Final = {field: index for index, field in enumerate(_STATIC_TABLE
 
 
 def _encode_string(text: bytes) -> bytes:
-    """A string in plain."""
+    """Encodes a string literal without Huffman coding."""
     size = len(text)
+    # The length has a 7-bit prefix. What exceeds it follows in groups of seven bits.
     if size < 0x7F:
         return bytes((size,)) + text
     out = bytearray(b"\x7f")

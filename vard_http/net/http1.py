@@ -1,8 +1,8 @@
-"""HTTP/1 requests by the rules of Go's server, so that what etcd accepts is accepted here.
+"""Parses HTTP/1 request heads by the rules of Go's net/http, so as to accept what etcd accepts.
 
-Sans-I/O: bytes in, heads and bodies out. The checks are those of net/http (request line, header
-tokens, Host, Content-Length and chunks), but for an empty line in place of a chunk's size, which is
-refused: a proxy in front might take it otherwise.
+This module does no I/O. It checks the request line, header names, Host, Content-Length and
+Transfer-Encoding as Go does. Unlike Go, body.py rejects an empty line in place of a chunk size,
+because a proxy in front of the server might interpret it differently.
 """
 
 import re
@@ -13,34 +13,38 @@ from typing import Final
 import msgspec
 
 MAX_FIRST_LINE_BYTES: Final = 4096
-"""Bytes: etcd's port multiplexer must see the first line of a connection in one read."""
+"""Limits a connection's first line, which etcd's port multiplexer must see in one read."""
 
 MAX_HEAD_BYTES: Final = (1 << 20) + 4096
 MAX_HEADER_LINES: Final = 30_000
-"""Of a head: what they cost is more than their bytes. etcd reads any number of them."""
+"""Limits the lines of a head, which cost more to parse than their size suggests. etcd has no such
+limit.
+"""
 
 MAX_DISCARDED_BYTES: Final = 256 << 10
-"""Bytes of an unwanted body that are read for the sake of the next request, as in Go."""
+"""As in Go, this much of an unneeded body is discarded to keep the connection usable."""
 
 MAX_CACHED_FIELDS_BYTES: Final = 1024
-"""Bytes: so that the cache of parsed header fields stays below some megabytes."""
+"""Longer header blocks are not cached, which limits the cache to a few megabytes."""
+
+_MAX_LENGTH_DIGITS: Final = 18  # Any such number fits Go's int64.
 
 _HEAD_END = re.compile(rb"\n\r?\n")
 _TOKEN = re.compile(rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _VERSION = re.compile(rb"HTTP/([0-9])\.([0-9])")
-_BAD_VALUE = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f]")
+_BAD_VALUE = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f]")  # Control characters other than tab.
 _HOST = re.compile(rb"[A-Za-z0-9!$%&'()*+,.:;=\[\]_~-]{0,4096}")
 
 
 class BadRequest(Exception):
-    """Answer with the parser's own error and close; the body is the status line unless given."""
+    """Makes the connection send an error and close. The body defaults to the status line."""
 
     def __init__(self, status_line: str, body: str | None = None) -> None:
         super().__init__(status_line)
         self._body = status_line if body is None else body
 
     def to_bytes(self) -> bytes:
-        """The whole answer, as Go writes it: without Date, length and CORS headers."""
+        """Returns the response as Go writes it, without Date, Content-Length or CORS headers."""
         return (
             f"HTTP/1.1 {self}\r\nContent-Type: text/plain; charset=utf-8\r\n"
             f"Connection: close\r\n\r\n{self._body}"
@@ -48,33 +52,32 @@ class BadRequest(Exception):
 
 
 class Hangup(BadRequest):
-    """Close the connection without a word."""
+    """Makes the connection close without sending anything."""
 
     def __init__(self) -> None:
         super().__init__("")
 
     def to_bytes(self) -> bytes:
-        """Nothing."""
+        """Returns no bytes."""
         return b""
 
 
 class Fields(msgspec.Struct, frozen=True):
-    """The header fields of a request.
-
-    `headers` has the first value of each name, in lower case, and is not to be changed. `length`
-    is that of the body, None if it is chunked. `keep_alive` is what the client wants. Then come
-    those that every request is asked for; `block` is all as it was sent. Values may hold passwords,
-    and are not shown.
-    """
+    """Holds the header fields of a request. `repr` omits the values, which may hold passwords."""
 
     headers: Mapping[bytes, bytes]
+    """Maps each lower-case name to its first value. It is shared and must not be modified."""
     length: int | None
+    """The length of the body, or None if the body is chunked."""
     keep_alive: bool
+    """True if further requests may follow on the connection."""
     expectation: bytes
+    """This and the next three are copies of headers that every request needs."""
     content_type: bytes
     authorization: bytes
     origin: bytes
     block: bytes = b""
+    """Holds the header lines exactly as they were sent."""
 
     def __repr__(self) -> str:
         return f"Fields({sorted(self.headers)!r})"
@@ -83,37 +86,36 @@ class Fields(msgspec.Struct, frozen=True):
         return [("headers", sorted(self.headers))]
 
     def get(self, name: bytes) -> bytes:
-        """The field's value, empty if there is none."""
+        """Returns the value of the header `name`, or an empty string if it is absent."""
         return self.headers.get(name, b"")
 
 
 class Head(msgspec.Struct):
-    """A request without its body; `minor` is 0 for HTTP/1.0.
-
-    It is `usual` if it is of HTTP/1.1, keeps its connection, is no HEAD and expects nothing.
-    """
+    """Holds the request line and the headers. `minor` is 0 for HTTP/1.0 and 1 for HTTP/1.1."""
 
     method: bytes
     target: bytes
     minor: int
     fields: Fields
     is_simple: bool = False
+    """True if the fast path applies: HTTP/1.1 with keep-alive, not HEAD, and no Expect header."""
 
     @property
     def expects_continue(self) -> bool:
-        """Whether the client waits for a 100 before it sends the body."""
+        """True if the client waits for "100 Continue" before it sends the body."""
         fields = self.fields
         return self.minor > 0 and fields.length != 0 and fields.expectation == b"100-continue"
 
 
 def find_head_end(buffer: bytearray, start: int, *, first: bool) -> int:
-    """Where the head in `buffer` ends, 0 if it is not all there. Raises BadRequest, Hangup.
+    """Returns the offset after the head in `buffer`, or 0 if the head is incomplete.
 
-    Up to `start` it has been looked at before. The `first` head of a connection has to have a short
-    and sound first line.
+    An earlier call has searched the bytes before `start`. The `first` head of a connection must
+    begin with a short, well-formed request line. Raises BadRequest or Hangup.
     """
     if first:
         _check_first_line(buffer)
+    # The blank line may have begun in the last two bytes that were searched before.
     match = _HEAD_END.search(buffer, max(0, start - 2))
     end = match.end() if match else 0
     if (end or len(buffer)) > MAX_HEAD_BYTES:
@@ -122,6 +124,7 @@ def find_head_end(buffer: bytearray, start: int, *, first: bool) -> int:
 
 
 def _check_first_line(buffer: bytearray) -> None:
+    """Raises Hangup unless the line looks like HTTP/1, as etcd's port multiplexer requires."""
     end = buffer.find(b"\n", 0, MAX_FIRST_LINE_BYTES)
     if end < 0:
         if len(buffer) >= MAX_FIRST_LINE_BYTES:
@@ -134,22 +137,22 @@ def _check_first_line(buffer: bytearray) -> None:
 
 
 def parse_head(text: bytes) -> Head:
-    """The head whose bytes, the blank line included, are `text`. Raises BadRequest."""
+    """Parses a head, which must include the final blank line. Raises BadRequest."""
     line, _, block = text.partition(b"\n")
     if line == b"PRI * HTTP/2.0\r" and block == b"\r\n":
-        # Go leaves it to its handlers to go over to HTTP/2, and etcd's do not.
+        # Go passes the HTTP/2 preface to the handler as a request, and etcd does not upgrade.
         return Head(b"PRI", b"*", 1, Fields({}, 0, False, b"", b"", b"", b""))
-    method, target, minor = _request_line(line)
-    # A client sends the same fields again and again, so that most have been parsed before.
+    method, target, minor = _parse_request_line(line)
+    # Clients repeat the same headers, so most blocks are found in the cache.
     parse = _parse_fields_cached if len(block) <= MAX_CACHED_FIELDS_BYTES else _parse_fields
     fields = parse(block, minor)
-    usual = minor == 1 and fields.keep_alive and method != b"HEAD" and not fields.expectation
-    return Head(method, target, minor, fields, usual)
+    is_simple = minor == 1 and fields.keep_alive and method != b"HEAD" and not fields.expectation
+    return Head(method, target, minor, fields, is_simple)
 
 
 def all_fields(fields: Fields) -> Iterable[tuple[bytes, bytes]]:
-    """Names and values as they were sent, repeated ones too."""
-    for line in _lines(fields.block):
+    """Yields every header's name and value as sent, including repeated headers."""
+    for line in _unfold_lines(fields.block):
         name, _, value = line.partition(b":")
         if name:
             yield name, value.strip(b" \t")
@@ -159,7 +162,7 @@ def _parse_fields(block: bytes, minor: int) -> Fields:
     if block.count(b"\n") > MAX_HEADER_LINES:
         raise BadRequest("431 Request Header Fields Too Large")
     headers: dict[bytes, bytes] = {}
-    for line in _lines(block):
+    for line in _unfold_lines(block):
         name, colon, value = line.partition(b":")
         if not colon:
             raise BadRequest("400 Bad Request")
@@ -170,8 +173,8 @@ def _parse_fields(block: bytes, minor: int) -> Fields:
         value = value.strip(b" \t")
         name = name.lower()
         if _BAD_VALUE.search(value):
-            what = "malformed Host header" if name == b"host" else "invalid header value"
-            raise BadRequest(f"400 Bad Request: {what}")
+            reason = "malformed Host header" if name == b"host" else "invalid header value"
+            raise BadRequest(f"400 Bad Request: {reason}")
         if name in headers:
             _check_repeated(name, value, headers[name])
         else:
@@ -193,10 +196,11 @@ _parse_fields_cached = lru_cache(maxsize=1024)(_parse_fields)
 
 
 def _keep_alive(headers: dict[bytes, bytes], minor: int) -> bool:
-    """Whether further requests are read: not where others may see another end of this one.
+    """Returns whether further requests may be read from the connection.
 
-    RFC 9112 6.1 has the connection end after both Transfer-Encoding and a length, and after
-    Transfer-Encoding in HTTP/1.0; Go reads on.
+    They may not if a proxy could disagree about where this request ends. RFC 9112 6.1 requires
+    closing after a request with both Transfer-Encoding and Content-Length, and after
+    Transfer-Encoding in HTTP/1.0. Go continues reading in both cases.
     """
     if b"transfer-encoding" in headers and (minor == 0 or b"content-length" in headers):
         return False
@@ -204,7 +208,8 @@ def _keep_alive(headers: dict[bytes, bytes], minor: int) -> bool:
     return b"close" not in tokens if minor > 0 else b"keep-alive" in tokens
 
 
-def _request_line(line: bytes) -> tuple[bytes, bytes, int]:
+def _parse_request_line(line: bytes) -> tuple[bytes, bytes, int]:
+    """Returns the method, the target and the minor version. Raises BadRequest."""
     parts = line.rstrip(b"\r").split(b" ", 2)
     if len(parts) != 3 or not _TOKEN.fullmatch(parts[0]):
         raise BadRequest("400 Bad Request")
@@ -218,8 +223,9 @@ def _request_line(line: bytes) -> tuple[bytes, bytes, int]:
     return parts[0], parts[1], int(version.group(2))
 
 
-def _lines(block: bytes) -> list[bytes]:
-    """Header lines with their continuation lines joined to them."""
+def _unfold_lines(block: bytes) -> list[bytes]:
+    """Splits `block` into header lines, joining continuation lines to the line before."""
+    # The blank line that ends the head leaves two empty items.
     lines = block.replace(b"\r\n", b"\n").split(b"\n")[:-2]
     if not any(line[:1] in (b" ", b"\t") for line in lines):
         return lines
@@ -235,7 +241,7 @@ def _lines(block: bytes) -> list[bytes]:
 
 
 def _check_repeated(name: bytes, value: bytes, first: bytes) -> None:
-    """Headers that decide about the request's borders or its host must not contradict."""
+    """Rejects a repeated header that makes the host or the end of the request ambiguous."""
     if name == b"host" or (name == b"content-length" and value != first):
         raise BadRequest("400 Bad Request")
     if name == b"transfer-encoding":
@@ -256,6 +262,7 @@ def _unsupported_coding() -> BadRequest:
 
 
 def _body_length(headers: dict[bytes, bytes], minor: int) -> int | None:
+    """Returns the length of the body, or None if it is chunked. Raises BadRequest."""
     coding = headers.get(b"transfer-encoding")
     if coding is not None and minor > 0:
         if coding.lower() != b"chunked":
@@ -264,6 +271,6 @@ def _body_length(headers: dict[bytes, bytes], minor: int) -> int | None:
     length = headers.get(b"content-length")
     if not length:
         return 0
-    if not length.isdigit() or len(length) > 18:
+    if not length.isdigit() or len(length) > _MAX_LENGTH_DIGITS:
         raise BadRequest("400 Bad Request")
     return int(length)

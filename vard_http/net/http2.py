@@ -1,23 +1,23 @@
-"""The server's side of an HTTP/2 connection, without I/O (RFC 9113).
+"""Implements the server side of an HTTP/2 connection, without I/O (RFC 9113).
 
-`receive` takes what the client sent and tells what it means; answers go into `output`, which also
-has the bytes to write. After Http2Error the output ends with a GOAWAY, and the connection is to be
-closed.
+`Connection.receive` parses the client's bytes into events. The caller puts responses into
+`Connection.output` and takes the bytes to write from there. After an Http2Error the output ends
+with a GOAWAY frame, and the caller must close the connection.
 
-A stream is in one of these states; ids only rise, so no other state has to be remembered:
+Stream ids only increase, so the state of a stream follows from its id and `output.streams`:
 
-| state       | is when                       | the client may send  | the server may send |
-| ----------- | ----------------------------- | -------------------- | ------------------- |
-| idle        | its id is higher than any yet | HEADERS              | nothing             |
-| open        | it is in `output.streams`     | DATA, trailers, RST  | HEADERS, DATA, RST  |
-| half closed | so, and `ended`               | RST, WINDOW_UPDATE   | HEADERS, DATA, RST  |
-| closed      | any other                     | what was under way:  | nothing             |
-|             |                               | counted, and dropped |                     |
+| state       | condition                        | the client may send  | the server may send |
+| ----------- | -------------------------------- | -------------------- | ------------------- |
+| idle        | its id exceeds all earlier ids   | HEADERS              | nothing             |
+| open        | it is in `output.streams`        | DATA, trailers, RST  | HEADERS, DATA, RST  |
+| half closed | the same, and it has `ended`     | RST, WINDOW_UPDATE   | HEADERS, DATA, RST  |
+| closed      | anything else                    | frames in flight,    | nothing             |
+|             |                                  | counted and dropped  |                     |
 
-What a client can make the server hold: a header block of `MAX_HEADER_BLOCK_BYTES` bytes in at most
-`MAX_CONTINUATIONS` frames, `MAX_STREAMS` streams, and per stream what its window allows. Answers
-wait while the client's windows are closed; whoever makes them looks at `output.unsent`. Who opens
-streams only to reset them, or changes the windows of all streams again and again, is sent away.
+A client can make the server buffer one header block (MAX_HEADER_BLOCK_BYTES in MAX_CONTINUATIONS
+frames), MAX_STREAMS streams, and a window of data per stream. Responses are queued while the
+client's windows are closed, so their producers must watch `output.unsent_bytes`. A client that
+opens streams only to reset them, or keeps changing the initial window, is disconnected.
 """
 
 import struct
@@ -37,34 +37,41 @@ MAX_STREAMS: Final = 10_000
 MAX_HEADER_BLOCK_BYTES: Final = 64 << 10
 MAX_CONTINUATIONS: Final = 8
 MAX_RESETS: Final = 1000
-"""By how many more requests may be reset than answered."""
+"""Resets may outnumber completed responses by this much, which limits "rapid reset" attacks."""
 
 MAX_WINDOW_CHANGES: Final = 100
-"""How often the initial window may change, which concerns all streams."""
+"""Limits the changes of the initial window size, because each one visits every stream."""
 
 _FRAME_HEADER: Final = struct.Struct(">BHHI")
-"""Of a frame: its length in two parts, type and flags together, its stream."""
+"""Unpacks the length's high byte, its low two bytes, the type and flags, and the stream id."""
 
 _COMPLETE_HEADERS_FRAME: Final = HEADERS << 8 | END_HEADERS
 _FINAL_DATA_FRAME: Final = DATA << 8 | END_STREAM
-"""Most requests are these two frames."""
+"""Most requests consist of these two frames. The type and the flags are compared in one step."""
 
 _FRAME_HEADER_BYTES: Final = _FRAME_HEADER.size
+_STREAM_ID_MASK: Final = 0x7FFFFFFF  # The highest bit is reserved.
+_PRIORITY_BYTES: Final = 5
+_SETTING_BYTES: Final = 6
+_PING_BYTES: Final = 8
+_RST_STREAM_BYTES: Final = 4
+_WINDOW_UPDATE_BYTES: Final = 4
 _MAX_WINDOW_BYTES: Final = (1 << 31) - 1
 _WINDOW_UPDATE_THRESHOLD_BYTES: Final = http2_frames.DEFAULT_WINDOW_BYTES // 2
 _VALID_MAX_FRAME_SIZES: Final = range(MAX_FRAME_BYTES, 1 << 24)
-"""Of the largest frame, as the client may set it."""
+"""A client may set SETTINGS_MAX_FRAME_SIZE to these values."""
 
 
 class Http2Error(Exception):
-    """The connection is over."""
+    """Reports a connection error. The GOAWAY frame for it is already in the output."""
 
 
 class RequestReceived(msgspec.Struct, gc=False):
-    """A request begins.
+    """Reports the headers of a new request.
 
-    `apart` is the value of the field that is told apart from the head. `body` is all of the body if
-    it came together with the head: then nothing follows.
+    `varying_value` is the value of the connection's `varying_field`, which is blank in `head`. If
+    the whole body arrived with the headers, it is in `body`, and no DataReceived or StreamEnded
+    follows.
     """
 
     stream: Stream
@@ -74,26 +81,26 @@ class RequestReceived(msgspec.Struct, gc=False):
 
 
 class DataReceived(NamedTuple):
-    """A part of a request's body."""
+    """Reports a part of a request's body."""
 
     stream: Stream
     data: bytes
 
 
 class StreamEnded(NamedTuple):
-    """A request is complete."""
+    """Reports that the client has sent the whole request."""
 
     stream: Stream
 
 
 class StreamReset(NamedTuple):
-    """The client wants no answer any more."""
+    """Reports that the stream was reset, so that no response is needed."""
 
     stream: Stream
 
 
 class StreamDrained(NamedTuple):
-    """Nothing waits any more for the client to take it."""
+    """Reports that flow control has let all queued data of the stream through."""
 
     stream: Stream
 
@@ -102,7 +109,7 @@ Event = RequestReceived | DataReceived | StreamEnded | StreamReset | StreamDrain
 
 
 class _PartialBlock(NamedTuple):
-    """A block of headers that goes on in CONTINUATION frames."""
+    """Collects a header block that continues in CONTINUATION frames."""
 
     stream: int
     flags: int
@@ -110,7 +117,7 @@ class _PartialBlock(NamedTuple):
 
 
 class Connection:
-    """One client's connection."""
+    """Tracks the streams and the flow control of one client's HTTP/2 connection."""
 
     def __init__(
         self,
@@ -118,11 +125,13 @@ class Connection:
         varying_field: bytes = b"",
         read: http2_frames.ReadHead = http2_frames.read_head,
     ) -> None:
-        """`common_fields` are the headers and trailers of most answers; the rest is for
-        `frames.Heads`."""
+        """`common_fields` holds the headers and the trailers of most responses.
+
+        `varying_field` and `read` are passed to `http2_frames.HeadCache`.
+        """
         self.output = Output(*common_fields)
         self.pings = 0
-        """PINGs received."""
+        """Counts the PING frames received."""
         self._buffer = b""
         self._preface_received = False
         self._last_stream = 0
@@ -130,18 +139,18 @@ class Connection:
         self._initial_window = http2_frames.DEFAULT_WINDOW_BYTES
         self._window_changes = 0
         self._received = 0
-        """Bytes of all streams since the client last got leave to send more."""
+        """Counts the DATA bytes received since the connection's last WINDOW_UPDATE."""
         self._heads = http2_frames.HeadCache(MAX_HEADER_BLOCK_BYTES, varying_field, read)
         self._block: _PartialBlock | None = None
         self._events: list[Event] = []
         self._awaiting_body: dict[int, RequestReceived] = {}
-        """By stream: those of `_events` without any of their body."""
+        """Maps stream ids to the events of this `receive` call that can still get a `body`."""
         streams = struct.pack(">HI", http2_frames.MAX_CONCURRENT_STREAMS, MAX_STREAMS)
         block = struct.pack(">HI", http2_frames.MAX_HEADER_LIST_SIZE, MAX_HEADER_BLOCK_BYTES)
         self.output.add(http2_frames.SETTINGS, 0, 0, streams + block)
 
     def receive(self, data: bytes) -> list[Event]:
-        """Take in what the client sent. Raises Http2Error."""
+        """Parses bytes from the client and returns the resulting events. Raises Http2Error."""
         if self._buffer:
             data = self._buffer + data
         position = 0
@@ -153,61 +162,71 @@ class Connection:
                 return []
             self._preface_received = True
             position = len(PREFACE)
-        size, unpack, opened = len(data), _FRAME_HEADER.unpack_from, self._awaiting_body
+        size = len(data)
+        unpack = _FRAME_HEADER.unpack_from
+        awaiting_body = self._awaiting_body
         while (start := position + _FRAME_HEADER_BYTES) <= size:
-            huge, length, kind, number = unpack(data, position)
-            if huge or length > MAX_FRAME_BYTES:
-                raise self._fail(http2_frames.FRAME_SIZE_ERROR, "too large a frame")
-            if (end := start + length) > size:
-                break
+            # `kind` has the frame's type in its high byte and the flags in its low byte.
+            length_high, length, kind, stream_id = unpack(data, position)
+            if length_high or length > MAX_FRAME_BYTES:
+                raise self._fail(http2_frames.FRAME_SIZE_ERROR, "frame too large")
+            end = start + length
+            if end > size:
+                break  # The rest of the frame has not arrived.
             position = end
             if self._block is not None and kind >> 8 != http2_frames.CONTINUATION:
-                raise self._fail(http2_frames.PROTOCOL_ERROR, "a header block was interrupted")
+                raise self._fail(http2_frames.PROTOCOL_ERROR, "header block interrupted")
             if kind == _COMPLETE_HEADERS_FRAME:
-                self._on_block(END_HEADERS, number & 0x7FFFFFFF, data[start:end])
-            elif kind == _FINAL_DATA_FRAME and (request := opened.pop(number, None)) is not None:
+                self._on_block(END_HEADERS, stream_id & _STREAM_ID_MASK, data[start:end])
+            elif (
+                kind == _FINAL_DATA_FRAME
+                and (request := awaiting_body.pop(stream_id, None)) is not None
+            ):
+                # Fast path: the whole body came with the headers, so one event is enough.
                 request.body = data[start:end]
                 request.stream.ended = True
                 self._received += length
             elif (handle := _HANDLERS.get(kind >> 8)) is not None:
-                handle(self, kind & 0xFF, number & 0x7FFFFFFF, data[start:end])
+                handle(self, kind & 0xFF, stream_id & _STREAM_ID_MASK, data[start:end])
         self._buffer = data[position:]
         if self._received >= _WINDOW_UPDATE_THRESHOLD_BYTES:
             self.output.add(http2_frames.WINDOW_UPDATE, 0, 0, self._received.to_bytes(4, "big"))
             self._received = 0
-        events, self._events = self._events, []
-        opened.clear()
+        events = self._events
+        self._events = []
+        awaiting_body.clear()
         return events
 
     def go_away(self, code: int, reason: str) -> None:
-        """Tell the client to open no more streams here, and why."""
+        """Sends a GOAWAY frame, which tells the client to open no more streams."""
         payload = struct.pack(">II", self._last_stream, code) + reason.encode()
         self.output.add(http2_frames.GOAWAY, 0, 0, payload)
 
     def unthrottle(self, stream: Stream) -> None:
-        """Let the client send on a stream that was `throttled`."""
+        """Resumes sending WINDOW_UPDATE frames for a stream that was `throttled`."""
         stream.throttled = False
         if not stream.ended and stream.id in self.output.streams:
             self._send_window_update(stream)
 
     def _fail(self, code: int, reason: str) -> Http2Error:
+        """Sends a GOAWAY frame and returns the exception for the caller to raise."""
         self.go_away(code, reason)
         return Http2Error(reason)
 
     def _abort(self, stream: Stream, code: int) -> None:
-        """End a stream for the client's mistake, which counts as if it had done so itself."""
+        """Resets a stream after a client's error. This counts as a reset by the client."""
         self._count_reset(stream)
         self.output.reset(stream, code)
         self._events.append(StreamReset(stream))
 
-    # Frames by their type; `number` is that of the stream.
+    # The following methods handle one frame type each.
 
-    def _on_data(self, flags: int, number: int, payload: bytes) -> None:
+    def _on_data(self, flags: int, stream_id: int, payload: bytes) -> None:
         self._received += len(payload)
-        stream = self.output.streams.get(number)
+        stream = self.output.streams.get(stream_id)
         if stream is None:
-            if number > self._last_stream or not number:
-                raise self._fail(http2_frames.PROTOCOL_ERROR, "data on an idle stream")
+            if stream_id > self._last_stream or not stream_id:
+                raise self._fail(http2_frames.PROTOCOL_ERROR, "DATA on an idle stream")
             return
         stream.received += len(payload)
         if stream.ended:
@@ -215,7 +234,7 @@ class Connection:
             return
         if flags & http2_frames.PADDED:
             payload = self._strip_padding(payload)
-        self._awaiting_body.pop(number, None)
+        self._awaiting_body.pop(stream_id, None)
         stream.ended = bool(flags & END_STREAM)
         if payload:
             self._events.append(DataReceived(stream, payload))
@@ -234,64 +253,69 @@ class Connection:
             stream.received = 0
 
     def _strip_padding(self, payload: bytes) -> bytes:
+        """Removes the first byte, which gives the length of the padding, and the padding."""
         if not payload or payload[0] >= len(payload):
             raise self._fail(http2_frames.PROTOCOL_ERROR, "more padding than payload")
         return payload[1 : len(payload) - payload[0]]
 
-    def _on_headers(self, flags: int, number: int, payload: bytes) -> None:
+    def _on_headers(self, flags: int, stream_id: int, payload: bytes) -> None:
         if flags & http2_frames.PADDED:
             payload = self._strip_padding(payload)
-        if flags & http2_frames.WITH_PRIORITY:  # which is not heeded
-            if len(payload) < 5:
-                raise self._fail(http2_frames.FRAME_SIZE_ERROR, "headers without their priority")
-            payload = payload[5:]
+        if flags & http2_frames.WITH_PRIORITY:  # Priorities are ignored.
+            if len(payload) < _PRIORITY_BYTES:
+                raise self._fail(http2_frames.FRAME_SIZE_ERROR, "HEADERS too short for a priority")
+            payload = payload[_PRIORITY_BYTES:]
         if flags & END_HEADERS:
-            self._on_block(flags, number, payload)
+            self._on_block(flags, stream_id, payload)
         else:
-            self._block = _PartialBlock(number, flags, [payload])
+            self._block = _PartialBlock(stream_id, flags, [payload])
 
-    def _on_continuation(self, flags: int, number: int, payload: bytes) -> None:
+    def _on_continuation(self, flags: int, stream_id: int, payload: bytes) -> None:
         block = self._block
-        if block is None or block.stream != number:
-            raise self._fail(http2_frames.PROTOCOL_ERROR, "a header block without beginning")
+        if block is None or block.stream != stream_id:
+            raise self._fail(http2_frames.PROTOCOL_ERROR, "unexpected CONTINUATION")
         block.parts.append(payload)
         if (
             len(block.parts) > MAX_CONTINUATIONS
             or sum(map(len, block.parts)) > MAX_HEADER_BLOCK_BYTES
         ):
-            raise self._fail(http2_frames.ENHANCE_YOUR_CALM, "too large a header block")
+            raise self._fail(http2_frames.ENHANCE_YOUR_CALM, "header block too large")
         if flags & END_HEADERS:
             self._block = None
-            self._on_block(block.flags, number, b"".join(block.parts))
+            self._on_block(block.flags, stream_id, b"".join(block.parts))
 
-    def _on_block(self, flags: int, number: int, block: bytes) -> None:
-        """A whole block of headers: a new request, or trailers, which say nothing here."""
+    def _on_block(self, flags: int, stream_id: int, block: bytes) -> None:
+        """Handles a complete header block: a new request, or trailers, whose fields are ignored."""
         try:
-            head, apart = self._heads[block]
+            head, varying_value = self._heads[block]
         except HpackError as error:
             raise self._fail(http2_frames.COMPRESSION_ERROR, str(error)) from error
-        if not number & 1:
-            raise self._fail(http2_frames.PROTOCOL_ERROR, "a stream with a server's number")
+        # Even ids are reserved for streams that the server opens.
+        if not stream_id & 1:
+            raise self._fail(http2_frames.PROTOCOL_ERROR, "even stream id")
         streams = self.output.streams
-        if number > self._last_stream:
-            self._last_stream = number
-            stream = streams[number] = Stream(number, self._initial_window)
+        if stream_id > self._last_stream:
+            self._last_stream = stream_id
+            stream = streams[stream_id] = Stream(stream_id, self._initial_window)
             if head is None or not head.path:
                 self.output.reset(stream, http2_frames.PROTOCOL_ERROR)
                 return
             if len(streams) > MAX_STREAMS:
                 self.output.reset(stream, http2_frames.REFUSED_STREAM)
                 return
-            opened = RequestReceived(stream, head, apart)
-            self._events.append(opened)
+            request = RequestReceived(stream, head, varying_value)
+            self._events.append(request)
             if not flags & END_STREAM:
-                self._awaiting_body[number] = opened
+                self._awaiting_body[stream_id] = request
                 return
-        elif number not in streams:
-            return
-        elif (stream := streams[number]).ended or not flags & END_STREAM:
-            self._abort(stream, http2_frames.PROTOCOL_ERROR)
-            return
+        elif stream_id not in streams:
+            return  # The block was in flight when the stream was closed.
+        else:
+            stream = streams[stream_id]
+            # A second block must be trailers, which end a stream that is still open.
+            if stream.ended or not flags & END_STREAM:
+                self._abort(stream, http2_frames.PROTOCOL_ERROR)
+                return
         stream.ended = True
         self._events.append(StreamEnded(stream))
 
@@ -301,18 +325,18 @@ class Connection:
             if self._resets - self.output.completed_responses > MAX_RESETS:
                 raise self._fail(http2_frames.ENHANCE_YOUR_CALM, "too many resets")
 
-    def _on_reset(self, _: int, number: int, payload: bytes) -> None:
-        if len(payload) != 4:
-            raise self._fail(http2_frames.FRAME_SIZE_ERROR, "a reset of another size")
-        if number > self._last_stream or not number:
-            raise self._fail(http2_frames.PROTOCOL_ERROR, "a reset of an idle stream")
-        if (stream := self.output.streams.get(number)) is not None:
+    def _on_reset(self, _: int, stream_id: int, payload: bytes) -> None:
+        if len(payload) != _RST_STREAM_BYTES:
+            raise self._fail(http2_frames.FRAME_SIZE_ERROR, "RST_STREAM of the wrong size")
+        if stream_id > self._last_stream or not stream_id:
+            raise self._fail(http2_frames.PROTOCOL_ERROR, "RST_STREAM on an idle stream")
+        if (stream := self.output.streams.get(stream_id)) is not None:
             self._count_reset(stream)
             self.output.close(stream)
             self._events.append(StreamReset(stream))
 
-    def _on_settings(self, flags: int, number: int, payload: bytes) -> None:
-        if number or len(payload) % 6 or (flags & http2_frames.ACK and payload):
+    def _on_settings(self, flags: int, stream_id: int, payload: bytes) -> None:
+        if stream_id or len(payload) % _SETTING_BYTES or (flags & http2_frames.ACK and payload):
             raise self._fail(http2_frames.FRAME_SIZE_ERROR, "malformed settings")
         if flags & http2_frames.ACK:
             return
@@ -322,7 +346,7 @@ class Connection:
             or changed.get(http2_frames.MAX_FRAME_SIZE, MAX_FRAME_BYTES)
             not in _VALID_MAX_FRAME_SIZES
         ):
-            raise self._fail(http2_frames.PROTOCOL_ERROR, "a setting out of range")
+            raise self._fail(http2_frames.PROTOCOL_ERROR, "setting out of range")
         if http2_frames.HEADER_TABLE_SIZE in changed:
             self.output.limit_table(changed[http2_frames.HEADER_TABLE_SIZE])
         if http2_frames.INITIAL_WINDOW_SIZE in changed:
@@ -330,10 +354,12 @@ class Connection:
         self.output.add(http2_frames.SETTINGS, http2_frames.ACK, 0, b"")
 
     def _change_windows(self, size: int) -> None:
-        """A new initial window counts for open streams too."""
+        """Applies a new initial window size, which also changes the windows of open streams."""
         self._window_changes += 1
         if size > _MAX_WINDOW_BYTES or self._window_changes > MAX_WINDOW_CHANGES:
-            raise self._fail(http2_frames.FLOW_CONTROL_ERROR, "too large a window, or too many")
+            raise self._fail(
+                http2_frames.FLOW_CONTROL_ERROR, "window too large or changed too often"
+            )
         change = size - self._initial_window
         self._initial_window = size
         for stream in list(self.output.streams.values()):
@@ -345,45 +371,45 @@ class Connection:
         if stream.queue and before <= 0 < stream.window and self.output.flush_stream(stream):
             self._events.append(StreamDrained(stream))
 
-    def _on_ping(self, flags: int, number: int, payload: bytes) -> None:
-        if number or len(payload) != 8:
+    def _on_ping(self, flags: int, stream_id: int, payload: bytes) -> None:
+        if stream_id or len(payload) != _PING_BYTES:
             raise self._fail(http2_frames.FRAME_SIZE_ERROR, "malformed ping")
         if not flags & http2_frames.ACK:
             self.pings += 1
             self.output.pong(payload)
 
-    def _on_window_update(self, _: int, number: int, payload: bytes) -> None:
-        if len(payload) != 4:
-            raise self._fail(http2_frames.FRAME_SIZE_ERROR, "a window update of another size")
+    def _on_window_update(self, _: int, stream_id: int, payload: bytes) -> None:
+        if len(payload) != _WINDOW_UPDATE_BYTES:
+            raise self._fail(http2_frames.FRAME_SIZE_ERROR, "WINDOW_UPDATE of the wrong size")
         credit = int.from_bytes(payload, "big") & _MAX_WINDOW_BYTES
         if not credit:
-            raise self._fail(http2_frames.PROTOCOL_ERROR, "a window update of nothing")
-        if not number:
+            raise self._fail(http2_frames.PROTOCOL_ERROR, "WINDOW_UPDATE of zero")
+        if not stream_id:
             if self.output.window + credit > _MAX_WINDOW_BYTES:
-                raise self._fail(http2_frames.FLOW_CONTROL_ERROR, "a window out of range")
-            if released := self.output.grow_window(credit):
-                self._events += map(StreamDrained, released)
+                raise self._fail(http2_frames.FLOW_CONTROL_ERROR, "window too large")
+            if drained := self.output.grow_window(credit):
+                self._events += map(StreamDrained, drained)
             return
-        if number > self._last_stream:
-            raise self._fail(http2_frames.PROTOCOL_ERROR, "a window update of an idle stream")
-        if (stream := self.output.streams.get(number)) is not None:
+        if stream_id > self._last_stream:
+            raise self._fail(http2_frames.PROTOCOL_ERROR, "WINDOW_UPDATE on an idle stream")
+        if (stream := self.output.streams.get(stream_id)) is not None:
             if stream.window + credit > _MAX_WINDOW_BYTES:
                 self._abort(stream, http2_frames.FLOW_CONTROL_ERROR)
             else:
                 self._grow_stream_window(stream, credit)
 
     def _on_push_promise(self, _: int, __: int, ___: bytes) -> None:
-        raise self._fail(http2_frames.PROTOCOL_ERROR, "a client cannot push")
+        raise self._fail(http2_frames.PROTOCOL_ERROR, "PUSH_PROMISE from a client")
 
-    def _on_priority(self, _: int, number: int, payload: bytes) -> None:
-        """It is not heeded."""
-        if not number or len(payload) != 5:
-            raise self._fail(http2_frames.PROTOCOL_ERROR, "a malformed priority")
+    def _on_priority(self, _: int, stream_id: int, payload: bytes) -> None:
+        """Validates a PRIORITY frame and ignores it."""
+        if not stream_id or len(payload) != _PRIORITY_BYTES:
+            raise self._fail(http2_frames.PROTOCOL_ERROR, "malformed PRIORITY")
 
-    def _on_go_away(self, _: int, number: int, __: bytes) -> None:
-        """The client closes the connection by itself."""
-        if number:
-            raise self._fail(http2_frames.PROTOCOL_ERROR, "a malformed goodbye")
+    def _on_go_away(self, _: int, stream_id: int, __: bytes) -> None:
+        """Validates a GOAWAY frame. The client will close the connection itself."""
+        if stream_id:
+            raise self._fail(http2_frames.PROTOCOL_ERROR, "malformed GOAWAY")
 
 
 _HANDLERS: Final[dict[int, Callable[[Connection, int, int, bytes], None]]] = {
@@ -398,4 +424,4 @@ _HANDLERS: Final[dict[int, Callable[[Connection, int, int, bytes], None]]] = {
     http2_frames.WINDOW_UPDATE: Connection._on_window_update,
     http2_frames.CONTINUATION: Connection._on_continuation,
 }
-"""Frames of other types say nothing that matters here."""
+"""Maps frame types to their handlers. Frames of other types are ignored."""

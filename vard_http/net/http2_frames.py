@@ -1,4 +1,4 @@
-"""HTTP/2's frames, and the head of a request in them (RFC 9113 6 to 8)."""
+"""Defines HTTP/2's frame format and builds request heads from header blocks (RFC 9113 6 to 8)."""
 
 import struct
 from collections.abc import Callable, Sequence
@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from vard_http.net.hpack import Decoder, Field
 
-# Types of frames, and their flags.
+# Frame types, followed by frame flags.
 DATA: Final = 0
 HEADERS: Final = 1
 PRIORITY: Final = 2
@@ -45,34 +45,36 @@ COMPRESSION_ERROR: Final = 9
 ENHANCE_YOUR_CALM: Final = 11
 
 MAX_FRAME_BYTES: Final = 16_384
-"""The largest payload of a frame that every side takes."""
+"""Every endpoint must accept a frame payload of this size."""
 
 DEFAULT_WINDOW_BYTES: Final = 65_535
-"""What may be sent of a stream, and of all together, before the receiver gives leave for more."""
+"""The flow-control windows of a connection and of each stream start at this size."""
 
 FRAME_HEADER: Final = struct.Struct(">IBI")
-"""Length (3 bytes) and type, flags, stream."""
+"""Packs the length (3 bytes) with the type (1 byte), then the flags, then the stream id."""
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes | memoryview) -> bytes:
+    """Returns a frame of type `kind` as bytes."""
     return FRAME_HEADER.pack(len(payload) << 8 | kind, flags, stream) + payload
 
 
 _MAX_CACHED_BLOCK_BYTES: Final = 512
 _MAX_CACHED_BLOCKS: Final = 32
-_MAX_CACHED_FIELDS: Final = 20  # one byte of a block can stand for a whole field
+_MAX_CACHED_FIELDS: Final = 20  # One byte of a block can expand to a whole field.
 
-_PSEUDO: Final = frozenset({b":method", b":path", b":scheme", b":authority"})
-_FORBIDDEN: Final = frozenset(
+_PSEUDO_HEADERS: Final = frozenset({b":method", b":path", b":scheme", b":authority"})
+_CONNECTION_HEADERS: Final = frozenset(
     {b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"}
 )
 
 
 @dataclass(slots=True, eq=False, repr=False)
 class Http2Head:
-    """A request's head; `fields` are those without a colon.
+    """Holds the headers of a request. `fields` lists all but the pseudo-headers.
 
-    Requests with the same block share one. `meaning` is for whoever reads it, and is kept with it.
+    Requests with the same header block share one instance. The consumer may cache its routing
+    decision in `route`.
     """
 
     method: bytes
@@ -83,57 +85,62 @@ class Http2Head:
 
 
 def read_head(fields: Sequence[Field]) -> Http2Head | None:
-    """The request that a decoded block begins; None if it is malformed (RFC 9113 8.2, 8.3)."""
+    """Builds a head from decoded fields. Returns None if they are malformed (RFC 9113 8.2, 8.3)."""
     pseudo: dict[bytes, bytes] = {}
-    rest: list[Field] = []
+    regular: list[Field] = []
     for name, value in fields:
         if name[:1] == b":":
-            if rest or name in pseudo or name not in _PSEUDO:
+            # Pseudo-headers must come first, appear once, and be known.
+            if regular or name in pseudo or name not in _PSEUDO_HEADERS:
                 return None
             pseudo[name] = value
-        elif not name or name != name.lower() or name in _FORBIDDEN:
+        elif not name or name != name.lower() or name in _CONNECTION_HEADERS:
             return None
         else:
-            rest.append((name, value))
-    method, path = pseudo.get(b":method", b""), pseudo.get(b":path", b"")
-    return Http2Head(method, path, pseudo.get(b":authority", b""), rest)
+            regular.append((name, value))
+    method = pseudo.get(b":method", b"")
+    path = pseudo.get(b":path", b"")
+    return Http2Head(method, path, pseudo.get(b":authority", b""), regular)
 
 
 ReadHead = Callable[[tuple[Field, ...]], Http2Head | None]
 
 
 class HeadCache(dict[bytes, tuple[Http2Head | None, bytes | None]]):
-    """A cache from one client's header blocks to (head or None if malformed, value of `apart`).
+    """Maps one client's header blocks to their head and the value of `varying_field`.
 
-    Looking up a new block decodes it, and may raise HpackError. Small ones stay until HPACK's table
-    changes. Blocks that differ only in the field `apart`, such as grpc-timeout, share one head.
+    The head is None if the block is malformed. Looking up a new block decodes it and may raise
+    HpackError. Small blocks are cached until the HPACK table changes. Blocks that differ only in
+    `varying_field`, such as grpc-timeout, share one head.
     """
 
     def __init__(self, max_bytes: int, varying_field: bytes, read: ReadHead) -> None:
-        """`max_bytes` bounds a decoded block; `read` is `read_head`, perhaps with a cache."""
-        self._decoder, self._placeholder, self._read = (
-            Decoder(max_bytes),
-            (varying_field, b""),
-            read,
-        )
+        """`max_bytes` limits a decoded block. `read` is `read_head`, or a cached version of it."""
+        self._decoder = Decoder(max_bytes)
+        self._placeholder = (varying_field, b"")
+        self._read = read
         self._last: tuple[list[Field], Http2Head | None] = [], None
 
     def __missing__(self, block: bytes) -> tuple[Http2Head | None, bytes | None]:
-        before = self._decoder.changes
+        changes_before = self._decoder.changes
         fields = self._decoder.decode(block)
-        apart, at = None, len(fields)
-        while at and apart is None:
-            at -= 1
-            if fields[at][0] == self._placeholder[0]:
-                apart, fields[at] = fields[at][1], self._placeholder
-        small = len(block) <= _MAX_CACHED_BLOCK_BYTES and len(fields) <= _MAX_CACHED_FIELDS
-        if small and fields != self._last[0]:
+        varying_value = None
+        index = len(fields)
+        # Blank the varying field, so that the other fields compare equal between requests.
+        while index and varying_value is None:
+            index -= 1
+            if fields[index][0] == self._placeholder[0]:
+                varying_value = fields[index][1]
+                fields[index] = self._placeholder
+        cacheable = len(block) <= _MAX_CACHED_BLOCK_BYTES and len(fields) <= _MAX_CACHED_FIELDS
+        if cacheable and fields != self._last[0]:
             self._last = fields, self._read(tuple(fields))
-        head = self._last[1] if small else read_head(fields)
-        if self._decoder.changes != before:
+        head = self._last[1] if cacheable else read_head(fields)
+        if self._decoder.changes != changes_before:
+            # The table has changed, so the indexes in cached blocks may mean other fields now.
             self.clear()
-        elif small:
+        elif cacheable:
             if len(self) == _MAX_CACHED_BLOCKS:
                 self.clear()
-            self[block] = head, apart
-        return head, apart
+            self[block] = head, varying_value
+        return head, varying_value

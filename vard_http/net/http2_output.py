@@ -1,4 +1,4 @@
-"""What an HTTP/2 server sends, as far as its client's windows allow (RFC 9113 5.2)."""
+"""Builds the frames that an HTTP/2 server sends, subject to flow control (RFC 9113 5.2)."""
 
 from collections import deque
 from typing import Final, NamedTuple
@@ -11,29 +11,29 @@ from vard_http.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, M
 
 
 class Stream(msgspec.Struct, eq=False, gc=False):
-    """A request and its answer.
-
-    The client has sent all if it `ended`, and still takes `window` bytes. Since it last got leave
-    to send more, it sent `received`. `answered` says whether the answer has begun.
-    """
+    """Holds the state of one request and its response."""
 
     id: int
     window: int
+    """The client accepts this many more bytes on the stream."""
     ended: bool = False
+    """True if the client has sent the whole request."""
     response_started: bool = False
     received: int = 0
+    """Counts the DATA bytes received since the stream's last WINDOW_UPDATE."""
     throttled: bool = False
-    """Whether the client's window for this stream is left to run out."""
+    """True while WINDOW_UPDATE frames are withheld, to apply backpressure to the client."""
     unsent_bytes: int = 0
     queue: "deque[_QueueItem] | tuple[()]" = ()
+    """Holds what flow control has delayed. Most streams never need a deque."""
 
 
 _QUEUE_ITEM_OVERHEAD_BYTES: Final = 200
-"""What a piece that waits takes beside its data: small ones count, too."""
+"""Estimates the memory of a queue item beyond its data, so that small items count too."""
 
 
 class _QueueItem(NamedTuple):
-    """What waits to be sent: data, or fields."""
+    """Holds data or header fields that wait to be sent. `last` ends the stream."""
 
     data: bytes | memoryview
     fields: tuple[Field, ...] | None
@@ -41,54 +41,56 @@ class _QueueItem(NamedTuple):
 
 
 class Output:
-    """The frames for one client; `take` has those that can leave.
+    """Collects the frames for one client. `take` returns those that are ready to be written.
 
-    A stream whose data is `waiting` waits for its own window, or is in `_blocked` for that of the
-    connection. Fields wait unencoded, since blocks have to leave in the order they are encoded.
+    A stream with a non-empty `queue` waits for its own window or, if it is in `_blocked`, for the
+    connection's. Header fields are queued unencoded, because HPACK blocks must be sent in the order
+    in which they are encoded.
     """
 
     def __init__(self, headers: tuple[Field, ...], trailers: tuple[Field, ...]) -> None:
-        """Most answers have these `headers` and `trailers`."""
+        """`headers` and `trailers` are the fields that most responses have."""
         self.streams: dict[int, Stream] = {}
-        """Those whose answer is not complete."""
+        """Holds the streams whose response is not complete, by id."""
         self.unsent_bytes = 0
-        """Bytes that wait for the client's leave, on all streams, and what they take with them."""
+        """Counts the queued bytes of all streams, including the overhead of each item."""
         self.completed_responses = 0
-        """Complete answers so far."""
         self.sent_parts = 0
-        """Parts of answers so far."""
+        """Counts the header blocks and pieces of data sent, as a measure of progress."""
         self._encoder = Encoder((*headers, *trailers))
         self._common_fields = headers, trailers
         self._unary_template: tuple[bytes, bytes, bytes, bytes] | None = None
-        """Their two frames, each before and behind its stream's number, once they stay the same."""
+        """Holds the frames of the common headers and trailers, each cut around the stream id."""
         self.window = http2_frames.DEFAULT_WINDOW_BYTES
         self.frames: list[bytes] = []
-        """What is to be written now."""
+        """Holds the frames that are ready to be written."""
         self.pongs: list[bytes] = []
-        """Answers to PINGs that wait until they are due."""
+        """Holds the PING acknowledgements that `take` has not released yet."""
         self._blocked: deque[Stream] = deque()
 
     def take(self, *, with_pongs: bool = False) -> bytes:
-        """What is to be written now, with answers to PINGs if they are `with_pongs`.
+        """Removes and returns the bytes to write, including PING acknowledgements if `with_pongs`.
 
-        They are if something waits for the client, which may measure by them how much it can take.
+        They are also included whenever data is queued, because the client may use their timing to
+        size its windows.
         """
         if self.pongs and (with_pongs or self.unsent_bytes):
             self.frames += self.pongs
             self.pongs = []
-        taken, self.frames = self.frames, []
-        return b"".join(taken)
+        frames = self.frames
+        self.frames = []
+        return b"".join(frames)
 
     def pong(self, payload: bytes) -> None:
-        """Answer a PING, but not at once: see `take`."""
+        """Queues the acknowledgement of a PING. `take` decides when it is sent."""
         self.pongs.append(http2_frames.frame(http2_frames.PING, http2_frames.ACK, 0, payload))
 
     def add(self, kind: int, flags: int, stream: int, payload: bytes | memoryview) -> None:
-        """Send a frame that waits for nobody."""
+        """Appends a frame to the output, bypassing flow control."""
         self.frames.append(http2_frames.frame(kind, flags, stream, payload))
 
     def send_headers(self, stream: Stream, *fields: Field, last: bool = False) -> None:
-        """Send headers, or trailers as the last of an answer."""
+        """Sends headers or, with `last`, the trailers that end the response."""
         stream.response_started = True
         if stream.queue:
             self._enqueue(stream, _QueueItem(b"", fields, last))
@@ -96,7 +98,7 @@ class Output:
             self._send_fields(stream, fields, last)
 
     def send_data(self, stream: Stream, data: bytes | memoryview, *, last: bool = False) -> None:
-        """Send as much as the client takes now, and the rest when it takes more."""
+        """Sends as much of `data` as the windows allow, and queues the rest."""
         if stream.id not in self.streams:
             return
         if not stream.queue:
@@ -107,17 +109,21 @@ class Output:
         self._enqueue(stream, _QueueItem(data, None, last))
 
     def send_unary_response(self, stream: Stream, data: bytes) -> bool:
-        """Send `data` between the usual headers and trailers, in few steps.
+        """Sends `data` between the common headers and trailers. This is the fast path.
 
-        False if that cannot be all of the answer, or cannot leave at once: then nothing is sent.
+        Returns False and sends nothing if that cannot be the whole response or would have to wait.
         """
-        size, around = len(data), self._unary_template or self._build_unary_template()
-        if around is None or size > MAX_FRAME_BYTES or size > self.window or size > stream.window:
+        size = len(data)
+        template = self._unary_template or self._build_unary_template()
+        if template is None or size > MAX_FRAME_BYTES or size > self.window or size > stream.window:
             return False
         if stream.response_started or not stream.ended or self.streams.pop(stream.id, None) is None:
             return False
-        first, headers, last, trailers = around
-        parts = first, headers + (size << 16).to_bytes(5), data + last, trailers
+        headers_start, headers, trailers_start, trailers = template
+        # The response is three frames: HEADERS, DATA, HEADERS. Each has five bytes of length, type
+        # and flags before its stream id, so joining the parts with the id completes all three.
+        # The DATA frame's type and flags are zero, which leaves `size << 16`.
+        parts = headers_start, headers + (size << 16).to_bytes(5), data + trailers_start, trailers
         self.frames.append(stream.id.to_bytes(4).join(parts))
         self.sent_parts += 1
         self.completed_responses += 1
@@ -125,69 +131,68 @@ class Output:
         return True
 
     def _build_unary_template(self) -> tuple[bytes, bytes, bytes, bytes] | None:
+        """Returns the template, or None until the encoding of the common fields is stable."""
         headers, trailers = map(self._encoder.cached_blocks.get, self._common_fields)
         if headers is not None and trailers is not None:
             first = http2_frames.frame(HEADERS, END_HEADERS, 0, headers)
             last = http2_frames.frame(HEADERS, END_HEADERS | END_STREAM, 0, trailers)
+            # Keep the five bytes of each frame header that precede the stream id.
             self._unary_template = first[:5], headers, last[:5], trailers
         return self._unary_template
 
     def limit_table(self, size: int) -> None:
-        """Follow the client's SETTINGS_HEADER_TABLE_SIZE."""
+        """Applies the client's SETTINGS_HEADER_TABLE_SIZE."""
         self._encoder.limit_table_size(size)
         self._unary_template = None
 
     def reset(self, stream: Stream, code: int = http2_frames.CANCEL) -> None:
-        """End a stream at once, whatever is still to be sent."""
+        """Sends RST_STREAM and drops the stream's queued data."""
         if stream.id in self.streams:
             self.add(http2_frames.RST_STREAM, 0, stream.id, code.to_bytes(4, "big"))
             self.close(stream)
 
     def close(self, stream: Stream) -> None:
-        """Forget a stream."""
+        """Forgets a stream and drops its queued data."""
         del self.streams[stream.id]
         self.unsent_bytes -= stream.unsent_bytes
         stream.unsent_bytes = 0
         stream.queue = ()
 
     def grow_window(self, credit: int) -> list[Stream]:
-        """Take note that the client takes `credit` more of all streams together.
-
-        The streams for which nothing waits any more.
-        """
+        """Adds `credit` to the connection's window. Returns the streams whose queue it emptied."""
         self.window += credit
-        released = []
+        drained = []
         while self._blocked and self.window > 0:
             stream = self._blocked.popleft()
             if self.flush_stream(stream):
-                released.append(stream)
-        return released
+                drained.append(stream)
+        return drained
 
     def flush_stream(self, stream: Stream) -> bool:
-        """Send what waits, as far as it can be now; whether nothing waits any more."""
+        """Sends what the windows allow. Returns True if the stream is open with an empty queue."""
         while stream.queue:
-            piece = stream.queue[0]
-            if piece.fields is not None:
+            item = stream.queue[0]
+            if item.fields is not None:
                 stream.queue.popleft()
                 self._add_unsent(stream, -_QUEUE_ITEM_OVERHEAD_BYTES)
-                self._send_fields(stream, piece.fields, piece.last)
+                self._send_fields(stream, item.fields, item.last)
                 continue
-            rest = self._send_what_fits(stream, piece.data, piece.last)
+            rest = self._send_what_fits(stream, item.data, item.last)
             if stream.id not in self.streams:
                 return False
-            self._add_unsent(stream, len(rest) - len(piece.data))
+            self._add_unsent(stream, len(rest) - len(item.data))
             if rest:
-                stream.queue[0] = piece._replace(data=rest)
+                stream.queue[0] = item._replace(data=rest)
                 return False
             stream.queue.popleft()
             self._add_unsent(stream, -_QUEUE_ITEM_OVERHEAD_BYTES)
         return stream.id in self.streams
 
-    def _enqueue(self, stream: Stream, piece: _QueueItem) -> None:
+    def _enqueue(self, stream: Stream, item: _QueueItem) -> None:
         if not stream.queue:
             stream.queue = deque()
-        stream.queue.append(piece)
-        self._add_unsent(stream, len(piece.data) + _QUEUE_ITEM_OVERHEAD_BYTES)
+        stream.queue.append(item)
+        self._add_unsent(stream, len(item.data) + _QUEUE_ITEM_OVERHEAD_BYTES)
 
     def _add_unsent(self, stream: Stream, size: int) -> None:
         stream.unsent_bytes += size
@@ -198,25 +203,29 @@ class Output:
             return
         self.sent_parts += 1
         block = self._encoder.encode(fields)
-        kind, end = HEADERS, END_STREAM if last else 0
+        kind = HEADERS
+        flags = END_STREAM if last else 0
         while len(block) > MAX_FRAME_BYTES:
-            self.add(kind, end, stream.id, block[:MAX_FRAME_BYTES])
-            kind, end, block = http2_frames.CONTINUATION, 0, block[MAX_FRAME_BYTES:]
-        self.add(kind, end | END_HEADERS, stream.id, block)
+            self.add(kind, flags, stream.id, block[:MAX_FRAME_BYTES])
+            kind = http2_frames.CONTINUATION
+            flags = 0
+            block = block[MAX_FRAME_BYTES:]
+        self.add(kind, flags | END_HEADERS, stream.id, block)
         if last:
             self._complete(stream)
 
     def _send_what_fits(
         self, stream: Stream, data: bytes | memoryview, last: bool
     ) -> bytes | memoryview:
-        """Send the beginning of `data` that the client takes now; what is left of it.
+        """Sends as much of `data` as the windows allow, and returns the rest.
 
-        That is a view: however little a client takes at a time, nothing is copied again and again.
+        The rest is a memoryview, so a client with a tiny window does not cause repeated copies.
         """
         size = max(0, min(len(data), self.window, stream.window))
         if size < len(data):
             last = False
             if stream.window > size:
+                # The connection's window is the limit, not the stream's.
                 self._blocked.append(stream)
             if not size:
                 return data
@@ -233,7 +242,7 @@ class Output:
         return memoryview(data)[size:] if size < len(data) else b""
 
     def _complete(self, stream: Stream) -> None:
-        """The answer has left: the client need not send the rest of its request."""
+        """Closes a stream whose response is sent, and tells the client to stop sending on it."""
         self.completed_responses += 1
         if stream.ended:
             self.close(stream)

@@ -1,4 +1,4 @@
-"""How many connections all clients together may have; memory.py bounds their bytes."""
+"""Limits the number of client connections. memory.py limits the bytes that they buffer."""
 
 import asyncio
 from collections.abc import Iterator
@@ -12,13 +12,14 @@ log = structlog.get_logger("wire")
 
 
 class UpgradedProtocol(asyncio.Protocol, Abortable):
-    """A connection in another protocol, which takes the place of the one that it began as."""
+    """Takes over a connection that was accepted as HTTP/1 but speaks another protocol."""
 
 
 class ConnectionLimiter:
-    """The connections to some ports: at most `limit`, 0 for any number.
+    """Tracks the connections to a group of ports, and admits at most `limit` (0: no limit).
 
-    More are refused, or if it `renews`, the oldest ones go. Crowds may share their `memory`.
+    At the limit it rejects new connections or, with `evict_oldest`, closes the oldest one. Several
+    limiters may share one memory budget.
     """
 
     def __init__(
@@ -35,12 +36,13 @@ class ConnectionLimiter:
         return iter(list(self._connections))
 
     def admit(self, connection: Abortable) -> bool:
-        """Let a new connection in, if there is room."""
+        """Registers a new connection. Returns False if it must be rejected."""
         if self._limit and len(self._connections) >= self._limit:
             if not self._full:
+                # Log once when the limit is reached, not for every connection.
                 self._full = True
-                then = "closing old ones" if self._evict_oldest else "refusing more"
-                log.warning(f"too many client connections: {then}", limit=self._limit)
+                action = "closing the oldest" if self._evict_oldest else "rejecting new ones"
+                log.warning(f"too many client connections: {action}", limit=self._limit)
             if not self._evict_oldest:
                 return False
             oldest = next(iter(self._connections))
@@ -52,15 +54,16 @@ class ConnectionLimiter:
         return True
 
     def replace(self, connection: Abortable, successor: Abortable) -> None:
-        """Give the place of a connection to another one, and the bytes it holds back."""
+        """Gives the slot of `connection` to `successor`, and releases its reserved memory."""
         self.remove(connection)
         self.memory.release(connection)
         self._connections[successor] = None
 
     def remove(self, connection: Abortable) -> None:
-        """A connection is closed."""
+        """Unregisters a connection that has closed."""
         self._connections.pop(connection, None)
 
     def close(self) -> None:
+        """Aborts all connections."""
         for connection in self:
             connection.abort()

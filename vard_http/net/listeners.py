@@ -1,4 +1,4 @@
-"""Sockets, and what serves the connections that come in on them."""
+"""Binds the listening sockets, and starts plain or TLS servers on them."""
 
 import asyncio
 import socket
@@ -15,7 +15,7 @@ _UNIX_SCHEMES: Final = ("unix", "unixs")
 
 
 class BoundSocket(NamedTuple):
-    """A listening socket, and what its connections may be; it may be both."""
+    """Pairs a listening socket with what it accepts: plain connections, TLS, or both."""
 
     socket: socket.socket
     plain: bool
@@ -23,15 +23,17 @@ class BoundSocket(NamedTuple):
 
 
 class Listener(Protocol):
+    """Accepts connections on one socket."""
+
     def close(self) -> None:
-        """Accept no more of them."""
+        """Stops accepting connections."""
 
 
 def bind(urls: Iterable[str]) -> list[BoundSocket]:
-    """Listening sockets for `urls`; clients may connect, and wait until somebody serves them.
+    """Binds listening sockets for `urls`. Clients that connect wait until `serve` is called.
 
-    URLs of one address share its socket, as etcd's client URLs do. The address of a unix:// URL is
-    the path of its socket. Raises OSError naming the address.
+    URLs with the same address share a socket, as in etcd. The address of a unix:// URL is the path
+    of its socket. Raises OSError with the address in its message.
     """
     schemes: dict[tuple[bool, str], set[str]] = {}
     for url in urls:
@@ -39,14 +41,14 @@ def bind(urls: Iterable[str]) -> list[BoundSocket]:
         schemes.setdefault((scheme in _UNIX_SCHEMES, address_of(url)), set()).add(scheme)
     listening: list[BoundSocket] = []
     try:
-        for (unix, address), wanted in schemes.items():
-            plain = bool(wanted & {"http", "unix", "tcp"})
-            secure = bool(wanted & {"https", "unixs", "tls"})
+        for (unix, address), address_schemes in schemes.items():
+            plain = bool(address_schemes & {"http", "unix", "tcp"})
+            secure = bool(address_schemes & {"https", "unixs", "tls"})
             sockets = _bind_path(address) if unix else _bind_tcp(address)
             listening.extend(BoundSocket(bound, plain, secure) for bound in sockets)
     except OSError:
-        for one in listening:
-            one.socket.close()
+        for opened in listening:
+            opened.socket.close()
         raise
     return listening
 
@@ -54,10 +56,10 @@ def bind(urls: Iterable[str]) -> list[BoundSocket]:
 def _bind_tcp(address: str) -> Iterable[socket.socket]:
     host, port = split_host_port(address)
     try:
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-    except OSError as error:  # localhost without an /etc/hosts, as in a bare container
+        addresses = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    except OSError as error:  # Even localhost fails in a container without /etc/hosts.
         raise OSError(f"listen tcp {address}: {error.strerror}") from error
-    for family, kind, protocol, _, resolved in dict.fromkeys(found):
+    for family, kind, protocol, _, resolved in dict.fromkeys(addresses):
         bound = socket.socket(family, kind, protocol)
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
@@ -72,7 +74,7 @@ def _bind_path(path: str) -> Iterable[socket.socket]:
 
 
 def _remove_stale(path: str) -> None:
-    """Remove a socket that nobody listens on; a process that was killed leaves one behind."""
+    """Removes a socket file that has no listener, such as one left by a killed process."""
     if not Path(path).is_socket():
         return
     with socket.socket(socket.AF_UNIX) as probe:
@@ -82,7 +84,7 @@ def _remove_stale(path: str) -> None:
             Path(path).unlink(missing_ok=True)
 
 
-def _listen(bound: socket.socket, address: Any, shown: str) -> socket.socket:
+def _listen(bound: socket.socket, address: Any, description: str) -> socket.socket:
     try:
         bound.bind(address)
         bound.listen(BACKLOG)
@@ -90,7 +92,7 @@ def _listen(bound: socket.socket, address: Any, shown: str) -> socket.socket:
     except OSError as error:
         bound.close()
         reason = (error.strerror or str(error)).lower()
-        raise OSError(f"listen {shown}: bind: {reason}") from error
+        raise OSError(f"listen {description}: bind: {reason}") from error
     return bound
 
 
@@ -99,7 +101,7 @@ async def serve(
     make_protocol: Callable[[], asyncio.Protocol],
     security: TlsContexts,
 ) -> list[Listener]:
-    """Accept connections on all sockets; `security` is for those that are secure."""
+    """Starts accepting connections on all sockets, using `security` for the TLS ones."""
     return [await _start_listener(bound, make_protocol, security) for bound in listening]
 
 
@@ -117,7 +119,7 @@ async def _start_listener(
 
 
 class _UnixListener(NamedTuple):
-    """A listener whose socket has a name among the files, which goes with it."""
+    """Wraps the listener of a Unix socket, and deletes the socket file on close."""
 
     listener: Listener
     path: Path

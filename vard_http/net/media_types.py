@@ -1,4 +1,4 @@
-"""Parses Content-Type headers."""
+"""Parses Content-Type headers as Go's mime.ParseMediaType does (v2 contract 4.1)."""
 
 import re
 from typing import Final
@@ -9,17 +9,18 @@ _TYPE = re.compile(rb"(%b)(?:/(%b)?)?" % (_TOKEN, _TOKEN))
 _PARAMETER = re.compile(
     rb"[ \t]*;[ \t]*(%b)=(?:(%b)|\"((?:[^\"\\\r\n]|\\.)*+)\")" % (_TOKEN, _TOKEN)
 )
+"""Matches `; name=value`, where the value is a token or a quoted string."""
 
 _END = re.compile(rb"\s*;?\s*")
 MAX_TYPE_PARAMETERS: Final = 1000
-"""Of a Content-Type; etcd reads any number."""
+"""Limits the parameters of a Content-Type. etcd has no such limit."""
 
 
 def check_media_type(header: bytes) -> tuple[bytes, str | None]:
-    """The media type in lower case, and Go's error text if the header is malformed.
+    """Returns the lower-case media type, and Go's error message if the header is malformed.
 
-    An empty header stands for application/octet-stream. After a bad parameter the type itself is
-    still known; otherwise it is empty if there is an error.
+    An empty header means application/octet-stream. If only a parameter is malformed, the type is
+    still returned. After any other error it is empty.
     """
     if header in (FORM_MEDIA_TYPE, b""):
         return header or b"application/octet-stream", None
@@ -49,7 +50,8 @@ def _check_parameters(text: bytes) -> str | None:
     seen: dict[bytes, bytes] = {}
     position = 0
     while match := _PARAMETER.match(text, position):
-        name, value = match.group(1).lower(), match.group(2) or match.group(3) or b""
+        name = match.group(1).lower()
+        value = match.group(2) or match.group(3) or b""
         if seen.setdefault(name, value) != value:
             return "mime: duplicate parameter name"
         position = match.end()

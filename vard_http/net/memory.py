@@ -1,13 +1,14 @@
-"""The bytes that wait for all clients together: unfinished requests and unread responses.
+"""Limits the memory that all clients together hold in partial requests and unread responses.
 
-| the bytes are above | what happens |
-| --- | --- |
-| a quarter of the limit | large responses wait, in turn, until there is room |
-| half of it | large requests fail with a status; streams that cannot wait are ended |
-| the limit | connections are closed |
+| usage is above          | consequence                                                  |
+| ----------------------- | ------------------------------------------------------------ |
+| a quarter of the budget | large responses wait in a queue until memory is released     |
+| half of the budget      | large requests are rejected; streams that cannot wait end    |
+| the budget              | connections are closed                                       |
 
-So reading never makes a write fail. While anything waits or fails, the connections of stalled
-clients are closed. One whose client sends and reads goes only if that has not helped.
+Because reads are delayed first, they never cause a write to be rejected. While anything is delayed
+or rejected, the connections of stalled clients are closed. A client that keeps sending and reading
+is disconnected only if that has not freed enough.
 """
 
 import asyncio
@@ -25,41 +26,41 @@ DEFAULT_BUDGET_BYTES: Final = 256 << 20
 CHECK_INTERVAL_SECONDS: Final = 1.0
 
 STALL_TIMEOUT_SECONDS: Final = 3.0
-"""A client that has made no progress for so long, although it could, is stalled."""
+"""A client counts as stalled if it could have made progress for this long but has not."""
 
 STARVATION_TIMEOUT_SECONDS: Final = 15.0
-"""If no waiting response has had its turn for so long, the largest connections are closed."""
+"""If no waiting response has been resumed for this long, the largest connections are closed."""
 
 
 class Abortable(Protocol):
+    """Represents a connection that can be closed to free its memory."""
+
     def abort(self) -> None:
-        """Close at once, whatever is under way."""
+        """Closes the connection immediately."""
 
 
 class Reservation(Abortable):
-    """Stands for bytes that are needed for a while, whatever becomes of who sent them."""
+    """Owns memory that outlives its connection, such as a proposal that is not yet applied."""
 
     def abort(self) -> None:
-        """There is no connection to close."""
+        """Does nothing, because there is no connection to close."""
 
 
 class _Usage(msgspec.Struct):
-    """What is kept for one connection; times are seconds of the event loop's clock.
-
-    `backlog` is the part of `size` that waits for the client, who last made progress at `since`.
-    `due` is when it has to have sent more of a request. The bytes of a connection that is `closing`
-    are still there, but not for long.
-    """
+    """Records the memory of one connection. Times are seconds on the event loop's clock."""
 
     size: int = 0
     backlog: int = 0
+    """Counts the part of `size` that waits for the client rather than for this member."""
     last_progress: float = 0.0
     deadline: float | None = None
+    """The client must have sent more of its request by this time."""
     closing: bool = False
+    """True if the connection was aborted, so that its memory is about to be released."""
 
 
 class MemoryBudget:
-    """Keeps the bytes that wait for clients below `limit`."""
+    """Tracks the bytes that connections buffer, and keeps their sum below `limit`."""
 
     def __init__(self, limit: int = DEFAULT_BUDGET_BYTES) -> None:
         self.used_bytes = 0
@@ -69,37 +70,36 @@ class MemoryBudget:
         self._usage: dict[Abortable, _Usage] = {}
         self._waiting: deque[Callable[[], object]] = deque()
         self._last_wakeup = 0.0
-        """When a waiting response last got its turn, or the first began to wait."""
+        """Records when a waiter was last woken, or when the first one started to wait."""
         self._waking = False
         self._timer: asyncio.TimerHandle | None = None
 
     @property
     def under_pressure(self) -> bool:
-        """Whether more than half of the limit is taken."""
+        """True if more than half of the budget is used."""
         return self.used_bytes > self._limit // 2
 
     @property
     def congested(self) -> bool:
-        """Whether large responses have to wait: see `when_uncongested`."""
+        """True if large responses must wait. See `when_uncongested`."""
         return self._backlog_bytes > self._limit // 4
 
     def when_uncongested(self, wake: Callable[[], object]) -> None:
-        """Call `wake` when there is room, after those who have waited longer."""
+        """Calls `wake` once the congestion has ended. Waiters are woken in order of arrival."""
         if not self._waiting:
             self._last_wakeup = asyncio.get_running_loop().time()
         self._waiting.append(wake)
         self._wake_soon()
 
     async def uncongested(self) -> None:
-        """Wait as `when_uncongested` does."""
+        """Waits until the congestion has ended."""
         while self.congested:
-            room = asyncio.Event()
-            self.when_uncongested(room.set)
-            await room.wait()
+            woken = asyncio.Event()
+            self.when_uncongested(woken.set)
+            await woken.wait()
 
     def can_reserve(self, size: int, *, low_priority: bool = False) -> bool:
-        """Whether so many bytes more may wait. With `low_priority` half of the limit is left to
-        others."""
+        """Returns whether `size` more bytes fit. A `low_priority` caller gets half the budget."""
         return self.used_bytes + size <= (self._limit // 2 if low_priority else self._limit)
 
     def reserve(
@@ -112,27 +112,27 @@ class MemoryBudget:
         server_bytes: int = 0,
         progressed: bool = False,
     ) -> bool:
-        """So many bytes are kept for a connection now; False if there is nothing to note.
+        """Sets a connection's usage to `size` bytes. Returns False if nothing is left to track.
 
-        With `timeout` it is the client's turn: it has to go on within so many seconds since that
-        was first told, or since now if it begins `restart_timeout`. `server_bytes` of the bytes
-        wait for this member,
-        not for the client. `progressed` says that the client has sent or read a good deal.
+        A `timeout` means that the server waits for input, and closes the connection after that many
+        seconds. It runs from the first call that gave one, or from now with `restart_timeout`.
+        `server_bytes` is the part of `size` that waits for this member, not for the client.
+        `progressed` says that the client has sent or read a substantial amount.
         """
         if not size and timeout is None:
             self.release(connection)
             return False
-        held = self._usage.setdefault(connection, _Usage())
-        if held.closing:
+        usage = self._usage.setdefault(connection, _Usage())
+        if usage.closing:
             return True
         loop = asyncio.get_running_loop()
-        if progressed or not held.backlog:
-            held.last_progress = loop.time()
-        self._resize(held, size, size - server_bytes)
+        if progressed or not usage.backlog:
+            usage.last_progress = loop.time()
+        self._resize(usage, size, size - server_bytes)
         if timeout is None:
-            held.deadline = None
-        elif restart_timeout or held.deadline is None:
-            held.deadline = loop.time() + timeout
+            usage.deadline = None
+        elif restart_timeout or usage.deadline is None:
+            usage.deadline = loop.time() + timeout
         if self.used_bytes > self._limit:
             self._close_stalled(self._limit)
             self._close_largest(self._limit)
@@ -141,16 +141,17 @@ class MemoryBudget:
         return True
 
     def release(self, connection: Abortable) -> None:
-        """Nothing is kept for a connection any more."""
-        held = self._usage.pop(connection, None)
-        if held is not None:
-            self._closing_bytes -= held.size if held.closing else 0
-            self._resize(held, 0, 0)
+        """Releases all memory reserved for a connection."""
+        usage = self._usage.pop(connection, None)
+        if usage is not None:
+            self._closing_bytes -= usage.size if usage.closing else 0
+            self._resize(usage, 0, 0)
 
-    def _resize(self, held: _Usage, size: int, backlog: int) -> None:
-        self.used_bytes += size - held.size
-        self._backlog_bytes += backlog - held.backlog
-        held.size, held.backlog = size, backlog
+    def _resize(self, usage: _Usage, size: int, backlog: int) -> None:
+        self.used_bytes += size - usage.size
+        self._backlog_bytes += backlog - usage.backlog
+        usage.size = size
+        usage.backlog = backlog
         if self._waiting:
             self._wake_soon()
 
@@ -160,49 +161,53 @@ class MemoryBudget:
             asyncio.get_running_loop().call_soon(self._wake)
 
     def _wake(self) -> None:
-        """Wake one at a time: what it sends may take the room again."""
+        """Wakes a single waiter, because its response may cause congestion again."""
         self._waking = False
         if not self.congested:
             self._last_wakeup = asyncio.get_running_loop().time()
             self._waiting.popleft()()
             self._wake_soon()
 
-    def _close_stalled(self, most: int) -> None:
-        """Close connections, those stalled for the longest first, until `most` bytes are left."""
-        before = asyncio.get_running_loop().time() - STALL_TIMEOUT_SECONDS
+    def _close_stalled(self, target: int) -> None:
+        """Closes stalled connections, longest stalled first, until usage is at most `target`."""
+        cutoff = asyncio.get_running_loop().time() - STALL_TIMEOUT_SECONDS
         stalled = [
-            one for one in self._usage.items() if one[1].backlog and one[1].last_progress <= before
+            (connection, usage)
+            for connection, usage in self._usage.items()
+            if usage.backlog and usage.last_progress <= cutoff
         ]
-        self._close_until(most, sorted(stalled, key=lambda one: one[1].last_progress))
+        self._close_until(target, sorted(stalled, key=lambda item: item[1].last_progress))
 
-    def _close_largest(self, most: int) -> None:
-        self._close_until(most, sorted(self._usage.items(), key=lambda one: -one[1].size))
+    def _close_largest(self, target: int) -> None:
+        self._close_until(target, sorted(self._usage.items(), key=lambda item: -item[1].size))
 
-    def _close_until(self, most: int, candidates: list[tuple[Abortable, _Usage]]) -> None:
-        for connection, held in candidates:
-            if self.used_bytes - self._closing_bytes <= most:
+    def _close_until(self, target: int, candidates: list[tuple[Abortable, _Usage]]) -> None:
+        for connection, usage in candidates:
+            if self.used_bytes - self._closing_bytes <= target:
                 break
             if not self._closing_bytes:
                 log.warning(
-                    "too many bytes wait for clients: closing connections", limit=self._limit
+                    "client buffers exceed the memory budget: closing connections",
+                    limit=self._limit,
                 )
-            self._close(connection, held)
+            self._close(connection, usage)
 
-    def _close(self, connection: Abortable, held: _Usage) -> None:
-        if not held.closing and connection in self._usage:
-            held.closing = True
-            self._closing_bytes += held.size
+    def _close(self, connection: Abortable, usage: _Usage) -> None:
+        if not usage.closing and connection in self._usage:
+            usage.closing = True
+            self._closing_bytes += usage.size
             connection.abort()
 
     def _tick(self) -> None:
-        """Close the connections of clients that stopped in a request, or that hold others up."""
+        """Closes the connections that have timed out or that keep other responses waiting."""
         loop = asyncio.get_running_loop()
         now = loop.time()
-        for connection, held in list(self._usage.items()):
-            if held.deadline is not None and held.deadline < now:
-                self._close(connection, held)
+        for connection, usage in list(self._usage.items()):
+            if usage.deadline is not None and usage.deadline < now:
+                self._close(connection, usage)
         if self._waiting or self.under_pressure:
             self._close_stalled(self._limit // 4)
         if self._waiting and now - self._last_wakeup >= STARVATION_TIMEOUT_SECONDS:
+            # Congestion ends when the backlog alone is down to a quarter of the budget.
             self._close_largest(self._limit // 4 + self.used_bytes - self._backlog_bytes)
         self._timer = loop.call_later(CHECK_INTERVAL_SECONDS, self._tick) if self._usage else None

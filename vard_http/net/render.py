@@ -1,4 +1,4 @@
-"""Answers as the bytes that Go's server would write (contract 1.3 and 1.5)."""
+"""Serializes responses to the bytes that Go's HTTP server would write (v2 contract 1.3, 1.5)."""
 
 import time
 from collections.abc import Iterable
@@ -29,6 +29,7 @@ _CORS: Final = (
     b"Access-Control-Allow-Origin: %b\r\n"
 )
 _CLOSE: Final = b"Connection: close\r\n"
+# Both templates take the status line, CORS lines, other headers, date, body size and body.
 _WITH_LENGTH_TEMPLATE: Final = b"%b%b%bDate: %b\r\nContent-Length: %d\r\n\r\n%b"
 _CHUNKED_TEMPLATE: Final = (
     b"%b%b%bDate: %b\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%b\r\n" + LAST_CHUNK
@@ -36,28 +37,28 @@ _CHUNKED_TEMPLATE: Final = (
 
 
 class Cors:
-    """The CORS headers, for all origins or for listed ones (contract 1.3)."""
+    """Builds the CORS headers for the origins that --cors allows (v2 contract 1.3)."""
 
     def __init__(self, origins: Iterable[str]) -> None:
         self._origins = frozenset(origin.encode() for origin in origins)
         self._all = _CORS % b"*" if b"*" in self._origins else None
 
     def header_lines(self, origin: bytes) -> bytes:
-        """The header lines that a request from `origin` (empty: none given) gets."""
+        """Returns the header lines for a request's Origin, which is empty if it has none."""
         if self._all is not None:
             return self._all
         return _CORS % origin if origin in self._origins else b""
 
 
 class DateClock:
-    """The Date header, made once a second."""
+    """Provides the value of the Date header, and formats it at most once a second."""
 
     def __init__(self) -> None:
         self._second = 0.0
         self._text = b""
 
     def date(self) -> bytes:
-        """Now, as HTTP writes it."""
+        """Returns the current time in HTTP's date format."""
         now = time.time()
         if not 0.0 <= now - self._second < 1.0:
             self._second = now // 1
@@ -66,69 +67,78 @@ class DateClock:
 
 
 def chunk(data: bytes) -> bytes:
+    """Frames `data` as one chunk of the chunked transfer encoding."""
     return b"%x\r\n%b\r\n" % (len(data), data)
 
 
 def render(
-    answer: Response, head: Head, cors: bytes, date: bytes, *, keep_alive: bool
+    response: Response, head: Head, cors: bytes, date: bytes, *, keep_alive: bool
 ) -> tuple[tuple[bytes, bytes | bytearray, bytes], bool]:
-    """The response to `head`, in three parts, and whether the connection can stay open.
+    """Returns the response in three parts, and whether the connection can stay open.
 
-    A long body is the second part.
+    The body is the second part, so that a long one need not be copied.
     """
-    body, minor = answer.body, 1 if head.minor else 0
-    measured = len(body) <= MAX_UNCHUNKED_BODY_BYTES
-    stays = keep_alive and not answer.close and (minor > 0 or measured)
-    block = answer.block
-    if not answer.cors:
+    body = response.body
+    minor = 1 if head.minor else 0
+    has_length = len(body) <= MAX_UNCHUNKED_BODY_BYTES
+    # HTTP/1.0 has no chunks, so it ends a body without Content-Length by closing the connection.
+    stays_open = keep_alive and not response.close and (minor > 0 or has_length)
+    block = response.block
+    if not response.cors:
         cors = b""
-    text = (
-        _STATUS_LINES[minor][answer.status],
+    head_lines = (
+        _STATUS_LINES[minor][response.status],
         cors,
         block,
         b"Date: %b\r\n" % date,
-        _framing(answer, block, head.method, minor, stays),
+        _framing(response, block, head.method, minor, stays_open),
         b"\r\n",
     )
     if head.method == b"HEAD":
         body = b""
-    elif minor and not measured:
-        return (b"".join((*text, b"%x\r\n" % len(body))), body, b"\r\n" + LAST_CHUNK), stays
-    return (b"".join(text), body, b""), stays
+    elif minor and not has_length:
+        return (
+            b"".join((*head_lines, b"%x\r\n" % len(body))),
+            body,
+            b"\r\n" + LAST_CHUNK,
+        ), stays_open
+    return (b"".join(head_lines), body, b""), stays_open
 
 
-def render_success(answer: SuccessResponse, cors: bytes, date: bytes) -> bytes:
-    """What `render` makes of it for a usual head, in one part."""
-    body = answer.body
+def render_success(response: SuccessResponse, cors: bytes, date: bytes) -> bytes:
+    """Returns the same bytes as `render`, faster. The request's head must be `is_simple`."""
+    body = response.body
     size = len(body)
-    form = _WITH_LENGTH_TEMPLATE if size <= MAX_UNCHUNKED_BODY_BYTES else _CHUNKED_TEMPLATE
-    return form % (_STATUS_LINES[1][answer.status], cors, answer.headers, date, size, body)
+    template = _WITH_LENGTH_TEMPLATE if size <= MAX_UNCHUNKED_BODY_BYTES else _CHUNKED_TEMPLATE
+    return template % (_STATUS_LINES[1][response.status], cors, response.headers, date, size, body)
 
 
-def _framing(answer: Response, block: bytes, method: bytes, minor: int, stays: bool) -> bytes:
-    """The header lines behind Date, in Go's order; what `block` says is not said again."""
-    measured = len(answer.body) <= MAX_UNCHUNKED_BODY_BYTES
+def _framing(
+    response: Response, block: bytes, method: bytes, minor: int, stays_open: bool
+) -> bytes:
+    """Returns the header lines that follow Date, in Go's order, except those already in `block`."""
+    has_length = len(response.body) <= MAX_UNCHUNKED_BODY_BYTES
     lines = b""
     if (
-        measured
-        and answer.status != 204
-        and (answer.body or method != b"HEAD")
+        has_length
+        and response.status != 204
+        and (response.body or method != b"HEAD")
         and b"Content-Length: " not in block
     ):
-        lines += b"Content-Length: %d\r\n" % len(answer.body)
-    if answer.sniffed_type:
-        lines += b"Content-Type: %b\r\n" % answer.sniffed_type
-    if minor and not stays:
+        lines += b"Content-Length: %d\r\n" % len(response.body)
+    if response.sniffed_type:
+        lines += b"Content-Type: %b\r\n" % response.sniffed_type
+    if minor and not stays_open:
         lines += b"" if _CLOSE in block else _CLOSE
-    elif not minor and stays:
+    elif not minor and stays_open:
         lines += b"Connection: keep-alive\r\n"
-    if not measured and minor and method != b"HEAD":
+    if not has_length and minor and method != b"HEAD":
         lines += b"Transfer-Encoding: chunked\r\n"
     return lines
 
 
 def render_stream(head: Head, block: bytes, cors: bytes, date: bytes, *, keep_alive: bool) -> bytes:
-    """The head of a response to `head` that goes on until it is ended."""
+    """Returns the status line and headers of a streamed response."""
     minor = min(head.minor, 1)
     framing = b""
     if minor:

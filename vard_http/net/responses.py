@@ -1,4 +1,4 @@
-"""What is answered, before it becomes bytes on a connection."""
+"""Defines the HTTP responses that handlers return, before render.py serializes them."""
 
 from collections.abc import AsyncIterator, Iterator
 from http import HTTPStatus
@@ -12,58 +12,59 @@ REASON_PHRASES: Final = {status.value: status.phrase.encode() for status in HTTP
     416: b"Requested Range Not Satisfiable",
     422: b"Unprocessable Entity",
 }
-"""Go's; those of Python's that differ depend on its version."""
+"""Maps status codes to Go's phrases. Python's differ for four codes, depending on its version."""
 
 MAX_UNCHUNKED_BODY_BYTES: Final = 2048
-"""Bytes; longer bodies are sent chunked, as Go does (contract 1.5)."""
+"""Longer bodies are sent in chunked encoding, as Go does (v2 contract 1.5)."""
 
 
 Headers = tuple[tuple[bytes, bytes], ...]
 
 
 def header_block(headers: Headers) -> bytes:
-    """Headers as they stand in a response."""
+    """Serializes headers to lines that end in CRLF."""
     return b"".join([b"%b: %b\r\n" % header for header in headers])
 
 
 def header_pairs(block: bytes) -> Headers:
+    """Parses the result of `header_block` back into names and values."""
     lines = block.split(b"\r\n")[:-1]
     return tuple((name, value) for name, _, value in (line.partition(b": ") for line in lines))
 
 
 class Response(msgspec.Struct):
-    """A whole response. `headers` are in alphabetical order, without CORS, Date and length.
-
-    They are pairs, or a block of lines already.
-
-    `cors` is False where etcd answers before its CORS handler; `close` ends the connection.
-    `parts` are a body that is made while it is sent, in place of `body`; so are `lines`, which go
-    on for as long as the client listens, unless they are `finite`. `guessed` is a type that Go
-    finds by looking at the body: it stands behind the length then.
-    """
+    """Describes an HTTP response."""
 
     status: int
     headers: Headers | bytes
+    """Holds pairs or serialized lines, in alphabetical order, without CORS, Date and length."""
     body: bytes | bytearray = b""
     cors: bool = True
+    """False where etcd responds before its CORS handler has run."""
     close: bool = False
+    """True if the connection must close after this response."""
     parts: Iterator[bytes] | None = None
+    """Replaces `body` with a body that is produced while it is sent, such as a backup."""
     lines: AsyncIterator[bytes] | None = None
+    """Replaces `body` with a stream that lasts until the client leaves, unless it is `finite`."""
     sniffed_type: bytes = b""
+    """Holds a Content-Type that Go would detect from the body, and write after Content-Length."""
     finite: bool = False
 
     @property
     def block(self) -> bytes:
+        """Returns the headers as serialized lines."""
         headers = self.headers
         return headers if isinstance(headers, bytes) else header_block(headers)
 
     @property
     def pairs(self) -> Headers:
+        """Returns the headers as names and values."""
         headers = self.headers
         return header_pairs(headers) if isinstance(headers, bytes) else headers
 
 
 class SuccessResponse(Response):
-    """200 or 201 with a block of headers and a body, and nothing else: it takes fewer steps."""
+    """Marks a 200 or 201 with only serialized headers and a body, which has a fast path."""
 
     headers: bytes

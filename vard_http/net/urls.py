@@ -1,6 +1,6 @@
-"""Go's rules for request targets, paths, queries, forms and their types (contract 1.1, 4).
+"""Parses request targets, paths and query strings by Go's rules (v2 contract 1.1, 4).
 
-Everything is bytes: keys and values may hold any byte.
+All functions work on bytes, because keys and values may contain any byte.
 """
 
 import re
@@ -12,11 +12,12 @@ from vard_http.config.urls import split_host_port
 from vard_http.gocompat.govalues import quote
 
 MAX_PARAMETERS: Final = 10_000
-"""Of one query or form, as in newer versions of Go; etcd reads any number."""
+"""Limits the parameters of a query or form, as newer Go versions do. etcd has no such limit."""
 
 _BAD_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2}).{0,2}", re.DOTALL)
 _DIGITS = re.compile(rb"[0-9]{1,1000}")
 _MAX_UINT64: Final = (1 << 64) - 1
+_MAX_UINT64_DIGITS: Final = 20
 _CONTROL = re.compile(rb"[\x00-\x1f\x7f]")
 _SCHEME = re.compile(rb"[A-Za-z][A-Za-z0-9+.-]*:")
 _NOT_CLEAN = re.compile(rb"//|/\.{1,2}(/|$)")
@@ -25,41 +26,42 @@ _NON_ASCII_ESCAPES = [(b"%c" if code < 0x80 else b"%%%02x") % code for code in r
 
 
 class UrlError(Exception):
-    """The text breaks the syntax; the argument is the error text that Go gives."""
+    """Reports invalid URL syntax. The message is the one that Go gives."""
 
 
 def unescape(text: bytes) -> bytes:
-    """Percent-decode. Raises UrlError."""
+    """Decodes percent escapes. Raises UrlError."""
     if b"%" not in text:
         return text
     try:
-        # Python's own escapes are read in C, however many there are.
-        python = text.replace(b"\\", b"\\\\").replace(b"%", b"\\x")
-        return python.decode("unicode_escape").encode("latin-1")
+        # Rewriting %41 to \x41 lets Python's codec decode any number of escapes in C.
+        backslashed = text.replace(b"\\", b"\\\\").replace(b"%", b"\\x")
+        return backslashed.decode("unicode_escape").encode("latin-1")
     except UnicodeDecodeError:
         bad = _BAD_ESCAPE.search(text)
         assert bad is not None
-        shown = quote(bad.group().decode("utf-8", "surrogateescape"))
-        raise UrlError(f"invalid URL escape {shown}") from None
+        quoted = quote(bad.group().decode("utf-8", "surrogateescape"))
+        raise UrlError(f"invalid URL escape {quoted}") from None
 
 
 def escape_path(path: bytes) -> bytes:
-    """Percent-encode what Go would in a path."""
+    """Percent-encodes the bytes that Go encodes in a path."""
     return quote_from_bytes(path, safe="$&+,/:;=@").encode()
 
 
 def escape_non_ascii(text: bytes) -> bytes:
-    """Percent-encode bytes from 0x80 on, and nothing else."""
+    """Percent-encodes only the bytes from 0x80 up."""
     return text if text.isascii() else b"".join([_NON_ASCII_ESCAPES[code] for code in text])
 
 
 def split_target(target: bytes) -> tuple[bytes, bytes]:
-    """The decoded path and the raw query of a request target. Raises UrlError."""
+    """Returns the decoded path and the raw query of a request target. Raises UrlError."""
     if _CONTROL.search(target):
         raise UrlError("net/url: invalid control character in URL")
     path, _, query = target.partition(b"?")
     scheme = _SCHEME.match(path)
     if scheme:
+        # The target is an absolute URL. Only its path and query matter.
         path = path[scheme.end() :]
         if path.startswith(b"//"):
             authority, slash, rest = path[2:].partition(b"/")
@@ -74,23 +76,26 @@ def split_target(target: bytes) -> tuple[bytes, bytes]:
 
 
 def clean_path(path: bytes) -> bytes:
-    """The path without empty, `.` and `..` segments; one trailing slash stays."""
+    """Resolves empty, `.` and `..` segments, as Go's ServeMux does. A trailing slash is kept."""
     if not path.startswith(b"/"):
         path = b"/" + path
     if not _NOT_CLEAN.search(path):
         return path
-    names: list[bytes] = []
-    for name in path.split(b"/"):
-        if name == b"..":
-            del names[-1:]
-        elif name not in (b"", b"."):
-            names.append(name)
-    cleaned = b"/" + b"/".join(names)
-    return cleaned + b"/" if path.endswith(b"/") and names else cleaned
+    segments: list[bytes] = []
+    for segment in path.split(b"/"):
+        if segment == b"..":
+            del segments[-1:]
+        elif segment not in (b"", b"."):
+            segments.append(segment)
+    cleaned = b"/" + b"/".join(segments)
+    return cleaned + b"/" if path.endswith(b"/") and segments else cleaned
 
 
 def parse_parameters(text: bytes) -> Iterator[tuple[bytes, bytes | UrlError]]:
-    """Name and value of each parameter, or what is wrong with one; too many are none."""
+    """Yields each parameter's name and value, or an empty name and the error if it is invalid.
+
+    If there are too many parameters, it yields only an error.
+    """
     if text.count(b"&") >= MAX_PARAMETERS:
         yield b"", UrlError("number of parameters exceeded limit")
         return
@@ -106,16 +111,16 @@ def parse_parameters(text: bytes) -> Iterator[tuple[bytes, bytes | UrlError]]:
 
 
 def parse_uint64(text: bytes) -> int | None:
-    """The number that a parameter gives, if it is one."""
-    # The length is checked before the conversion, whose cost grows with its square.
-    if not _DIGITS.fullmatch(text) or len(text.lstrip(b"0")) > 20:
+    """Parses an unsigned 64-bit decimal number. Returns None if `text` is not one."""
+    # The length is checked first, because the cost of `int` is quadratic in it.
+    if not _DIGITS.fullmatch(text) or len(text.lstrip(b"0")) > _MAX_UINT64_DIGITS:
         return None
     number = int(text)
     return number if number <= _MAX_UINT64 else None
 
 
 def without_port(host: bytes) -> bytes:
-    """The host that a Host header names; all of it if it has no port, brackets included."""
+    """Strips the port from a Host header. Without a port it is returned as is, with brackets."""
     try:
         return split_host_port(host.decode("latin-1"))[0].encode("latin-1")
     except ValueError:

@@ -1,6 +1,6 @@
-"""TLS: certificates, who may connect, and servers that begin with a handshake.
+"""Implements TLS: loading certificates, verifying peers and accepting TLS connections.
 
-A `TlsContexts` is made of the `TlsSettings` of one side, the clients' or the peers'.
+A member has two `TlsContexts`, one for clients and one for peers, each built from `TlsSettings`.
 """
 
 from vard_http.config.model import TlsSettings as TlsSettings

@@ -1,4 +1,4 @@
-"""ssl contexts with etcd's rules, and sessions that say why a handshake failed."""
+"""Builds ssl contexts that follow etcd's rules, and reports why a handshake failed."""
 
 import contextlib
 import ssl
@@ -9,7 +9,7 @@ from vard_http.config.model import TlsSettings
 from vard_http.config.setting import CIPHERS
 
 CertificateCheck = Callable[[ssl.SSLObject], None]
-"""Raises HandshakeFailed if the other end's certificate will not do."""
+"""Raises HandshakeFailed if the peer's certificate is not acceptable."""
 
 _PHRASES: Final = {
     "HTTP_REQUEST": "plain HTTP on a TLS port",
@@ -19,14 +19,15 @@ _PHRASES: Final = {
     "NO_START_LINE": "no PEM data",
     "PEM_LIB": "no usable PEM data",
 }
+"""Maps OpenSSL's reason codes to clearer messages."""
 
 
 class TlsError(Exception):
-    """The TLS settings cannot be used; the message says why."""
+    """Reports TLS settings that cannot be used."""
 
 
 class HandshakeFailed(ssl.SSLError):
-    """`alert` is what should still be sent: why, in TLS's own words."""
+    """Reports a failed handshake. `alert` is the TLS alert that the peer has yet to be sent."""
 
     def __init__(self, reason: str, alert: bytes = b"") -> None:
         super().__init__(ssl.SSL_ERROR_SSL, reason)
@@ -37,10 +38,11 @@ class HandshakeFailed(ssl.SSLError):
 
 
 class TlsSession(ssl.SSLObject):
-    """Ends a handshake with the context's check; a failure has a reason and keeps its alert.
+    """Runs the context's check after the handshake, and raises HandshakeFailed on any failure.
 
-    The event loops close a connection whose handshake failed without sending what OpenSSL has
-    written for the other end.
+    The exception carries the alert, because the event loops close a connection after a failed
+    handshake without sending OpenSSL's pending output. `Context.wrap_bio` sets the attributes, as
+    the ssl module does not allow a constructor.
     """
 
     check: CertificateCheck | None = None
@@ -58,33 +60,34 @@ class TlsSession(ssl.SSLObject):
 
 
 class Context(ssl.SSLContext):
-    """Makes `TlsSession`s."""
+    """Extends SSLContext to create `TlsSession` objects that run `check`."""
 
     sslobject_class = TlsSession
     check: CertificateCheck | None = None
 
     def wrap_bio(self, incoming: Any, outgoing: Any, *args: Any, **kwargs: Any) -> TlsSession:
-        made = super().wrap_bio(incoming, outgoing, *args, **kwargs)
-        assert isinstance(made, TlsSession)
-        made.outgoing, made.check = outgoing, self.check
-        return made
+        session = super().wrap_bio(incoming, outgoing, *args, **kwargs)
+        assert isinstance(session, TlsSession)
+        session.outgoing = outgoing
+        session.check = self.check
+        return session
 
 
 def server_context(
     settings: TlsSettings, authorities: bytes, check: CertificateCheck | None
 ) -> Context:
-    """For those who call us; `authorities` is what the CA file holds. Raises OSError, TlsError.
+    """Returns a context for incoming connections, with TLS 1.2 as the minimum version.
 
-    TLS 1.2 is the least.
+    `authorities` is the content of the CA file. Raises OSError or TlsError.
     """
     context = Context(ssl.PROTOCOL_TLS_SERVER)
     _configure(context, settings)
-    # HTTP/2 is for gRPC, whose clients offer nothing else; who offers both gets HTTP/1.1.
+    # gRPC clients offer only h2. A client that offers both protocols gets HTTP/1.1.
     context.set_alpn_protocols(["http/1.1", "h2"])
     if settings.requires_client_cert:
         context.verify_mode = ssl.CERT_REQUIRED
         _load_trusted_cas(context, settings, authorities, ssl.Purpose.CLIENT_AUTH)
-        # A session that is resumed would not have its certificates verified again.
+        # Disable resumption, because a resumed session skips certificate verification.
         context.options |= ssl.OP_NO_TICKET
         context.num_tickets = 0
         context.check = check
@@ -94,7 +97,10 @@ def server_context(
 def client_context(
     settings: TlsSettings, authorities: bytes, check: CertificateCheck | None
 ) -> Context:
-    """For those whom we call, with our certificate if we have one. Raises OSError, TlsError."""
+    """Returns a context for outgoing connections, which presents our certificate if there is one.
+
+    Raises OSError or TlsError.
+    """
     context = Context(ssl.PROTOCOL_TLS_CLIENT)
     _configure(context, settings)
     if settings.unverified:
@@ -108,7 +114,7 @@ def client_context(
 
 
 def read_file(path: str) -> bytes:
-    """The contents; raises OSError with the text that Go gives it."""
+    """Returns the content of a file. Raises OSError with the message that Go would give."""
     try:
         with open(path, "rb") as file:
             return file.read()
@@ -118,20 +124,23 @@ def read_file(path: str) -> bytes:
 
 
 def describe_error(error: Exception) -> str:
+    """Returns a short, readable reason for an ssl error."""
     if isinstance(error, ssl.SSLCertVerificationError) and error.verify_message:
         return f"certificate verify failed: {error.verify_message}"
-    # Python's own errors of this class, not from OpenSSL, have no reason.
+    # An SSLError that Python raises itself, rather than OpenSSL, has no `reason`.
     reason = getattr(error, "reason", None)
     if isinstance(reason, str):
-        _, alert, complaint = reason.partition("_ALERT_")
-        phrase = f"remote error: {complaint}" if alert else reason
+        _, alert, alert_name = reason.partition("_ALERT_")
+        phrase = f"remote error: {alert_name}" if alert else reason
         return _PHRASES.get(reason, phrase.lower().replace("_", " "))
     return str(error.args[-1]) if error.args else type(error).__name__
 
 
 def _configure(context: Context, settings: TlsSettings) -> None:
+    """Sets the protocol versions, the certificate and the cipher suites."""
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     if settings.cert_file:
+        # Reading the files first gives an error that names the missing one.
         for path in (settings.cert_file, settings.key_file):
             read_file(path)
         with _as_tls_error(f"certificate {settings.cert_file} with key {settings.key_file}"):
@@ -142,13 +151,14 @@ def _configure(context: Context, settings: TlsSettings) -> None:
         with _as_tls_error(f"cipher suites {','.join(settings.cipher_suites)}"):
             context.set_ciphers(":".join(names))
     else:
+        # Only TLS 1.3 suites were listed, so older versions have no suite to use.
         context.minimum_version = ssl.TLSVersion.TLSv1_3
 
 
 def _load_trusted_cas(
     context: Context, settings: TlsSettings, authorities: bytes, purpose: ssl.Purpose
 ) -> None:
-    """The CAs of the file, or without one the system's; intermediate ones are enough, as in Go."""
+    """Trusts the CA file, or else the system's CAs. An intermediate CA suffices, as in Go."""
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if not settings.trusted_ca_file:
         context.load_default_certs(purpose)
@@ -158,21 +168,22 @@ def _load_trusted_cas(
 
 
 @contextlib.contextmanager
-def _as_tls_error(what: str) -> Iterator[None]:
+def _as_tls_error(subject: str) -> Iterator[None]:
+    """Converts ssl errors in the block to a TlsError that names `subject`."""
     try:
         yield
     except (ssl.SSLError, ValueError) as error:
-        raise TlsError(f"{what}: {describe_error(error)}") from error
+        raise TlsError(f"{subject}: {describe_error(error)}") from error
 
 
 def _reject_encrypted_key() -> str:
-    """Instead of OpenSSL's own question on the terminal."""
+    """Serves as the password callback, so that OpenSSL does not prompt on the terminal."""
     raise ValueError("the key is encrypted")
 
 
 def openssl_names(suites: Iterable[str]) -> list[str]:
-    """OpenSSL's names of the suites below TLS 1.3, in order.
+    """Translates Go's names of cipher suites to OpenSSL's, in order.
 
-    The suites of TLS 1.3 are left out: neither Go nor Python's ssl lets one choose among them.
+    TLS 1.3 suites are omitted, because neither Go nor Python's ssl can restrict them.
     """
     return [name for suite in suites for name in CIPHERS[suite]]

@@ -1,4 +1,7 @@
-"""Matches the names in certificates."""
+"""Matches the names in a certificate against hosts and addresses.
+
+The rules are those of Go's crypto/x509 and etcd's pkg/transport.
+"""
 
 import asyncio
 import contextlib
@@ -8,28 +11,29 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 Certificate = Mapping[str, Any]
-"""As `ssl.SSLObject.getpeercert()` gives it; empty if there is none."""
+"""Has the form that `ssl.SSLObject.getpeercert()` returns. It is empty if there is none."""
 
 
 def common_name(certificate: Certificate) -> str:
-    """The subject's CN, the last if there are several; empty without one."""
+    """Returns the subject's last common name (CN), or an empty string if it has none."""
     subject = dict(pair for part in certificate.get("subject", ()) for pair in part)
     return str(subject.get("commonName", ""))
 
 
 def peer_common_names(transport: asyncio.BaseTransport) -> tuple[bytes, ...]:
-    """The CN of the verified certificate at the other end, if one with a name was shown there."""
+    """Returns the CN of the peer's verified certificate, or nothing if it presented no name."""
     name = common_name(transport.get_extra_info("peercert") or {})
     return (name.encode(),) if name else ()
 
 
 def is_valid_for(certificate: Certificate, host: str) -> bool:
-    """Whether the certificate's alternative names include `host`, a name or an IP address."""
+    """Returns whether the subject alternative names include `host`, a DNS name or IP address."""
+    # A ValueError means that `host` is not an IP address.
     with contextlib.suppress(ValueError):
-        wanted = ipaddress.ip_address(host.strip("[]"))
+        ip = ipaddress.ip_address(host.strip("[]"))
         return any(
-            ipaddress.ip_address(own) == wanted
-            for own in _alternative_names(certificate, "IP Address")
+            ipaddress.ip_address(listed) == ip
+            for listed in _alternative_names(certificate, "IP Address")
         )
     name = host.lower().removesuffix(".")
     return any(
@@ -38,10 +42,10 @@ def is_valid_for(certificate: Certificate, host: str) -> bool:
 
 
 async def certificate_matches_address(certificate: Certificate, address: str) -> bool:
-    """Whether a caller from IP `address` may show this certificate.
+    """Returns whether a peer that connects from the IP `address` may use this certificate.
 
-    He may if the certificate names no host at all, the address itself, or a name that belongs to
-    the address: one it resolves to, or one that resolves to it.
+    It may if the certificate lists no host at all, lists the address, or lists a DNS name that
+    forward or reverse DNS links to the address.
     """
     names = list(_alternative_names(certificate, "DNS"))
     if not names and not any(_alternative_names(certificate, "IP Address")):
@@ -51,11 +55,11 @@ async def certificate_matches_address(certificate: Certificate, address: str) ->
 
 def _alternative_names(certificate: Certificate, kind: str) -> Iterable[str]:
     names = certificate.get("subjectAltName", ())
-    return (value.strip() for found, value in names if found == kind)
+    return (value.strip() for name_kind, value in names if name_kind == kind)
 
 
 def _matches(pattern: str, name: str) -> bool:
-    """A `*` stands for the whole first label, and for no other."""
+    """Matches a DNS name. A `*` is a wildcard only as the whole first label."""
     pattern = pattern.removesuffix(".")
     first, dot, rest = pattern.partition(".")
     if first == "*" and dot:
@@ -65,15 +69,17 @@ def _matches(pattern: str, name: str) -> bool:
 
 
 async def _dns_links_address(address: str, names: Iterable[str]) -> bool:
+    """Returns whether `address` resolves to one of `names`, or one of them resolves to it."""
     loop = asyncio.get_running_loop()
     suffixes = [name[1:] for name in names if name.startswith("*.")]
-    plain = [name for name in names if not name.startswith("*.")]
+    exact = [name for name in names if not name.startswith("*.")]
     with contextlib.suppress(OSError):
-        found, _ = await loop.getnameinfo((address, 0), socket.NI_NAMEREQD)
-        if found in plain or any(found.endswith(suffix) for suffix in suffixes):
+        reverse_name, _ = await loop.getnameinfo((address, 0), socket.NI_NAMEREQD)
+        if reverse_name in exact or any(reverse_name.endswith(suffix) for suffix in suffixes):
             return True
-    for name in plain:
+    for name in exact:
         with contextlib.suppress(OSError):
-            if any(one[4][0] == address for one in await loop.getaddrinfo(name, None)):
+            resolved = await loop.getaddrinfo(name, None)
+            if any(sockaddr[0] == address for *_, sockaddr in resolved):
                 return True
     return False

@@ -1,6 +1,7 @@
-"""The TLS of one side: its contexts, kept up to date, and whose certificates it accepts.
+"""Keeps the TLS contexts for clients or for peers up to date, and checks peer certificates.
 
-The rules for names are those of Go's crypto/x509 and of etcd's pkg/transport.
+Besides verifying the chain, it enforces the allowed name and the revocation list, as etcd's
+pkg/transport does.
 """
 
 import os
@@ -26,10 +27,11 @@ FileVersion = tuple[int, int, int, int] | None
 
 
 class TlsContexts:
-    """Certificate and key are read again when they change; the CA file is not, as in etcd.
+    """Provides the server and client context, and reloads the certificate when its files change.
 
-    A pair that cannot be used, perhaps because only one of its files has been written so far, does
-    no harm: the one before it stays. Raises TlsError if the first one cannot be used.
+    As in etcd, the CA file is not reloaded. If a new certificate and key cannot be used, perhaps
+    because only one has been written so far, the previous pair stays in use. Raises TlsError if the
+    initial pair cannot be used.
     """
 
     def __init__(self, settings: TlsSettings) -> None:
@@ -48,12 +50,12 @@ class TlsContexts:
             raise TlsError(error.strerror) from error
 
     def server_context(self) -> Context:
-        """For a connection that comes in now."""
+        """Returns the current context for an incoming connection."""
         self._reload_if_changed()
         return self._server
 
     def client_context(self) -> Context:
-        """For a connection that is opened now."""
+        """Returns the current context for an outgoing connection."""
         self._reload_if_changed()
         return self._client
 
@@ -65,7 +67,7 @@ class TlsContexts:
         try:
             self._server, self._client = self._build()
         except (OSError, TlsError) as error:
-            log.warning(f"the certificate in use stays: {error.args[-1]}")
+            log.warning(f"keeping the current certificate: {error.args[-1]}")
         else:
             log.info("certificate renewed", path=self.settings.cert_file)
 
@@ -73,37 +75,43 @@ class TlsContexts:
         return file_version(self.settings.cert_file), file_version(self.settings.key_file)
 
     def _build(self) -> tuple[Context, Context]:
-        settings, authorities = self.settings, self._authorities
+        settings = self.settings
+        authorities = self._authorities
         return (
             contexts.server_context(settings, authorities, self._check_client),
             contexts.client_context(settings, authorities, self._check_name),
         )
 
     def _check_client(self, session: ssl.SSLObject) -> None:
+        """Raises HandshakeFailed if the certificate has the wrong name or is revoked."""
         self._check_name(session)
-        if not (path := self.settings.crl_file):
+        path = self.settings.crl_file
+        if not path:
             return
         try:
-            serials, listed = presented_serials(session), _load_crl(path, file_version(path))
+            serials = presented_serials(session)
+            crl = _load_crl(path, file_version(path))
         except (OSError, ValueError) as error:
             raise HandshakeFailed(f"no usable revocation list: {error.args[-1]}") from error
-        for serial in serials:  # as in etcd, whoever has issued it
-            if listed.get_revoked_certificate_by_serial_number(serial) is not None:
+        for serial in serials:  # As in etcd, the issuer is not compared.
+            if crl.get_revoked_certificate_by_serial_number(serial) is not None:
                 raise HandshakeFailed(f"certificate serial {serial:x} revoked")
 
     def _check_name(self, session: ssl.SSLObject) -> None:
+        """Raises HandshakeFailed unless the certificate has the allowed CN or host name, if any."""
         certificate = session.getpeercert() or {}
-        cn, hostname = self.settings.allowed_cn, self.settings.allowed_hostname
+        cn = self.settings.allowed_cn
+        hostname = self.settings.allowed_hostname
         if cn and common_name(certificate) != cn:
-            raise HandshakeFailed(f"the certificate is that of {quote(common_name(certificate))}")
+            raise HandshakeFailed(f"common name {quote(common_name(certificate))} is not allowed")
         if hostname and not is_valid_for(certificate, hostname):
             raise HandshakeFailed(f"the certificate is not valid for {quote(hostname)}")
 
 
 @lru_cache(maxsize=4)
 def _load_crl(path: str, _: FileVersion) -> Any:
-    """The list in a file, read once for each version of it. Raises OSError, ValueError."""
-    from cryptography import x509  # it takes 8 MB, and most members never need it
+    """Parses a revocation list, once per version of the file. Raises OSError or ValueError."""
+    from cryptography import x509  # Imported late: it takes 8 MB, and most members never need it.
 
     data = read_file(path)
     is_pem = data.lstrip().startswith(b"-----BEGIN")
@@ -111,23 +119,23 @@ def _load_crl(path: str, _: FileVersion) -> Any:
 
 
 def presented_serials(session: ssl.SSLObject) -> list[int]:
-    """The serial numbers of all certificates that the other end has sent."""
+    """Returns the serial numbers of all certificates that the peer sent."""
     from cryptography import x509
 
     if hasattr(session, "get_unverified_chain"):
         chain = session.get_unverified_chain()
     else:
-        # Python 3.13 made public, as bytes, what the versions before it have on the inner object.
+        # Before Python 3.13, the chain is available only on the private inner object.
         inner: Any = session._sslobj  # type: ignore[attr-defined]
         sent = inner.get_unverified_chain() or []
-        chain = [ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in sent]
-    return [x509.load_der_x509_certificate(one).serial_number for one in chain]
+        chain = [ssl.PEM_cert_to_DER_cert(cert.public_bytes()) for cert in sent]
+    return [x509.load_der_x509_certificate(der).serial_number for der in chain]
 
 
 def file_version(path: str) -> FileVersion:
-    """Another one once the file was written to or replaced; None while there is no such file."""
+    """Returns a value that changes when the file is written or replaced (None if missing)."""
     try:
-        found = os.stat(path)
+        status = os.stat(path)
     except OSError:
         return None
-    return found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
+    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns

@@ -1,4 +1,4 @@
-"""Certificates that a server signs for itself, for `auto-tls` and `peer-auto-tls`."""
+"""Creates the self-signed certificates for --auto-tls and --peer-auto-tls."""
 
 import contextlib
 import ipaddress
@@ -22,19 +22,20 @@ VALIDITY: Final = timedelta(days=365)
 
 
 def self_signed(directory: Path, hosts: Iterable[str]) -> tuple[Path, Path]:
-    """Certificate and key in `directory`, made for `hosts` unless both are there.
+    """Returns the certificate and key files in `directory`, creating them unless both exist.
 
-    Raises OSError.
+    A new certificate is valid for `hosts`. Raises OSError.
     """
-    cert_file, key_file = directory / "cert.pem", directory / "key.pem"
+    cert_file = directory / "cert.pem"
+    key_file = directory / "key.pem"
     if cert_file.exists() and key_file.exists():
         return cert_file, key_file
     _make_directory(directory)
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = _certificate(key, hosts)
     with atomic_write(key_file) as file:
-        plain = Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption()
-        file.write(key.private_bytes(*plain))
+        unencrypted_pem = Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption()
+        file.write(key.private_bytes(*unencrypted_pem))
     with atomic_write(cert_file) as file:
         file.write(certificate.public_bytes(Encoding.PEM))
     log.info(
@@ -46,7 +47,7 @@ def self_signed(directory: Path, hosts: Iterable[str]) -> tuple[Path, Path]:
 
 
 def _certificate(key: ec.EllipticCurvePrivateKey, hosts: Iterable[str]) -> x509.Certificate:
-    """What etcd makes: a year for a server, in the name of an organization."""
+    """Builds a server certificate like etcd's: valid for a year, issued to an organization."""
     name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "vard-http")])
     names = [_general_name(host) for host in dict.fromkeys(hosts)]
     now = datetime.now(UTC)
@@ -86,7 +87,7 @@ def _general_name(host: str) -> x509.GeneralName:
 
 
 def _make_directory(directory: Path) -> None:
-    """With all its parents, for this user only, and so that a power failure leaves them there."""
+    """Creates a directory and its parents for this user only, and syncs them to disk."""
     if directory.is_dir():
         return
     _make_directory(directory.parent)

@@ -1,4 +1,4 @@
-"""Accepting connections that have to begin with a TLS handshake."""
+"""Accepts TLS connections, runs their handshakes and logs those that are rejected."""
 
 import asyncio
 import contextlib
@@ -19,28 +19,29 @@ HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
 ALERT_LINGER_SECONDS: Final = 0.5
 ACCEPT_RETRY_SECONDS: Final = 1.0
 MAX_HANDSHAKES: Final = 128
-"""Under way at a time, in the whole process; each has two file descriptors."""
+"""Limits the concurrent handshakes of the process. Each uses two file descriptors."""
 
 UNIX_PEER_ADDRESS: Final = ("unix", 0)
-"""The address of who calls on a unix socket."""
+"""Replaces the address in log lines for a client on a Unix socket."""
 
 HANDSHAKE_RECORD: Final = b"\x16"
+"""Every TLS connection starts with this byte, the content type of a handshake record."""
 
 MakeProtocol = Callable[[], asyncio.Protocol]
 
 
 _pending_handshakes: Final[dict[asyncio.Task[None], None]] = {}
-"""The handshakes that are under way; beyond MAX_HANDSHAKES the oldest ends."""
+"""Holds the running handshakes, oldest first. Beyond MAX_HANDSHAKES the oldest is cancelled."""
 
 REJECTION_LOG_PERIOD_SECONDS: Final = 10.0
 MAX_REJECTIONS_PER_PERIOD: Final = 50
 
 
 class TlsServer:
-    """Gives each connection on `listening` a protocol once its handshake is done.
+    """Accepts connections on `listening`, and gives each a protocol after its handshake.
 
-    The protocol sees a transport of decrypted bytes. With `plain`, connections that begin with
-    anything but a TLS record are served as they are.
+    The protocol's transport carries decrypted bytes. With `plain`, a connection that does not start
+    with a TLS record is served unencrypted.
     """
 
     def __init__(
@@ -60,13 +61,13 @@ class TlsServer:
         self._start(self._accept())
 
     def close(self) -> None:
-        """Stop listening; connections that are past their handshake stay."""
+        """Stops listening. Connections that have completed their handshake stay open."""
         for task in self._tasks:
             task.cancel()
         self._listening.close()
 
-    def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
-        task = asyncio.get_running_loop().create_task(work)
+    def _start(self, coroutine: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        task = asyncio.get_running_loop().create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
@@ -87,32 +88,32 @@ class TlsServer:
                 task.add_done_callback(lambda task: _pending_handshakes.pop(task, None))
                 if len(_pending_handshakes) > MAX_HANDSHAKES:
                     oldest = next(iter(_pending_handshakes))
-                    # Removed at once: cancelling takes a turn, and it must not be picked twice.
+                    # Remove it now: cancellation is asynchronous, and it must not be picked twice.
                     del _pending_handshakes[oldest]
                     oldest.cancel()
 
     async def _handle_connection(self, connection: socket.socket, address: tuple[str, int]) -> None:
         try:
-            # The handshake closes its socket when it fails; this one can still say why.
-            spare = connection.dup()
+            # A failed handshake closes its socket. The duplicate can still send the alert.
+            duplicate = connection.dup()
         except OSError as error:
             connection.close()
             self._rejections.record(address, str(error))
             return
         transport = None
-        with spare:
+        with duplicate:
             try:
                 async with asyncio.timeout(HANDSHAKE_TIMEOUT_SECONDS):
-                    transport = await self._handshake(connection, spare, address[0])
+                    transport = await self._handshake(connection, duplicate, address[0])
             except HandshakeFailed as error:
                 self._rejections.record(address, str(error))
-                await _send_alert(spare, error.alert)
+                await _send_alert(duplicate, error.alert)
             except TimeoutError:
                 self._rejections.record(
                     address, f"no handshake within {HANDSHAKE_TIMEOUT_SECONDS:g} s"
                 )
             except OSError:
-                self._rejections.record(address, "the connection ended within the handshake")
+                self._rejections.record(address, "connection closed during the handshake")
         if transport is not None and not transport.is_closing():
             protocol = self._make_protocol()
             transport.set_protocol(protocol)
@@ -120,33 +121,33 @@ class TlsServer:
             transport.resume_reading()
 
     async def _handshake(
-        self, connection: socket.socket, spare: socket.socket, host: str
+        self, connection: socket.socket, duplicate: socket.socket, host: str
     ) -> asyncio.Transport | None:
-        """The transport of decrypted bytes; None for a plain one, which has its protocol."""
+        """Returns the TLS transport, or None for a plain connection, which is already served."""
         loop = asyncio.get_running_loop()
-        if self._plain and await _peek_first_byte(spare) != HANDSHAKE_RECORD:
+        if self._plain and await _peek_first_byte(duplicate) != HANDSHAKE_RECORD:
             await loop.connect_accepted_socket(self._make_protocol, connection)
             return None
         transport, _ = await loop.connect_accepted_socket(
             _PausedProtocol, connection, ssl=self._security.server_context()
         )
         certificate = transport.get_extra_info("peercert")
-        wanted = certificate and self._security.settings.check_address
-        if wanted and not await certificate_matches_address(certificate, host):
+        must_check = certificate and self._security.settings.check_address
+        if must_check and not await certificate_matches_address(certificate, host):
             transport.abort()
-            raise HandshakeFailed(f"the certificate does not name {host}")
+            raise HandshakeFailed(f"the certificate is not valid for {host}")
         return transport
 
 
 class _PausedProtocol(asyncio.Protocol):
-    """Lets nothing in until the connection has its real protocol."""
+    """Pauses reading until the connection gets its real protocol."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         cast(asyncio.Transport, transport).pause_reading()
 
 
 async def _peek_first_byte(connection: socket.socket) -> bytes:
-    """What a connection begins with, left for others to read; empty if it has ended."""
+    """Returns a connection's first byte without consuming it, or nothing if it has closed."""
     loop = asyncio.get_running_loop()
     readable = asyncio.Event()
     loop.add_reader(connection, readable.set)
@@ -158,7 +159,7 @@ async def _peek_first_byte(connection: socket.socket) -> bytes:
 
 
 async def _send_alert(connection: socket.socket, alert: bytes) -> None:
-    """Send the alert, and give the other end the time to read it."""
+    """Sends the alert, then discards input briefly so that closing does not cause a reset."""
     if not alert:
         return
     loop = asyncio.get_running_loop()
@@ -171,20 +172,20 @@ async def _send_alert(connection: socket.socket, alert: bytes) -> None:
 
 
 class RejectionLog:
-    """Logs the first of each host and reason within a period, and at most MAX_KINDS of them."""
+    """Logs rejected connections: once per host and reason in each period, and up to a limit."""
 
     def __init__(self) -> None:
         self._logged: set[tuple[str, str]] = set()
-        self._until = 0.0
+        self._period_end = 0.0
 
     def record(self, address: tuple[str, int], reason: str) -> None:
-        """A connection from `address`, host and port, was rejected."""
+        """Logs that a connection from `address` was rejected, unless that is rate-limited."""
         now = asyncio.get_running_loop().time()
-        if now > self._until:
-            self._until = now + REJECTION_LOG_PERIOD_SECONDS
+        if now > self._period_end:
+            self._period_end = now + REJECTION_LOG_PERIOD_SECONDS
             self._logged.clear()
         host, port = address
         if (host, reason) not in self._logged and len(self._logged) < MAX_REJECTIONS_PER_PERIOD:
             self._logged.add((host, reason))
-            shown = f"[{host}]" if ":" in host else host
-            log.warning(f'rejected connection from "{shown}:{port}" (error {quote(reason)})')
+            bracketed = f"[{host}]" if ":" in host else host
+            log.warning(f'rejected connection from "{bracketed}:{port}" (error {quote(reason)})')

@@ -1,4 +1,4 @@
-"""Derives TLS settings from the configuration."""
+"""Derives the TLS settings from the configuration, creating a certificate for auto-TLS."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -9,9 +9,9 @@ from vard_http.config.urls import address_of
 
 
 def client_settings(config: Config) -> TlsSettings:
-    """For the listeners that clients use; makes a certificate if `auto-tls` asks for one.
+    """Returns the settings for the client listeners, and creates a certificate for `auto-tls`.
 
-    Raises OSError if it cannot be written.
+    Raises OSError if the certificate cannot be written.
     """
     return _with_certificate(
         client_tls_settings(config), config, "client", config.listen_client_urls
@@ -19,17 +19,21 @@ def client_settings(config: Config) -> TlsSettings:
 
 
 def peer_settings(config: Config) -> TlsSettings:
-    """For both ends of the connections between peers, like `client_settings`."""
+    """Returns the settings for both ends of peer connections. See `client_settings`."""
     return _with_certificate(peer_tls_settings(config), config, "peer", config.listen_peer_urls)
 
 
 def _with_certificate(
     given: TlsSettings, config: Config, side: str, urls: Iterable[str]
 ) -> TlsSettings:
-    """As in etcd, a certificate of our own making leaves nothing of the side's other settings."""
+    """Returns `given`, or settings with a self-signed certificate if auto-TLS applies.
+
+    As in etcd, auto-TLS discards the other settings for that side.
+    """
     if not given.auto or given.cert_file or given.key_file:
         return given
-    from vard_http.net.tls.self_signed import self_signed  # and with it `cryptography`
+    # Imported late, because it loads `cryptography`.
+    from vard_http.net.tls.self_signed import self_signed
 
     hosts = [address_of(url).rpartition(":")[0].strip("[]") for url in urls]
     cert_file, key_file = self_signed(Path(config.data_dir, "fixtures", side), hosts)

@@ -102,7 +102,7 @@ def test_tls_1_1_is_refused(ca: trustme.CA, pair: CertificateFiles) -> None:
     ("settings", "name", "reason"),
     [
         ({"allowed_cn": "alice"}, "alice", ""),
-        ({"allowed_cn": "alice"}, "eve", 'the certificate is that of "eve"'),
+        ({"allowed_cn": "alice"}, "eve", 'common name "eve" is not allowed'),
         ({"allowed_hostname": "alice.test"}, "alice", ""),
         (
             {"allowed_hostname": "alice.test"},
@@ -134,7 +134,7 @@ def test_a_caller_too_wants_the_allowed_name(
 ) -> None:
     caller = plain_security(pair, trusted_ca_file=ca_file, allowed_cn="peer")
     other = plain_security(issue(ca, tmp_path, "other"))
-    with pytest.raises(HandshakeFailed, match='the certificate is that of "other"'):
+    with pytest.raises(HandshakeFailed, match='common name "other" is not allowed'):
         handshake(other.server_context(), caller.client_context())
     peer = plain_security(issue(ca, tmp_path, "peer"))
     handshake(peer.server_context(), caller.client_context())

@@ -50,7 +50,7 @@ def test_a_pair_that_has_gone_stays_in_use(
         assert shown_name(security, ca) == "server"
         assert shown_name(security, ca) == "server"
     assert [line["event"] for line in lines] == [
-        f"the certificate in use stays: open {pair.key_file}: no such file or directory"
+        f"keeping the current certificate: open {pair.key_file}: no such file or directory"
     ]
 
 

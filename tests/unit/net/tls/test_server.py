@@ -120,7 +120,7 @@ async def test_a_client_that_leaves_within_the_handshake_costs_one_line(
             await reader.read()
             writer.close()
     assert len(lines) == 1
-    assert lines[0]["event"].endswith('(error "the connection ended within the handshake")')
+    assert lines[0]["event"].endswith('(error "connection closed during the handshake")')
 
 
 @pytest.mark.parametrize(("host", "allowed"), [("127.0.0.1", True), ("127.0.0.9", False)])
