@@ -1,1 +1,1 @@
-"""The HTTP application: routing, and the endpoints that belong to neither v2 nor v3."""
+"""Routes the HTTP requests of clients, and serves the endpoints that are neither v2 nor v3."""

@@ -1,8 +1,8 @@
-"""The aiohttp application: every endpoint, but without watches.
+"""Builds the aiohttp application, which serves every HTTP endpoint except v2 watches.
 
-The door (`net/`) reads and checks each request; `Application` then hands it to aiohttp as a whole,
-in the way of aiohttp's own server. That one, or pytest-aiohttp's client, may stand in front of
-`make_app` as well.
+In production, `net/` parses each request, and `Application.dispatch` passes it to aiohttp the way
+aiohttp's own server would. The result of `make_app` also works behind that server, or with
+pytest-aiohttp's client.
 """
 
 import asyncio
@@ -23,33 +23,36 @@ from vard_http.v2.api.request import Request, Response, message_response
 from vard_http.v2.api.service import Service
 
 Router = Callable[[Service, bytes, bytes, bytes | None], Route]
+"""Has the signature of `routes.route`: service, method, target and Host header."""
 
 PEER_NAMES = web.RequestKey("peer_names", tuple)
 
 
 def make_app(service: Service, route: Router = route) -> web.Application:
-    """An application that answers for one node what `route` finds."""
+    """Returns an application with one catch-all handler, which dispatches through `route`."""
 
     async def handle(request: web.Request) -> web.StreamResponse:
-        method, headers = request.method.encode(), request.headers
-        to = route(service, method, _bytes(request.raw_path), _bytes(headers.get("Host", "")))
-        if isinstance(to, Response):
-            return AiohttpResponse(to)
-        asked = Request(
+        method = request.method.encode()
+        headers = request.headers
+        host = _bytes(headers.get("Host", ""))
+        destination = route(service, method, _bytes(request.raw_path), host)
+        if isinstance(destination, Response):
+            return AiohttpResponse(destination)
+        endpoint_request = Request(
             method,
-            to.path,
-            to.query,
+            destination.path,
+            destination.query,
             {_bytes(name.lower()): _bytes(value) for name, value in headers.items()},
             await request.read(),
             request.get(PEER_NAMES, ()),
             request.remote or "",
         )
-        if not isinstance(to, KeysRoute):
-            return AiohttpResponse(await to.handler(service, asked))
-        answer = await service.handle_keys_async(asked)
-        return AiohttpResponse(
-            answer if isinstance(answer, Response) else message_response(501, "No watches here")
-        )
+        if not isinstance(destination, KeysRoute):
+            return AiohttpResponse(await destination.handler(service, endpoint_request))
+        response = await service.handle_keys_async(endpoint_request)
+        if isinstance(response, Response):
+            return AiohttpResponse(response)
+        return AiohttpResponse(message_response(501, "Watches are not supported by this server"))
 
     app = web.Application(client_max_size=MAX_FORM_BYTES + 1)
     app.router.add_route("*", "/{path:(?s:.*)}", handle)
@@ -57,16 +60,19 @@ def make_app(service: Service, route: Router = route) -> web.Application:
 
 
 class AiohttpResponse(web.Response):
-    """An answer as aiohttp sends it; the door takes `answer`, and writes it as Go would."""
+    """Converts a Response for aiohttp. `Application.dispatch` takes the `original` back out."""
 
-    def __init__(self, answer: Response) -> None:
-        headers = CIMultiDict((_text(name), _text(value)) for name, value in answer.pairs)
-        if answer.sniffed_type:
-            headers["Content-Type"] = _text(answer.sniffed_type)
-        body = answer.body if answer.parts is None else _iterate_async(answer.parts)
-        body = body if answer.lines is None else answer.lines
-        super().__init__(status=answer.status, headers=headers, body=body)
-        self.original = answer
+    def __init__(self, response: Response) -> None:
+        headers = CIMultiDict((_text(name), _text(value)) for name, value in response.pairs)
+        if response.sniffed_type:
+            headers["Content-Type"] = _text(response.sniffed_type)
+        body: bytes | bytearray | AsyncIterator[bytes] = response.body
+        if response.lines is not None:
+            body = response.lines
+        elif response.parts is not None:
+            body = _iterate_async(response.parts)
+        super().__init__(status=response.status, headers=headers, body=body)
+        self.original = response
 
 
 async def _iterate_async(parts: Iterator[bytes]) -> AsyncIterator[bytes]:
@@ -75,15 +81,18 @@ async def _iterate_async(parts: Iterator[bytes]) -> AsyncIterator[bytes]:
 
 
 class _StubProtocol(BaseProtocol):
-    """What aiohttp wants to know of a request's connection."""
+    """Stands in for the connection that aiohttp expects a request to have."""
 
     ssl_context = None
     sockname = None
-    peername: str
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, peername: str) -> None:
+        super().__init__(loop)
+        self.peername = peername
 
 
 class Application:
-    """A running application without a server of aiohttp's."""
+    """Runs an aiohttp application without aiohttp's server."""
 
     def __init__(self, runner: web.AppRunner) -> None:
         assert runner.server is not None
@@ -94,16 +103,18 @@ class Application:
 
     @classmethod
     async def start(cls, app: web.Application) -> Self:
+        """Runs the application's startup hooks and returns it ready for `dispatch`."""
         runner = web.AppRunner(app)
         await runner.setup()
         return cls(runner)
 
     async def dispatch(
-        self, head: Head, path: bytes, query: bytes, body: bytes, reply: ResponseWriter
+        self, head: Head, path: bytes, query: bytes, body: bytes, writer: ResponseWriter
     ) -> Response:
-        """What the application answers to a whole request; `path` is decoded and clean."""
+        """Returns the response to a complete request. `path` is decoded and cleaned."""
+        # The connection has already dealt with Expect, so aiohttp must not send another 100.
         fields = {name: value for name, value in head.fields.headers.items() if name != b"expect"}
-        received = RawRequestMessage(
+        message = RawRequestMessage(
             head.method.decode(),
             _text(escape_path(path) + (b"?" + escape_non_ascii(query) if query else b"")),
             HttpVersion11,
@@ -115,13 +126,12 @@ class Application:
             chunked=False,
             url=URL.build(path=_text(escape_path(path)), encoded=True),
         )
-        line = _StubProtocol(self._loop)
-        line.peername = reply.address
-        payload = StreamReader(line, 2 * MAX_FORM_BYTES, loop=self._loop)
+        protocol = _StubProtocol(self._loop, writer.address)
+        payload = StreamReader(protocol, 2 * MAX_FORM_BYTES, loop=self._loop)
         payload.feed_data(body)
         payload.feed_eof()
-        request = self._make_request(received, payload, line, None, None)
-        request[PEER_NAMES] = reply.peer_names
+        request = self._make_request(message, payload, protocol, None, None)
+        request[PEER_NAMES] = writer.peer_names
         return cast(AiohttpResponse, await self._handle(request)).original
 
 

@@ -1,4 +1,4 @@
-"""GET /vard/backup: everything this node holds, as a backup file."""
+"""Serves GET /vard/backup, which streams this member's whole state as a backup file."""
 
 from collections.abc import Iterator
 from itertools import chain
@@ -12,40 +12,39 @@ from vard_http.v2.api.service import Service
 
 
 async def backup(service: Service, request: Request) -> Response:
-    """The content at one moment, with all that was acknowledged before the request.
+    """Streams a consistent backup that includes every write acknowledged before the request.
 
-    It holds the hashes of passwords: once there is a user it is for role root only, whether auth is
-    on or off; if both APIs have users, for who is root in both. No web page
-    may read it, whatever --cors says.
+    A backup contains password hashes. Once an API has users, the caller must therefore have its
+    root role, even if auth is off. CORS headers are never sent, so no web page can read a backup.
     """
     return without_cors(await _backup(service, request))
 
 
 async def _backup(service: Service, request: Request) -> Response:
-    node = service.replica
+    replica = service.replica
     try:
-        await node.read_barrier()
+        await replica.read_barrier()
     except ReplicaError as error:
         return message_response(503, error.cause, service.cluster_id)
-    # Only now does this member know all users whose hashes the backup will hold.
-    if refused := await require_administrator(service, request, even_with_auth_off=True):
-        return refused
-    await flush_history(node)
-    machine = node.machine
+    # Check after the read barrier, when this member knows every user that the backup will contain.
+    if rejection := await require_administrator(service, request, even_with_auth_off=True):
+        return rejection
+    await flush_history(replica)
+    machine = replica.machine
     version = VERSIONS[machine.has_applier_state]
-    head = Header(version, node.cluster_id, node.applied, node.term, machine.store.index)
-    chunks = unless_replaced(node, chain(machine.freeze(), machine.freeze_persistent()))
-    deadline = node.clock.monotonic() + download_timeout_seconds(machine.snapshot_bytes)
-    parts = write_archive(head, _with_deadline(deadline, node, chunks))
-    kind = (b"Content-Type", b"application/octet-stream")
-    return Response(200, (kind, service.cluster_id), parts=parts)
+    header = Header(version, replica.cluster_id, replica.applied, replica.term, machine.store.index)
+    chunks = unless_replaced(replica, chain(machine.freeze(), machine.freeze_persistent()))
+    deadline = replica.clock.monotonic() + download_timeout_seconds(machine.snapshot_bytes)
+    parts = write_archive(header, _with_deadline(deadline, replica, chunks))
+    content_type = (b"Content-Type", b"application/octet-stream")
+    return Response(200, (content_type, service.cluster_id), parts=parts)
 
 
 def _with_deadline(
-    deadline: float, node: ServerReplica, chunks: Iterator[bytes]
+    deadline: float, replica: ServerReplica, chunks: Iterator[bytes]
 ) -> Iterator[bytes]:
-    """Pass on `chunks`. Raises TimeoutError, so that no client holds compaction back for ever."""
+    """Yields `chunks`, or raises TimeoutError, so that no client delays compaction forever."""
     for chunk in chunks:
-        if node.clock.monotonic() > deadline:
+        if replica.clock.monotonic() > deadline:
             raise TimeoutError("the client read the backup too slowly")
         yield chunk

@@ -1,4 +1,4 @@
-"""How this process is: /version, /health, /v2/stats, /debug/vars, /config/local/log."""
+"""Serves /version, /health, /v2/stats, /debug/vars and /config/local/log."""
 
 import gc
 import resource
@@ -40,55 +40,56 @@ _LEVELS: Final = (
     | {name[0]: level for name, level in _NAMES.items()}
     | {str(number): level for number, level in enumerate(list(_NAMES.values())[1:])}
 )
+"""As in etcd, a level is given by its name, its initial, or a number (0 is ERROR)."""
 
 _CONTENT_TYPE = (b"Content-Type", JSON + b"; charset=utf-8")
 
 
 async def version(service: Service, _: Request) -> Response:
-    """GET /version: the etcd whose API this is."""
+    """Serves GET /version, which reports the etcd version that this member claims to be."""
     cluster = service.backend.cluster.version or "not_decided"
     body = {"etcdserver": service.backend.claimed_version, "etcdcluster": cluster}
     return Response(200, (CONTENT_JSON,), orjson.dumps(body))
 
 
 async def health(service: Service, request: Request) -> Response:
-    """GET /health: no alarm, a leader, and a linearizable read that ends within a second.
+    """Serves GET /health, which requires a leader, no alarm, and a linearizable read within 1 s.
 
-    `exclude=NOSPACE` in the query passes over that alarm, the only one there is.
+    The query `exclude=NOSPACE` ignores that alarm. No other alarm can be excluded.
     """
-    with_room = (b"exclude", b"NOSPACE") not in parse_parameters(request.query)
-    is_well = await service.backend.is_healthy(check_space=with_room)
-    service.health_counts[is_well] += 1
-    if not is_well:
+    check_space = (b"exclude", b"NOSPACE") not in parse_parameters(request.query)
+    healthy = await service.backend.is_healthy(check_space=check_space)
+    service.health_counts[healthy] += 1
+    if not healthy:
         return plain_error(503, b'{"health":"false"}')
     return Response(200, (), b'{"health":"true"}', sniffed_type=TEXT)
 
 
 async def config_log(_: Service, request: Request) -> Response:
-    """PUT /config/local/log: from now on only lines of this level or above are written."""
+    """Serves PUT /config/local/log, which sets the minimum level of log lines."""
     try:
-        wanted = read_level(request.body)
+        requested = read_level(request.body)
     except ValueError:
         return message_response(400, "Invalid json body")
-    level = _LEVELS.get(wanted.upper())
+    level = _LEVELS.get(requested.upper())
     if level is None:
-        return message_response(400, f"Invalid log level {wanted}")
+        return message_response(400, f"Invalid log level {requested}")
     log.info(f'globalLogLevel set to "{level.name}"', notice=True)
     set_level(level)
     return Response(204, ())
 
 
 def read_level(body: bytes) -> str:
-    """`Level` of the JSON value that the body begins with; the last one wins. Raises ValueError."""
+    """Returns the last `Level` field of the first JSON value in `body`. Raises ValueError."""
     level = b""
-    for name, given in object_fields(decode_first_value(body)):
+    for name, field_value in object_fields(decode_first_value(body)):
         if name == "level":
-            level = string_or(given, level)
+            level = string_or(field_value, level)
     return level.decode()
 
 
 async def debug_vars(service: Service, _: Request) -> Response:
-    """GET /debug/vars: one member a line."""
+    """Serves GET /debug/vars, with one variable per line as in Go's expvar."""
     variables = {
         "cmdline": sys.argv,
         "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
@@ -102,9 +103,10 @@ async def debug_vars(service: Service, _: Request) -> Response:
 
 
 def _memory_stats() -> dict[str, object]:
-    """What Python knows of its memory, under Go's names; the rest of Go's are left out."""
+    """Returns the fields of Go's MemStats that have an equivalent in Python."""
     pages = Path("/proc/self/statm").read_text(encoding="ascii").split()
     return {
+        # The second field of statm is the resident set size.
         "Sys": int(pages[1]) * resource.getpagesize(),
         "HeapObjects": sys.getallocatedblocks(),
         "NumGC": sum(generation["collections"] for generation in gc.get_stats()),
@@ -114,16 +116,21 @@ def _memory_stats() -> dict[str, object]:
 
 
 def raft_status(raft: Raft) -> dict[str, object]:
-    """`raft.status` of /debug/vars (contract 15); a leader tells the progress of all."""
+    """Returns `raft.status` for /debug/vars (v2 contract 15). Only a leader reports progress."""
     state = raft.state
     progress: dict[str, object] = {}
     if state.is_leader:
         last = state.log.last_index
-        shown = {state.me: (last, last + 1, "StateReplicate")}
-        for node, one in state.progress.items():
-            shown[node] = (one.match_index, one.next_index, f"State{one.mode.capitalize()}")
-        for name, (match, following, mode) in sorted((format_id(n), p) for n, p in shown.items()):
-            progress[name] = {"match": match, "next": following, "state": mode}
+        by_member = {state.me: (last, last + 1, "StateReplicate")}
+        for member, peer in state.progress.items():
+            by_member[member] = (
+                peer.match_index,
+                peer.next_index,
+                f"State{peer.mode.capitalize()}",
+            )
+        for member in sorted(by_member, key=format_id):
+            match, next_index, mode = by_member[member]
+            progress[format_id(member)] = {"match": match, "next": next_index, "state": mode}
     return {
         "id": format_id(state.me),
         "term": state.current_term,
@@ -138,18 +145,19 @@ def raft_status(raft: Raft) -> dict[str, object]:
 
 
 async def stats_self(service: Service, _: Request) -> Response:
-    """GET /v2/stats/self (contract 12)."""
-    node = service.replica
-    leader, traffic = node.leader, node.traffic
+    """Serves GET /v2/stats/self (v2 contract 12)."""
+    replica = service.replica
+    leader = replica.leader
+    traffic = replica.traffic
     body = {
-        "name": node.settings.name,
-        "id": format_id(node.me),
-        "state": "StateLeader" if node.is_leader else "StateFollower",
-        "startTime": format_local_time(node.started),
+        "name": replica.settings.name,
+        "id": format_id(replica.me),
+        "state": "StateLeader" if replica.is_leader else "StateFollower",
+        "startTime": format_local_time(replica.started),
         "leaderInfo": {
             "leader": format_id(leader) if leader != NOBODY else "",
-            "uptime": format_duration(max(0, time.time_ns() - node.leadership.elected_at_ns)),
-            "startTime": format_local_time(node.leadership.elected_at_ns),
+            "uptime": format_duration(max(0, time.time_ns() - replica.leadership.elected_at_ns)),
+            "startTime": format_local_time(replica.leadership.elected_at_ns),
         },
         "recvAppendRequestCnt": traffic.received,
         **_rates("recv", traffic.received_rate),
@@ -159,21 +167,21 @@ async def stats_self(service: Service, _: Request) -> Response:
     return Response(200, (CONTENT_JSON,), orjson.dumps(body))
 
 
-def _rates(way: str, rate: Rate) -> dict[str, orjson.Fragment]:
-    """Messages and bytes a second; what is zero is left out."""
+def _rates(direction: str, rate: Rate) -> dict[str, orjson.Fragment]:
+    """Returns the messages and bytes per second, omitting a rate of zero as etcd does."""
     messages, size = rate.per_second(time.monotonic())
-    named = {f"{way}PkgRate": messages, f"{way}BandwidthRate": size}
-    return {name: format_float(value) for name, value in named.items() if value}
+    rates = {f"{direction}PkgRate": messages, f"{direction}BandwidthRate": size}
+    return {name: format_float(value) for name, value in rates.items() if value}
 
 
 async def stats_leader(service: Service, _: Request) -> Response:
-    """GET /v2/stats/leader: how fast each other member answers, told by the leader alone."""
-    node = service.replica
-    if not node.is_leader:
+    """Serves GET /v2/stats/leader, the latency of each follower. Only the leader has it."""
+    replica = service.replica
+    if not replica.is_leader:
         return message_response(403, "not current leader")
-    others = sorted((format_id(id), id) for id in node.cluster.members if id != node.me)
-    followers = {name: _follower_stats(node.traffic.latency(id)) for name, id in others}
-    body = {"leader": format_id(node.me), "followers": followers}
+    others = sorted((format_id(id), id) for id in replica.cluster.members if id != replica.me)
+    followers = {name: _follower_stats(replica.traffic.latency(id)) for name, id in others}
+    body = {"leader": format_id(replica.me), "followers": followers}
     return Response(200, (CONTENT_JSON,), orjson.dumps(body))
 
 
@@ -191,4 +199,5 @@ def _follower_stats(latency: Latency) -> dict[str, object]:
 
 
 async def stats_store(service: Service, _: Request) -> Response:
+    """Serves GET /v2/stats/store, the operation counters of the v2 store."""
     return Response(200, (CONTENT_JSON,), service.store.stats_json())

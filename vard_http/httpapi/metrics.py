@@ -1,6 +1,6 @@
-"""/metrics: for Prometheus, under etcd's names (contract 15) and a few of our own.
+"""Serves /metrics for Prometheus: etcd's metrics (v2 contract 15) and a few named vard_*.
 
-All is read from the node when somebody asks. Some counters are gauges, as in etcd.
+All values are read from the member at scrape time. Some counters have the type gauge, as in etcd.
 """
 
 import gzip
@@ -26,20 +26,20 @@ from vard_http.v3.pb.messages import AlarmType
 
 Value = float | Histogram
 Labelled = Mapping[Any, Value]
-"""By a tuple of what the labels are."""
+"""Maps tuples of label values to samples."""
 
 _CONTENT_TYPE: Final = (b"Content-Type", b"text/plain; version=0.0.4; charset=utf-8")
 _GZIP: Final = (b"Content-Encoding", b"gzip")
 
 _TRAILING_POINT_ZERO: Final = re.compile(rb"\.0$", re.MULTILINE)
-"""What Python writes after a whole number, and Go does not: some scripts take numbers as text."""
+"""Python writes 1.0 where Go writes 1, and some scripts compare the samples as strings."""
 
 _DEFINITIONS: Final = {
     name: (kind, text)
     for line in Path(__file__).with_name("metrics.txt").read_text("utf-8").splitlines()
     for name, kind, text in [line.split(" ", 2)]
 }
-"""The kind and the text of every metric that is not the library's own."""
+"""Maps the name of each metric in metrics.txt to its type and help text."""
 
 _KINDS: Final = {
     "counter": core.CounterMetricFamily,
@@ -49,21 +49,23 @@ _KINDS: Final = {
 
 
 async def metrics(service: Service, request: Request) -> Response:
-    """Any method on /metrics."""
-    node = service.replica
+    """Serves /metrics, for any HTTP method."""
+    replica = service.replica
     parts = [
-        _store_metrics(node.store),
-        _disk_metrics(node),
+        _store_metrics(replica.store),
+        _disk_metrics(replica),
         _request_metrics(service),
-        _network_metrics(node),
+        _network_metrics(replica),
         _server_metrics(service),
     ]
-    families = chain(*parts, vard_metrics(node), *(more() for more in service.metric_sources))
+    families = chain(
+        *parts, vard_metrics(replica), *(source() for source in service.metric_sources)
+    )
     return exposition(families, request.headers.get(b"accept-encoding", b""))
 
 
 def exposition(families: Iterable[Metric], accepted_codings: bytes) -> Response:
-    """What is known of the process, and then `families`, for Prometheus."""
+    """Returns the process metrics and `families` as Prometheus text, gzipped if accepted."""
     collector: Any = SimpleNamespace(collect=lambda: chain(_process_metrics(), families))
     body = _TRAILING_POINT_ZERO.sub(b"", generate_latest(collector))
     codings = [coding.strip() for coding in accepted_codings.split(b",")]
@@ -73,28 +75,29 @@ def exposition(families: Iterable[Metric], accepted_codings: bytes) -> Response:
 
 
 def _process_metrics() -> Iterator[Metric]:
-    """What the library knows of processes and of Python, and the limits that etcd adds."""
+    """Yields prometheus_client's process and Python metrics, and the limits that etcd adds."""
     for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         yield from collector.collect()
     memory, _ = resource.getrlimit(resource.RLIMIT_AS)
-    most = memory if memory != resource.RLIM_INFINITY else (1 << 64) - 1
+    max_memory = memory if memory != resource.RLIM_INFINITY else (1 << 64) - 1
     yield family("os_fd_limit", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
     yield family("os_fd_used", sum(1 for _ in Path("/proc/self/fd").iterdir()))
-    yield family("process_virtual_memory_max_bytes", most)
+    yield family("process_virtual_memory_max_bytes", max_memory)
 
 
 def family(name: str, values: Value | Labelled, *labels: str) -> Metric:
-    """A metric of metrics.txt: of one value, or of values by those of their `labels`."""
+    """Builds a metric defined in metrics.txt from one value, or from values keyed by `labels`."""
     kind, text = _DEFINITIONS[name]
-    made: Any = _KINDS[kind](name, text, labels=labels)
-    for labelled, value in (values if isinstance(values, Mapping) else {(): values}).items():
+    metric: Any = _KINDS[kind](name, text, labels=labels)
+    samples = values if isinstance(values, Mapping) else {(): values}
+    for label_values, value in samples.items():
         if isinstance(value, Histogram):
             bounds = [*map(repr, value.bounds), "+Inf"]
             buckets = list(zip(bounds, accumulate(value.counts), strict=True))
-            made.add_metric(labelled, buckets, value.total)
+            metric.add_metric(label_values, buckets, value.total)
         else:
-            made.add_metric(labelled, value)
-    return cast(Metric, made)
+            metric.add_metric(label_values, value)
+    return cast(Metric, metric)
 
 
 def _store_metrics(store: Store) -> Iterator[Metric]:
@@ -116,34 +119,38 @@ def _store_metrics(store: Store) -> Iterator[Metric]:
     yield family("etcd_debugging_store_writes_total", _nonzero_by_label(writes), "action")
 
 
-def _disk_metrics(node: ServerReplica) -> Iterator[Metric]:
-    """The database's file, in which v3's store is, too."""
-    counted, file_bytes = node.metrics, node.storage.file_bytes
-    in_use = min(file_bytes, node.machine.snapshot_bytes)
+def _disk_metrics(replica: ServerReplica) -> Iterator[Metric]:
+    """Yields the metrics of the SQLite database, which also holds the v3 store."""
+    counters = replica.metrics
+    file_bytes = replica.storage.file_bytes
+    in_use = min(file_bytes, replica.machine.snapshot_bytes)
     yield family("etcd_debugging_mvcc_db_total_size_in_bytes", file_bytes)
     yield family("etcd_mvcc_db_total_size_in_bytes", file_bytes)
     yield family("etcd_mvcc_db_total_size_in_use_in_bytes", in_use)
-    yield family("etcd_debugging_snap_save_total_duration_seconds", counted.snapshot_save)
-    yield family("etcd_disk_backend_commit_duration_seconds", counted.backend_commit)
-    yield family("etcd_disk_wal_fsync_duration_seconds", counted.wal_fsync)
+    yield family("etcd_debugging_snap_save_total_duration_seconds", counters.snapshot_save)
+    yield family("etcd_disk_backend_commit_duration_seconds", counters.backend_commit)
+    yield family("etcd_disk_wal_fsync_duration_seconds", counters.wal_fsync)
 
 
 def _request_metrics(service: Service) -> Iterator[Metric]:
     failed = {(str(code), method.decode()): n for (method, code), n in service.failed.items()}
     received = {method.decode(): count for method, count in service.received.items()}
-    seconds = {(method.decode(),): took for method, took in sorted(service.durations.items())}
+    seconds = {
+        (method.decode(),): histogram for method, histogram in sorted(service.durations.items())
+    }
     yield family("etcd_http_failed_total", failed, "code", "method")
     yield family("etcd_http_received_total", _nonzero_by_label(received), "method")
     yield family("etcd_http_successful_duration_seconds", seconds, "method")
 
 
-def _network_metrics(node: ServerReplica) -> Iterator[Metric]:
-    transport, me = node.transport, format_id(node.me)
+def _network_metrics(replica: ServerReplica) -> Iterator[Metric]:
+    transport = replica.transport
+    me = format_id(replica.me)
     peers = {format_id(id): peer for id, peer in sorted(transport.peers.items())}
     active = {(me, to): float(peer.active_since is not None) for to, peer in peers.items()}
     lost = {(me, to): peer.disconnects for to, peer in peers.items()}
     received = {(format_id(id),): size for id, size in sorted(transport.received_bytes.items())}
-    trips = {(format_id(id),): took for id, took in node.metrics.round_trips.items()}
+    trips = {(format_id(id),): histogram for id, histogram in replica.metrics.round_trips.items()}
     sent = {(to,): peer.sent_bytes for to, peer in peers.items()}
     failures = {(to,): peer.lost_messages for to, peer in peers.items()}
     yield family("etcd_network_active_peers", active, "Local", "Remote")
@@ -155,38 +162,40 @@ def _network_metrics(node: ServerReplica) -> Iterator[Metric]:
 
 
 def _server_metrics(service: Service) -> Iterator[Metric]:
-    node, counted = service.replica, service.replica.metrics
-    version = (node.cluster.version or "").rpartition(".")[0]
+    replica = service.replica
+    counters = service.replica.metrics
+    version = (replica.cluster.version or "").rpartition(".")[0]
     yield family("etcd_cluster_version", {(version,): 1} if version else {}, "cluster_version")
-    yield family("etcd_server_has_leader", node.leader != NOBODY)
-    yield family("etcd_server_is_leader", node.is_leader)
-    yield family("etcd_server_is_learner", node.me in node.raft.configuration.learners)
-    yield family("etcd_server_proposals_applied_total", node.applied)
-    yield family("etcd_server_proposals_committed_total", node.raft.commit_index)
-    yield family("etcd_server_proposals_pending", len(node.proposals.pending))
+    yield family("etcd_server_has_leader", replica.leader != NOBODY)
+    yield family("etcd_server_is_leader", replica.is_leader)
+    yield family("etcd_server_is_learner", replica.me in replica.raft.configuration.learners)
+    yield family("etcd_server_proposals_applied_total", replica.applied)
+    yield family("etcd_server_proposals_committed_total", replica.raft.commit_index)
+    yield family("etcd_server_proposals_pending", len(replica.proposals.pending))
     yield family("etcd_server_health_failures", service.health_counts[False])
     yield family("etcd_server_health_success", service.health_counts[True])
-    yield family("etcd_server_leader_changes_seen_total", counted.leader_changes)
-    yield family("etcd_server_proposals_failed_total", counted.proposals_failed)
-    yield family("etcd_server_read_indexes_failed_total", counted.reads_failed)
-    yield family("etcd_server_id", {(format_id(node.me),): 1}, "server_id")
-    yield family("etcd_server_version", {(node.settings.claimed_version,): 1}, "server_version")
+    yield family("etcd_server_leader_changes_seen_total", counters.leader_changes)
+    yield family("etcd_server_proposals_failed_total", counters.proposals_failed)
+    yield family("etcd_server_read_indexes_failed_total", counters.reads_failed)
+    yield family("etcd_server_id", {(format_id(replica.me),): 1}, "server_id")
+    yield family("etcd_server_version", {(replica.settings.claimed_version,): 1}, "server_version")
 
 
-def vard_metrics(node: ServerReplica) -> Iterator[Metric]:
-    """What an operator needs beside etcd's metrics."""
+def vard_metrics(replica: ServerReplica) -> Iterator[Metric]:
+    """Yields the metrics that etcd does not have."""
     yield family("vard_build_info", {(__version__,): 1}, "version")
-    corrupt = sorted(node.v3.store.alarms.members(AlarmType.CORRUPT))
+    corrupt = sorted(replica.v3.store.alarms.members(AlarmType.CORRUPT))
     yield family("vard_corrupt_alarm", {(format_id(id),): 1 for id in corrupt}, "member")
-    yield family("vard_database_size_bytes", node.storage.file_bytes)
-    yield family("vard_disk_free_bytes", node.quota.free_bytes())
-    yield family("vard_nospace_alarm", node.quota.alarm)
-    v2, v3 = node.store.size, node.v3.store.size
-    yield family("vard_quota_used_bytes", max(v2, v3) if node.quota.limit else v3)
-    yield family("vard_raft_term", node.term)
+    yield family("vard_database_size_bytes", replica.storage.file_bytes)
+    yield family("vard_disk_free_bytes", replica.quota.free_bytes())
+    yield family("vard_nospace_alarm", replica.quota.alarm)
+    v2 = replica.store.size
+    v3 = replica.v3.store.size
+    yield family("vard_quota_used_bytes", max(v2, v3) if replica.quota.limit else v3)
+    yield family("vard_raft_term", replica.term)
     yield family("vard_store_size_bytes", v2 + v3)
 
 
 def _nonzero_by_label(counts: Mapping[str, float]) -> Labelled:
-    """By one label; like etcd's, a label is there from the first count on."""
+    """Keys `counts` by a single label. As in etcd, a label appears only once it is nonzero."""
     return {(label,): count for label, count in sorted(counts.items()) if count}

@@ -1,4 +1,4 @@
-"""What anybody may ask on the peer port (contract 15, last bullet)."""
+"""Serves the plain HTTP endpoints of the peer port (v2 contract 15, last bullet)."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -20,17 +20,17 @@ from vard_http.v2.api.request import (
 from vard_http.v3.mvcc.errors import StatusError
 
 MAX_POST_BODY_BYTES: Final = 1 << 20
-"""Bytes of what a member may post."""
+"""Limits the body that another member may POST."""
 
 PostHandler = Callable[[bytes], Awaitable[Response]]
 
 
 class PeerHandler(RequestHandler):
-    """Who is a member, versions, and the state's digest. Its places are paths."""
+    """Serves /members, /version, /vard/state and mounted POST handlers. A route is a path."""
 
-    def __init__(self, node: ServerReplica) -> None:
+    def __init__(self, replica: ServerReplica) -> None:
         super().__init__(Cors(()))
-        self._replica = node
+        self._replica = replica
         self._digest_lock = asyncio.Lock()
         self._get_handlers = {
             b"/members": self._members,
@@ -39,9 +39,9 @@ class PeerHandler(RequestHandler):
         }
         self._post_handlers: dict[bytes, PostHandler] = {}
 
-    def mount(self, path: bytes, taker: PostHandler) -> None:
-        """Have `taker` answer what is posted to `path`."""
-        self._post_handlers[path] = taker
+    def mount(self, path: bytes, handler: PostHandler) -> None:
+        """Registers `handler` for POST requests to `path`."""
+        self._post_handlers[path] = handler
 
     def find_route(self, head: Head, *, secure: bool) -> Response | bytes:
         path = head.target.partition(b"?")[0]
@@ -51,29 +51,31 @@ class PeerHandler(RequestHandler):
             return not_found()
         return path if head.method in (b"GET", b"HEAD") else method_not_allowed(b"GET")
 
-    def body_limit(self, head: Head, place: bytes) -> int:
-        return MAX_POST_BODY_BYTES if place in self._post_handlers else 0
+    def body_limit(self, head: Head, route: bytes) -> int:
+        return MAX_POST_BODY_BYTES if route in self._post_handlers else 0
 
     def serve(
-        self, head: Head, place: bytes, body: bytes | BrokenBody, reply: ResponseWriter
+        self, head: Head, route: bytes, body: bytes | BrokenBody, writer: ResponseWriter
     ) -> None:
-        self.spawn(
-            self._respond(place, b"" if isinstance(body, BrokenBody) else body, reply), reply
-        )
+        data = b"" if isinstance(body, BrokenBody) else body
+        self.spawn(self._respond(route, data, writer), writer)
 
-    async def _respond(self, place: bytes, body: bytes, reply: ResponseWriter) -> None:
-        taker = self._post_handlers.get(place)
-        reply.respond(await (self._get_handlers[place]() if taker is None else taker(body)))
+    async def _respond(self, route: bytes, body: bytes, writer: ResponseWriter) -> None:
+        if route in self._post_handlers:
+            response = await self._post_handlers[route](body)
+        else:
+            response = await self._get_handlers[route]()
+        writer.respond(response)
 
     async def _members(self) -> Response:
-        listed = []
+        members = []
         for member in self._replica.cluster.members.values():
             entry: dict[str, object] = {"id": member.id, "peerURLs": member.peer_urls}
             if member.name:
                 entry |= {"name": member.name, "clientURLs": member.client_urls}
-            listed.append(entry)
+            members.append(entry)
         cluster = (b"X-Etcd-Cluster-Id", format_id(self._replica.cluster_id).encode())
-        return Response(200, (CONTENT_JSON, cluster), orjson.dumps(listed) + b"\n")
+        return Response(200, (CONTENT_JSON, cluster), orjson.dumps(members) + b"\n")
 
     async def _version(self) -> Response:
         cluster = self._replica.cluster.version or "not_decided"
@@ -82,14 +84,14 @@ class PeerHandler(RequestHandler):
         return Response(200, (CONTENT_JSON,), body)
 
     async def _state(self) -> Response:
-        node = self._replica
+        """Returns a digest of the state machine, and the position at which it was taken."""
+        replica = self._replica
         async with self._digest_lock:
-            raft = {"raft_index": node.applied, "raft_term": node.term}
-            position = {**raft, "etcd_index": node.store.index}
+            raft = {"raft_index": replica.applied, "raft_term": replica.term}
+            position = {**raft, "etcd_index": replica.store.index}
             try:
-                digest = "".join(
-                    [part async for part in scan(node, node.machine.digest_in_slices())]
-                )
+                slices = scan(replica, replica.machine.digest_in_slices())
+                digest = "".join([part async for part in slices])
             except StatusError as error:
                 return plain_error(503, error.text.encode())
         return Response(200, (CONTENT_JSON,), orjson.dumps({**position, "digest": digest}))

@@ -1,9 +1,13 @@
-"""/vard/history/purge: remove the history of keys from all members (docs/security.md)."""
+"""Serves /vard/history/purge, which erases the history of keys on all members.
+
+docs/security.md describes what a purge covers.
+"""
 
 from functools import partial
 from typing import Final
 
 import msgspec
+import orjson
 
 from vard_http.replica import ReplicaError, await_callback
 from vard_http.replica.history_erasure import HistoryEraser
@@ -27,42 +31,45 @@ MAX_BODY_BYTES: Final = 64 << 10
 
 
 class _PurgeRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """The prefix is required, so that a misspelt request does not purge everything."""
+    """Requires `prefix`, so that a misspelled request does not purge everything."""
 
     prefix: bytes
 
 
-async def purge(erasure: HistoryEraser, service: Service, request: Request) -> Response:
-    """For administrators only. No web page may use it, whatever --cors says.
+async def purge(eraser: HistoryEraser, service: Service, request: Request) -> Response:
+    """Starts a purge or reports its progress. Only administrators may, and never through CORS.
 
-    POST {"prefix": BASE64} purges the history of the keys of both APIs that begin with the prefix,
-    up to now. The response is {"index": LOG INDEX OF THE PURGE, "revision": V3'S, "compacted":
-    V3'S, "members": [{"name": NAME, "clientURLs": [URL, …]}, …]}.
+    POST {"prefix": BASE64} purges the history, up to now, of the v2 and v3 keys with that prefix.
+    The response has the purge's log index, v3's current and compacted revision, and the members:
 
-    GET returns {"erased": INDEX, "error": TEXT}: the last purge whose bytes are gone from this
-    member's disk, and what keeps it from erasing a later one.
+        {"index": N, "revision": N, "compacted": N,
+         "members": [{"name": NAME, "clientURLs": [URL, ...]}, ...]}
+
+    GET returns {"erased": INDEX, "error": TEXT}. That is the last purge whose data is gone from
+    this member's disk, and the error that keeps the member from completing a later one.
     """
     if request.path != PATH:
         return not_found()
     if request.method not in (b"GET", b"POST"):
         return without_cors(method_not_allowed(b"GET,POST"))
     try:
-        return without_cors(await _respond(erasure, service, request))
+        return without_cors(await _respond(eraser, service, request))
     except ReplicaError as error:
         return without_cors(message_response(503, error.cause))
     except UnsupportedByCluster as error:
         return without_cors(message_response(409, f"Upgrade all members first: {error}"))
 
 
-async def _respond(erasure: HistoryEraser, service: Service, request: Request) -> Response:
+async def _respond(eraser: HistoryEraser, service: Service, request: Request) -> Response:
     if request.method == b"POST":
-        # The purge covers all that was acknowledged, and the caller is checked against that state.
+        # The purge must cover every acknowledged write, and the caller is checked against that
+        # state.
         await service.replica.read_barrier()
-    if refused := await require_administrator(service, request):
-        return refused
+    if rejection := await require_administrator(service, request):
+        return rejection
     if request.method == b"GET":
-        return _json({"erased": erasure.erased, "error": erasure.error})
-    # A browser sends this type to another origin only if that origin allows it.
+        return _json_response({"erased": eraser.erased, "error": eraser.error})
+    # This prevents cross-site requests: a browser sends this type only after a CORS preflight.
     if not request.headers.get(b"content-type", b"").startswith(b"application/json"):
         return message_response(415, "The Content-Type must be application/json")
     try:
@@ -77,15 +84,19 @@ async def _respond(erasure: HistoryEraser, service: Service, request: Request) -
 
 
 async def _propose(service: Service, prefix: bytes) -> Response:
-    node = service.replica
-    revisions = node.v3.store.revisions
-    revision, compacted = revisions.revision, max(0, revisions.compacted)
-    body = purges.encode(Purge(prefix, node.store.index, revision, node.clock.time_ns()))
-    index = await await_callback(partial(node.propose, ApplierCommand(purges.KIND, body)))
-    started = (one for one in node.cluster.members.values() if one.name)
-    members = [{"name": one.name, "clientURLs": one.client_urls} for one in started]
-    return _json({"index": index, "revision": revision, "compacted": compacted, "members": members})
+    replica = service.replica
+    revisions = replica.v3.store.revisions
+    revision = revisions.revision
+    compacted = max(0, revisions.compacted)
+    body = purges.encode(Purge(prefix, replica.store.index, revision, replica.clock.time_ns()))
+    index = await await_callback(partial(replica.propose, ApplierCommand(purges.KIND, body)))
+    # A member that was added but has never started has no name.
+    started = (member for member in replica.cluster.members.values() if member.name)
+    members = [{"name": member.name, "clientURLs": member.client_urls} for member in started]
+    return _json_response(
+        {"index": index, "revision": revision, "compacted": compacted, "members": members}
+    )
 
 
-def _json(body: object) -> Response:
-    return Response(200, ((b"Cache-Control", b"no-store"), CONTENT_JSON), msgspec.json.encode(body))
+def _json_response(body: object) -> Response:
+    return Response(200, ((b"Cache-Control", b"no-store"), CONTENT_JSON), orjson.dumps(body))

@@ -1,4 +1,4 @@
-"""Which path and method lead where (contract 1.1 to 1.4)."""
+"""Maps a request's method and path to its handler, as etcd does (v2 contract 1.1 to 1.4)."""
 
 import re
 from collections.abc import Mapping
@@ -35,17 +35,17 @@ from vard_http.v2.api.service import Handler, Service
 
 
 class KeysRoute(msgspec.Struct, frozen=True):
-    """A request of /v2/keys; `path` is the whole decoded path."""
+    """Routes a request to /v2/keys. `path` is the whole decoded path."""
 
     path: bytes
     query: bytes
 
 
 class EndpointRoute(msgspec.Struct, frozen=True):
-    """A request of any other endpoint, which takes a body of `max_body` bytes.
+    """Routes a request to any other endpoint, which accepts a body of `max_body` bytes.
 
-    What is asked `often` is not worth the way through the application, which would ask the same
-    handler.
+    With `direct`, the handler is called without going through the aiohttp application. That saves
+    time on frequent requests and gives the same result.
     """
 
     handler: Handler
@@ -69,36 +69,38 @@ This requirement has been added to help prevent "DNS Rebinding" attacks (CVE-201
 """
 
 _PLAIN_KEY = re.compile(rb"/v2/keys(?:/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)+")
-"""Targets of keys that are their own decoded and cleaned path."""
+"""Matches key targets that have no query and need neither decoding nor cleaning."""
 
 GENERAL_OPTIONS: Final = Response(200, ((b"Content-Length", b"0"),), cors=False)
 BAD_ASTERISK: Final = Response(400, ((b"Connection", b"close"),), close=True)
 
 
 def route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:
-    """Where a request goes, or what it gets at once. Raises UrlError if the target is not one.
+    """Returns the route of a request, or its response if no handler is needed.
 
-    `host` is None on TLS, where no Host header is refused.
+    `host` is None on TLS connections, which skip the host whitelist. Raises UrlError if the target
+    is invalid.
     """
     if host is not None and service.is_misdirected(host):
-        shown = quote(without_port(host).decode("utf-8", "replace")).encode()
-        return without_cors(plain_error(421, _MISDIRECTED % shown))
+        quoted_host = quote(without_port(host).decode("utf-8", "replace")).encode()
+        return without_cors(plain_error(421, _MISDIRECTED % quoted_host))
     if service.v2 and method in KEYS_METHODS and _PLAIN_KEY.fullmatch(target):
+        # Fast path for the most common requests.
         return KeysRoute(target, b"")
     if target == b"*":
         return GENERAL_OPTIONS if method == b"OPTIONS" else BAD_ASTERISK
     if method == b"CONNECT" and not target.startswith(b"/"):
         return not_found()
     path, query = split_target(target)
-    mounted = None if path.startswith(b"//") else service.find_mount(path)
-    if method == b"OPTIONS" and mounted is None:
+    mount = None if path.startswith(b"//") else service.find_mount(path)
+    if method == b"OPTIONS" and mount is None:
+        # This is a CORS preflight. The connection adds the CORS headers.
         return Response(200, ())
     cleaned = clean_path(path)
     if cleaned != path:
         return redirect(method, cleaned, query)
-    if mounted is not None:
-        handler, max_body, often = mounted
-        return EndpointRoute(handler, path, query, max_body, often)
+    if mount is not None:
+        return EndpointRoute(mount.handler, path, query, mount.max_body, mount.direct)
     if service.v2 and (path == b"/v2/keys" or path.startswith(b"/v2/keys/")):
         if method not in KEYS_METHODS:
             return method_not_allowed(b",".join(KEYS_METHODS))
@@ -112,20 +114,22 @@ def route(service: Service, method: bytes, target: bytes, host: bytes | None) ->
 
 
 def redirect(method: bytes, cleaned: bytes, query: bytes) -> Response:
-    """To the same place under its cleaned path; for GET with a page that links to it."""
+    """Returns a 301 to the cleaned path. As in Go, a GET also receives an HTML link to it."""
     location = escape_path(cleaned) + (b"?" + query if query else b"")
     headers = [(b"Location", escape_non_ascii(location))]
     if method in (b"GET", b"HEAD"):
         headers.insert(0, (b"Content-Type", b"text/html; charset=utf-8"))
+    # Go spells the two quote entities differently from Python.
     link = escape(location.decode("latin-1")).replace("&quot;", "&#34;").replace("&#x27;", "&#39;")
     page = f'<a href="{link}">Moved Permanently</a>.\n\n' if method == b"GET" else ""
     return Response(301, tuple(headers), page.encode("latin-1"))
 
 
 class Endpoint(msgspec.Struct, frozen=True):
-    """The methods are in the order in which a 405 lists them; without any the handler refuses.
+    """Describes a built-in endpoint.
 
-    `max_body` is in bytes; parsers in Python take their time, and others wait.
+    `methods` has the order in which a 405 lists them. If it is empty, the handler checks the
+    method. `max_body` is in bytes, and is small because parsing in Python blocks the event loop.
     """
 
     methods: tuple[bytes, ...]
@@ -158,37 +162,42 @@ ENDPOINTS: Final[Mapping[bytes, Endpoint]] = {
     b"/vard/backup": Endpoint(_GET, backup),
     b"/vard/history": Endpoint((b"POST",), history),
 }
-"""By path; one with a final slash stands for all that is below it too."""
+"""Maps paths to endpoints. A path that ends in a slash also covers everything below it."""
 
 _SUBTREE_PATHS: Final = tuple(path for path in ENDPOINTS if path.endswith(b"/"))
 
 
 def find_endpoint(path: bytes, *, v2: bool) -> Endpoint | None:
-    """The endpoint at `path`, or the nearest above; without `v2` there are none below /v2."""
+    """Returns the endpoint that covers `path`, or None. Without `v2`, nothing is below /v2."""
     if not v2 and path.startswith(b"/v2/"):
         return None
-    found = ENDPOINTS.get(path)
-    return found or next(
-        (ENDPOINTS[above] for above in _SUBTREE_PATHS if path.startswith(above)), None
-    )
+    if path in ENDPOINTS:
+        return ENDPOINTS[path]
+    for subtree in _SUBTREE_PATHS:
+        if path.startswith(subtree):
+            return ENDPOINTS[subtree]
+    return None
 
 
 _MONITORING_PATHS: Final = (b"/metrics", b"/health")
 
 
 def monitoring_route(service: Service, method: bytes, target: bytes, host: bytes | None) -> Route:
-    """The ports of --listen-metrics-urls: /metrics and /health, and nothing else.
+    """Routes requests on --listen-metrics-urls, which serves only /metrics and /health.
 
-    As on the client port, but without CORS, for which OPTIONS is, and whatever the host is.
+    Unlike the client port, it sends no CORS headers and accepts any Host.
     """
-    to = route(service, b"POST" if method == b"OPTIONS" else method, target, None)
-    if isinstance(to, Response) and to.status in (301, 400, 405):
-        return without_cors(to)
-    if not isinstance(to, EndpointRoute) or to.path not in _MONITORING_PATHS:
+    # Without CORS there are no preflights, so OPTIONS is treated like any other unsupported method.
+    destination = route(service, b"POST" if method == b"OPTIONS" else method, target, None)
+    if isinstance(destination, Response) and destination.status in (301, 400, 405):
+        return without_cors(destination)
+    if not isinstance(destination, EndpointRoute) or destination.path not in _MONITORING_PATHS:
         return without_cors(not_found())
-    handler = to.handler
+    handler = destination.handler
 
-    async def answer(service: Service, request: Request) -> Response:
+    async def handle_without_cors(service: Service, request: Request) -> Response:
         return without_cors(await handler(service, request))
 
-    return EndpointRoute(answer, to.path, to.query, to.max_body)
+    return EndpointRoute(
+        handle_without_cors, destination.path, destination.query, destination.max_body
+    )

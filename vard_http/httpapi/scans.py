@@ -1,6 +1,6 @@
-"""Reading all of a member's state in slices, while the member keeps working.
+"""Reads large parts of a member's state in slices, while the member keeps serving requests.
 
-Snapshots, backups and hashes do that. A scan sees the moment at which it began, or fails.
+Snapshots, backups, hashes and history queries use it. A scan sees the state at its start, or fails.
 """
 
 import asyncio
@@ -17,74 +17,78 @@ T = TypeVar("T")
 
 REPLACED: Final = Status(UNAVAILABLE, "the leader has replaced this member's data")
 
-_SETTLE_POLL_SECONDS: Final = 0.001
+_FLUSH_POLL_SECONDS: Final = 0.001
 
 DOWNLOAD_BASE_SECONDS: Final = 600.0
 DOWNLOAD_BYTES_PER_SECOND: Final = 1 << 20
 
 
 def download_timeout_seconds(size: int) -> float:
-    """Return how long a client may take for `size` bytes: compacted rows stay meanwhile."""
+    """Returns how long a client may take to download `size` bytes.
+
+    The time is limited because compacted rows cannot be deleted during a download.
+    """
     return DOWNLOAD_BASE_SECONDS + size / DOWNLOAD_BYTES_PER_SECOND
 
 
 @contextmanager
 def pinned(store: MvccStore) -> Iterator[MvccStore]:
-    """Keep all that is readable now. Earlier compactions go on; later ones wait for the exit."""
+    """Keeps all current revisions readable. Only later compactions wait for the block to end."""
     reader = store.revisions.readers.open(store.revisions.compacted)
     reader.evictable = False
     with closing(reader):
         yield store
 
 
-def unless_replaced(node: ServerReplica, slices: Iterator[T]) -> Iterator[T]:
-    """Pass on `slices`, none of which is None, of the v3 store that `node` has now.
+def unless_replaced(replica: ServerReplica, slices: Iterator[T]) -> Iterator[T]:
+    """Yields `slices`, which read the current v3 store and must not contain None.
 
-    A step raises StatusError once a snapshot from the leader has replaced that store: the rows that
-    it would read then are those of the new one.
+    Raises StatusError once a snapshot from the leader has replaced that store, because further
+    slices would read the rows of the new one.
     """
-    store = node.v3.store
+    store = replica.v3.store
 
     def step() -> T | None:
-        if node.v3.store is not store:
+        if replica.v3.store is not store:
             raise REPLACED.error()
         return next(slices, None)
 
     return iter(step, None)
 
 
-async def scan(node: ServerReplica, slices: Iterator[T]) -> AsyncIterator[T]:
-    """Yield `unless_replaced(node, slices)`, taking each step when the storage is free.
+async def scan(replica: ServerReplica, slices: Iterator[T]) -> AsyncIterator[T]:
+    """Yields `unless_replaced(replica, slices)`, taking each step when the storage is idle.
 
-    A step runs before the storage's next write, so no stream of writes starves a scan, and a scan
-    does not poll a storage that is busy.
+    A step runs before the storage's next write. Constant writes therefore cannot starve a scan, and
+    a scan does not have to poll.
     """
-    step = partial(next, unless_replaced(node, slices), None)
-    while (found := await read_when_storage_idle(node, step)) is not None:
-        yield found
+    step = partial(next, unless_replaced(replica, slices), None)
+    while (item := await read_when_storage_idle(replica, step)) is not None:
+        yield item
         await asyncio.sleep(0)
 
 
-async def flush_history(node: ServerReplica) -> None:
-    """Wait until all changes that were made are on disk, unless the disk is full."""
-    while not (node.quota.disk_full or node.storage.request_history_flush()):
-        node.schedule()
-        if not node.storage.worker.is_busy_in_other_thread:
-            await asyncio.sleep(_SETTLE_POLL_SECONDS)  # the write may be postponed for want of room
-        await await_callback(node.when_free)
+async def flush_history(replica: ServerReplica) -> None:
+    """Waits until all recorded key history is on disk, unless the disk is full."""
+    while not (replica.quota.disk_full or replica.storage.request_history_flush()):
+        replica.schedule()
+        if not replica.storage.worker.is_busy_in_other_thread:
+            # The write may have been postponed for lack of disk space.
+            await asyncio.sleep(_FLUSH_POLL_SECONDS)
+        await await_callback(replica.when_free)
 
 
-async def read_when_storage_idle(node: ServerReplica, read: Callable[[], T]) -> T:
-    """What `read` returns, which is called at a moment when the storage is free for it."""
+async def read_when_storage_idle(replica: ServerReplica, read: Callable[[], T]) -> T:
+    """Calls `read` when no other thread is using the storage, and returns its result."""
 
-    def attempt(done: Callable[[T | Exception], None]) -> None:
-        if node.storage.worker.is_busy_in_other_thread:
-            node.when_free(lambda _: attempt(done))
+    def attempt(callback: Callable[[T | Exception], None]) -> None:
+        if replica.storage.worker.is_busy_in_other_thread:
+            replica.when_free(lambda _: attempt(callback))
             return
         try:
-            done(read())
+            callback(read())
         except Exception as error:
-            done(error)
+            callback(error)
 
     result: T = await await_callback(attempt)
     return result

@@ -1,4 +1,4 @@
-"""Which path and method lead where (contract 1.1 to 1.4)."""
+"""Which path and method lead where (v2 contract 1.1 to 1.4)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from vard_http.httpapi.routes import ENDPOINTS, EndpointRoute, KeysRoute, Route, route
 from vard_http.net.urls import UrlError, without_port
 from vard_http.v2.api.request import Request, Response
-from vard_http.v2.api.service import Handler, Service
+from vard_http.v2.api.service import Mount, Service
 
 METHODS = (b"HEAD", b"GET", b"PUT", b"POST", b"DELETE")
 
@@ -26,8 +26,12 @@ class Routed:
     def is_misdirected(self, host: bytes) -> bool:
         return bool(self._hosts) and without_port(host) not in self._hosts
 
-    def find_mount(self, path: bytes) -> tuple[Handler, int, bool] | None:
-        return (mounted, 5, True) if path == b"/mounted" or path.startswith(b"/mounted/") else None
+    def find_mount(self, path: bytes) -> Mount | None:
+        return (
+            Mount(mounted, 5, True)
+            if path == b"/mounted" or path.startswith(b"/mounted/")
+            else None
+        )
 
 
 async def mounted(_: Service, __: Request) -> Response:

@@ -1,1 +1,4 @@
-"""This package serves the v2 API over HTTP: /v2/keys, /v2/auth and /v2/members."""
+"""Implements the HTTP endpoints of etcd's v2 API: keys, members and auth.
+
+httpapi/ routes requests to them. They reach the data through a `Backend` (backend.py).
+"""

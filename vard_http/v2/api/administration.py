@@ -1,4 +1,4 @@
-"""Changes of users and roles through the log, in the steps that etcd takes (contract 14)."""
+"""Changes v2 users and roles through the Raft log, in the same steps as etcd (v2 contract 14)."""
 
 import time
 from collections.abc import Callable
@@ -30,9 +30,10 @@ log = structlog.get_logger("auth")
 
 
 class AuthAdministration:
-    """Users, roles and the switch.
+    """Creates, updates and deletes users and roles, and enables or disables auth.
 
-    All of it raises AuthError, and StoreError or ReplicaError if the cluster does not do its part.
+    Every method raises AuthError for an invalid change, and StoreError or ReplicaError if the
+    cluster fails.
     """
 
     def __init__(
@@ -41,23 +42,23 @@ class AuthAdministration:
         self._backend = backend
         self._accounts = accounts
         self._passwords = passwords
-        self._prepared = False
+        self._directories_created = False
 
     async def create_or_update_user(
         self, change: auth_model.UserChange
     ) -> tuple[auth_model.User, bool]:
-        """The user as it is now, and whether it is new."""
+        """Returns the resulting user, and whether it was created."""
         try:
             await self._backend.caught_up()
-            known = self._accounts.user(change.name) is not None
+            exists = self._accounts.user(change.name) is not None
         except ReplicaError:
-            known = False  # the attempt to create it will fail, too, and say why
-        if known:
+            exists = False  # Creating the user will fail too, and report the reason.
+        if exists:
             return await self.update_user(change), False
         return await self.create_user(change), True
 
     async def create_user(self, change: auth_model.UserChange) -> auth_model.User:
-        """Make a user with a password and perhaps roles."""
+        """Creates a user with a password and optional roles."""
         if not change.password:
             raise AuthError(
                 400, b"auth: Cannot create user %b with an empty password" % change.name
@@ -71,7 +72,7 @@ class AuthAdministration:
         return user
 
     async def update_user(self, change: auth_model.UserChange) -> auth_model.User:
-        """Grant, revoke and give a new password."""
+        """Grants and revokes roles, and changes the password if one is given."""
         await self._backend.caught_up()
         user = self._accounts.require_user(change.name)
         password = await self._passwords.hash(change.password) if change.password else None
@@ -81,7 +82,7 @@ class AuthAdministration:
         return user
 
     async def delete_user(self, name: bytes) -> None:
-        """Remove a user; root only while auth is off."""
+        """Deletes a user. root can be deleted only while auth is disabled."""
         if self._accounts.enabled and name == auth_model.ROOT:
             raise AuthError(403, b"auth: Cannot delete root user while auth is enabled.")
         if not await self._write(Delete, _USER_PREFIX + name, unless=KEY_NOT_FOUND):
@@ -89,6 +90,7 @@ class AuthAdministration:
         log.info("deleted user", user=_for_log(name))
 
     async def create_role(self, role: auth_model.Role) -> None:
+        """Creates a role."""
         _check_not_root(role.name)
         stored = auth_json.encode_role(role)
         if not await self._write(Create, _ROLE_PREFIX + role.name, stored, unless=KEY_EXISTS):
@@ -96,7 +98,7 @@ class AuthAdministration:
         log.info("created role", role=_for_log(role.name))
 
     async def update_role(self, change: auth_model.Role) -> auth_model.Role:
-        """Grant and revoke permissions."""
+        """Grants and revokes permissions."""
         _check_not_root(change.name)
         await self._backend.caught_up()
         role = auth_model.apply_role_change(self._accounts.require_role(change.name), change)
@@ -105,14 +107,14 @@ class AuthAdministration:
         return role
 
     async def delete_role(self, name: bytes) -> None:
-        """Remove a role; users keep its name."""
+        """Deletes a role. Users that have it keep its name in their list."""
         _check_not_root(name)
         if not await self._write(Delete, _ROLE_PREFIX + name, unless=KEY_NOT_FOUND):
             raise AuthError(404, b"auth: Role %b doesn't exist." % name)
         log.info("deleted role", role=_for_log(name))
 
     async def enable(self) -> None:
-        """Switch auth on; the guest may do all, unless their role says otherwise."""
+        """Enables auth. If there is no guest role, it creates one that may do everything."""
         if self._accounts.enabled:
             raise AuthError(409, b"auth: already enabled")
         await self._backend.caught_up()
@@ -124,23 +126,27 @@ class AuthAdministration:
         log.info("enabled auth")
 
     async def disable(self) -> None:
+        """Disables auth."""
         if not self._accounts.enabled:
             raise AuthError(409, b"auth: already disabled")
         await self._write(Update, auth_store.ENABLED_PATH, b"false")
         log.info("disabled auth")
 
-    async def _write(self, kind: Callable[..., Command], *fields: bytes, unless: int = 0) -> bool:
-        """Have a command carried out; False if it is refused with the code `unless`.
+    async def _write(
+        self, command_type: Callable[..., Command], *fields: bytes, unless: int = 0
+    ) -> bool:
+        """Executes a store command. Returns False if it fails with the error code `unless`.
 
-        As in etcd, the first write of a run makes the directories and the switch.
+        As in etcd, the first write after a start creates the auth directories and the `enabled`
+        key.
         """
-        if not self._prepared:
+        if not self._directories_created:
             now = time.time_ns()
             for path in (auth_store.AUTH_PATH, auth_store.USERS_PATH, auth_store.ROLES_PATH):
                 await self._execute(Create(now, path, b"", directory=True), KEY_EXISTS)
             await self._execute(Create(now, auth_store.ENABLED_PATH, b"false"), KEY_EXISTS)
-            self._prepared = True
-        return await self._execute(kind(time.time_ns(), *fields), unless)
+            self._directories_created = True
+        return await self._execute(command_type(time.time_ns(), *fields), unless)
 
     async def _execute(self, command: Command, unless: int) -> bool:
         try:

@@ -1,4 +1,4 @@
-"""/v2/auth (contract 14)."""
+"""Serves /v2/auth, which manages v2's users and roles and enables auth (v2 contract 14)."""
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
@@ -26,9 +26,9 @@ _INTERNAL: Final = "Internal Server Error"
 
 
 async def enable(service: Service, request: Request) -> Response:
-    """/v2/auth/enable (contract 14.4)."""
-    if request.method != b"GET" and (refused := await require_v2_root(service, request)):
-        return refused
+    """Serves /v2/auth/enable (v2 contract 14.4)."""
+    if request.method != b"GET" and (rejection := await require_v2_root(service, request)):
+        return rejection
     enabled = service.authorizer.accounts.enabled
     if request.method == b"GET":
         body = b'{"enabled":%b}\n' % (b"true" if enabled else b"false")
@@ -39,25 +39,32 @@ async def enable(service: Service, request: Request) -> Response:
 
 
 async def _serve_collection(
-    of_all: _ListHandler, of_one: Mapping[bytes, _ItemHandler], service: Service, request: Request
+    list_handler: _ListHandler,
+    item_handlers: Mapping[bytes, _ItemHandler],
+    service: Service,
+    request: Request,
 ) -> Response:
-    """Serve a collection, or one of its members by the name behind it."""
+    """Serves a collection, such as /v2/auth/users, or one item in it."""
+    # Skip the four parts of "/v2/auth/users", the first of which is empty.
     names = request.path.rstrip(b"/").split(b"/")[4:]
     if len(names) > 1:
         return message_response(400, "Invalid path")
-    methods = tuple(of_one) if names else (b"GET",)
+    methods = tuple(item_handlers) if names else (b"GET",)
     if request.method not in methods:
         return method_not_allowed(b",".join(methods))
-    if refused := await require_v2_root(service, request):
-        return refused
+    if rejection := await require_v2_root(service, request):
+        return rejection
     if names:
-        return await _build_response(service, of_one[request.method](service, request, names[0]))
-    return await _build_response(service, of_all(service, request))
+        return await _build_response(
+            service, item_handlers[request.method](service, request, names[0])
+        )
+    return await _build_response(service, list_handler(service, request))
 
 
-async def _build_response(service: Service, work: Awaitable[_StatusAndBody]) -> Response:
+async def _build_response(service: Service, handling: Awaitable[_StatusAndBody]) -> Response:
+    """Awaits a handler, and converts its result or its error to a response."""
     try:
-        status, body = await work
+        status, body = await handling
     except auth_model.AuthError as error:
         return message_response(error.status, error.message, service.cluster_id)
     except (StoreError, ReplicaError) as error:
@@ -73,6 +80,7 @@ async def _empty_ok(change: Awaitable[None]) -> _StatusAndBody:
 
 
 def _check_query(request: Request) -> None:
+    """Fails with a 500 if the query string is malformed, as etcd does."""
     if Form(b"", request.query).error:
         raise auth_model.AuthError(500, _INTERNAL.encode())
 
@@ -88,11 +96,13 @@ async def _list_users(service: Service, request: Request) -> _StatusAndBody:
     accounts = service.authorizer.accounts
     names = accounts.user_names()
     _check_query(request)
-    shown = [
+    encoded = [
         _user_with_roles(user, filter(None, map(accounts.role, user.roles or ())))
         for user in filter(None, map(accounts.user, names))
     ]
-    return 200, b'{"users":%b}\n' % (b"[%b]" % b",".join(shown) if shown else b"null")
+    if not encoded:
+        return 200, b'{"users":null}\n'  # Go encodes a nil slice as null.
+    return 200, b'{"users":[%b]}\n' % b",".join(encoded)
 
 
 async def _get_user(service: Service, request: Request, name: bytes) -> _StatusAndBody:
@@ -102,17 +112,19 @@ async def _get_user(service: Service, request: Request, name: bytes) -> _StatusA
     return 200, _user_with_roles(user, map(accounts.require_role, user.roles or ())) + b"\n"
 
 
-def _user_with_roles(user: auth_model.User, found: Iterable[auth_model.Role]) -> bytes:
-    if not (shown := b",".join(map(auth_json.encode_role, found))):
+def _user_with_roles(user: auth_model.User, user_roles: Iterable[auth_model.Role]) -> bytes:
+    encoded = b",".join(map(auth_json.encode_role, user_roles))
+    if not encoded:
         return b'{"user":%b}' % json_string(user.name)
-    return b'{"user":%b,"roles":[%b]}' % (json_string(user.name), shown)
+    return b'{"user":%b,"roles":[%b]}' % (json_string(user.name), encoded)
 
 
 async def _put_user(service: Service, request: Request, name: bytes) -> _StatusAndBody:
     change = _parse_body(auth_json.parse_user_change, request)
     if change.name != name:
         raise auth_model.AuthError(400, b"User JSON name does not match the name in the URL")
-    administration, is_new = service.administration, False
+    administration = service.administration
+    is_new = False
     if change.grant or change.revoke:
         if change.roles:
             raise auth_model.AuthError(400, b"User JSON contains both roles and grant/revoke")
@@ -132,8 +144,8 @@ async def _list_roles(service: Service, request: Request) -> _StatusAndBody:
     accounts = service.authorizer.accounts
     names = accounts.role_names()
     _check_query(request)
-    shown = b",".join(map(auth_json.encode_role, filter(None, map(accounts.role, names))))
-    return 200, b'{"roles":[%b]}\n' % shown
+    encoded = b",".join(map(auth_json.encode_role, filter(None, map(accounts.role, names))))
+    return 200, b'{"roles":[%b]}\n' % encoded
 
 
 async def _get_role(service: Service, _: Request, name: bytes) -> _StatusAndBody:
@@ -165,6 +177,6 @@ _ROLE_HANDLERS: Final[Mapping[bytes, _ItemHandler]] = {
 }
 
 users: Final = partial(_serve_collection, _list_users, _USER_HANDLERS)
-"""/v2/auth/users and all below it (contract 14.2)."""
+"""Serves /v2/auth/users and the paths below it (v2 contract 14.2)."""
 roles: Final = partial(_serve_collection, _list_roles, _ROLE_HANDLERS)
-"""/v2/auth/roles and all below it (contract 14.3)."""
+"""Serves /v2/auth/roles and the paths below it (v2 contract 14.3)."""

@@ -1,4 +1,4 @@
-"""Who sends a request, and whether they may (contract 14.1, 14.5)."""
+"""Authenticates v2 clients and checks their permissions on keys (v2 contract 14.1, 14.5)."""
 
 from collections.abc import Callable
 from functools import partial
@@ -15,10 +15,10 @@ DecisionCallback = Callable[[bool], None]
 
 
 class Credentials(msgspec.Struct, frozen=True):
-    """What a request shows of its sender.
+    """Holds the parts of a request that identify its client. `repr` omits them.
 
-    `authorization` is that header, empty if there is none. `peer_names` are the common names of a
-    verified client certificate's chain, the client's first. `address` is the client's IP address.
+    `authorization` is the Authorization header, or empty. `peer_names` are the common names in the
+    verified certificate chain, the client's first. `address` is the client's IP address.
     """
 
     authorization: bytes
@@ -33,7 +33,7 @@ class Credentials(msgspec.Struct, frozen=True):
 
 
 class KeysAuthorizer:
-    """Decides by the users and roles in the store, once auth is on."""
+    """Checks requests against the users and roles in the store. It is used once auth is enabled."""
 
     def __init__(self, accounts: Accounts) -> None:
         self.accounts = accounts
@@ -48,14 +48,15 @@ class KeysAuthorizer:
         credentials: Credentials,
         on_decision: DecisionCallback,
     ) -> None:
-        """Tell `on_decision`, at once or later, whether a request may touch `key`.
+        """Calls `on_decision`, immediately or later, with whether the request may access `key`.
 
-        `key` is the decoded path behind /v2/keys. Raises StoreError (300) when overloaded.
+        `key` is the decoded path after /v2/keys. Raises StoreError (300) when overloaded.
         """
         write = method not in (b"GET", b"HEAD")
 
         def decide(user: User | None) -> None:
-            roles = filter(None, map(self.accounts.role, (user and user.roles) or ()))
+            role_names = user.roles if user is not None else None
+            roles = filter(None, map(self.accounts.role, role_names or ()))
             on_decision(any(allows(role, key, write=write, recursive=recursive) for role in roles))
 
         if credentials.authorization:
@@ -63,51 +64,55 @@ class KeysAuthorizer:
         elif (user := self._user_of_certificate(credentials)) is not None:
             decide(user)
         else:
-            # The guest's rights are compared without a look at `recursive`.
+            # As in etcd, `recursive` is ignored for the guest role.
             guest = self.accounts.role(GUEST)
             on_decision(guest is not None and allows(guest, key, write=write, recursive=False))
 
     def author(self, credentials: Credentials) -> str:
-        """Who sends a request that is allowed, for the history: USER@ADDRESS, or an address."""
+        """Names the client of an authorized request for the history: USER@ADDRESS, or ADDRESS."""
         name = b""
-        if (
-            credentials.authorization or credentials.peer_names
-        ) and self.accounts.enabled_uncounted:
+        has_identity = credentials.authorization or credentials.peer_names
+        if has_identity and self.accounts.enabled_uncounted:
             if credentials.authorization:
-                name = (parse_basic_auth(credentials.authorization) or (b"",))[0]
+                basic = parse_basic_auth(credentials.authorization)
+                name = basic[0] if basic else b""
             elif (user := self._user_of_certificate(credentials)) is not None:
                 name = user.name
         address = credentials.address
         return f"{name.decode('utf-8', 'replace')}@{address}" if name else address
 
     async def is_root(self, credentials: Credentials) -> bool:
-        """Whether the sender has role root. Raises StoreError (300) when overloaded."""
+        """Returns whether the client has the root role. Raises StoreError (300) when overloaded."""
         user = await self.authenticate(credentials)
         return user is not None and ROOT in (user.roles or ())
 
     async def authenticate(self, credentials: Credentials) -> User | None:
-        """The user that the sender has proved to be. Raises StoreError (300) when overloaded."""
+        """Returns the authenticated user, or None. Raises StoreError (300) when overloaded."""
         if not credentials.authorization:
             return self._user_of_certificate(credentials)
         user: User | None = await await_callback(partial(self._check_password, credentials))
         return user
 
     def _check_password(
-        self, credentials: Credentials, then: Callable[[User | None], None]
+        self, credentials: Credentials, callback: Callable[[User | None], None]
     ) -> None:
-        """Call `then` with the user if the password is theirs.
+        """Calls `callback` with the user if the password is correct, and otherwise with None.
 
-        A user who does not exist is checked as one who does: the time tells nobody which it is.
+        An unknown user is checked too, so that timing does not reveal which users exist.
         """
         basic = parse_basic_auth(credentials.authorization)
         if basic is None:
-            then(None)
+            callback(None)
             return
         name, password = basic
         user = self.accounts.user(name) or User(name, NO_HASH)
         self.passwords.check(
-            user, password, lambda right: then(user if right else None), credentials.address
+            user,
+            password,
+            lambda is_valid: callback(user if is_valid else None),
+            credentials.address,
         )
 
     def _user_of_certificate(self, credentials: Credentials) -> User | None:
+        """Returns the first user that a common name in the certificate chain names, or None."""
         return next(filter(None, map(self.accounts.user, credentials.peer_names)), None)

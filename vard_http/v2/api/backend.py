@@ -1,6 +1,6 @@
-"""What etcd's v2 API asks for: do this, watch that, who are the members, are you well.
+"""Defines `Backend`, the operations that the v2 API needs, and implements it for a member.
 
-A member of this cluster is one `Backend`. Whatever else can keep v2's keys may be another.
+v2/on_v3/ has the other implementation, which stores the v2 keys in a v3 cluster.
 """
 
 import asyncio
@@ -35,31 +35,34 @@ T = TypeVar("T")
 
 
 class Backend(Protocol):
-    """Paths, times and errors are the store's (`store.Store`); callbacks come at once or later."""
+    """Provides reads, writes, watches and membership changes to the v2 API.
+
+    Paths, times and errors are those of `Store`. A callback may be called immediately or later.
+    """
 
     store: Store
-    """What is known here of v2's tree."""
+    """Holds the local copy of the v2 tree."""
     accounts: Accounts
     claimed_version: str
-    """That of the etcd whose API this is."""
+    """The etcd version that the API reports."""
 
     @property
     def cluster_id(self) -> int: ...
 
-    def do(self, command: Command, done: OutcomeCallback, by: str = "") -> None:
-        """Carry out a write; `done` gets what came of it. `by` is who asks, for the history."""
+    def do(self, command: Command, callback: OutcomeCallback, /, by: str = "") -> None:
+        """Executes a write and passes its outcome to `callback`. `by` names its author."""
 
     def get(self, path: bytes, recursive: bool = ..., sorted: bool = ..., *, now: int) -> Event:
-        """Read what is known here. Raises StoreError."""
+        """Reads from the local copy, which may be stale. Raises StoreError."""
 
     def hold(self) -> None:
-        """Leave a directory that was read as it is, for who has not rendered all of it."""
+        """Keeps the directories that were just read unchanged while they are being rendered."""
 
-    def confirm(self, done: Callable[[ReplicaError | None], None]) -> None:
-        """Call `done` when all that was acknowledged anywhere can be read here."""
+    def confirm(self, callback: Callable[[ReplicaError | None], None], /) -> None:
+        """Calls `callback` once every write acknowledged so far can be read locally."""
 
     async def caught_up(self) -> None:
-        """Wait for the same. Raises ReplicaError."""
+        """Waits until every write acknowledged so far can be read locally. Raises ReplicaError."""
 
     def watch(
         self,
@@ -71,51 +74,59 @@ class Backend(Protocol):
         deliver: Callable[[Event], bool],
         on_gap: Callable[[], None] = ...,
     ) -> Watcher:
-        """Tell `deliver` of events, as Store.watch. Raises StoreError (401)."""
+        """Passes events to `deliver`, like `Store.watch`. Raises StoreError (401)."""
 
     def raft_position(self) -> tuple[int, int]:
-        """The index and the term of Raft."""
+        """Returns Raft's commit index and term."""
 
     @property
     def cluster(self) -> Cluster:
-        """Who the members are."""
+        """Returns the current members."""
 
     @property
     def leader(self) -> int:
-        """The leading member's id; NOBODY during an election."""
+        """Returns the leader's id, or NOBODY during an election."""
 
     async def add_member(self, peer_urls: tuple[str, ...]) -> Member:
-        """This and the next two raise MembershipError."""
+        """Adds a member and returns it. Raises MembershipError."""
 
-    async def update_member(self, member: int, peer_urls: tuple[str, ...]) -> None: ...
-    async def remove_member(self, member: int) -> None: ...
+    async def update_member(self, member: int, peer_urls: tuple[str, ...]) -> None:
+        """Changes a member's peer URLs. Raises MembershipError."""
+
+    async def remove_member(self, member: int) -> None:
+        """Removes a member. Raises MembershipError."""
 
     async def is_healthy(self, *, check_space: bool) -> bool:
-        """Whether there is a leader, and a linearizable read ends within a second.
+        """Returns whether there is a leader and a linearizable read completes within a second.
 
-        `check_space`: and whether there is room for another write.
+        With `check_space`, there must also be space for another write.
         """
 
 
 class MemberBackend:
-    """A member of this cluster as a backend."""
+    """Implements `Backend` on this member's own replica."""
 
     def __init__(self, replica: ServerReplica) -> None:
         self._replica = replica
-        self.store = store = replica.store
+        store = replica.store
+        self.store = store
         self.claimed_version = replica.settings.claimed_version
         self.cluster_id = replica.cluster_id
         self.accounts = Accounts(store)
-        # Each request passes here: these are the very functions.
-        self.get, self.hold, self.watch = store.get, store.pin_reads, store.watch
+        # These are bound directly, because a wrapper would add a call to every request.
+        self.get = store.get
+        self.hold = store.pin_reads
+        self.watch = store.watch
         store.on_deliver_error(lambda error: log.error("a watcher failed", exc_info=error))
-        self.do, self.confirm, self.caught_up = self._do, replica.read, replica.read_barrier
+        self.do = self._do
+        self.confirm = replica.read
+        self.caught_up = replica.read_barrier
 
-    def _do(self, command: Command, done: OutcomeCallback, by: str = "") -> None:
+    def _do(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
         if self._replica.quota.rejects(added_bytes(command)):
-            done(StoreError(errors.RAFT_INTERNAL, _NO_SPACE, 0))
+            callback(StoreError(errors.RAFT_INTERNAL, _NO_SPACE, 0))
         else:
-            self._replica.propose(AuthoredCommand(by, command), done)
+            self._replica.propose(AuthoredCommand(by, command), callback)
 
     def raft_position(self) -> tuple[int, int]:
         state = self._replica.raft.state
@@ -139,7 +150,7 @@ class MemberBackend:
         await self._reconfigure(self._replica.reconfiguration.remove(member))
 
     async def _reconfigure(self, change: Awaitable[T]) -> T:
-        """Have a change made; one that makes no sense costs the lookups by which etcd sees it."""
+        """Awaits a membership change. An invalid one counts the store lookups that etcd makes."""
         try:
             return await change
         except (MemberConflict, MemberRemoved, MemberUnknown):
@@ -147,11 +158,15 @@ class MemberBackend:
             raise
 
     async def is_healthy(self, *, check_space: bool) -> bool:
-        """Backend.is_well; if so that counts as a get, as with etcd."""
+        """Implements `Backend.is_healthy`. As in etcd, a success counts as a get in the stats."""
         replica = self._replica
         alarms = replica.v3.store.alarms
-        full = replica.quota.alarm or alarms.has(AlarmType.NOSPACE)
-        if replica.leader == NOBODY or (check_space and full) or alarms.has(AlarmType.CORRUPT):
+        out_of_space = replica.quota.alarm or alarms.has(AlarmType.NOSPACE)
+        if (
+            replica.leader == NOBODY
+            or (check_space and out_of_space)
+            or alarms.has(AlarmType.CORRUPT)
+        ):
             return False
         try:
             await asyncio.wait_for(replica.read_barrier(), HEALTH_TIMEOUT_SECONDS)

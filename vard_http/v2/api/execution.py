@@ -1,4 +1,7 @@
-"""What is done for a request of keys: may they, and the outcome as an answer."""
+"""Authorizes and executes /v2/keys requests, and turns their outcomes into responses.
+
+This is the v2 hot path, so it uses callbacks and starts no task for a request.
+"""
 
 import asyncio
 import time
@@ -24,14 +27,14 @@ Respond = Callable[[Response], None]
 StartWatch = Callable[[Watch], None]
 
 RENDER_SLICE_SECONDS: Final = 0.01
-"""So long a directory is rendered before others have their turn."""
+"""Rendering a large directory yields to the event loop after this long."""
 
 _TOO_MANY_WATCHERS: Final = b"etcdserver: too many watchers"
 _UNAUTHORIZED: Final = b"Insufficient credentials"
 
 
 class ClientLimits(msgspec.Struct, frozen=True):
-    """The largest form in bytes; how many connections and waiting watches there may be (0: any)."""
+    """Limits the size of a form, and the number of connections and watchers (0: no limit)."""
 
     form_bytes: int = keyspace.MAX_FORM_BYTES
     connections: int = 0
@@ -39,12 +42,14 @@ class ClientLimits(msgspec.Struct, frozen=True):
 
 
 class KeysService:
+    """Serves /v2/keys on a `Backend`, and counts the requests for /metrics."""
+
     def __init__(self, backend: Backend, limits: ClientLimits) -> None:
         self.backend = backend
         self.limits = limits
         self.authorizer = KeysAuthorizer(backend.accounts)
         self.received = defaultdict[bytes, int](int)
-        """For /metrics, without watches, by etcd's name for the method: QGET is a quorum GET."""
+        """Counts requests other than watches by etcd's method name. QGET is a quorum GET."""
         self.failed = defaultdict[tuple[bytes, int], int](int)
         self.durations = defaultdict[bytes, Histogram](partial(Histogram, REQUEST_BUCKETS_SECONDS))
         self.cluster_id = (b"X-Etcd-Cluster-Id", format_id(backend.cluster_id).encode())
@@ -56,78 +61,89 @@ class KeysService:
 
     def handle_keys(
         self,
-        asked: KeysRequest,
+        keys_request: KeysRequest,
         body: bytes | BrokenBody,
         credentials: Credentials,
         respond: Respond,
         watch: StartWatch,
     ) -> None:
-        """Carry out a request of /v2/keys.
+        """Executes a /v2/keys request.
 
-        Either `respond` or, for the caller who has the connection, `watch` is called once, at once
-        or later.
+        Exactly one callback is called, immediately or later: `respond`, or `watch` for a watch,
+        which the caller starts because it owns the connection.
         """
         try:
-            # Rights come after the form, as in etcd: its `recursive` widens what is asked for, and
-            # what is wrong with it is told with 400 to whoever may do nothing, too.
-            operation = asked.read or parse_operation(
-                asked, body, time.time_ns(), self.limits.form_bytes
+            # As in etcd, the form is parsed before permissions are checked. The check depends on
+            # `recursive`, and an invalid form gets a 400 even from an unauthorized client.
+            operation = keys_request.read or parse_operation(
+                keys_request, body, time.time_ns(), self.limits.form_bytes
             )
             if self.backend.accounts.enabled:
-                self._authorize_and_execute(asked, operation, credentials, respond, watch)
+                self._authorize_and_execute(keys_request, operation, credentials, respond, watch)
             else:
-                self._execute(asked.method, operation, credentials.address, respond, watch)
+                self._execute(keys_request.method, operation, credentials.address, respond, watch)
         except StoreError as error:
             respond(self.error_response(error))
 
     def _authorize_and_execute(
         self,
-        asked: KeysRequest,
+        keys_request: KeysRequest,
         operation: Operation,
         credentials: Credentials,
         respond: Respond,
         watch: StartWatch,
     ) -> None:
-        def decided(allowed: bool) -> None:
+        def on_decision(allowed: bool) -> None:
             if allowed:
-                by = self.authorizer.author(credentials) if type(operation) is Write else ""
-                self._execute(asked.method, operation, by, respond, watch)
+                author = self.authorizer.author(credentials) if type(operation) is Write else ""
+                self._execute(keys_request.method, operation, author, respond, watch)
             else:
                 respond(self.error_response(StoreError(errors.UNAUTHORIZED, _UNAUTHORIZED, 0)))
 
-        key, recursive = asked.path.removeprefix(keyspace.PREFIX), operation.recursive
+        key = keys_request.path.removeprefix(keyspace.PREFIX)
+        recursive = operation.recursive
         self.authorizer.authorize(
-            asked.method, key, recursive=recursive, credentials=credentials, on_decision=decided
+            keys_request.method,
+            key,
+            recursive=recursive,
+            credentials=credentials,
+            on_decision=on_decision,
         )
 
     async def handle_keys_async(self, request: Request) -> Response | Watch:
-        """`keys` for who can wait; a watch that would be allowed is given back."""
+        """Awaits the result of `handle_keys`: the response, or a watch that is allowed to start."""
         content_type = request.headers.get(b"content-type", b"")
-        asked = keyspace.parse_keys_head(request.method, request.path, request.query, content_type)
-        decided: Response | Watch = await await_callback(
-            lambda decide: self.handle_keys(
-                asked, request.body, request.credentials, decide, decide
+        keys_request = keyspace.parse_keys_head(
+            request.method, request.path, request.query, content_type
+        )
+        result: Response | Watch = await await_callback(
+            lambda resolve: self.handle_keys(
+                keys_request, request.body, request.credentials, resolve, resolve
             )
         )
-        return decided
+        return result
 
     def _execute(
-        self, method: bytes, operation: Operation, by: str, respond: Respond, watch: StartWatch
+        self, method: bytes, operation: Operation, author: str, respond: Respond, watch: StartWatch
     ) -> None:
-        """Carry out what is allowed; `by` is who asks, for the history."""
-        backend, begun = self.backend, time.perf_counter()
+        """Executes an authorized operation. `author` identifies the client in the key history."""
+        backend = self.backend
+        started = time.perf_counter()
         if type(operation) is Get:
             if operation.quorum:
+                # etcd does not count a request with wait=true, even if it is served as a read.
                 if not operation.waits:
                     self.received[b"QGET"] += 1
-                backend.confirm(partial(self._get, operation, b"QGET", begun, respond))
+                backend.confirm(partial(self._get, operation, b"QGET", started, respond))
             else:
                 self.received[method] += 1
-                self._get(operation, method, begun, respond, None)
+                self._get(operation, method, started, respond, None)
         elif type(operation) is Write:
             self.received[method] += 1
-            done = partial(self._respond_with_outcome, method, begun, respond, operation.brief)
-            backend.do(operation.command, done, by)
+            callback = partial(
+                self._respond_with_outcome, method, started, respond, operation.brief
+            )
+            backend.do(operation.command, callback, author)
         elif 0 < self.limits.watchers <= backend.store.watchers:
             respond(
                 self.watch_error_response(StoreError(errors.RAFT_INTERNAL, _TOO_MANY_WATCHERS, 0))
@@ -136,67 +152,74 @@ class KeysService:
             watch(operation)
 
     def _get(
-        self, get: Get, counted: bytes, begun: float, respond: Respond, error: ReplicaError | None
+        self,
+        get: Get,
+        method_label: bytes,
+        started: float,
+        respond: Respond,
+        error: ReplicaError | None,
     ) -> None:
-        """Answer a read, unless it could not be confirmed."""
+        """Reads a node and responds. `error` is set if the ReadIndex of a quorum read failed."""
         try:
-            found = error or self.backend.get(
+            result = error or self.backend.get(
                 get.path, get.recursive, get.sorted, now=time.time_ns()
             )
-        except StoreError as refusal:
-            self._respond_with_outcome(counted, begun, respond, False, refusal)
+        except StoreError as store_error:
+            self._respond_with_outcome(method_label, started, respond, False, store_error)
             return
-        if type(found) is Listing:
-            # If it is long, others have the event loop in between.
+        if type(result) is Listing:
+            # A large directory is rendered in slices, and must not change between them.
             body = bytearray()
-            end = partial(self._respond_with_outcome, counted, begun, respond, False, found, body)
-            if not self._render(found.render_in_slices(body), end):
+            end = partial(
+                self._respond_with_outcome, method_label, started, respond, False, result, body
+            )
+            if not self._render(result.render_in_slices(body), end):
                 self.backend.hold()
         else:
-            self._respond_with_outcome(counted, begun, respond, False, found)
+            self._respond_with_outcome(method_label, started, respond, False, result)
 
     def _respond_with_outcome(
         self,
-        counted: bytes,
-        begun: float,
+        method_label: bytes,
+        started: float,
         respond: Respond,
         brief: bool,
         outcome: Outcome,
         listing: bytearray | None = None,
     ) -> None:
-        """Tell what came of a request that is counted as `counted` since `begun`."""
+        """Responds, and records the request under `method_label` with its time since `started`."""
         if isinstance(outcome, Event):
             body = listing or (outcome.to_brief_json() if brief else outcome.to_json())
-            self.durations[counted].observe(time.perf_counter() - begun)
+            self.durations[method_label].observe(time.perf_counter() - started)
             headers = self.success_headers(outcome.index)
             respond(SuccessResponse(201 if outcome.is_new else 200, headers, body))
         else:
-            answer = self.error_response(outcome)
-            self.failed[counted, answer.status] += 1
-            respond(answer)
+            response = self.error_response(outcome)
+            self.failed[method_label, response.status] += 1
+            respond(response)
 
     def _render(self, slices: Iterator[None], end: Callable[[], None]) -> bool:
-        """Go on, and call `end`; False if the event loop has to come back for more."""
-        until = time.monotonic() + RENDER_SLICE_SECONDS
+        """Renders one time slice. Returns True after calling `end`, or reschedules itself."""
+        deadline = time.monotonic() + RENDER_SLICE_SECONDS
         for _ in slices:
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 asyncio.get_running_loop().call_soon(self._render, slices, end)
                 return False
         end()
         return True
 
     def success_headers(self, index: int) -> bytes:
-        """The headers of every success on /v2/keys (contract 3)."""
+        """Returns the headers of every successful /v2/keys response (v2 contract 3)."""
         commit, term = self.backend.raft_position()
         return self._success_headers_template % (index, commit, term)
 
     def watch_error_response(self, error: StoreError) -> Response:
-        """The answer to a watch that cannot be; of watches only failures are counted."""
+        """Returns the response to a rejected watch. Watches are counted only when they fail."""
         self.failed[b"GET", error.status] += 1
         return self.error_response(error)
 
     def error_response(self, error: StoreError | ReplicaError) -> Response:
-        """An error of the key space, or no answer of the cluster's, as a response."""
+        """Returns the v2 error response for a store error or a failure of the cluster."""
         if isinstance(error, ReplicaError):
             error = StoreError(errors.RAFT_INTERNAL, error.cause, 0)
         headers = b"%bX-Etcd-Index: %d\r\n" % (self._error_headers, error.index)

@@ -1,4 +1,4 @@
-"""Reads the parameters of a v2 request."""
+"""Reads and validates the parameters of a /v2/keys request (v2 contract 4)."""
 
 from typing import Final
 
@@ -10,10 +10,10 @@ _FALSE: Final = frozenset((b"0", b"f", b"F", b"false", b"FALSE", b"False"))
 
 
 class Form:
-    """Parameters of a request body and its query string; the first of a name wins.
+    """Merges the parameters of a request's body and query string. The first value of a name wins.
 
-    `error` is Go's text for the first thing wrong with their syntax; the body's goes first.
-    The methods read values (contract 4.3); one that breaks its rule raises StoreError with index 0.
+    The body comes before the query. `error` is Go's message for the first syntax error. The methods
+    parse single values (v2 contract 4.3), and raise StoreError with index 0 for an invalid one.
     """
 
     __slots__ = ("error", "values")
@@ -29,7 +29,7 @@ class Form:
                     self.values.setdefault(name, value)
 
     def number(self, name: bytes) -> int:
-        """0 if it is not there."""
+        """Returns an unsigned integer parameter, or 0 if it is absent."""
         text = self.values.get(name)
         if text is None:
             return 0
@@ -39,17 +39,17 @@ class Form:
         return value
 
     def flag(self, name: bytes) -> bool:
-        """False if it is not there."""
+        """Returns a boolean parameter, or False if it is absent."""
         text = self.values.get(name)
         return text is not None and _parse_bool(text, b'invalid value for "%b"' % name)
 
     def prev_exist(self) -> bool | None:
-        """None if it is not there."""
+        """Returns the `prevExist` parameter, or None if it is absent."""
         text = self.values.get(b"prevExist")
         return None if text is None else _parse_bool(text, b"invalid value for prevExist")
 
     def expires(self, now: int) -> int | None:
-        """When what is written now with this `ttl` expires, in nanoseconds since 1970."""
+        """Returns `now` plus the `ttl` parameter in nanoseconds since 1970, or None if absent."""
         text = self.values.get(b"ttl")
         if not text:
             return None
@@ -59,7 +59,7 @@ class Form:
         return expiration(now, ttl)
 
     def refresh(self, expires: int | None) -> bool:
-        """Whether only the expiry changes."""
+        """Returns the `refresh` parameter, which requires a TTL and forbids a value."""
         text = self.values.get(b"refresh")
         if text is None or not _parse_bool(text, b"invalid value for refresh"):
             return False

@@ -1,10 +1,11 @@
-"""/v2/keys: from parameters to operations (contract 4 and 5.1)."""
+"""Translates a /v2/keys request into an operation: Get, Watch or Write (v2 contract 4, 5.1)."""
 
 import contextlib
 from typing import Final, final
 
 import msgspec
 
+from vard_http.gocompat.encoding import KEYS_PREFIX
 from vard_http.net import BrokenBody
 from vard_http.net.media_types import FORM_MEDIA_TYPE, check_media_type
 from vard_http.v2 import store
@@ -16,13 +17,14 @@ METHODS: Final = (b"HEAD", b"GET", b"PUT", b"POST", b"DELETE")
 MAX_FORM_BYTES: Final = 10 << 20
 
 MAX_KEY_SEGMENTS: Final = 1024
-"""In the path of a key that is written: each makes a directory, much larger than its name. In etcd
-there may be any number."""
+"""Limits the depth of a key that is written, because each segment creates a directory that is much
+larger than its name. etcd has no such limit.
+"""
 
 
 @final
 class Get(msgspec.Struct, frozen=True):
-    """Read a node, linearizably if `quorum`; `waits` if it would be a watch but for that."""
+    """Reads a node, linearizably if `quorum`. `waits` marks a wait=true that `quorum` overrides."""
 
     path: bytes
     recursive: bool
@@ -32,7 +34,7 @@ class Get(msgspec.Struct, frozen=True):
 
 
 class Watch(msgspec.Struct, frozen=True):
-    """Wait for events from index `since` on; 0 is the next one."""
+    """Waits for events from index `since` on, or for the next event if `since` is 0."""
 
     path: bytes
     recursive: bool
@@ -42,9 +44,9 @@ class Watch(msgspec.Struct, frozen=True):
 
 @final
 class Write(msgspec.Struct, frozen=True):
-    """A command to be replicated; `brief` is noValueOnSuccess.
+    """Replicates a command. `brief` is the noValueOnSuccess parameter.
 
-    `recursive` is the parameter, which only matters to permissions.
+    `recursive` is the request's parameter, which is needed here only to check permissions.
     """
 
     command: Command
@@ -60,70 +62,72 @@ _TOO_LARGE: Final = BrokenBody("http: POST too large")
 
 
 def wants_form(method: bytes, content_type: bytes) -> bool:
-    """Whether the body counts (contract 4.1); it is not even read otherwise."""
+    """Returns whether the body holds parameters (v2 contract 4.1). Other bodies are discarded."""
     return method in (b"PUT", b"POST") and check_media_type(content_type)[0] == FORM_MEDIA_TYPE
 
 
 class KeysRequest(msgspec.Struct, frozen=True):
-    """What the head of a request says: `path` is all of its decoded path, `key` the store's.
-
-    `read` is the operation of a sound GET or HEAD, which means the same at any time. `bare` is a
-    PUT of a form without a query.
-    """
+    """Holds what the head of a /v2/keys request says. It is cached together with the head."""
 
     method: bytes
     path: bytes
+    """The whole decoded path of the URL."""
     key: bytes
+    """The path of the node in the store."""
     query: bytes
     content_type: bytes
     read: Operation | None
+    """The operation of a valid GET or HEAD, which depends on neither the body nor the time."""
     is_plain_put: bool
+    """True for a PUT of a form without a query, whose key is too short to be too deep."""
 
 
 def parse_keys_head(method: bytes, path: bytes, query: bytes, content_type: bytes) -> KeysRequest:
-    """What can be known without the body; `path` is decoded, cleaned, and below /v2/keys."""
-    key = b"/1" + path[len(PREFIX) :].rstrip(b"/")
+    """Parses all that does not need the body. `path` is decoded, cleaned and below /v2/keys."""
+    key = KEYS_PREFIX + path[len(PREFIX) :].rstrip(b"/")
     read: Operation | None = None
     if method in _READ_METHODS and not query:
         read = Get(key, False, False, False)
     elif method in _READ_METHODS:
-        with contextlib.suppress(StoreError):  # `parse` will say so
+        with contextlib.suppress(StoreError):  # `parse_operation` reports the error.
             read = _build_operation(method, key, _parse_form(method, query, b"", b""), 0)
-    bare = (
+    plain_put = (
         method == b"PUT"
         and not query
         and content_type == FORM_MEDIA_TYPE
         and len(key) <= MAX_KEY_SEGMENTS
     )
-    return KeysRequest(method, path, key, query, content_type, read, bare)
+    return KeysRequest(method, path, key, query, content_type, read, plain_put)
 
 
 def parse_operation(
-    asked: KeysRequest, body: bytes | BrokenBody, now: int, max_form_bytes: int = MAX_FORM_BYTES
+    request: KeysRequest, body: bytes | BrokenBody, now: int, max_form_bytes: int = MAX_FORM_BYTES
 ) -> Operation:
-    """The operation that a request asks for; `now` is nanoseconds since 1970.
+    """Returns the operation of a request. `now` is in nanoseconds since 1970.
 
-    Raises StoreError with index 0 for the first rule of contract 4.3 that is broken.
+    Raises StoreError with index 0 for the first rule of v2 contract 4.3 that the request breaks.
     """
     if type(body) is bytes:
         if len(body) > max_form_bytes:
             body = _TOO_LARGE
-        elif asked.is_plain_put and body[:6] == b"value=":
-            # The commonest write. Searches for a byte are many times faster than any pattern.
+        elif request.is_plain_put and body[:6] == b"value=":
+            # Fast path for a form with only a value and no escapes. Searching for three single
+            # bytes is many times faster than a regular expression.
             value = body[6:].replace(b"+", b" ")
             if not (_AMPERSAND in value or _PERCENT in value or _SEMICOLON in value):
-                return Write(store.Set(now, asked.key, value), False)
-    method, key = asked.method, asked.key
+                return Write(store.Set(now, request.key, value), False)
+    method = request.method
+    key = request.key
     if method not in _READ_METHODS and key.count(b"/") > MAX_KEY_SEGMENTS + 1:
         raise StoreError(
             errors.INVALID_FIELD, b"the key has more than %d names" % MAX_KEY_SEGMENTS, 0
         )
-    return _build_operation(
-        method, key, _parse_form(method, asked.query, asked.content_type, body), now
-    )
+    form = _parse_form(method, request.query, request.content_type, body)
+    return _build_operation(method, key, form, now)
 
 
 def _build_operation(method: bytes, path: bytes, form: Form, now: int) -> Operation:
+    """Validates the parameters in etcd's order, which decides what error a client sees."""
     prev_index = form.number(b"prevIndex")
     since = form.number(b"waitIndex")
     recursive = form.flag(b"recursive")
@@ -149,6 +153,7 @@ def _build_operation(method: bytes, path: bytes, form: Form, now: int) -> Operat
     value = form.values.get(b"value", b"")
     command: Command
     if method == b"POST":
+        # True makes the store append a unique, ordered name to the path.
         command = store.Create(now, path, value, directory, True, expires)
     elif method == b"DELETE":
         if prev_index or prev_value:
@@ -167,8 +172,9 @@ def _build_operation(method: bytes, path: bytes, form: Form, now: int) -> Operat
 
 
 def _parse_form(method: bytes, query: bytes, content_type: bytes, body: bytes | BrokenBody) -> Form:
-    """The parameters; of the body's only where it is a form that PUT or POST brought."""
-    text, error = b"", None
+    """Returns the parameters of the query, and of the body if a PUT or POST sent a form."""
+    text = b""
+    error = None
     if method in (b"PUT", b"POST"):
         media_type, error = check_media_type(content_type)
         if media_type == FORM_MEDIA_TYPE:

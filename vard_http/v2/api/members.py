@@ -1,4 +1,4 @@
-"""/v2/members and /v2/machines (contract 13)."""
+"""Serves /v2/members and /v2/machines, which list and change the members (v2 contract 13)."""
 
 import re
 from collections.abc import Mapping
@@ -25,37 +25,42 @@ from vard_http.v2.api.service import Service
 
 PREFIX: Final = b"/v2/members"
 
+_MAX_ID_DIGITS: Final = 16  # A member id has 64 bits.
 _HEX = re.compile(rb"[0-9a-fA-F]+")
 
 log = structlog.get_logger("membership")
 
 
 async def members(service: Service, request: Request) -> Response:
-    """/v2/members and all below it."""
-    below = request.path.removeprefix(PREFIX).removeprefix(b"/")
+    """Serves /v2/members and the paths below it. Changes require an administrator."""
+    subpath = request.path.removeprefix(PREFIX).removeprefix(b"/")
     if request.method == b"GET":
-        answer = _get(service, below)
-    elif refused := await require_administrator(service, request):
-        return refused
+        response = _get(service, subpath)
+    elif rejection := await require_administrator(service, request):
+        return rejection
     elif request.method == b"POST":
-        answer = await _change_membership(service, request, 0)
-    elif not below:
-        answer = plain_error(405, b"Method Not Allowed")
-    elif not _HEX.fullmatch(below) or len(below.lstrip(b"0")) > 16:
-        answer = message_response(404, b"No such member: " + below)
+        response = await _change_membership(service, request, 0)
+    elif not subpath:
+        response = plain_error(405, b"Method Not Allowed")
+    elif not _HEX.fullmatch(subpath) or len(subpath.lstrip(b"0")) > _MAX_ID_DIGITS:
+        response = message_response(404, b"No such member: " + subpath)
     else:
-        answer = await _change_membership(service, request, int(below, 16))
-    return Response(answer.status, (*answer.pairs, service.cluster_id), answer.body)
+        response = await _change_membership(service, request, int(subpath, 16))
+    return Response(response.status, (*response.pairs, service.cluster_id), response.body)
 
 
 async def _change_membership(service: Service, request: Request, member: int) -> Response:
-    """Add a member, or update or remove `member` (contract 13.2 to 13.4)."""
-    method, backend = request.method, service.backend
+    """Adds a member, or updates or removes `member` (v2 contract 13.2 to 13.4)."""
+    method = request.method
+    backend = service.backend
     if method != b"DELETE":
-        kind, semicolon, _ = request.headers.get(b"content-type", b"").partition(b";")
-        kind = kind.lower().strip() if semicolon else kind
-        if kind != b"application/json":
-            return message_response(415, b"Bad Content-Type %b, accept application/json" % kind)
+        media_type, semicolon, _ = request.headers.get(b"content-type", b"").partition(b";")
+        # As in etcd, the type is normalized only if it has parameters.
+        media_type = media_type.lower().strip() if semicolon else media_type
+        if media_type != b"application/json":
+            return message_response(
+                415, b"Bad Content-Type %b, accept application/json" % media_type
+            )
         try:
             peer_urls = parse_urls(read_peer_urls(request.body))
         except ValueError as error:
@@ -74,20 +79,20 @@ async def _change_membership(service: Service, request: Request, member: int) ->
     except MembershipError as error:
         if isinstance(error, MemberRemoved) and method == b"DELETE":
             return message_response(410, f"Member permanently removed: {format_id(member)}")
-        log.warning("a change of members failed", method=method.decode(), error=str(error))
+        log.warning("membership change failed", method=method.decode(), error=str(error))
         return message_response(500, "Internal Server Error")
     return Response(204, ())
 
 
-def _get(service: Service, below: bytes) -> Response:
-    known = service.backend.cluster.members
-    if not below:
+def _get(service: Service, subpath: bytes) -> Response:
+    by_id = service.backend.cluster.members
+    if not subpath:
         return _json_response(
-            200, {"members": [_member_to_json(member) for member in known.values()]}
+            200, {"members": [_member_to_json(member) for member in by_id.values()]}
         )
-    if below != b"leader":
+    if subpath != b"leader":
         return message_response(404, "Not found")
-    leader = known.get(service.backend.leader)
+    leader = by_id.get(service.backend.leader)
     if leader is None:
         return message_response(503, "During election")
     return _json_response(200, _member_to_json(leader))
@@ -104,12 +109,14 @@ def _member_to_json(member: Member) -> dict[str, object]:
 
 def _json_response(status: int, value: Mapping[str, object]) -> Response:
     body = orjson.dumps(value) + b"\n"
+    # Go escapes these characters in JSON, and orjson does not.
     for character in b"<>&":
         body = body.replace(b"%c" % character, b"\\u%04x" % character)
     return Response(status, (CONTENT_JSON,), body)
 
 
 async def machines(service: Service, _: Request) -> Response:
-    """GET /v2/machines: all client URLs."""
-    urls = sorted(u for m in service.backend.cluster.members.values() for u in m.client_urls)
+    """Serves GET /v2/machines, which lists the client URLs of all members."""
+    by_id = service.backend.cluster.members
+    urls = sorted(url for member in by_id.values() for url in member.client_urls)
     return Response(200, (), ", ".join(urls).encode(), sniffed_type=TEXT)

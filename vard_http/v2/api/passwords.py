@@ -1,9 +1,9 @@
-"""bcrypt off the event loop, and as seldom as possible (contract 14.2).
+"""Hashes and checks passwords with bcrypt in threads, and caches the results (v2 contract 14.2).
 
-A check costs a thread some 50 ms, so whoever guesses passwords could keep all others waiting. What
-waits is therefore kept in shares: the addresses take turns, and at each address the users do. How
-much may wait in a share depends on how much room is left, so there is always some for another
-address, and for another user at the same one.
+A check takes about 50 ms, so a client that guesses passwords could delay all others. Checks
+therefore wait in a fair queue, which serves the addresses round-robin, and the users of each
+address too. Their quotas shrink as the queue fills, so there is always space for another address,
+and for another user at the same address.
 """
 
 import asyncio
@@ -28,17 +28,17 @@ from vard_http.v2.store.auth_model import User
 
 BCRYPT_COST: Final = 10
 MAX_PASSWORD_BYTES: Final = 72
-"""Bytes of a password that bcrypt looks at; Go's cut off the rest, Python's refuses it."""
+"""bcrypt uses only this many bytes. Go's library ignores the rest, but Python's rejects it."""
 
 NO_HASH: Final = b"$2a$%d$" % BCRYPT_COST + b"." * 53
-"""Fits no password, and costs as much to find that out as a user's."""
+"""This hash matches no password, and takes as long to check as a real one."""
 
 BCRYPT_THREADS: Final = 2
 MAX_QUEUED_CHECKS: Final = 512
-"""Passwords that wait for a thread; one address has half of that at most, one user a third."""
+"""Limits the queue. One address can fill at most half of it, and one user a third."""
 
 MAX_USER_NAME_BYTES: Final = 256
-"""Bytes of a user's name by which shares and log lines tell users apart."""
+"""The queue and the log use only this much of a user's name."""
 
 VERIFIED_CACHE_ENTRIES: Final = 1 << 16
 REJECTED_CACHE_ENTRIES: Final = 1 << 12
@@ -51,7 +51,7 @@ log = structlog.get_logger("auth")
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Check:
-    """A password to hold against a user's hash; `digest` is that of both."""
+    """Holds a password and the stored hash to check it against. `digest` identifies the pair."""
 
     user: bytes
     stored: bytes
@@ -60,18 +60,18 @@ class _Check:
 
 
 class FairQueue:
-    """Checks that wait, by address and user; both take turns."""
+    """Queues password checks, and returns them round-robin by address and then by user."""
 
     def __init__(self) -> None:
         self._addresses: dict[str, dict[bytes, deque[_Check]]] = {}
         self._waiting = 0
 
     def add(self, address: str, check: _Check) -> bool:
-        """Have `check` wait; False if its share is full."""
+        """Queues `check`. Returns False if its address or user has exhausted its quota."""
         users = self._addresses.get(address, {})
-        room = MAX_QUEUED_CHECKS - self._waiting - sum(map(len, users.values()))
+        quota = MAX_QUEUED_CHECKS - self._waiting - sum(map(len, users.values()))
         waiting = users.get(check.user, deque())
-        if len(waiting) >= room:
+        if len(waiting) >= quota:
             return False
         waiting.append(check)
         users[check.user] = waiting
@@ -80,7 +80,7 @@ class FairQueue:
         return True
 
     def take(self) -> _Check | None:
-        """The next check; its user and address are the last to have another turn."""
+        """Returns the next check, if any, and moves its user and address to the back."""
         if not self._waiting:
             return None
         address = next(iter(self._addresses))
@@ -97,16 +97,16 @@ class FairQueue:
 
 
 def as_v3_user(name: bytes, stored: bytes) -> User:
-    """A user of v3, named so that his cached checks never count for v2's user of that name."""
+    """Wraps a v3 user, with a prefix that keeps its cache entries apart from a v2 namesake's."""
     return User(b"v3 " + name, stored)
 
 
 class PasswordChecker:
-    """Checks passwords, and remembers keyed digests of those it has checked.
+    """Checks passwords, and caches the results under keyed digests.
 
-    A right password is told at once from then on, until the user's hash changes. A wrong one that
-    comes again costs no work, but as much time as before: how fast the answer is says nothing
-    about what others tried.
+    A correct password is accepted immediately from then on, until the user's hash changes. A
+    repeated wrong password costs no CPU time but gets the same delay, so that timing does not
+    reveal what other clients have tried.
     """
 
     def __init__(self) -> None:
@@ -115,35 +115,38 @@ class PasswordChecker:
         self._rejected: dict[bytes, None] = {}
         self._checking: dict[bytes, list[CheckCallback]] = {}
         self._queue = FairQueue()
-        self._busy = 0
+        self._busy_threads = 0
         self._last_check_seconds = 0.05
         self._executor = ThreadPoolExecutor(BCRYPT_THREADS, "bcrypt")
 
     def close(self) -> None:
-        """Drop the checks that have not begun."""
+        """Cancels the checks that have not started."""
         self._executor.shutdown(wait=False, cancel_futures=True)
 
     async def hash(self, password: bytes) -> bytes:
-        """What is stored for a password."""
+        """Returns the bcrypt hash to store for `password`."""
         loop = asyncio.get_running_loop()
         work = partial(
             bcrypt.hashpw, password[:MAX_PASSWORD_BYTES], bcrypt.gensalt(BCRYPT_COST, prefix=b"2a")
         )
         return await loop.run_in_executor(self._executor, work)
 
-    def check(self, user: User, password: bytes, then: CheckCallback, address: str = "") -> None:
-        """Call `then` with whether `password` is the user's, at once if that is known.
+    def check(
+        self, user: User, password: bytes, callback: CheckCallback, address: str = ""
+    ) -> None:
+        """Calls `callback` with whether `password` is the user's, immediately if it is cached.
 
-        `address` is where the request comes from. Raises StoreError (300) if too many passwords
-        wait that are from there or for this user.
+        `address` is the client's. Raises StoreError (300) if too many checks are queued for that
+        address or this user.
         """
         digest = self._digest(user, password)
         if hmac.compare_digest(self._verified.get(user.name[:MAX_USER_NAME_BYTES], b""), digest):
-            then(True)
+            callback(True)
         elif digest in self._rejected:
-            asyncio.get_running_loop().call_later(self._last_check_seconds, then, False)
+            asyncio.get_running_loop().call_later(self._last_check_seconds, callback, False)
         elif digest in self._checking:
-            self._checking[digest].append(then)
+            # The same check is already queued or running, so share its result.
+            self._checking[digest].append(callback)
         else:
             check = _Check(
                 user.name[:MAX_USER_NAME_BYTES],
@@ -153,65 +156,72 @@ class PasswordChecker:
             )
             if not self._queue.add(_network(address), check):
                 raise StoreError(errors.RAFT_INTERNAL, b"etcdserver: too many requests", 0)
-            self._checking[digest] = [then]
+            self._checking[digest] = [callback]
             self._start_next_check()
 
     async def verify(self, user: User, password: bytes, address: str = "") -> bool:
-        """As `check`, for who can wait."""
-        right: bool = await await_callback(lambda told: self.check(user, password, told, address))
-        return right
+        """Awaits the result of `check`."""
+        is_valid: bool = await await_callback(
+            lambda resolve: self.check(user, password, resolve, address)
+        )
+        return is_valid
 
     def _start_next_check(self) -> None:
-        """Give a thread that is free the next check."""
-        if self._busy < BCRYPT_THREADS and (check := self._queue.take()) is not None:
-            self._busy += 1
-            asyncio.get_running_loop().run_in_executor(
-                self._executor, _run_bcrypt, check.stored, check.password
-            ).add_done_callback(partial(self._on_checked, check))
+        """Starts the next queued check if a thread is idle."""
+        if self._busy_threads >= BCRYPT_THREADS:
+            return
+        check = self._queue.take()
+        if check is None:
+            return
+        self._busy_threads += 1
+        loop = asyncio.get_running_loop()
+        future = loop.run_in_executor(self._executor, _run_bcrypt, check.stored, check.password)
+        future.add_done_callback(partial(self._on_checked, check))
 
     def _digest(self, user: User, password: bytes) -> bytes:
-        """Of a password together with whose it should be and the hash it is held against."""
+        """Returns a keyed digest of the password, the user's name and the stored hash."""
         digest = blake2b(b"%b %b " % (user.password, user.name), key=self._key)
         digest.update(password)
         return digest.digest()
 
-    def _on_checked(self, check: _Check, done: asyncio.Future[tuple[bool, float]]) -> None:
-        self._busy -= 1
+    def _on_checked(self, check: _Check, future: asyncio.Future[tuple[bool, float]]) -> None:
+        self._busy_threads -= 1
         waiting = self._checking.pop(check.digest)
-        if done.cancelled():
+        if future.cancelled():
             return
-        right, self._last_check_seconds = done.result()
-        if right:
+        is_valid, self._last_check_seconds = future.result()
+        if is_valid:
             put_bounded(self._verified, check.user, check.digest, VERIFIED_CACHE_ENTRIES)
         else:
             log.warning("incorrect password", user=check.user.decode("utf-8", "replace"))
             put_bounded(self._rejected, check.digest, None, REJECTED_CACHE_ENTRIES)
         self._start_next_check()
-        for then in waiting:
-            then(right)
+        for callback in waiting:
+            callback(is_valid)
 
 
 def _network(address: str) -> str:
-    """What one sender has at hand: an IPv4 address, or a /64 of IPv6."""
+    """Returns what one client can control: an IPv4 address, or an IPv6 /64 network."""
     if ":" not in address:
         return address
     ip = IPv6Address(address)
     return str(ip.ipv4_mapped or ip.packed[:8])
 
 
-def put_bounded(known: dict[bytes, T], key: bytes, value: T, limit: int) -> None:
-    """Remember `value`, and forget the oldest rather than hold more than `limit`."""
-    known.pop(key, None)
-    if len(known) >= limit:
-        del known[next(iter(known))]
-    known[key] = value
+def put_bounded(cache: dict[bytes, T], key: bytes, value: T, limit: int) -> None:
+    """Stores `value`, evicting the oldest entry if the cache already has `limit` entries."""
+    cache.pop(key, None)
+    if len(cache) >= limit:
+        del cache[next(iter(cache))]
+    cache[key] = value
 
 
 def _run_bcrypt(stored: bytes, password: bytes) -> tuple[bool, float]:
-    """Whether the password is right, and the seconds that it took to find out."""
+    """Returns whether the password matches, and how many seconds the check took."""
     started = time.perf_counter()
     try:
-        right = bcrypt.checkpw(password, stored)
+        is_valid = bcrypt.checkpw(password, stored)
     except ValueError:
-        right = bcrypt.checkpw(password, NO_HASH)  # what is stored is no hash
-    return right, time.perf_counter() - started
+        # The stored hash is malformed. Take the same time as for a valid one.
+        is_valid = bcrypt.checkpw(password, NO_HASH)
+    return is_valid, time.perf_counter() - started

@@ -1,4 +1,4 @@
-"""A request of an endpoint beside /v2/keys, read to its end, and answers given in many places."""
+"""Defines the `Request` that endpoints other than /v2/keys receive, and common responses."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -17,30 +17,32 @@ TOO_LARGE: Final = "http: request body too large"
 
 
 def plain_error(status: int, text: bytes, *headers: tuple[bytes, bytes]) -> Response:
-    """What Go's http.Error sends."""
+    """Returns the plain-text response that Go's http.Error sends."""
     plain = (b"Content-Type", TEXT), (b"X-Content-Type-Options", b"nosniff")
     return Response(status, (*headers, *plain), text + b"\n")
 
 
-def without_cors(answer: Response) -> Response:
-    """Without CORS headers; the answer may be shared."""
-    return msgspec.structs.replace(answer, cors=False)
+def without_cors(response: Response) -> Response:
+    """Returns a copy of `response` that gets no CORS headers. The original may be shared."""
+    return msgspec.structs.replace(response, cors=False)
 
 
 def not_found() -> Response:
+    """Returns Go's default 404 response."""
     return plain_error(404, b"404 page not found")
 
 
 def method_not_allowed(allowed: bytes) -> Response:
-    """The path exists, but not for this method; `allowed` as etcd spells it."""
+    """Returns a 405. `allowed` is the Allow header, spelled as etcd spells it."""
     return plain_error(405, b"Method Not Allowed", (b"Allow", allowed))
 
 
 class Request(msgspec.Struct, frozen=True):
-    """`path` is decoded and cleaned, `query` raw; `headers` have lower-case names.
+    """Holds a complete request. `repr` omits the headers and body, which may hold passwords.
 
-    `peer_names` are the common names of a verified client certificate's chain, `address` is the
-    client's. Headers and body may hold passwords, and are not shown.
+    `path` is decoded and cleaned, `query` is raw, and `headers` has lower-case names. `peer_names`
+    are the common names in the client's verified certificate chain, and `address` is its IP
+    address.
     """
 
     method: bytes
@@ -53,7 +55,7 @@ class Request(msgspec.Struct, frozen=True):
 
     @property
     def credentials(self) -> Credentials:
-        """What it shows of its sender."""
+        """Returns the parts of the request that identify the client."""
         authorization = self.headers.get(b"authorization", b"")
         return Credentials(authorization, self.peer_names, self.address)
 
@@ -65,6 +67,6 @@ class Request(msgspec.Struct, frozen=True):
 
 
 def message_response(status: int, text: str | bytes, *headers: tuple[bytes, bytes]) -> Response:
-    """The errors of all that is not a key: no newline at the end."""
+    """Returns etcd's {"message": ...} error, which has no final newline, unlike a key error."""
     raw = text.encode("utf-8", "surrogateescape") if isinstance(text, str) else text
     return Response(status, (CONTENT_JSON, *headers), b'{"message":%b}' % json_string(raw))

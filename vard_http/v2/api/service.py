@@ -1,8 +1,8 @@
-"""What all endpoints of a member share."""
+"""Defines `Service`, the state that a member's HTTP endpoints share."""
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from prometheus_client.core import Metric
 
@@ -20,12 +20,25 @@ from vard_http.v3.mvcc.auth_store import AuthStore
 NO_LIMITS: Final = ClientLimits()
 
 Handler = Callable[["Service", Request], Awaitable[Response]]
+"""Serves one endpoint other than /v2/keys."""
 
 FastPathHandler = Callable[[Head, bytes, ResponseWriter, Callable[[], None]], bool]
-"""Gets a request before its handler, which it may still call for; whether it has seen to it."""
+"""Gets a request before its regular handler, and returns whether it has taken the request. If it
+has, it can still fall back to that handler by calling its last argument.
+"""
+
+
+class Mount(NamedTuple):
+    """Describes a handler that `Service.mount` registered. See `httpapi.routes.EndpointRoute`."""
+
+    handler: Handler
+    max_body: int
+    direct: bool
 
 
 class Service(KeysService):
+    """Gives every endpoint the backend, the HTTP settings and the mounted handlers."""
+
     def __init__(
         self,
         backend: Backend,
@@ -36,21 +49,21 @@ class Service(KeysService):
         v2: bool,
         client_cert_auth: bool,
         limits: ClientLimits = NO_LIMITS,
-        user_of_token: Callable[[AuthStore, str], str] = lambda _access, _token: "",
+        user_of_token: Callable[[AuthStore, str], str] = lambda _auth_store, _token: "",
     ) -> None:
-        """`replica` is this member itself, for its metrics, statistics, backups and page.
+        """`replica` is this member, which metrics, statistics, backups and the web UI need.
 
-        A gateway has no replica, and none of those endpoints. `user_of_token` returns the user
-        of a v3 token, or raises StatusError.
+        A gateway has no replica and none of those endpoints. `user_of_token` returns the user of a
+        v3 token, or raises StatusError.
         """
         super().__init__(backend, limits)
         self._replica = replica
         self.user_of_token = user_of_token
         self.store = backend.store
         self.health_counts: Counter[bool] = Counter()
-        """How often /health was answered with yes and with no."""
+        """Counts the healthy (True) and unhealthy (False) responses of /health."""
         self.metric_sources: list[Callable[[], Iterable[Metric]]] = []
-        """Further sources for /metrics, such as the v3 API."""
+        """Lists further sources for /metrics, such as the v3 API."""
         self.administration = AuthAdministration(
             backend, backend.accounts, self.authorizer.passwords
         )
@@ -60,38 +73,43 @@ class Service(KeysService):
         self.v2 = v2
         self.client_cert_auth = client_cert_auth
         self.fast_paths: dict[bytes, FastPathHandler] = {}
-        """By the target of requests."""
-        self._mounts: dict[bytes, tuple[Handler, int, bool]] = {}
+        """Maps request targets to their fast paths."""
+        self._mounts: dict[bytes, Mount] = {}
 
     @property
     def replica(self) -> ServerReplica:
-        """This member itself."""
+        """Returns this member. It must not be used on a gateway."""
         assert self._replica is not None
         return self._replica
 
     @property
     def v3_access(self) -> AuthStore | None:
-        """The users and roles of this member's v3 store; a gateway has none of its own."""
+        """Returns the users and roles of this member's v3 store, or None on a gateway."""
         return None if self._replica is None else self._replica.v3.store.auth
 
     def mount(
-        self, top: bytes, handler: Handler, max_body: int = MAX_FORM_BYTES, *, direct: bool = False
+        self,
+        prefix: bytes,
+        handler: Handler,
+        max_body: int = MAX_FORM_BYTES,
+        *,
+        direct: bool = False,
     ) -> None:
-        """Have `handler` answer whatever is asked of `top` and below it, OPTIONS too.
+        """Registers `handler` for all requests to `prefix` and below it, including OPTIONS.
 
-        It takes bodies of `max_body` bytes; `direct` is as in `EndpointRoute`. The first `top`
-        that fits
-        counts. To be done before the first request: routes are remembered.
+        It accepts bodies of `max_body` bytes. For `direct`, see `EndpointRoute`. The first matching
+        prefix wins. All mounts must precede the first request, because routes are cached.
         """
-        self._mounts[top] = handler, max_body, direct
+        self._mounts[prefix] = Mount(handler, max_body, direct)
 
-    def find_mount(self, path: bytes) -> tuple[Handler, int, bool] | None:
-        """What was mounted for `path`, if it is no endpoint of etcd's."""
-        for top, mounted in self._mounts.items():
-            if path.startswith(top) and path[len(top) :][:1] in (b"", b"/"):
-                return mounted
+    def find_mount(self, path: bytes) -> Mount | None:
+        """Returns the mount that covers `path`, or None."""
+        for prefix, mount in self._mounts.items():
+            # The prefix must end at a segment boundary: /v3 does not cover /v3beta.
+            if path.startswith(prefix) and path[len(prefix) :][:1] in (b"", b"/"):
+                return mount
         return None
 
     def is_misdirected(self, host: bytes) -> bool:
-        """Whether plain requests with this Host are refused."""
+        """Returns whether --host-whitelist rejects plain HTTP requests with this Host header."""
         return b"*" not in self.hosts and without_port(host) not in self.hosts

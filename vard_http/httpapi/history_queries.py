@@ -1,0 +1,312 @@
+"""Reads the history of keys for /vard/history: one key's changes, or many keys at a past time.
+
+The history has two sources. v2 changes are written to the history table as they are applied
+(statemachine/key_history.py). v3 changes are rows of the MVCC store, and move to the history table
+when they are compacted.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import closing
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from vard_http.gocompat.encoding import KEYS_PREFIX
+from vard_http.httpapi.scans import read_when_storage_idle
+from vard_http.replica import ServerReplica
+from vard_http.v2.api.service import Service
+from vard_http.v2.store import Node
+from vard_http.v3.mvcc.deferred import read_batches
+from vard_http.v3.mvcc.errors import StatusError
+from vard_http.v3.mvcc.key_history import V2, V3, Change
+from vard_http.v3.mvcc.keyvalue import fields_of, key_of
+from vard_http.v3.mvcc.readers import Pause
+from vard_http.v3.mvcc.revisions import FIRST_REVISION, Revisions
+from vard_http.v3.mvcc.stamps import is_deletion, size_of
+
+VALUE_PREVIEW_BYTES: Final = 160
+"""A list of changes shows this much of each value, unless whole values are requested."""
+
+MAX_CHANGES_PER_RESPONSE: Final = 30
+
+MAX_VALUE_BYTES_PER_RESPONSE: Final = 4 << 20
+"""A list of changes ends with the value that takes it past this size."""
+
+MAX_POINT_IN_TIME_BYTES: Final = 32 << 20
+"""Limits the total size of the keys and values that `values_at` returns."""
+
+_FIRST_USER_REVISION: Final = {V2: 64, V3: FIRST_REVISION + 1}
+"""A history that starts no later than this is complete. v2 uses its first indexes for members."""
+
+_TOO_MUCH: Final = "Too much has changed since"
+_COMPACTED_MEANWHILE: Final = "The keys were compacted while their history was read: try again"
+
+_UNLIMITED: Final = 1 << 62
+_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
+
+
+class HistoryUnavailable(Exception):
+    """Reports that the requested values cannot be determined. The message is for the client."""
+
+
+class HistoryQuery(msgspec.Struct):
+    """Describes the JSON body of POST /vard/history. For v2, a revision is an etcd index."""
+
+    key: bytes
+    """The key, in base64 in the JSON. A v2 key looks like `/app/flag`."""
+    api: int = V3
+    before: int = _UNLIMITED
+    """Lists only the changes before this revision."""
+    whole: bool = False
+    """Lists whole values instead of previews."""
+    then: int | None = None
+    """Requests the values at this revision, for the keys that have changed since."""
+    at: int | None = None
+    """Does the same as `then` for a time, in milliseconds since 1970."""
+    below: bool = False
+    """Includes all keys with the prefix `key`. For v2, the prefix must be followed by a slash."""
+
+
+class KeyState(NamedTuple):
+    """Holds a key's value from `revision` on, and the change that set it (unknown if `at` is 0)."""
+
+    revision: int
+    value: bytes | None
+    at: int = 0
+    by: str = ""
+    action: str = ""
+    version: int = 0
+
+
+def key_range(query: HistoryQuery) -> tuple[bytes, bytes]:
+    """Returns the start and the exclusive end of the keys that the query can match."""
+    if not query.below:
+        return query.key, query.key + b"\0"
+    # The end of a prefix is the prefix with its last byte incremented, which 0xFF cannot be.
+    stem = query.key.rstrip(b"\xff")
+    if not stem:
+        return query.key, b"\0"  # As in etcd, this end means that there is none.
+    return query.key, stem[:-1] + bytes([stem[-1] + 1])
+
+
+async def _stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIterator[Change]:
+    """Yields the changes of the query's keys from the history table, newest first."""
+    history = replica.storage.history
+    directory = query.key.rstrip(b"/") + b"/"
+    for span in reversed(await read_when_storage_idle(replica, history.spans)):
+        read = partial(history.read, span, query.api, *key_range(query))
+        for change in await read_when_storage_idle(replica, read):
+            # In v2, /ab is in the range of the prefix /a, but is not below it.
+            if query.api == V3 or change.key == query.key or change.key.startswith(directory):
+                yield change
+        await asyncio.sleep(0)
+
+
+# The changes of one key.
+
+
+async def list_changes(service: Service, query: HistoryQuery) -> dict[str, Any]:
+    """Returns one page of a key's changes, newest first, as the body of the response."""
+    changes: list[dict[str, Any]] = []
+    size = 0
+    more = False
+    async for state in _key_states(service, query):
+        if state.revision >= query.before:
+            continue
+        if len(changes) == MAX_CHANGES_PER_RESPONSE or size > MAX_VALUE_BYTES_PER_RESPONSE:
+            more = True
+            break
+        changes.append(_state_to_json(state, _UNLIMITED if query.whole else VALUE_PREVIEW_BYTES))
+        size += len(state.value or b"")
+    compacted = service.replica.v3.store.revisions.compacted if query.api == V3 else 0
+    return {"changes": changes, "more": more, "compacted": compacted}
+
+
+def _state_to_json(state: KeyState, max_value_bytes: int) -> dict[str, Any]:
+    change = {
+        "revision": state.revision,
+        "at": state.at // _NANOSECONDS_PER_MILLISECOND,
+        "by": state.by,
+        "action": state.action,
+    }
+    if state.value is None:
+        return {**change, "deleted": True}
+    value = state.value[:max_value_bytes]
+    return {**change, "version": state.version, "bytes": len(state.value), "value": value}
+
+
+async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[KeyState]:
+    """Yields the states of a key, newest first.
+
+    A change in the history table has the author of the state after it, but the value of the state
+    before it. Each state therefore takes its value from the next newer change, or from the store.
+    """
+    replica = service.replica
+    revision = 0
+    value = None
+    already_yielded = False
+    if query.api == V2:
+        node = service.store.peek(KEYS_PREFIX + query.key.rstrip(b"/"))
+        if isinstance(node, Node):
+            revision = node.modified
+            value = node.value
+    else:
+        revisions = replica.v3.store.revisions
+        before = query.before
+        while True:
+            read = partial(_read_v3_states, revisions, query.key, before)
+            states = await read_when_storage_idle(replica, read)
+            if not states:
+                break
+            for state in states:
+                yield state
+            before = states[-1].revision
+        revision = revisions.oldest(query.key)
+        already_yielded = revision > 0
+    async for change in _stored_changes(replica, query):
+        if change.revision > revision > 0:
+            continue  # The change was stored twice: by this member, and from a leader.
+        # A value's revision can be newer than its change, because a TTL refresh is not recorded.
+        if not already_yielded or change.revision < revision:
+            yield KeyState(change.revision, value, change.at, change.by, change.action)
+        revision = change.since
+        value = change.before
+        already_yielded = False
+    if value is not None:
+        yield KeyState(revision, value)
+
+
+def _read_v3_states(revisions: Revisions, key: bytes, before: int) -> list[KeyState]:
+    """Returns the next page of a v3 key's states from the MVCC store, newest first."""
+    states: list[KeyState] = []
+    size = 0
+    for row in revisions.changes(key, before):
+        if row.deleted:
+            state = KeyState(row.revision, None, row.at, row.by, "delete")
+        else:
+            fields = fields_of(row.kv)
+            state = KeyState(row.revision, fields.value, row.at, row.by, "put", fields.version)
+        states.append(state)
+        size += len(row.kv)
+        if len(states) > MAX_CHANGES_PER_RESPONSE or size > MAX_VALUE_BYTES_PER_RESPONSE:
+            break
+    return states
+
+
+# The values of many keys at a past time.
+
+
+async def values_at(
+    replica: ServerReplica, query: HistoryQuery
+) -> tuple[dict[bytes, bytes | None], tuple[bytes, ...]]:
+    """Returns the old values of the keys that have changed since the query's revision or time.
+
+    The second result lists the prefixes whose history is excluded or purged. Raises
+    HistoryUnavailable if none of the values can be determined.
+    """
+    is_v3 = query.api == V3
+    by_time = query.then is None
+    revisions = replica.v3.store.revisions
+    compacted_at_start = revisions.compacted
+    time_ns = (query.at or 0) * _NANOSECONDS_PER_MILLISECOND
+    revision = query.then or 0
+    if by_time and is_v3:
+        revision = await read_when_storage_idle(replica, lambda: revisions.revision_at(time_ns))
+
+    unknown: tuple[bytes, ...] = ()
+    # The MVCC store alone covers every v3 revision that has not been compacted.
+    if not (is_v3 and revision >= revisions.compacted):
+        unknown = _prefixes_without_history(replica, query)
+        if query.key.startswith(unknown):
+            raise HistoryUnavailable(
+                "The history of this key was purged, or is not kept: see --history-exclude"
+            )
+        await _require_history_from(replica, query, time_ns)
+
+    values: dict[bytes, bytes | None] = {}
+    size = 0
+    async for change in _stored_changes(replica, query):
+        is_later = change.at > time_ns if by_time else change.revision > revision
+        if is_later:
+            # Changes come newest first, so the value before the oldest one remains.
+            values[change.key] = change.before
+            size += len(change.key) + len(change.before or b"")
+        if size > MAX_POINT_IN_TIME_BYTES:
+            raise HistoryUnavailable(_TOO_MUCH)
+
+    if is_v3:
+        # A compaction or a snapshot may have moved changes from one source to the other.
+        is_replaced = revisions is not replica.v3.store.revisions
+        if is_replaced or revisions.compacted != compacted_at_start:
+            raise HistoryUnavailable(_COMPACTED_MEANWHILE)
+        stamps = dict(revisions.changed_since(*key_range(query), revision))
+        size += sum(len(key) + size_of(stamp) for key, stamp in stamps.items())
+        if size > MAX_POINT_IN_TIME_BYTES:
+            raise HistoryUnavailable(_TOO_MUCH)
+        try:
+            await _read_values(replica, stamps, values)
+        except StatusError as error:
+            raise HistoryUnavailable(_COMPACTED_MEANWHILE) from error
+    return values, unknown
+
+
+async def _require_history_from(replica: ServerReplica, query: HistoryQuery, time_ns: int) -> None:
+    """Raises HistoryUnavailable unless the history goes back to `query.then`, or else `time_ns`."""
+    if not replica.storage.history.is_enabled:
+        raise HistoryUnavailable("This member keeps no history: see --history-bytes")
+    oldest = await _oldest_change(replica, query.api)
+    if oldest is None or oldest.revision <= _FIRST_USER_REVISION[query.api]:
+        return
+    has_gap = oldest.at > time_ns if query.then is None else oldest.revision > query.then + 1
+    if has_gap:
+        raise HistoryUnavailable(
+            f"The history does not reach back so far: it begins at {oldest.revision}"
+        )
+
+
+async def _oldest_change(replica: ServerReplica, api: int) -> Change | None:
+    """Returns the oldest change of an API in the history table, or None if it has none."""
+    history = replica.storage.history
+    for span in await read_when_storage_idle(replica, history.spans):
+        changes = await read_when_storage_idle(replica, partial(history.read, span))
+        for change in reversed(changes):
+            if change.api == api:
+                return change
+        await asyncio.sleep(0)
+    return None
+
+
+def _prefixes_without_history(replica: ServerReplica, query: HistoryQuery) -> tuple[bytes, ...]:
+    """Returns the prefixes that overlap the query and are excluded, or were purged after it."""
+    history = replica.storage.history
+    if query.then is None:
+        time_ns = (query.at or 0) * _NANOSECONDS_PER_MILLISECOND
+        purges = [purge for purge in history.purges if purge.at > time_ns]
+    else:
+        purges = [purge for purge in history.purges if purge.last(query.api) > query.then]
+    return tuple(
+        prefix
+        for prefix in (*history.excluded, *(purge.prefix for purge in purges))
+        if query.key.startswith(prefix) or (query.below and prefix.startswith(query.key))
+    )
+
+
+async def _read_values(
+    replica: ServerReplica, stamps: dict[bytes, int], values: dict[bytes, bytes | None]
+) -> None:
+    """Reads the MVCC rows that `stamps` identify into `values`, in batches. Raises StatusError."""
+    revisions = replica.v3.store.revisions
+    for key, stamp in stamps.items():
+        if is_deletion(stamp):
+            values.setdefault(key, None)
+    stored = [stamp for stamp in stamps.values() if not is_deletion(stamp)]
+    # Some of these rows may already be compacted. The open reader keeps them from being swept.
+    with closing(revisions.readers.open(revisions.swept_to)) as reader:
+        next_batch = partial(next, read_batches(revisions, reader, stored), None)
+        while (batch := await read_when_storage_idle(replica, next_batch)) is not None:
+            if isinstance(batch, Pause):
+                await asyncio.sleep(0)
+            else:
+                values.update((key_of(kv), fields_of(kv).value) for kv in batch)
