@@ -68,11 +68,11 @@ class _MirroredMemberBackend(MemberBackend):
         self.store = keys.store
         self.accounts = keys.accounts
         self.get = keys.get
-        self.hold = keys.hold
+        self.pin_reads = keys.pin_reads
         self.watch = keys.watch
-        self.do = keys.do
-        self.confirm = keys.confirm
-        self.caught_up = keys.caught_up
+        self.propose = keys.propose
+        self.read_index = keys.read_index
+        self.read_barrier = keys.read_barrier
 
 
 class V2OnV3:

@@ -49,7 +49,7 @@ class AuthAdministration:
     ) -> tuple[auth_model.User, bool]:
         """Returns the resulting user, and whether it was created."""
         try:
-            await self._backend.caught_up()
+            await self._backend.read_barrier()
             exists = self._accounts.user(change.name) is not None
         except ReplicaError:
             exists = False  # Creating the user will fail too, and report the reason.
@@ -73,7 +73,7 @@ class AuthAdministration:
 
     async def update_user(self, change: auth_model.UserChange) -> auth_model.User:
         """Grants and revokes roles, and changes the password if one is given."""
-        await self._backend.caught_up()
+        await self._backend.read_barrier()
         user = self._accounts.require_user(change.name)
         password = await self._passwords.hash(change.password) if change.password else None
         user = auth_model.apply_user_change(user, change, password)
@@ -100,7 +100,7 @@ class AuthAdministration:
     async def update_role(self, change: auth_model.Role) -> auth_model.Role:
         """Grants and revokes permissions."""
         _check_not_root(change.name)
-        await self._backend.caught_up()
+        await self._backend.read_barrier()
         role = auth_model.apply_role_change(self._accounts.require_role(change.name), change)
         await self._write(Update, _ROLE_PREFIX + role.name, auth_json.encode_role(role))
         log.info("updated role", role=_for_log(role.name))
@@ -117,7 +117,7 @@ class AuthAdministration:
         """Enables auth. If there is no guest role, it creates one that may do everything."""
         if self._accounts.enabled:
             raise AuthError(409, b"auth: already enabled")
-        await self._backend.caught_up()
+        await self._backend.read_barrier()
         if self._accounts.user(auth_model.ROOT) is None:
             raise AuthError(409, b"auth: No root user available, please create one")
         if self._accounts.role(auth_model.GUEST) is None:
@@ -150,7 +150,7 @@ class AuthAdministration:
 
     async def _execute(self, command: Command, unless: int) -> bool:
         try:
-            await await_callback(partial(self._backend.do, command))
+            await await_callback(partial(self._backend.propose, command))
         except StoreError as error:
             if error.code != unless:
                 raise

@@ -49,19 +49,19 @@ class Backend(Protocol):
     @property
     def cluster_id(self) -> int: ...
 
-    def do(self, command: Command, callback: OutcomeCallback, /, by: str = "") -> None:
+    def propose(self, command: Command, callback: OutcomeCallback, /, by: str = "") -> None:
         """Executes a write and passes its outcome to `callback`. `by` names its author."""
 
     def get(self, path: bytes, recursive: bool = ..., sorted: bool = ..., *, now: int) -> Event:
         """Reads from the local copy, which may be stale. Raises StoreError."""
 
-    def hold(self) -> None:
+    def pin_reads(self) -> None:
         """Keeps the directories that were just read unchanged while they are being rendered."""
 
-    def confirm(self, callback: Callable[[ReplicaError | None], None], /) -> None:
+    def read_index(self, callback: Callable[[ReplicaError | None], None], /) -> None:
         """Calls `callback` once every write acknowledged so far can be read locally."""
 
-    async def caught_up(self) -> None:
+    async def read_barrier(self) -> None:
         """Waits until every write acknowledged so far can be read locally. Raises ReplicaError."""
 
     def watch(
@@ -115,14 +115,13 @@ class MemberBackend:
         self.accounts = Accounts(store)
         # These are bound directly, because a wrapper would add a call to every request.
         self.get = store.get
-        self.hold = store.pin_reads
+        self.pin_reads = store.pin_reads
         self.watch = store.watch
         store.on_deliver_error(lambda error: log.error("a watcher failed", exc_info=error))
-        self.do = self._do
-        self.confirm = replica.read
-        self.caught_up = replica.read_barrier
+        self.read_index = replica.read
+        self.read_barrier = replica.read_barrier
 
-    def _do(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
+    def propose(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
         if self._replica.quota.rejects(added_bytes(command)):
             callback(StoreError(errors.RAFT_INTERNAL, _NO_SPACE, 0))
         else:

@@ -134,7 +134,7 @@ class KeysService:
                 # etcd does not count a request with wait=true, even if it is served as a read.
                 if not operation.waits:
                     self.received[b"QGET"] += 1
-                backend.confirm(partial(self._get, operation, b"QGET", started, respond))
+                backend.read_index(partial(self._get, operation, b"QGET", started, respond))
             else:
                 self.received[method] += 1
                 self._get(operation, method, started, respond, None)
@@ -143,7 +143,7 @@ class KeysService:
             callback = partial(
                 self._respond_with_outcome, method, started, respond, operation.brief
             )
-            backend.do(operation.command, callback, author)
+            backend.propose(operation.command, callback, author)
         elif 0 < self.limits.watchers <= backend.store.watchers:
             respond(
                 self.watch_error_response(StoreError(errors.RAFT_INTERNAL, _TOO_MANY_WATCHERS, 0))
@@ -174,7 +174,7 @@ class KeysService:
                 self._respond_with_outcome, method_label, started, respond, False, result, body
             )
             if not self._render(result.render_in_slices(body), end):
-                self.backend.hold()
+                self.backend.pin_reads()
         else:
             self._respond_with_outcome(method_label, started, respond, False, result)
 

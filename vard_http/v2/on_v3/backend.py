@@ -65,7 +65,7 @@ class GatewayBackend:
         self.store: Store = mirror
         self.accounts: Accounts = UpstreamAccounts(upstream)
         self.get = mirror.get
-        self.hold = mirror.pin_reads
+        self.pin_reads = mirror.pin_reads
         self.watch = mirror.watch
         self._permissions: UserPermissions | None = None
         self._lease_numbers = count(secrets.randbelow(_LEASE_IDS_PER_MILLISECOND))
@@ -115,7 +115,7 @@ class GatewayBackend:
     def cluster_id(self) -> int:
         return int(self.upstream.header.get("cluster_id", 0))
 
-    def do(self, command: Command, done: OutcomeCallback, by: str = "") -> None:
+    def propose(self, command: Command, done: OutcomeCallback, by: str = "") -> None:
         """Executes a command in the background and passes its outcome to `done`."""
 
         async def work() -> None:
@@ -128,12 +128,12 @@ class GatewayBackend:
 
         self.spawn(work())
 
-    def confirm(self, done: Callable[[ReplicaError | None], None]) -> None:
+    def read_index(self, done: Callable[[ReplicaError | None], None]) -> None:
         """Calls `done` once a read of the mirror is linearizable, or with an error."""
 
         async def work() -> None:
             try:
-                await self.caught_up()
+                await self.read_barrier()
             except ReplicaError as error:
                 done(error)
             else:
@@ -141,7 +141,7 @@ class GatewayBackend:
 
         self.spawn(work())
 
-    async def caught_up(self) -> None:
+    async def read_barrier(self) -> None:
         """Waits until the mirror has every acknowledged write. Raises ReplicaError."""
         try:
             await self.upstream.catch_up()
@@ -172,7 +172,7 @@ class GatewayBackend:
         Only a write would reveal a full upstream.
         """
         try:
-            await asyncio.wait_for(self.caught_up(), HEALTH_TIMEOUT_SECONDS)
+            await asyncio.wait_for(self.read_barrier(), HEALTH_TIMEOUT_SECONDS)
         except (ReplicaError, TimeoutError):
             return False
         return True
