@@ -15,14 +15,14 @@ expect.set_options(timeout=TIMEOUT_MS)
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    """Is module-scoped, because Playwright's event loop would break the async tests of others."""
+    """Starts a browser per module, because Playwright's event loop would break async tests."""
     with running_browser() as running:
         yield running
 
 
 @pytest.fixture(scope="package")
 def cluster() -> Iterator[Cluster]:
-    """Is shared by all tests, so a test that stops a member must restart it."""
+    """Starts the cluster that all tests share. A test that stops a member must restart it."""
     with running_cluster("vard", 3) as running:
         yield running
 

@@ -68,7 +68,7 @@ def test_removing_a_member_asks_for_confirmation_and_explains_the_quorum(
     dialog = page.get_by_role("dialog")
 
     def dialog_text() -> str:
-        """Is retried, because on a busy machine not every member has responded recently."""
+        """Returns the dialog's text, which depends on the members that responded recently."""
         page.get_by_role("button", name="Remove n2").click()
         text = dialog.inner_text()
         dialog.get_by_role("button", name="Cancel").click()

@@ -56,10 +56,7 @@ RESERVED_FILES: Final = 150
 """The member reserves this many file descriptors for its own use, as etcd does."""
 
 MAX_AUXILIARY_CONNECTIONS: Final = 32
-"""Limits connections to the metrics port and HTTP clients of the peer port.
-
-The oldest is closed.
-"""
+"""Limits the HTTP connections to the metrics port and to the peer port. The oldest is evicted."""
 
 VARD_CONNECTION_DIVISOR: Final = 4
 """If vard's protocol is served, it gets this fraction (1/n) of all possible connections."""

@@ -83,7 +83,7 @@ class RequestProposer:
         elif last.number == pending.number:
             self._finish(pending, encode_response(last.number, last.output))
         else:
-            # The client has since sent a newer request, and vard does not respond to older ones.
+            # The client has since sent a newer request, and an older one gets no response.
             self._finish(pending, b"")
 
     def _finish(self, pending: PendingRequest, frame: bytes | None) -> None:

@@ -63,7 +63,7 @@ class Session(asyncio.Protocol):
         self._server = server
         self._client_id: bytes | None = None
         self._made_progress = False
-        """Is true if the client has completed a frame or read since `_update_reservation`."""
+        """Records whether the client has completed a frame or read since the last reservation."""
         self._buffer = bytearray()
         self._transport: asyncio.Transport | None = None
         self._pending = 0
@@ -156,7 +156,7 @@ class Session(asyncio.Protocol):
             self._client_id = parse_client_id(frame)
             previous = server.sessions.get(self._client_id)
             server.sessions[self._client_id] = self
-            # As in vard, a client's new connection replaces its old one.
+            # A client's new connection replaces its old one.
             if previous is not None:
                 previous.abort()
         else:

@@ -99,6 +99,7 @@ class TreeMirror(PlanningStore):
             elif not deleted:
                 event = self._apply_file_change(action, kv, now) or event
             elif path in self._shadowing_files:
+                # The keys that this file hid become visible, and the mirror does not have them.
                 raise ReloadRequired
             elif isinstance(found := self.peek(path), Node) and not is_recorded:
                 event = Store._remove(self, EXPIRE if found.expires else DELETE, path, now)
@@ -150,6 +151,7 @@ class TreeMirror(PlanningStore):
         found, depth = locate(self._tree.root, names)
         if depth == len(names):
             if isinstance(found, Directory):
+                # The new file hides the whole directory.
                 raise ReloadRequired
             return Store._update_file(self, action, path, found, kv.value, expires, refresh, now)
         if not isinstance(found, Directory):

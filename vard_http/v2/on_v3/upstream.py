@@ -81,7 +81,11 @@ class _WatchResponse(msgspec.Struct):
 
 
 class UpstreamWatcher:
-    """An UpstreamWatcher owns the mirror and all calls to the upstream."""
+    """An UpstreamWatcher owns the mirror and makes all calls to the upstream.
+
+    `prefix` has no final slash. With `can_fail_over`, the watch moves to another member if its
+    current one stays silent.
+    """
 
     def __init__(
         self,
@@ -91,10 +95,6 @@ class UpstreamWatcher:
         can_fail_over: bool = True,
         requires_auth: Callable[[], bool] | None = None,
     ) -> None:
-        """`prefix` has no final slash.
-
-        With `can_fail_over`, a silent member is left for another.
-        """
         self._can_fail_over = can_fail_over
         self.mirror = TreeMirror(prefix)
         self.ready = asyncio.Event()
@@ -105,12 +105,11 @@ class UpstreamWatcher:
         self._client = client
         self.prefix = prefix
         self._needs_reload = False
-        """Is true if the mirror must be reloaded from the current revision."""
+        """This flag makes `run` reload the mirror from the current revision."""
         self._watch: asyncio.Task[None] | None = None
         self._last_received = 0.0
         self._extra_silence = 0.0
-        """Extends the tolerated silence after each failover in a row, since a large change is slow.
-        """
+        """Each failover in a row tolerates more silence, because a large change is slow."""
         self._revision_lock = asyncio.Lock()
         self._next_catch_up: asyncio.Future[None] | None = None
         self._revision_waiters: list[tuple[int, int, asyncio.Future[None]]] = []

@@ -57,7 +57,7 @@ class UpstreamIdentity(NamedTuple):
     roles: Sequence[str]
     rights: UserPermissions | None
     token: str | None = None
-    """Is None if the client has no password; the gateway then calls in its own name."""
+    """A client without a password has no token; the gateway then calls in its own name."""
 
 
 class UpstreamAuthorizer(KeysAuthorizer):
@@ -92,9 +92,10 @@ class UpstreamAuthorizer(KeysAuthorizer):
         now = time.monotonic()
         until, lookup = self._cache.get(digest, (0.0, None))
         if lookup is None or until < now:
-            previous = (
-                lookup.result() if lookup and lookup.done() and not lookup.exception() else None
-            )
+            # An expired entry's token may still be valid, which saves a password check.
+            previous = None
+            if lookup and lookup.done() and not lookup.exception():
+                previous = lookup.result()
             lookup = asyncio.ensure_future(self._resolve(credentials, previous))
             put_bounded(
                 self._cache, digest, (now + IDENTITY_CACHE_SECONDS, lookup), IDENTITY_CACHE_ENTRIES
@@ -132,7 +133,7 @@ class UpstreamAuthorizer(KeysAuthorizer):
             name, password = (text.decode() for text in basic)
             call = self._upstream.call
             token = (await call("auth/authenticate", "", name=name, password=password))["token"]
-        except ValueError:
+        except ValueError:  # The header is malformed, or not UTF-8.
             return None
         except Refused as error:
             if error.code != INVALID_ARGUMENT:
@@ -250,6 +251,7 @@ class GatewayService(Service):
                 identity = await self.users.identify(credentials)
                 if identity is None:
                     raise unauthorized_error()
+                # Execute on a copy of the service whose backend enforces this user's permissions.
                 allowed = copy(self)
                 if identity.rights is not None:
                     allowed.backend = limited = self._keys.restricted_to(identity.rights)
@@ -279,6 +281,7 @@ async def _handle_auth(service: Service, request: Request) -> Response:
         return not_found()
     if rejection := await require_v2_root(service, request):
         return rejection
+    # Let v2's own handlers render the upstream's accounts, on a copy of the service.
     view = copy(service)
     view.authorizer = copy(service.authorizer)
     try:

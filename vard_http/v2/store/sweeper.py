@@ -20,8 +20,7 @@ class DirectorySweeper:
         self._tree = tree
         self._ttl = ttl
         self._queue: list[tuple[bytes, Directory, int]] = []
-        """Each entry has a deleted directory's path, the directory, and the epoch of its deletion.
-        """
+        """Each entry has the path, the deleted directory and the epoch of its deletion."""
         self._levels: list[tuple[bytes, dict[bytes, Node | Directory]]] = []
         """This stack has the name and the remaining children of each directory being swept."""
         self._epoch = 0

@@ -12,7 +12,7 @@ Deliver = Callable[[Event], bool]
 """Receives an event. It returns False if the watcher cannot take more and must be dropped."""
 
 GapCallback = Callable[[], None]
-"""Is called when a watcher is dropped because it may have missed events."""
+"""The hub calls this when it drops a watcher that may have missed events."""
 
 
 class Watcher(msgspec.Struct, eq=False):
