@@ -15,7 +15,7 @@ from vard_http.client.model import Response as ClientResponse
 from vard_http.client.requests import Call, Request
 from vard_http.net.responses import Response
 from vard_http.replica import ReplicaError, ServerReplica, StartError, await_callback
-from vard_http.v2.api.backend import MemberBackend
+from vard_http.v2.api.backend import MemberBackend, OutcomeCallback
 from vard_http.v2.on_v3.backend import GatewayBackend
 from vard_http.v2.on_v3.layout import KEYS_ROOT
 from vard_http.v2.on_v3.upstream import UpstreamWatcher
@@ -70,9 +70,12 @@ class _MirroredMemberBackend(MemberBackend):
         self.get = keys.get
         self.pin_reads = keys.pin_reads
         self.watch = keys.watch
-        self.propose = keys.propose
+        self._keys = keys
         self.read_index = keys.read_index
         self.read_barrier = keys.read_barrier
+
+    def propose(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
+        self._keys.propose(command, callback, by)
 
 
 class V2OnV3:

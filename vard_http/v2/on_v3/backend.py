@@ -115,8 +115,8 @@ class GatewayBackend:
     def cluster_id(self) -> int:
         return int(self.upstream.header.get("cluster_id", 0))
 
-    def propose(self, command: Command, done: OutcomeCallback, by: str = "") -> None:
-        """Executes a command in the background and passes its outcome to `done`."""
+    def propose(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
+        """Executes a command in the background and passes its outcome to `callback`."""
 
         async def work() -> None:
             try:
@@ -124,7 +124,7 @@ class GatewayBackend:
                     outcome = await self._write(command)
             except (ClientError, StoreError, TimeoutError) as error:
                 outcome = to_v2_error(error)
-            done(outcome)
+            callback(outcome)
 
         self.spawn(work())
 
