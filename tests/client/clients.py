@@ -1,4 +1,7 @@
-"""Both clients behind one face, so that what holds for one is tried on the other too."""
+"""This module opens the blocking or the async client behind one blocking interface.
+
+A test that is written against that interface therefore checks both clients.
+"""
 
 from __future__ import annotations
 
@@ -8,21 +11,22 @@ import inspect
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Literal, cast
 
+from tests.harness.timeouts import PATIENCE
 from vard_http.client import AsyncClient, Client, v3
 
 ClientKind = Literal["blocking", "asynchronous"]
 
 
 class _SyncAdapter:
-    """An asynchronous object whose coroutines are run to their end when they are called."""
+    """Wraps an async object and runs each of its coroutines to completion when it is called."""
 
     def __init__(self, inner: Any, runner: asyncio.Runner) -> None:
         self._inner = inner
         self._runner = runner
 
     def __getattr__(self, name: str) -> Any:
-        found = getattr(self._inner, name)
-        return self._wrapped(found) if callable(found) else found
+        attribute = getattr(self._inner, name)
+        return self._wrapped(attribute) if callable(attribute) else attribute
 
     def __enter__(self) -> Any:
         self._runner.run(self._inner.__aenter__())
@@ -41,8 +45,8 @@ class _SyncAdapter:
         return self._runner.run(self._inner.__anext__())
 
     def _wrapped(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        def call(*args: Any, **named: Any) -> Any:
-            result = function(*args, **named)
+        def call(*args: Any, **kwargs: Any) -> Any:
+            result = function(*args, **kwargs)
             if inspect.iscoroutine(result):
                 return self._runner.run(result)
             if inspect.isgenerator(result):
@@ -54,21 +58,23 @@ class _SyncAdapter:
 
 @contextlib.contextmanager
 def open_client(
-    manner: ClientKind, endpoints: str | Sequence[str] = (), **options: Any
+    client_kind: ClientKind, endpoints: str | Sequence[str] = (), **options: Any
 ) -> Iterator[Client]:
-    """A client of either kind; the asynchronous one is used as if it blocked."""
+    """Opens a v2 client of either kind. The async one is wrapped so that its methods block."""
     kinds = {"blocking": Client, "asynchronous": AsyncClient}
-    with _entered(kinds[manner](endpoints, **options)) as client:
+    options.setdefault("timeout", PATIENCE)
+    with _entered(kinds[client_kind](endpoints, **options)) as client:
         yield cast(Client, client)
 
 
 @contextlib.contextmanager
 def open_v3_client(
-    manner: ClientKind, endpoints: str | Sequence[str], **options: Any
+    client_kind: ClientKind, endpoints: str | Sequence[str], **options: Any
 ) -> Iterator[v3.Client]:
-    """The same for the v3 API."""
+    """Opens a v3 client of either kind, as `open_client` does."""
     kinds = {"blocking": v3.Client, "asynchronous": v3.AsyncClient}
-    with _entered(kinds[manner](endpoints, **options)) as client:
+    options.setdefault("timeout", PATIENCE)
+    with _entered(kinds[client_kind](endpoints, **options)) as client:
         yield cast(v3.Client, client)
 
 

@@ -1,4 +1,4 @@
-"""One server of each kind for all tests of this folder that need no more, and both clients."""
+"""These fixtures run each test with both clients, against a shared etcd and a shared vard_http."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ def server(request: pytest.FixtureRequest) -> Iterator[Server]:
 
 
 @pytest.fixture(params=["blocking", "asynchronous"])
-def manner(request: pytest.FixtureRequest) -> ClientKind:
+def client_kind(request: pytest.FixtureRequest) -> ClientKind:
     return cast(ClientKind, request.param)
 
 
 @pytest.fixture
-def client(server: Server, manner: ClientKind) -> Iterator[Client]:
-    """A client on a store that is empty again afterwards."""
-    with open_client(manner, server.endpoint.client_url) as client:
+def client(server: Server, client_kind: ClientKind) -> Iterator[Client]:
+    """Yields a v2 client, and deletes all keys afterwards."""
+    with open_client(client_kind, server.endpoint.client_url) as client:
         yield client
         for node in client.get("/").node.nodes:
             client.delete(node.key, recursive=True)

@@ -1,4 +1,4 @@
-"""A proxy that loses answers: the server has carried the request out, the client cannot know."""
+"""This module provides a proxy that drops responses after the server has applied the request."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from tests.harness.wire import Connection
 
 
 class CuttingProxy(socketserver.ThreadingTCPServer):
-    """Forwards requests to a server on `port`, one after the other on each connection.
+    """Forwards requests to the server on `port`, one at a time on each connection.
 
-    While `cutting` is set, the answer is read and thrown away, and the connection closed. With
-    `closing`, connections are closed after each answer, without a word of it in the answer.
-    `seen` has the method of every request.
+    While `cutting` is set, it discards the response and closes the connection. While `closing` is
+    set, it closes the connection after each response, without a `Connection: close` header. `seen`
+    lists the method of every request.
     """
 
     daemon_threads = True
@@ -31,7 +31,7 @@ class CuttingProxy(socketserver.ThreadingTCPServer):
         self.closed = threading.Event()
 
     def shutdown_request(self, request: Any) -> None:
-        """Called when a connection is to be closed."""
+        """Closes a connection and sets `closed`."""
         super().shutdown_request(request)
         self.closed.set()
 
@@ -59,18 +59,18 @@ class _Handler(socketserver.StreamRequestHandler):
         method = lines[0].split()[0].decode()
         self.server.seen.append(method)
         upstream.send(b"".join([*lines, b"\r\n", body]))
-        answer = upstream.read(method)
+        response = upstream.read(method)
         if self.server.cutting:
             return False
-        head = [f"HTTP/1.1 {answer.status} X\r\n"]
-        head += [f"{name}: {value}\r\n" for name, value in answer.head.headers]
-        self.wfile.write("".join(head).encode() + b"\r\n" + answer.body)
+        head = [f"HTTP/1.1 {response.status} X\r\n"]
+        head += [f"{name}: {value}\r\n" for name, value in response.head.headers]
+        self.wfile.write("".join(head).encode() + b"\r\n" + response.body)
         return not self.server.closing
 
 
 @contextlib.contextmanager
 def cutting_proxy(port: int) -> Iterator[CuttingProxy]:
-    """A proxy in a thread of its own, for the length of a `with` block."""
+    """Runs a proxy in a thread for the duration of a `with` block."""
     with CuttingProxy(port) as proxy:
         thread = threading.Thread(target=proxy.serve_forever, kwargs={"poll_interval": 0.02})
         thread.start()

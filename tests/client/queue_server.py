@@ -1,4 +1,4 @@
-"""A server of one queue, in memory, on a clock that only moves when somebody waits."""
+"""This module simulates a v2 server with one lock queue, in memory and in virtual time."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ class Key:
 
 @dataclass
 class QueueServer:
-    """Does creation (in `log` as POST), refresh, delete, listing and watch as etcd does.
+    """Handles create (logged as POST), refresh, delete, list and watch as etcd does.
 
-    `lose` names methods whose next answers get lost after the request was carried out, `swallow`
-    those whose next requests get lost and are carried out when `late` says. While `down` all
-    connections are refused; while it `hangs` all requests time out; while it is `full` it refuses
-    writes. `at` calls a function when a time has come.
+    `lose` lists methods whose next response is dropped after the request was applied. `delay` lists
+    methods whose next request appears to fail, and is applied only by `execute_delayed`. While
+    `down`, connections are refused; while it `hangs`, requests time out; while `full`, writes are
+    rejected. `at` schedules a callback in virtual time.
     """
 
     now: float = 100.0
@@ -54,28 +54,28 @@ class QueueServer:
         """Drives an operation to its end."""
         return drive(operation, self.respond, self.sleep)
 
-    def at(self, time: float, do: Callable[[], object]) -> None:
-        self.scheduled.append((time, do))
+    def at(self, time: float, callback: Callable[[], object]) -> None:
+        self.scheduled.append((time, callback))
 
     def sleep(self, seconds: float) -> None:
         end = self.now + seconds
-        for time, do in sorted(self.scheduled, key=lambda entry: entry[0]):
+        for time, callback in sorted(self.scheduled, key=lambda entry: entry[0]):
             if time <= end:
                 self.now = max(self.now, time)
-                self.scheduled.remove((time, do))
-                do()
+                self.scheduled.remove((time, callback))
+                callback()
         self.now = end
         for key in [each for each in self.keys.values() if each.expires <= self.now]:
             self.delete(key.key)
 
     def execute_delayed(self) -> None:
-        """Carries out what was swallowed."""
+        """Applies the requests that were delayed."""
         for attempt in self.delayed:
             self.execute(attempt)
         self.delayed.clear()
 
     def join(self, value: str = "other o", ttl: float = 1000.0, key: str = "") -> str:
-        """A place of somebody else."""
+        """Adds another client's entry to the queue and returns its key."""
         self.index += 1
         key = key or f"/_locks/l/{self.index:020}"
         self.keys[key] = Key(key, value, self.index, self.now + ttl)

@@ -1,4 +1,4 @@
-"""Drives operations of the client by hand: outcomes in, steps out."""
+"""This module drives the client's operations without I/O, by supplying the outcome of each step."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ RESET = Failure("connection reset", sent=True)
 
 
 def make_response(status: int, body: object = None, index: int = 0, **headers: str) -> Response:
-    """An answer of the server; `body` is what its JSON says, None for an empty one."""
+    """Returns a response with `body` as its JSON, or with an empty body for None."""
     raw = b"" if body is None else json.dumps(body).encode()
     fields = {"x-etcd-index": str(index), "content-length": str(len(raw))}
     named = {name.replace("_", "-"): value for name, value in headers.items()}
@@ -34,7 +34,7 @@ def make_response(status: int, body: object = None, index: int = 0, **headers: s
 
 
 def event(index: int, key: str = "/k", action: str = "set", **more: Any) -> Response:
-    """An event at `index`, as a long poll gives it."""
+    """Returns the response of a long poll that reports an event at `index`."""
     node = {"key": key, "value": "v", "modifiedIndex": index, "createdIndex": index, **more}
     return make_response(200, {"action": action, "node": node}, index - 1)
 
@@ -46,12 +46,12 @@ def error(code: int, status: int = 400, cause: str = "", index: int = 0) -> Resp
 
 
 def open_long_poll(index: int, **headers: str) -> Open:
-    """A long poll that waits since `index`."""
+    """Returns the outcome of a long poll that was registered at `index` and is still waiting."""
     return Open(make_response(200, None, index, **headers))
 
 
 def play(operation: Operation[T], *outcomes: Outcome) -> tuple[T, list[Step]]:
-    """The operation's result when its steps have these outcomes, and the steps but for pauses."""
+    """Feeds `outcomes` to an operation. Returns its result and its steps other than pauses."""
     steps: list[Step] = []
     waiting = list(outcomes)
 
@@ -61,7 +61,7 @@ def play(operation: Operation[T], *outcomes: Outcome) -> tuple[T, list[Step]]:
         return waiting.pop(0)
 
     result = drive(operation, respond)
-    assert not waiting, f"never asked for: {waiting}"
+    assert not waiting, f"unused outcomes: {waiting}"
     return result, steps
 
 
@@ -70,7 +70,7 @@ def drive(
     respond: Callable[[Attempt | Listen], Outcome],
     pause: Callable[[float], None] = lambda seconds: None,
 ) -> T:
-    """The operation's result, its attempts being answered by `respond`."""
+    """Runs an operation, taking each step's outcome from `respond`, and returns its result."""
     try:
         step = next(operation)
         while True:
@@ -85,15 +85,15 @@ def drive(
 
 
 def attempted_endpoints(steps: list[Step]) -> list[str]:
-    """The endpoints that were asked, in order."""
+    """Returns the endpoint of each attempt, in order."""
     return [step.endpoint for step in steps if isinstance(step, Attempt)]
 
 
 def targets(steps: list[Step]) -> list[str]:
-    """The paths that were asked for, with their queries."""
+    """Returns the path and query of each attempt."""
     return [step.request.target for step in steps if isinstance(step, Attempt)]
 
 
 def form(request_body: bytes | None) -> Mapping[str, str]:
-    """The parameters of a form."""
+    """Parses a form-encoded body."""
     return dict(parse_qsl((request_body or b"").decode(), keep_blank_values=True))

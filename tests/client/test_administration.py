@@ -1,4 +1,4 @@
-"""Members, health, statistics, users and roles, on etcd and on vard_http."""
+"""These tests cover the calls for members, health, statistics and auth, on etcd and vard_http."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ def test_peer_urls_are_a_list(client: Client, urls: list[str]) -> None:
         client.add_member(urls)
 
 
-def test_refused_changes_of_members(client: Client) -> None:
+def test_invalid_membership_changes_are_rejected(client: Client) -> None:
     with pytest.raises(ApiError, match="No such member: abc") as missing:
         client.remove_member("abc")
     assert missing.value.status == 404
-    with pytest.raises(ApiError, match="scheme") as refused:
+    with pytest.raises(ApiError, match="scheme") as invalid:
         client.add_member(["foo"])
-    assert refused.value.status == 400
+    assert invalid.value.status == 400
     with pytest.raises(ApiError, match="No such member"):
         client.update_member("1", ["http://127.0.0.1:1"])
 
@@ -68,7 +68,9 @@ def test_users(client: Client) -> None:
     assert User("u") not in client.users()
 
 
-def test_passwords_and_rights(client: Client, manner: ClientKind, server: Server) -> None:
+def test_passwords_and_permissions_are_enforced(
+    client: Client, client_kind: ClientKind, server: Server
+) -> None:
     url = server.endpoint.client_url
     client.add_user("root", "secret")
     client.add_role("r", read=["/*"], write=["/mine/*"])
@@ -77,16 +79,16 @@ def test_passwords_and_rights(client: Client, manner: ClientKind, server: Server
     assert client.auth_enabled()
     with pytest.raises(ApiError, match="Insufficient credentials"):
         client.disable_auth()
-    with open_client(manner, url, username="u", password="p:w") as user:
+    with open_client(client_kind, url, username="u", password="p:w") as user:
         user.set("mine/a", "1")
         with pytest.raises(Unauthorized):
             user.set("other", "1")
-    with open_client(manner, url, username="u", password="wrong") as stranger:
+    with open_client(client_kind, url, username="u", password="wrong") as unauthenticated:
         with pytest.raises(Unauthorized):
-            next(stranger.watch("mine/a"))
+            next(unauthenticated.watch("mine/a"))
         with pytest.raises(Unauthorized):
-            stranger.lock("mine/l", ttl=5).acquire()
-    with open_client(manner, url, username="root", password="secret") as root:
+            unauthenticated.lock("mine/l", ttl=5).acquire()
+    with open_client(client_kind, url, username="root", password="secret") as root:
         root.remove_user("u")
         root.remove_role("r")
         root.disable_auth()

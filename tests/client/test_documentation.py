@@ -1,4 +1,4 @@
-"""The examples of docs/client.md, run as they stand but for the port."""
+"""These tests run the examples of docs/client.md, with only the port changed."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ def test_every_example_is_run() -> None:
 
 
 @pytest.mark.parametrize(("block", "output"), list(zip(BLOCKS, OUTPUT, strict=True)))
-def test_the_example_does_what_the_page_says(block: str, output: str, server: Server) -> None:
+def test_the_example_prints_the_expected_output(block: str, output: str, server: Server) -> None:
     url = server.endpoint.client_url
     program = block.replace("http://127.0.0.1:2379", url).replace("Client()", f'Client("{url}")')
-    said = io.StringIO()
-    with contextlib.redirect_stdout(said):
+    printed = io.StringIO()
+    with contextlib.redirect_stdout(printed):
         exec(compile(program, "docs/client.md", "exec"), {"__name__": "example"})
-    assert re.fullmatch(output, said.getvalue())
+    assert re.fullmatch(output, printed.getvalue())
     for directory in ("/colours", "/services"):
         with Client(url) as client, contextlib.suppress(KeyNotFound):
             client.delete(directory, recursive=True)

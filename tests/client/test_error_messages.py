@@ -1,4 +1,4 @@
-"""Why there is no answer is told in the system's words, without addresses around them."""
+"""These tests check that connection errors use the system's message, without addresses."""
 
 from __future__ import annotations
 
@@ -15,33 +15,33 @@ from vard_http.client import AsyncClient, ClusterUnavailable, Tls
 
 
 async def reason(endpoint: str, tls: Tls | None = None) -> str:
-    """Why a member at `endpoint` does not tell its version."""
+    """Returns the reason why a request to `endpoint` fails."""
     async with AsyncClient(endpoint, tls=tls) as client:
         with pytest.raises(ClusterUnavailable) as failed:
             await client.version()
     return failed.value.errors[endpoint]
 
 
-async def test_nobody_listens() -> None:
+async def test_a_closed_port() -> None:
     lease = lease_port()
-    told = await reason(f"http://127.0.0.1:{lease.port}")
+    message = await reason(f"http://127.0.0.1:{lease.port}")
     lease.release()
-    assert told == os.strerror(errno.ECONNREFUSED)
+    assert message == os.strerror(errno.ECONNREFUSED)
 
 
 async def test_a_name_that_does_not_exist() -> None:
-    told = await reason("http://nonesuch.invalid:2379")
-    assert told
-    assert "nonesuch" not in told
+    message = await reason("http://nonesuch.invalid:2379")
+    assert message
+    assert "nonesuch" not in message
 
 
-async def test_a_plain_server_that_is_asked_for_tls() -> None:
+async def test_a_server_that_closes_during_the_tls_handshake() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         closing = threading.Thread(target=lambda: server.accept()[0].close())
         closing.start()
-        told = await reason(f"https://127.0.0.1:{server.getsockname()[1]}", Tls())
+        message = await reason(f"https://127.0.0.1:{server.getsockname()[1]}", Tls())
         closing.join()
-    assert told == os.strerror(errno.ECONNRESET)
+    assert message == os.strerror(errno.ECONNRESET)
 
 
 async def test_a_connection_that_is_reset_after_the_request() -> None:
@@ -54,6 +54,6 @@ async def test_a_connection_that_is_reset_after_the_request() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         resetting = threading.Thread(target=reset, args=(server,))
         resetting.start()
-        told = await reason(f"http://127.0.0.1:{server.getsockname()[1]}")
+        message = await reason(f"http://127.0.0.1:{server.getsockname()[1]}")
         resetting.join()
-    assert told == os.strerror(errno.ECONNRESET)
+    assert message == os.strerror(errno.ECONNRESET)

@@ -1,4 +1,4 @@
-"""What follows from an attempt's outcome: tables, and no server."""
+"""These tests check, without a server, when a call is retried, redirected or given up."""
 
 from __future__ import annotations
 
@@ -57,18 +57,18 @@ FULL = error(300, 500, "etcdserver: mvcc: database space exceeded")
     ],
     ids=str,
 )
-def test_what_follows_for_reads_and_for_writes(
+def test_the_decision_for_each_outcome_of_a_read_and_a_write(
     outcome: Response | Failure, read: Decision, write: Decision
 ) -> None:
     assert decide(outcome, repeatable=True) is read
     assert decide(outcome, repeatable=False) is write
 
 
-def test_an_answer_that_is_meant_is_final_whatever_its_status() -> None:
+def test_a_final_call_accepts_any_status() -> None:
     assert decide(make_response(503), repeatable=True, final=True) is Decision.DONE
 
 
-def test_a_read_goes_from_one_endpoint_to_the_next() -> None:
+def test_a_read_fails_over_to_the_next_endpoint() -> None:
     endpoints = Endpoints([A, B, C])
     result, steps = play(exchange(keys.get("k"), endpoints), RESET, TIMED_OUT, event(7))
     assert result.node.modified_index == 7
@@ -76,7 +76,7 @@ def test_a_read_goes_from_one_endpoint_to_the_next() -> None:
     assert endpoints.order() == (C, A, B)
 
 
-def test_a_read_that_nobody_answers_names_every_reason() -> None:
+def test_a_read_that_fails_everywhere_lists_every_reason() -> None:
     with pytest.raises(ClusterUnavailable) as failed:
         play(exchange(keys.get("k"), Endpoints([A, B])), REFUSED, TIMED_OUT)
     assert list(failed.value.errors) == [A, B]
@@ -84,7 +84,7 @@ def test_a_read_that_nobody_answers_names_every_reason() -> None:
     assert not isinstance(failed.value, OutcomeUnknown)
 
 
-def test_a_write_is_sent_again_where_it_surely_did_not_happen() -> None:
+def test_a_write_that_was_not_sent_fails_over() -> None:
     _, steps = play(exchange(keys.set("k", "v"), Endpoints([A, B])), REFUSED, event(7))
     assert attempted_endpoints(steps) == [A, B]
 
@@ -104,22 +104,22 @@ def test_a_write_that_may_have_happened_is_not_sent_again(
     assert endpoints.order()[0] == B
 
 
-def test_a_write_refused_for_a_full_disk_is_an_error_of_its_own() -> None:
+def test_a_write_rejected_for_a_full_disk_raises_raft_internal() -> None:
     with pytest.raises(RaftInternal, match="space exceeded"):
         play(exchange(keys.set("k", "v"), Endpoints([A, B])), FULL)
 
 
-def test_a_change_of_members_that_got_no_answer_is_not_sent_again() -> None:
+def test_a_membership_change_without_a_response_is_not_retried() -> None:
     with pytest.raises(OutcomeUnknown):
         play(exchange(cluster.add_member(["http://x:1"]), Endpoints([A, B])), RESET)
 
 
-def test_a_refusal_ends_the_search() -> None:
+def test_a_rejected_request_does_not_fail_over() -> None:
     with pytest.raises(CompareFailed):
         play(exchange(keys.set("k", "v", prev_value="x"), Endpoints([A, B])), error(101, 412))
 
 
-def test_one_endpoint_only_is_asked_if_one_is_named() -> None:
+def test_a_call_to_a_named_endpoint_does_not_fail_over() -> None:
     with pytest.raises(ClusterUnavailable):
         play(exchange(cluster.health(B), Endpoints([A, B, C])), REFUSED)
 
@@ -151,7 +151,7 @@ def test_passwords_go_to_endpoints_only(location: str, trusted: bool) -> None:
     assert steps[1].trusted is trusted
 
 
-def test_a_circle_of_redirects_ends() -> None:
+def test_a_redirect_loop_ends() -> None:
     moved = make_response(301, None, location="/v2/keys/k")
     with pytest.raises(ClusterUnavailable, match="redirects"):
         play(exchange(keys.get("k"), Endpoints([A])), *[moved] * 5)
@@ -161,7 +161,7 @@ def test_endpoints_are_compared_without_their_last_slash() -> None:
     assert Endpoints(f"{A}/, {A},{B}").urls == (A, B)
 
 
-def test_a_replaced_list_keeps_the_endpoint_that_answers() -> None:
+def test_replacing_the_endpoints_keeps_the_preferred_one() -> None:
     endpoints = Endpoints([A, B])
     endpoints.prefer(B)
     endpoints.replace([C, B])
@@ -187,9 +187,9 @@ def test_keys_become_paths(key: str, path: str) -> None:
     assert targets(steps) == [path]
 
 
-def test_an_error_carries_what_the_server_said() -> None:
-    refused = error(100, 404, "/k", 9)
+def test_an_error_has_the_fields_of_the_response() -> None:
+    not_found = error(100, 404, "/k", 9)
     with pytest.raises(KeyNotFound) as caught:
-        play(exchange(keys.get("k"), Endpoints([A])), refused)
+        play(exchange(keys.get("k"), Endpoints([A])), not_found)
     assert (caught.value.code, caught.value.cause, caught.value.index) == (100, "/k", 9)
     assert str(caught.value) == "100: m (/k) [9]"

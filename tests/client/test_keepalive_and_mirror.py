@@ -1,4 +1,4 @@
-"""Kept keys and mirrors of v2, with both clients, on etcd and on vard_http."""
+"""These tests cover `keep` and `mirror` of the v2 clients, on etcd and on vard_http."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from vard_http.client.endpoints import Endpoints
 from vard_http.client.key_api import KeyApi
 
 
-def test_a_kept_key_is_there_while_it_is_kept(client: Client) -> None:
-    with client.keep("/s/1", "here", ttl=2) as kept:
+def test_keep_restores_a_deleted_key_and_removes_it_at_the_end(client: Client) -> None:
+    with client.keep("/s/1", "here", ttl=2) as keepalive:
         found = client.get("/s/1").node
         assert (found.value, found.ttl is None) == ("here", False)
-        kept.set("there")
+        keepalive.set("there")
         deleted = client.delete("/s/1")
         assert deleted.prev_node is not None
         assert deleted.prev_node.value == "there"
@@ -48,8 +48,8 @@ def test_a_mirror_follows_files_and_directories(client: Client) -> None:
         assert dict(first) == {"db/host": "a"}
 
 
-def test_after_lost_events_a_mirror_is_told_to_read_anew() -> None:
-    space = KeyApi(Endpoints("http://a:1"))
+def test_lost_events_make_a_mirror_reload() -> None:
+    key_api = KeyApi(Endpoints("http://a:1"))
     now = make_response(200, {"action": "get", "node": {"key": "/config", "dir": True}}, 5000)
-    changed, _ = play(space.change(space.watch("/config/", 7)), error(401), now)
+    changed, _ = play(key_api.change(key_api.watch("/config/", 7)), error(401), now)
     assert changed is None

@@ -1,4 +1,4 @@
-"""The operations of /v2/keys, on etcd and on vard_http."""
+"""These tests cover the client's methods for /v2/keys, on etcd and on vard_http."""
 
 from __future__ import annotations
 
@@ -35,21 +35,21 @@ def test_set_and_get(client: Client) -> None:
 
 
 @pytest.mark.parametrize("text", ["", " +&=%;\n", 'ü€😀 "\\', "x" * 5000], ids=repr)
-def test_values_come_back_as_they_were(client: Client, text: str) -> None:
+def test_values_round_trip(client: Client, text: str) -> None:
     client.set("value", text)
     assert client.get("value").node.value == text
 
 
 @pytest.mark.parametrize("name", ["a b", "a+b", "a%2Fb", "ü?#&;=", "...", "[]|^`"])
-def test_names_come_back_as_they_were(client: Client, name: str) -> None:
+def test_key_names_round_trip(client: Client, name: str) -> None:
     client.set(name, "1")
     assert client.get(name).node.key == "/" + name
 
 
 def test_bytes_that_are_not_utf8_are_written_as_they_are(client: Client) -> None:
     client.set("bytes \udcff", "\udcfe")
-    answer = client.request("DELETE", "/v2/keys/bytes%20%ff", query={"prevValue": "\udcfe"})
-    assert answer.json()["action"] == "compareAndDelete"
+    response = client.request("DELETE", "/v2/keys/bytes%20%ff", query={"prevValue": "\udcfe"})
+    assert response.json()["action"] == "compareAndDelete"
 
 
 def test_create_update_and_delete(client: Client) -> None:
@@ -62,10 +62,10 @@ def test_create_update_and_delete(client: Client) -> None:
     gone = client.delete("a")
     assert gone.prev_node is not None
     assert (gone.action, gone.prev_node.value, gone.node.value) == ("delete", "2", None)
-    with pytest.raises(KeyNotFound) as refused:
+    with pytest.raises(KeyNotFound) as missing:
         client.get("a")
-    assert refused.value.cause == "/a"
-    assert refused.value.index == gone.etcd_index
+    assert missing.value.cause == "/a"
+    assert missing.value.index == gone.etcd_index
 
 
 def test_compare_and_swap_and_delete(client: Client) -> None:
@@ -100,28 +100,28 @@ def test_directories(client: Client) -> None:
 
 
 def test_ttl_and_refresh(client: Client) -> None:
-    made = client.set("t", "1", ttl=100).node
-    assert made.ttl == 100
-    assert made.expiration is not None
-    assert made.expiration.utcoffset() is not None
+    created = client.set("t", "1", ttl=100).node
+    assert created.ttl == 100
+    assert created.expiration is not None
+    assert created.expiration.utcoffset() is not None
     longer = client.refresh("t", ttl=200).node
-    assert (longer.ttl, longer.value, longer.created_index) == (200, "1", made.created_index)
+    assert (longer.ttl, longer.value, longer.created_index) == (200, "1", created.created_index)
     assert client.set("t", "1").node.ttl is None
     client.make_directory("d", ttl=100)
     assert client.make_directory("d", prev_exist=True).node.ttl is None
 
 
-def test_names_in_order(client: Client) -> None:
-    made = [client.create_in_order("q", value).node for value in "abc"]
-    assert [node.key for node in made] == sorted(node.key for node in made)
+def test_create_in_order_makes_ascending_names(client: Client) -> None:
+    created = [client.create_in_order("q", value).node for value in "abc"]
+    assert [node.key for node in created] == sorted(node.key for node in created)
     listed = client.get("q", sorted=True, quorum=True).node.nodes
     assert [node.value for node in listed] == list("abc")
 
 
-def test_request_gives_answers_of_any_status(client: Client) -> None:
+def test_request_returns_responses_of_any_status(client: Client) -> None:
     assert client.request("PUT", "/v2/keys/r", form={"value": "1"}).status == 201
-    answer = client.request("GET", "/v2/keys/none", query={"recursive": True})
-    assert (answer.status, answer.json()["errorCode"]) == (404, 100)
+    response = client.request("GET", "/v2/keys/none", query={"recursive": True})
+    assert (response.status, response.json()["errorCode"]) == (404, 100)
 
 
 def test_redirects_are_followed(client: Client) -> None:
@@ -146,15 +146,15 @@ def test_redirects_are_followed(client: Client) -> None:
         lambda: Client(username="a:b"),
     ],
 )
-def test_what_would_be_misread_is_refused(call: Callable[[], object]) -> None:
+def test_invalid_arguments_raise_value_error(call: Callable[[], object]) -> None:
     with pytest.raises(ValueError, match=r"\w"):
         call()
 
 
-def test_a_value_that_is_no_text_is_refused(client: Client) -> None:
+def test_a_value_of_an_unsupported_type_is_rejected(client: Client) -> None:
     value: Any = {"x": 1}
     for write in (client.set, client.create_in_order):
-        with pytest.raises(TypeError, match="a value is a text, not dict"):
+        with pytest.raises(TypeError, match="a value must be a string, not dict"):
             write("/a", value)
     with pytest.raises(TypeError, match="not bytes"):
         client.set("/a", "1", prev_value=b"1")
@@ -163,17 +163,17 @@ def test_a_value_that_is_no_text_is_refused(client: Client) -> None:
 @pytest.mark.parametrize(
     ("value", "text"), [(5, "5"), (0, "0"), (2.5, "2.5"), (True, "true"), (Decimal("1.10"), "1.10")]
 )
-def test_a_number_is_stored_as_its_text(client: Client, value: Any, text: str) -> None:
+def test_a_number_is_stored_as_a_string(client: Client, value: Any, text: str) -> None:
     assert client.set("/a", value).node.value == text
     assert client.set("/a", "next", prev_value=value).prev_node.value == text
     assert client.create_in_order("/queue", value).node.value == text
 
 
-def test_a_call_takes_a_timeout_of_its_own(manner: ClientKind) -> None:
+def test_a_call_can_override_the_timeout(client_kind: ClientKind) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
         with (
-            open_client(manner, url, timeout=3600) as client,
+            open_client(client_kind, url, timeout=3600) as client,
             pytest.raises(ClusterUnavailable, match="timed out"),
         ):
             client.call(keys.get("/a"), timeout=0.05)

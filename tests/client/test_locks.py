@@ -1,4 +1,4 @@
-"""Locks and elections among real clients, on etcd and on vard_http."""
+"""These tests cover v2 locks and elections between real clients, on etcd and on vard_http."""
 
 from __future__ import annotations
 
@@ -24,32 +24,32 @@ with Client(sys.argv[1]) as client, client.lock("killed", ttl=2) as lock:
 """
 
 
-def test_the_next_holds_after_the_holder_was_killed(server: Server) -> None:
+def test_the_lock_is_acquired_after_its_holder_is_killed(server: Server) -> None:
     url = server.endpoint.client_url
-    manner: ClientKind = "blocking" if server.kind == "vard" else "asynchronous"
+    client_kind: ClientKind = "blocking" if server.kind == "vard" else "asynchronous"
     command = [sys.executable, "-c", HOLDER, url]
     with (
-        open_client(manner, url) as client,
+        open_client(client_kind, url) as client,
         subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as holder,
     ):
         assert holder.stdout is not None
-        theirs = int(holder.stdout.readline())
+        holder_index = int(holder.stdout.readline())
         lock = client.lock("killed", ttl=2)
         assert not lock.acquire(timeout=2.5)  # it is being refreshed
         holder.send_signal(signal.SIGKILL)
         assert lock.acquire(timeout=PATIENCE)
         assert lock.held
-        assert lock.fencing_index > theirs
+        assert lock.fencing_index > holder_index
         lock.release()
         assert not lock.held
 
 
-def test_one_after_the_other_holds(server: Server) -> None:
-    """Each holder finds what the one before left, and their indexes grow."""
+def test_a_lock_is_mutually_exclusive(server: Server) -> None:
+    """The holders never overlap, and their fencing indexes grow."""
     trace: list[tuple[int, int]] = []
 
     def work() -> None:
-        with Client(server.endpoint.client_url) as client, client.lock("turns", ttl=5) as lock:
+        with Client(server.endpoint.client_url) as client, client.lock("exclusive", ttl=5) as lock:
             client.set("/inside", "x", prev_exist=False)
             trace.append((len(trace), lock.fencing_index))
             client.delete("/inside")
@@ -64,7 +64,7 @@ def test_one_after_the_other_holds(server: Server) -> None:
 
 
 def test_a_lock_whose_key_is_deleted_is_lost(server: Server) -> None:
-    with Client(server.endpoint.client_url) as client, client.lock("lost", ttl=1) as lock:
+    with Client(server.endpoint.client_url) as client, client.lock("lost", ttl=3) as lock:
         client.delete(lock.key)
         assert lock.lost.wait(PATIENCE)
         assert not lock.held
@@ -72,14 +72,14 @@ def test_a_lock_whose_key_is_deleted_is_lost(server: Server) -> None:
 
 
 async def test_an_asynchronous_lock_whose_key_is_deleted_is_lost(server: Server) -> None:
-    async with AsyncClient(server.endpoint.client_url) as client, client.lock("l", ttl=1) as lock:
+    async with AsyncClient(server.endpoint.client_url) as client, client.lock("l", ttl=3) as lock:
         await client.delete(lock.key)
         async with asyncio.timeout(PATIENCE):
             await lock.lost.wait()
         assert not lock.held
 
 
-def test_an_exception_gives_the_lock_back(client: Client) -> None:
+def test_an_exception_releases_the_lock(client: Client) -> None:
     lock = client.lock("failing", ttl=5)
     with pytest.raises(ZeroDivisionError), lock:
         raise ZeroDivisionError
@@ -88,8 +88,8 @@ def test_an_exception_gives_the_lock_back(client: Client) -> None:
         assert lock.held
 
 
-async def queue_of(client: AsyncClient, length: int) -> None:
-    """Waits until so many stand in the queue `cancelled`."""
+async def wait_for_queue_length(client: AsyncClient, length: int) -> None:
+    """Waits until the queue of the lock "cancelled" has `length` entries."""
     directory = "/_locks/cancelled"
     queue = await client.get(directory)
     async with (
@@ -105,23 +105,23 @@ async def test_a_cancelled_task_leaves_the_queue(server: Server) -> None:
     async with AsyncClient(server.endpoint.client_url) as client:
         async with client.lock("cancelled", ttl=5):
             waiting = asyncio.create_task(client.lock("cancelled", ttl=5).acquire())
-            await queue_of(client, 2)
+            await wait_for_queue_length(client, 2)
             waiting.cancel()
             await asyncio.wait([waiting])
-            await queue_of(client, 1)
+            await wait_for_queue_length(client, 1)
 
         async def hold() -> None:
             async with client.lock("cancelled", ttl=5):
                 await asyncio.sleep(60)
 
         holding = asyncio.create_task(hold())
-        await queue_of(client, 1)
+        await wait_for_queue_length(client, 1)
         holding.cancel()
         await asyncio.wait([holding])
-        await queue_of(client, 0)
+        await wait_for_queue_length(client, 0)
 
 
-def test_an_election_has_one_leader_after_the_other(client: Client) -> None:
+def test_an_election_has_one_leader_at_a_time(client: Client) -> None:
     with client.election("e", ttl=5) as one, client.election("e", ttl=5) as two:
         assert one.leader() is None
         assert one.campaign("one")
@@ -137,7 +137,7 @@ def test_an_election_has_one_leader_after_the_other(client: Client) -> None:
     assert one.leader() is None
 
 
-async def test_observers_see_the_leaders_in_turn(server: Server) -> None:
+async def test_an_async_observer_sees_each_leader(server: Server) -> None:
     url = server.endpoint.client_url
     async with AsyncClient(url) as client, asyncio.timeout(PATIENCE):
         leaders = client.election("seen", ttl=5).observe()
@@ -149,7 +149,7 @@ async def test_observers_see_the_leaders_in_turn(server: Server) -> None:
             assert await anext(leaders) is None
 
 
-def test_observers_wait_too(server: Server) -> None:
+def test_a_blocking_observer_sees_the_leader(server: Server) -> None:
     with Client(server.endpoint.client_url) as client, client.election("sync", ttl=5) as election:
         leaders = election.observe()
         assert next(leaders) is None
@@ -163,7 +163,7 @@ def test_a_watch_is_ended_by_another_thread(server: Server) -> None:
         assert list(watch) == []
 
 
-def test_locks_and_elections_are_kept_below_their_prefix(client: Client) -> None:
+def test_locks_and_elections_store_their_keys_below_the_prefix(client: Client) -> None:
     lock = client.lock("job/", ttl=30, prefix="/app/locks")
     assert not lock.busy
     with lock, client.election("job", ttl=30, prefix="/app/votes/") as election:

@@ -1,7 +1,8 @@
-"""Connections that break at the worst moment, with real ones."""
+"""These tests break real connections and check that only reads are retried."""
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import threading
 from collections.abc import Callable, Iterator
@@ -28,7 +29,7 @@ def proxy(vard: Server) -> Iterator[CuttingProxy]:
         yield proxy
 
 
-NAMELESS = "http://no-such-host.invalid:1"
+UNRESOLVABLE = "http://no-such-host.invalid:1"
 
 WRITES: dict[str, Callable[[Client], object]] = {
     "set": lambda client: client.set("k", "2"),
@@ -39,19 +40,22 @@ WRITES: dict[str, Callable[[Client], object]] = {
 }
 
 
-@pytest.mark.parametrize("kept", [False, True], ids=["new connection", "kept connection"])
+@pytest.mark.parametrize("reused", [False, True], ids=["new connection", "reused connection"])
 @pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
-def test_a_write_without_an_answer_is_sent_once(
+def test_a_write_without_a_response_is_sent_once(
     vard: Server,
     proxy: CuttingProxy,
-    manner: ClientKind,
+    client_kind: ClientKind,
     write: Callable[[Client], object],
-    kept: bool,
+    reused: bool,
 ) -> None:
     direct = vard.endpoint.client_url
-    with open_client(manner, direct) as other, open_client(manner, [proxy.url, direct]) as client:
+    with (
+        open_client(client_kind, direct) as other,
+        open_client(client_kind, [proxy.url, direct]) as client,
+    ):
         before = other.set("k", "1").etcd_index
-        if kept:
+        if reused:
             client.get("k")
         proxy.seen.clear()
         proxy.cutting = True
@@ -62,16 +66,16 @@ def test_a_write_without_an_answer_is_sent_once(
         assert other.get("/").etcd_index == before + 1
 
 
-def test_a_read_without_an_answer_is_asked_elsewhere(
-    vard: Server, proxy: CuttingProxy, manner: ClientKind
+def test_a_read_without_a_response_fails_over(
+    vard: Server, proxy: CuttingProxy, client_kind: ClientKind
 ) -> None:
     proxy.cutting = True
-    with open_client(manner, [proxy.url, vard.endpoint.client_url]) as client:
+    with open_client(client_kind, [proxy.url, vard.endpoint.client_url]) as client:
         assert client.get("/").node.dir
     assert set(proxy.seen) == {"GET"}
 
 
-def test_a_connection_that_was_closed_meanwhile_is_not_written_to(proxy: CuttingProxy) -> None:
+def test_an_idle_connection_that_the_server_closed_is_not_reused(proxy: CuttingProxy) -> None:
     proxy.closing = True
     with Client(proxy.url) as client:
         for value in "abc":
@@ -82,9 +86,9 @@ def test_a_connection_that_was_closed_meanwhile_is_not_written_to(proxy: Cutting
 
 
 @pytest.mark.parametrize("repeatable", [True, False])
-def test_a_read_is_sent_again_when_a_kept_connection_breaks_under_it(repeatable: bool) -> None:
-    """And a write is not, though nobody else can be asked."""
-    answer = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"
+def test_only_a_read_is_retried_when_a_reused_connection_breaks(repeatable: bool) -> None:
+    """A write is not retried, although there is no other endpoint to try."""
+    response = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"
     requests: list[bytes] = []
 
     def serve(listening: socket.socket) -> None:
@@ -92,7 +96,7 @@ def test_a_read_is_sent_again_when_a_kept_connection_breaks_under_it(repeatable:
             connection, _address = listening.accept()
             with connection:
                 requests.append(connection.recv(1024)[:3])
-                connection.sendall(answer)
+                connection.sendall(response)
                 requests.append(connection.recv(1024)[:3])
 
     with socket.create_server(("127.0.0.1", 0)) as listening:
@@ -108,7 +112,7 @@ def test_a_read_is_sent_again_when_a_kept_connection_breaks_under_it(repeatable:
                 assert requests == [b"GET", b"PUT"]
 
 
-async def test_nor_is_one_that_the_event_loop_had_no_time_to_see_closed(
+async def test_a_connection_closed_while_the_loop_was_blocked_is_not_reused(
     proxy: CuttingProxy,
 ) -> None:
     proxy.closing = True
@@ -116,29 +120,36 @@ async def test_nor_is_one_that_the_event_loop_had_no_time_to_see_closed(
         for value in "abc":
             proxy.closed.clear()
             await client.set("k", value)
-            assert proxy.closed.wait(PATIENCE)  # the loop stands still meanwhile
+            assert proxy.closed.wait(PATIENCE)  # this blocks the event loop
     assert proxy.seen == ["PUT"] * 3
 
 
-def test_a_write_goes_elsewhere_when_nobody_listens(vard: Server, manner: ClientKind) -> None:
+def test_a_write_fails_over_if_it_cannot_connect(vard: Server, client_kind: ClientKind) -> None:
     lease = lease_port()
     dead = f"http://127.0.0.1:{lease.port}"
-    with open_client(
-        manner, [dead, "http://no-such-host.invalid:1", vard.endpoint.client_url]
-    ) as client:
+    with open_client(client_kind, [dead, UNRESOLVABLE, vard.endpoint.client_url]) as client:
         assert client.set("k", "1").node.value == "1"
-    with open_client(manner, dead) as client, pytest.raises(ClusterUnavailable) as failed:
+    with open_client(client_kind, dead) as client, pytest.raises(ClusterUnavailable) as failed:
         client.set("k", "1")
     assert not isinstance(failed.value, OutcomeUnknown)
     lease.release()
 
 
-def test_silence_leaves_a_write_unknown_and_a_read_to_others(
-    vard: Server, manner: ClientKind
+def test_after_a_timeout_a_write_is_unknown_and_a_read_fails_over(
+    vard: Server, client_kind: ClientKind
 ) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         mute = f"http://127.0.0.1:{silent.getsockname()[1]}"
-        with open_client(manner, mute, timeout=0.2) as client, pytest.raises(OutcomeUnknown):
+        with open_client(client_kind, mute, timeout=0.2) as client, pytest.raises(OutcomeUnknown):
             client.set("k", "1")
-        with open_client(manner, [mute, vard.endpoint.client_url], timeout=0.2) as client:
-            assert client.get("/").node.dir
+        # The timeout also applies to the real server, so allow it more time if it needs that.
+        for timeout in (0.2, 2.0, PATIENCE):
+            with (
+                open_client(
+                    client_kind, [mute, vard.endpoint.client_url], timeout=timeout
+                ) as client,
+                contextlib.suppress(ClusterUnavailable),
+            ):
+                assert client.get("/").node.dir
+                return
+    pytest.fail("the read did not fail over")

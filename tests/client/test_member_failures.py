@@ -1,4 +1,4 @@
-"""Watches of a cluster whose members are killed and stopped."""
+"""These tests cover v2 watches on a cluster whose members are killed or paused."""
 
 from __future__ import annotations
 
@@ -26,9 +26,10 @@ def urls(*servers: Server) -> list[str]:
 
 
 class Writer(threading.Thread):
-    """Creates files in order until it is told to stop; what failed it does not write again.
+    """Creates in-order keys until `enough` is set, without retrying failed writes.
 
-    Fifty a second, so that the history of 1000 outlasts the start of a member.
+    It writes at most fifty a second, so that the history of 1000 events outlasts a member's
+    restart.
     """
 
     def __init__(self, endpoints: list[str], directory: str) -> None:
@@ -50,7 +51,7 @@ class Writer(threading.Thread):
 
 
 def take(watch: Iterator[Item], count: int) -> list[str]:
-    """The keys of the next events, none of which may be missing."""
+    """Returns the keys of the next `count` events, and fails on a gap."""
     keys = []
     for item in itertools.islice(watch, count):
         assert isinstance(item, Result), item
@@ -58,16 +59,16 @@ def take(watch: Iterator[Item], count: int) -> list[str]:
     return keys
 
 
-def test_no_event_is_lost_or_told_twice_when_members_are_killed(
-    cluster: Cluster, manner: ClientKind
+def test_no_event_is_lost_or_repeated_when_members_are_killed(
+    cluster: Cluster, client_kind: ClientKind
 ) -> None:
-    """The watched member is killed while it leads, and the next one after it."""
-    directory = f"/killed-{manner}"
+    """The watched member is killed while it is the leader, and then the next member is killed."""
+    directory = f"/killed-{client_kind}"
     leader = cluster.leader()
     members = [leader, *cluster.followers()]
     writer = Writer(urls(*members[1:], leader), directory)
     with (
-        open_client(manner, urls(*members)) as client,
+        open_client(client_kind, urls(*members)) as client,
         client.watch(directory, recursive=True) as watch,
     ):
         writer.start()
@@ -87,7 +88,7 @@ def test_no_event_is_lost_or_told_twice_when_members_are_killed(
     assert set(writer.written) <= set(files)
 
 
-def test_a_member_that_hangs_does_not_keep_events_back(
+def test_a_watch_fails_over_from_a_paused_member(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watching, "LEADER_CHECK_INTERVAL_SECONDS", 0.3)
@@ -112,6 +113,8 @@ def test_a_member_that_hangs_does_not_keep_events_back(
     assert item.node == second
 
 
-def test_endpoints_are_learnt_from_one_member(cluster: Cluster, manner: ClientKind) -> None:
-    with open_client(manner, urls(cluster.servers[0])) as client:
+def test_sync_discovers_all_endpoints_from_one_member(
+    cluster: Cluster, client_kind: ClientKind
+) -> None:
+    with open_client(client_kind, urls(cluster.servers[0])) as client:
         assert set(client.sync()) == set(client.endpoints) == set(urls(*cluster.servers))

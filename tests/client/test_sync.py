@@ -1,4 +1,4 @@
-"""What holds for a client whatever it asks: imports, forks, interruptions, the environment."""
+"""These tests cover what all calls share: imports, forks, Ctrl-C, callbacks and the environment."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ print(*sorted(name for name in sys.modules if name.startswith("vard_http.")
 """
 
 
-def test_importing_it_loads_nothing_of_the_server_and_no_package() -> None:
+def test_the_client_imports_only_the_standard_library() -> None:
     bare = subprocess.check_output(
         [sys.executable, "-c", "import sys; print(*{each.split('.')[0] for each in sys.modules})"],
         text=True,
@@ -37,7 +37,7 @@ def test_importing_it_loads_nothing_of_the_server_and_no_package() -> None:
     assert loaded == "vard_http\n\n"
 
 
-def test_a_process_that_forks_goes_on_with_its_client(server: Server) -> None:
+def test_a_client_works_in_both_processes_after_a_fork(server: Server) -> None:
     with Client(server.endpoint.client_url) as client:
         client.set("/forked", "0")
         child = multiprocessing.get_context("fork").Process(
@@ -50,7 +50,7 @@ def test_a_process_that_forks_goes_on_with_its_client(server: Server) -> None:
         client.delete("/forked")
 
 
-def test_who_is_interrupted_leaves_the_queue(server: Server) -> None:
+def test_an_interrupted_acquire_leaves_the_queue(server: Server) -> None:
     with Client(server.endpoint.client_url) as client, client.lock("busy", ttl=30):
         seen = client.get("/_locks/busy").etcd_index
 
@@ -71,17 +71,17 @@ def test_who_is_interrupted_leaves_the_queue(server: Server) -> None:
 
 
 @pytest.mark.parametrize("begun", [False, True])
-def test_an_interruption_while_a_call_begins_leaves_nothing_behind(
+def test_an_interruption_at_the_start_of_a_call_leaves_no_task(
     begun: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    told: list[str] = []
+    events: list[str] = []
 
     async def call() -> None:
-        told.append("begun")
+        events.append("begun")
         try:
             await asyncio.sleep(PATIENCE)
         finally:
-            told.append("ended")
+            events.append("ended")
 
     def interrupted(loop: asyncio.AbstractEventLoop, begin: Callable[[], object]) -> None:
         monkeypatch.undo()
@@ -92,10 +92,10 @@ def test_an_interruption_while_a_call_begins_leaves_nothing_behind(
     monkeypatch.setattr(asyncio.BaseEventLoop, "call_soon_threadsafe", interrupted)
     with pytest.raises(KeyboardInterrupt):
         sync.wait_for(call())
-    assert told == (["begun", "ended"] if begun else [])
+    assert events == (["begun", "ended"] if begun else [])
 
 
-def test_a_signal_that_the_thread_of_the_loop_gets_interrupts_a_call() -> None:
+def test_a_signal_delivered_to_the_loop_thread_interrupts_a_call() -> None:
     slept: list[bool] = []
 
     async def call() -> None:
@@ -108,40 +108,44 @@ def test_a_signal_that_the_thread_of_the_loop_gets_interrupts_a_call() -> None:
     assert slept == []
 
 
-def test_changes_of_connections_are_told(server: Server, manner: ClientKind) -> None:
-    told: list[tuple[str, bool]] = []
+def test_on_connection_reports_changes_of_reachability(
+    server: Server, client_kind: ClientKind
+) -> None:
+    events: list[tuple[str, bool]] = []
     url = server.endpoint.client_url
-    with open_client(manner, url, on_connection=lambda *change: told.append(change)) as client:
+    with open_client(
+        client_kind, url, on_connection=lambda *change: events.append(change)
+    ) as client:
         client.version()
         client.version()
-    assert told == [(url, True)]
+    assert events == [(url, True)]
     with socket.create_server(("127.0.0.1", 0)) as listening:
         dying = f"http://127.0.0.1:{listening.getsockname()[1]}"
-        answer = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}"
+        response = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}"
 
-        def answer_once() -> None:
+        def respond_once() -> None:
             connection, _ = listening.accept()
             with connection:
                 connection.recv(1024)
-                connection.sendall(answer)
+                connection.sendall(response)
             listening.close()
 
-        answering = threading.Thread(target=answer_once)
-        answering.start()
-        told.clear()
+        responder = threading.Thread(target=respond_once)
+        responder.start()
+        events.clear()
         with open_client(
-            manner, dying, on_connection=lambda *change: told.append(change)
+            client_kind, dying, on_connection=lambda *change: events.append(change)
         ) as client:
             client.request("GET", "/")
-            answering.join()
+            responder.join()
             for _ in range(2):
                 with pytest.raises(ClusterUnavailable):
                     client.version()
-    assert told == [(dying, True), (dying, False)]
+    assert events == [(dying, True), (dying, False)]
 
 
 @pytest.mark.parametrize("kind", [Client, AsyncClient, v3.Client, v3.AsyncClient])
-def test_the_environment_says_where_to_ask(
+def test_from_env_reads_the_variables_of_etcdctl(
     kind: type[Client], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", "http://a:1,http://b:2")

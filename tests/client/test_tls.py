@@ -1,4 +1,4 @@
-"""TLS with a certificate on both sides."""
+"""These tests cover the client's TLS options against a server that requires client certificates."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ def secure(authority: Authority) -> Iterator[SecureServer]:
         yield server
 
 
-def test_both_sides_show_certificates(
-    authority: Authority, secure: SecureServer, manner: ClientKind
+def test_requests_and_watches_work_with_mutual_tls(
+    authority: Authority, secure: SecureServer, client_kind: ClientKind
 ) -> None:
-    mine = authority.issue(f"client-{manner}")
-    tls = Tls(ca=authority.ca_file, cert=mine.cert_file, key=mine.key_file)
-    with open_client(manner, f"https://127.0.0.1:{secure.tls_port}", tls=tls) as client:
+    certificate = authority.issue(f"client-{client_kind}")
+    tls = Tls(ca=authority.ca_file, cert=certificate.cert_file, key=certificate.key_file)
+    with open_client(client_kind, f"https://127.0.0.1:{secure.tls_port}", tls=tls) as client:
         first = client.set("k", "1").etcd_index
         with client.watch("k", after_index=first) as watch:
             client.set("k", "2")
@@ -41,27 +41,27 @@ def test_both_sides_show_certificates(
     assert event.node.value == "2"
 
 
-def test_a_server_of_another_authority_is_not_written_to(
-    secure: SecureServer, manner: ClientKind
+def test_no_write_is_sent_to_an_untrusted_server(
+    secure: SecureServer, client_kind: ClientKind
 ) -> None:
     with (
-        open_client(manner, f"https://127.0.0.1:{secure.tls_port}", tls=Tls()) as client,
-        pytest.raises(ClusterUnavailable, match="certificate") as refused,
+        open_client(client_kind, f"https://127.0.0.1:{secure.tls_port}", tls=Tls()) as client,
+        pytest.raises(ClusterUnavailable, match="certificate") as failed,
     ):
         client.set("k", "1")
-    assert not isinstance(refused.value, OutcomeUnknown)
+    assert not isinstance(failed.value, OutcomeUnknown)
 
 
-def test_a_server_need_not_be_checked(
-    authority: Authority, secure: SecureServer, manner: ClientKind
+def test_verification_can_be_disabled(
+    authority: Authority, secure: SecureServer, client_kind: ClientKind
 ) -> None:
-    mine = authority.issue(f"careless-{manner}")
-    tls = Tls(cert=mine.cert_file, key=mine.key_file, verify=False)
-    with open_client(manner, f"https://127.0.0.1:{secure.tls_port}", tls=tls) as client:
+    certificate = authority.issue(f"unverified-{client_kind}")
+    tls = Tls(cert=certificate.cert_file, key=certificate.key_file, verify=False)
+    with open_client(client_kind, f"https://127.0.0.1:{secure.tls_port}", tls=tls) as client:
         assert client.health().healthy
 
 
-def test_files_that_make_no_sense_are_refused(tmp_path: Path, authority: Authority) -> None:
+def test_invalid_tls_files_are_rejected(tmp_path: Path, authority: Authority) -> None:
     with pytest.raises(ValueError, match="certificate"):
         Tls(key=authority.ca_file).context()
     with pytest.raises(FileNotFoundError):

@@ -12,7 +12,7 @@ from tests.ctl.in_process import run_with_environment
 
 _HELP = re.compile(r"(NAME|Usage):")
 _NO_HEALTH = re.compile(r"(failed to check the health of .* on .*?): .*")
-_NO_ANSWER = re.compile(r"unavailable or misconfigured|dial tcp|no endpoint answered|code 500")
+_NO_ANSWER = re.compile(r"unavailable or misconfigured|dial tcp|no endpoint responded|code 500")
 _OWN = re.compile(r"stty: |cURL Command: |start to sync|got endpoints|Cluster-Endpoints")
 _VERSION = re.compile(r"\w+ctl version: [\w.]+")
 

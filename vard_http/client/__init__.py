@@ -1,9 +1,12 @@
-"""A client of etcd's v2 API, for vard_http and etcd: `Client` blocks, `AsyncClient` is for asyncio.
+"""This package is a client for etcd's v2 API, as served by vard_http and by etcd.
 
-docs/client.md tells how to use it. It needs nothing but the standard library.
+`Client` blocks and `AsyncClient` is for asyncio. Both need only the standard library.
+docs/client.md is the user guide, and the subpackage `v3` has the clients for the v3 API.
+
+operations.py assembles the clients from the calls in keys.py, cluster.py and accounts.py.
+exchange.py decides on retries without doing I/O, and connections.py speaks HTTP.
 """
 
-from vard_http.client.base import Tls as Tls
 from vard_http.client.errors import ApiError as ApiError
 from vard_http.client.errors import ClientError as ClientError
 from vard_http.client.errors import ClusterUnavailable as ClusterUnavailable
@@ -37,7 +40,15 @@ from vard_http.client.model import Version as Version
 from vard_http.client.operations import AsyncClient as AsyncClient
 from vard_http.client.operations import Client as Client
 from vard_http.client.queueing import Leader as Leader
-from vard_http.client.sync import AsyncWatch as AsyncWatch
-from vard_http.client.sync import Watch as Watch
+from vard_http.client.streams import AsyncWatch as AsyncWatch
+from vard_http.client.streams import Watch as Watch
+from vard_http.client.tls import Tls as Tls
 from vard_http.client.watching import Item as Item
 from vard_http.client.watching import Resync as Resync
+
+# isort: split
+# `import vard_http.client` has always made these modules available as attributes.
+from vard_http.client import asking as asking
+from vard_http.client import faces as faces
+from vard_http.client import living as living
+from vard_http.client import space as space

@@ -1,7 +1,7 @@
-"""Users, roles and the switch of authentication as calls.
+"""This module builds the calls for /v2/auth: users, roles, and enabling authentication.
 
-All of them raise ApiError with etcd's words when refused (401, 404, 409 ...), and OutcomeUnknown
-when a change got no answer.
+Every call raises ApiError with etcd's message if it is rejected (401, 404, 409 and so on). A change
+raises OutcomeUnknown if it gets no response.
 """
 
 from __future__ import annotations
@@ -18,94 +18,97 @@ T = TypeVar("T")
 
 
 def auth_enabled() -> Call[bool]:
-    """Whether users need a password and a right."""
+    """Returns whether authentication is enabled."""
     return Call(get_request("/v2/auth/enable"), json_reader(lambda body: body["enabled"] is True))
 
 
 def enable_auth() -> Call[None]:
-    """Turn authentication on; the user root must exist."""
+    """Enables authentication. The user root must exist."""
     return Call(Request("PUT", "/v2/auth/enable"), raise_for_status, final=True)
 
 
 def disable_auth() -> Call[None]:
-    """Turn authentication off."""
+    """Disables authentication."""
     return Call(Request("DELETE", "/v2/auth/enable"), raise_for_status, final=True)
 
 
 def users() -> Call[tuple[User, ...]]:
-    """All users, by name."""
+    """Returns all users, sorted by name."""
     read = json_reader(lambda body: tuple(_user(each) for each in body["users"] or ()))
     return Call(get_request("/v2/auth/users"), read)
 
 
 def user(name: str) -> Call[User]:
-    """One user."""
+    """Returns the user `name`."""
     return Call(get_request(_path("user", name)), json_reader(_user))
 
 
 def add_user(name: str, password: str, roles: Sequence[str] = ()) -> Call[User]:
-    """Make a user. With `roles` one that exists is refused (409); without, etcd takes it for a
-    change of the password."""
+    """Creates a user.
+
+    If the user exists, this fails with 409 when `roles` are given, and otherwise changes the
+    password.
+    """
     return _put("user", name, {"password": password, "roles": checked_list(roles)}, _user)
 
 
 def change_password(name: str, password: str) -> Call[User]:
-    """Give a user a new password. A user that does not exist is made."""
+    """Sets a user's password, and creates the user if it does not exist."""
     return _put("user", name, {"password": password}, _user)
 
 
 def grant_roles(name: str, roles: Sequence[str]) -> Call[User]:
-    """Give a user more roles."""
+    """Grants roles to a user."""
     return _put("user", name, {"grant": checked_list(roles)}, _user)
 
 
 def revoke_roles(name: str, roles: Sequence[str]) -> Call[User]:
-    """Take roles from a user."""
+    """Revokes roles from a user."""
     return _put("user", name, {"revoke": checked_list(roles)}, _user)
 
 
 def remove_user(name: str) -> Call[None]:
-    """Remove a user."""
+    """Removes a user."""
     return Call(Request("DELETE", _path("user", name)), raise_for_status, final=True)
 
 
 def roles() -> Call[tuple[Role, ...]]:
-    """All roles, by name; root is always there."""
+    """Returns all roles, sorted by name. The role root always exists."""
     read = json_reader(lambda body: tuple(_role(each) for each in body["roles"] or ()))
     return Call(get_request("/v2/auth/roles"), read)
 
 
 def role(name: str) -> Call[Role]:
-    """One role."""
+    """Returns the role `name`."""
     return Call(get_request(_path("role", name)), json_reader(_role))
 
 
 def add_role(name: str, *, read: Sequence[str] = (), write: Sequence[str] = ()) -> Call[Role]:
-    """Make a role that may read and write what the patterns match (`/a`, `/a/*`)."""
+    """Creates a role that may read and write the keys matching the patterns (`/a`, `/a/*`)."""
     return _put("role", name, {"permissions": _permissions(read, write)}, _role)
 
 
 def grant_permissions(
     name: str, *, read: Sequence[str] = (), write: Sequence[str] = ()
 ) -> Call[Role]:
-    """Let a role read and write more."""
+    """Adds read and write patterns to a role."""
     return _put("role", name, {"grant": _permissions(read, write)}, _role)
 
 
 def revoke_permissions(
     name: str, *, read: Sequence[str] = (), write: Sequence[str] = ()
 ) -> Call[Role]:
-    """Let a role read and write less; patterns that it has not are ignored."""
+    """Removes read and write patterns from a role. Patterns that it lacks are ignored."""
     return _put("role", name, {"revoke": _permissions(read, write)}, _role)
 
 
 def remove_role(name: str) -> Call[None]:
-    """Remove a role. Users keep its name."""
+    """Removes a role. Its name stays in the role lists of users."""
     return Call(Request("DELETE", _path("role", name)), raise_for_status, final=True)
 
 
 def _put(kind: str, name: str, change: dict[str, Any], read: Callable[[Any], T]) -> Call[T]:
-    """Make or change a "user" or "role"; `read` is for the answer."""
+    """Creates or changes a "user" or "role". `read` converts the response's JSON."""
     request = json_request("PUT", _path(kind, name), {kind: name, **change})
     return Call(request, json_reader(read), final=True)
 
@@ -115,7 +118,7 @@ def _permissions(read: Sequence[str], write: Sequence[str]) -> dict[str, Any]:
 
 
 def _user(raw: Any) -> User:
-    """Reads give whole roles, changes give their names."""
+    """Parses a user, whose roles are objects after a read but only names after a change."""
     names = (each if isinstance(each, str) else each["role"] for each in raw.get("roles") or ())
     return User(raw["user"], tuple(names))
 

@@ -1,82 +1,36 @@
-"""What the clients of both APIs have in common: where they ask, and who asks."""
+"""This module defines what the v2 and v3 clients share: endpoints, credentials and connections."""
 
 from __future__ import annotations
 
-import base64
 import os
 import ssl
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
-from typing import Any, Self, TypeAlias, TypeVar
+from dataclasses import replace
+from typing import Any, Self, TypeVar
 
 from vard_http.client import requests
+from vard_http.client.authorization import basic_auth_header
 from vard_http.client.connections import Connections
 from vard_http.client.endpoints import DEFAULT_ENDPOINTS, Endpoints
 from vard_http.client.exchange import BodyReader, Operation, exchange
+from vard_http.client.keepalive import AsyncKeepAlive, KeepAlive
 from vard_http.client.key_api import KeyApi
-from vard_http.client.living import AsyncKept, AsyncMirror, Kept, Mirror
 from vard_http.client.locks import AsyncElection, AsyncLock, Election, Lock
+from vard_http.client.methods import call_method, coroutine_method, factory_method, operation_method
+from vard_http.client.mirror import AsyncMirror, Mirror
 from vard_http.client.requests import Call, Request
-from vard_http.client.sync import (
-    Asynchronous,
-    Blocking,
-    ClientResource,
-    call_method,
-    coroutine_method,
-    factory_method,
-    operation_method,
-    stream_method,
-)
+from vard_http.client.streams import stream_method
+from vard_http.client.sync import Asynchronous, Blocking, ClientResource
+from vard_http.client.tls import Tls
 
 T = TypeVar("T")
 
+_BLOCKING_STREAM_TIMEOUT_SECONDS = 60.0
 _UNLIMITED_SECONDS = 1e6
-
-Path: TypeAlias = str | os.PathLike[str]
-
-
-@dataclass(frozen=True, slots=True)
-class Tls:
-    """PEM files: `ca` to check servers by (None: the system's), `cert` and `key` to be known by.
-
-    `verify=False` accepts any server, and so anybody who stands between.
-    """
-
-    ca: Path | None = None
-    cert: Path | None = None
-    key: Path | None = None
-    verify: bool = True
-
-    def context(self) -> ssl.SSLContext:
-        """Raises OSError or ssl.SSLError for files that cannot be read, ValueError for a key
-        without a certificate."""
-        if self.key is not None and self.cert is None:
-            raise ValueError("a key is of no use without its certificate")
-        for path in (self.cert, self.key, self.ca):
-            if path is not None:
-                open(path, "rb").close()  # OpenSSL does not say which file it could not read
-        context = ssl.create_default_context(cafile=self.ca)
-        if self.cert is not None:
-            context.load_cert_chain(self.cert, self.key)
-        if not self.verify:
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_NONE
-        return context
-
-
-def basic_auth_header(username: str | None, password: str | None) -> str | None:
-    """The Authorization field, None without a user. Raises ValueError for a name with a colon."""
-    if username is None:
-        if password is not None:
-            raise ValueError("a password needs a username")
-        return None
-    if not username or ":" in username:
-        raise ValueError(f"a user's name is not empty and has no colon: {username!r}")
-    return "Basic " + base64.b64encode(f"{username}:{password or ''}".encode()).decode()
 
 
 class BaseClient(ClientResource):
-    """A client of one cluster."""
+    """A BaseClient connects to one cluster and offers the methods that exist in both APIs."""
 
     def __init__(
         self,
@@ -90,12 +44,15 @@ class BaseClient(ClientResource):
         on_connection: Callable[[str, bool], object] | None = None,
         unix_socket: str | None = None,
     ) -> None:
-        """`endpoints` are client URLs, also as one text with commas; they are asked in turn,
-        beginning with the one that answered last. `timeout` is in seconds for each request,
-        `connect_timeout` for each connection. `tls` is for endpoints with https: its files, or a
-        context made of them. `on_connection` is called with an endpoint and True when it answers
-        for the first time or again, with False when it no longer does; it must not block. With
-        `unix_socket`, a path, all requests go there, without TLS.
+        """Creates a client without connecting yet.
+
+        `endpoints` are client URLs, as a sequence or a comma-separated string. They are tried in
+        order, starting with the one that responded last. `timeout` limits each request and
+        `connect_timeout` each connection attempt, in seconds. `tls` applies to https endpoints.
+        With `unix_socket`, all requests go to that path, without TLS.
+
+        `on_connection` is called with an endpoint and True when it starts or resumes responding,
+        and with False when it stops. It must not block.
         """
         self._endpoints = Endpoints(endpoints)
         context = tls.context() if isinstance(tls, Tls) else tls
@@ -111,57 +68,64 @@ class BaseClient(ClientResource):
 
     @classmethod
     def from_env(cls, **options: Any) -> Self:
-        """A client as etcdctl's variables have it; `options` come first.
+        """Returns a client configured by etcdctl's environment variables; `options` override them.
 
-        ETCDCTL_ENDPOINTS, _USER (`name:password`), _PASSWORD, _CACERT, _CERT, _KEY and
-        _INSECURE_SKIP_TLS_VERIFY, and the names that etcdctl has for v2.
+        It reads ETCDCTL_ENDPOINTS, _USER (`name:password`), _PASSWORD, _CACERT, _CERT, _KEY and
+        _INSECURE_SKIP_TLS_VERIFY, as well as the names that etcdctl uses for v2.
         """
-
-        def told(*names: str) -> str | None:
-            return next(filter(None, (os.environ.get(f"ETCDCTL_{name}") for name in names)), None)
-
-        name, _, password = (told("USER", "USERNAME") or "").partition(":")
-        files = (told("CACERT", "CA_FILE"), told("CERT", "CERT_FILE"), told("KEY", "KEY_FILE"))
-        careless = (told("INSECURE_SKIP_TLS_VERIFY") or "").lower() in ("1", "t", "true")
-        found = {
-            "endpoints": told("ENDPOINTS", "ENDPOINT"),
+        name, _, password = (_etcdctl_variable("USER", "USERNAME") or "").partition(":")
+        ca = _etcdctl_variable("CACERT", "CA_FILE")
+        cert = _etcdctl_variable("CERT", "CERT_FILE")
+        key = _etcdctl_variable("KEY", "KEY_FILE")
+        skip_verify = _etcdctl_variable("INSECURE_SKIP_TLS_VERIFY") or ""
+        verify = skip_verify.lower() not in ("1", "t", "true")
+        settings = {
+            "endpoints": _etcdctl_variable("ENDPOINTS", "ENDPOINT"),
             "username": name,
-            "password": password or told("PASSWORD"),
-            "tls": Tls(*files, verify=not careless) if any(files) or careless else None,
+            "password": password or _etcdctl_variable("PASSWORD"),
+            "tls": Tls(ca, cert, key, verify) if ca or cert or key or not verify else None,
         }
-        return cls(**{**{name: value for name, value in found.items() if value}, **options})
+        defaults = {option: value for option, value in settings.items() if value}
+        return cls(**{**defaults, **options})
 
     @property
     def endpoints(self) -> tuple[str, ...]:
+        """Returns the client URLs that are in use."""
         return self._endpoints.urls
 
     request = call_method(requests.request)
     lock = factory_method(Lock, AsyncLock)
     election = factory_method(Election, AsyncElection)
-    keep = factory_method(Kept, AsyncKept)
+    keep = factory_method(KeepAlive, AsyncKeepAlive)
     mirror = factory_method(Mirror, AsyncMirror)
 
     @operation_method
     def sync(self) -> Operation[tuple[str, ...]]:
-        """Take the client URLs of all members as endpoints, also for watches that are open, and
-        return them. Raises ClusterUnavailable, and ValueError if no member tells one."""
+        """Replaces the endpoints with the client URLs of all members, and returns them.
+
+        Open watches use the new endpoints too. Raises ClusterUnavailable, and ValueError if no
+        member has a client URL.
+        """
         self._endpoints.replace((yield from self._client_urls()))
         return self._endpoints.urls
 
     @stream_method
     def stream(self, request: Request, endpoint: str | None = None) -> BodyReader:
-        """What one endpoint answers, piece by piece, for what is too large to be kept.
+        """Yields the response body from one endpoint in pieces, for bodies too large for memory.
 
-        Raises ApiError if it refuses; ClusterUnavailable if it does not answer, or not to the end.
-        A client that blocks waits a minute for each piece, the other for as long as it takes.
+        Raises ApiError if the request is rejected, and ClusterUnavailable if the response is
+        missing or incomplete. The blocking client waits a minute for each piece, the async one
+        indefinitely.
         """
         first = endpoint or self._endpoints.order()[0]
-        patience = 60.0 if isinstance(self, Blocking) else _UNLIMITED_SECONDS
-        return BodyReader(self._endpoints, first, self._with_credentials(request), patience)
+        timeout = (
+            _BLOCKING_STREAM_TIMEOUT_SECONDS if isinstance(self, Blocking) else _UNLIMITED_SECONDS
+        )
+        return BodyReader(self._endpoints, first, self._with_credentials(request), timeout)
 
     @coroutine_method
     async def close(self) -> None:
-        """Close all connections."""
+        """Closes all connections."""
         await self._end()
 
     async def _end(self) -> None:
@@ -178,15 +142,25 @@ class BaseClient(ClientResource):
 
 
 class BlockingBaseClient(Blocking, BaseClient):
+    """A BlockingBaseClient sends calls and waits for their results."""
+
     def call(self, call: Call[T], timeout: float | None = None) -> T:
-        """Make a call, with `timeout` seconds for each endpoint; raises what it raises."""
+        """Sends a call and returns its result. `timeout` is in seconds for each endpoint."""
         return self._run(self._execute(self._exchange(_with_timeout(call, timeout))))
 
 
 class AsyncBaseClient(Asynchronous, BaseClient):
+    """An AsyncBaseClient sends calls from coroutines."""
+
     async def call(self, call: Call[T], timeout: float | None = None) -> T:
-        """Make a call, with `timeout` seconds for each endpoint; raises what it raises."""
+        """Sends a call and returns its result. `timeout` is in seconds for each endpoint."""
         return await self._execute(self._exchange(_with_timeout(call, timeout)))
+
+
+def _etcdctl_variable(*names: str) -> str | None:
+    """Returns the first of the variables ETCDCTL_<name> that is set and not empty."""
+    values = (os.environ.get(f"ETCDCTL_{name}") for name in names)
+    return next(filter(None, values), None)
 
 
 def _with_timeout(call: Call[T], timeout: float | None) -> Call[T]:

@@ -1,4 +1,4 @@
-"""Members, health, versions and statistics as calls."""
+"""This module builds the v2 calls for members, health, versions and statistics."""
 
 from __future__ import annotations
 
@@ -12,85 +12,94 @@ T = TypeVar("T")
 
 
 def members() -> Call[tuple[Member, ...]]:
-    """The members, as one of them knows them. Raises ClusterUnavailable."""
+    """Returns the members, as the responding member knows them. Raises ClusterUnavailable."""
     read = json_reader(lambda body: tuple(map(_member, body["members"])))
     return Call(get_request("/v2/members"), read)
 
 
 def leader() -> Call[Member]:
-    """The member that leads. Raises ApiError (503) during an election."""
+    """Returns the leader. Raises ApiError (503) during an election."""
     return Call(get_request("/v2/members/leader"), json_reader(_member), final=True)
 
 
 def add_member(peer_urls: Sequence[str]) -> Call[Member]:
-    """Make room for a member with these peer URLs, to be started then.
+    """Adds a member with these peer URLs, which can then be started.
 
-    Raises ApiError: 400 for a URL, 409 for one that is taken, 500 where the cluster would be at
-    risk; OutcomeUnknown.
+    Raises OutcomeUnknown, and ApiError: 400 for an invalid URL, 409 for a URL that is in use, and
+    500 if the change would put the quorum at risk.
     """
     request = json_request("POST", "/v2/members", {"peerURLs": checked_list(peer_urls, least=1)})
     return Call(request, json_reader(_member), final=True)
 
 
 def update_member(id: str, peer_urls: Sequence[str]) -> Call[None]:
-    """Give a member other peer URLs. Raises ApiError (404, 409, 500), OutcomeUnknown."""
+    """Changes a member's peer URLs. Raises ApiError (404, 409, 500) and OutcomeUnknown."""
     request = json_request("PUT", _path(id), {"peerURLs": checked_list(peer_urls, least=1)})
     return Call(request, raise_for_status, final=True)
 
 
 def remove_member(id: str) -> Call[None]:
-    """Take a member out for good. Raises ApiError: 404, 410 if it was removed before, 500 where
-    the cluster would lose its quorum; OutcomeUnknown."""
+    """Removes a member permanently.
+
+    Raises OutcomeUnknown, and ApiError: 404 for an unknown member, 410 for one that was already
+    removed, and 500 if the cluster would lose its quorum.
+    """
     return Call(Request("DELETE", _path(id)), raise_for_status, final=True)
 
 
 def health(endpoint: str | None = None) -> Call[Health]:
-    """Whether the member at `endpoint` (or one) can have something agreed upon.
+    """Returns whether the member at `endpoint`, or any member, can commit proposals.
 
-    Raises ClusterUnavailable if it does not answer.
+    Raises ClusterUnavailable if the member does not respond.
     """
     return Call(get_request("/health"), _health, endpoint, final=True)
 
 
 def version(endpoint: str | None = None) -> Call[Version]:
-    """The versions of the member at `endpoint` (or of one) and of its cluster."""
+    """Returns the server and cluster versions of the member at `endpoint`, or of any member."""
     read = json_reader(lambda body: Version(body["etcdserver"], body["etcdcluster"]))
     return Call(get_request("/version"), read, endpoint)
 
 
 def store_stats(endpoint: str | None = None) -> Call[dict[str, int]]:
-    """What the member has counted, by etcd's names: getsSuccess, setsFail, watchers ..."""
+    """Returns a member's store counters under etcd's names, such as getsSuccess and watchers."""
     read = json_reader(lambda body: {str(name): int(count) for name, count in body.items()})
     return Call(get_request("/v2/stats/store"), read, endpoint)
 
 
 def self_stats(endpoint: str | None = None) -> Call[dict[str, Any]]:
-    """The member's name, id, state and leader, as in etcd's JSON."""
+    """Returns a member's name, ID, state and leader, in the form of etcd's JSON."""
     return Call(get_request("/v2/stats/self"), json_reader(dict), endpoint)
 
 
 def leader_stats(endpoint: str | None = None) -> Call[dict[str, Any]]:
-    """The leader's view of its followers, as in etcd's JSON.
+    """Returns the leader's statistics about its followers, in the form of etcd's JSON.
 
-    Raises ApiError (403) if the member does not lead.
+    Raises ApiError (403) if the member is not the leader.
     """
     return Call(get_request("/v2/stats/leader"), json_reader(dict), endpoint)
 
 
+def client_urls(members: Sequence[Member]) -> list[str]:
+    """Returns the client URLs of these members, without duplicates."""
+    return list(dict.fromkeys(url for member in members for url in member.client_urls))
+
+
 def json_reader(read: Callable[[Any], T]) -> Callable[[Response], T]:
-    """A reader of JSON answers that raises refusals, and InvalidAnswer for another shape."""
+    """Returns a function that applies `read` to a response's JSON, as `Response.read` does."""
     return lambda response: response.read(read)
 
 
 def _member(raw: Any) -> Member:
-    peer_urls, client_urls = (tuple(raw[name] or ()) for name in ("peerURLs", "clientURLs"))
+    peer_urls = tuple(raw["peerURLs"] or ())
+    client_urls = tuple(raw["clientURLs"] or ())
     return Member(raw["id"], raw["name"], peer_urls, client_urls)
 
 
 def _health(response: Response) -> Health:
     return response.read(
         lambda body: Health(str(body["health"]).lower() == "true", str(body.get("reason", ""))),
-        refusals=response.status != 503,
+        refusals=response.status != 503,  # an unhealthy member reports its state with 503
     )
 
 
@@ -101,7 +110,12 @@ def _path(id: str) -> str:
 
 
 def checked_list(texts: Sequence[str], least: int = 0) -> list[str]:
-    """Raises ValueError for a text, which is a sequence too, and for fewer than `least`."""
+    """Returns `texts` as a list. Raises ValueError for a string or fewer than `least` items."""
     if isinstance(texts, str) or len(texts) < least:
         raise ValueError(f"a list is needed, not {texts!r}")
     return list(texts)
+
+
+# Earlier releases used these names, and programs may still import them.
+parsed = json_reader
+listed = checked_list

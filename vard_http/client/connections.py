@@ -1,7 +1,7 @@
-"""HTTP/1.1 over asyncio: connections that are kept, and answers that are read piece by piece.
+"""This module is a small HTTP/1.1 client on asyncio, with a connection pool and streamed bodies.
 
-The standard library has no HTTP client for asyncio, and aiohttp takes longer to import than most
-runs of `vardctl` do.
+It exists because the standard library has no HTTP client for asyncio, and importing aiohttp takes
+longer than most runs of `vardctl` do.
 """
 
 from __future__ import annotations
@@ -19,104 +19,106 @@ from http import HTTPStatus
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
+from vard_http.client.compat import renamed_keywords
 from vard_http.client.exchange import Attempt, Failure, Listen, Open, Operation, Outcome, Step
 from vard_http.client.model import Response
+from vard_http.client.sockets import KEEPALIVE
 
 T = TypeVar("T")
 
 _READ_BYTES = 1 << 16
 _MAX_HEADER_BYTES = 1 << 18
 _STATUSES_WITHOUT_BODY = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
-_TRUNCATED_RESPONSE = "the connection ended within the answer"
+_TRUNCATED_RESPONSE = "the connection ended within the response"
 _CONNECTION_ERRORS = (OSError, EOFError, ValueError, asyncio.LimitOverrunError)
-
-# Lets the kernel find out within some 25 s that the host of a long poll is gone.
-_KEEPALIVE_OPTIONS = (
-    (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 10),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 5),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3),
-)
 
 
 class _Connection(asyncio.StreamReader):
+    """A _Connection is a stream reader that notices data arriving while it is in the pool."""
+
     endpoint: str
     writer: asyncio.StreamWriter
-    kept = False
-    """Whether it has had an answer before."""
-    heard = False
-    """Whether something has come since then."""
+    reused = False
+    """Is true once a complete response has been read from the connection."""
+    received = False
+    """Is true if data or EOF has arrived since that response."""
 
     def feed_data(self, data: Any) -> None:
-        self.heard = True
+        self.received = True
         super().feed_data(data)
 
     def feed_eof(self) -> None:
-        self.heard = True
+        self.received = True
         super().feed_eof()
 
     def is_idle(self) -> bool:
-        """Whether it can take a request: an idle connection has nothing to tell but its end."""
-        return not (self.heard or self.at_eof() or self.writer.is_closing())
+        """Returns whether it can take a request. Anything sent unrequested means it is closing."""
+        return not (self.received or self.at_eof() or self.writer.is_closing())
 
-    def cut(self) -> None:
-        """Close it without sending what has not been sent."""
+    def abort(self) -> None:
+        """Closes the connection and discards unsent data."""
         self.writer.transport.abort()
 
 
 class IncomingResponse:
-    """An answer whose head has come."""
+    """An IncomingResponse has its status and headers, and reads its body on demand."""
 
     def __init__(
         self, connections: Connections, connection: _Connection, method: str, head: bytes
     ) -> None:
-        """Raises ValueError for what is not HTTP."""
-        first, *fields = head.decode("latin-1").rstrip("\r\n").split("\r\n")
-        version, status, *_ = first.split(" ", 2)
-        pairs = (field.partition(":") for field in fields)
+        """Parses the status line and headers in `head`. Raises ValueError if it is not HTTP."""
+        status_line, *header_lines = head.decode("latin-1").rstrip("\r\n").split("\r\n")
+        version, status, *_ = status_line.split(" ", 2)
         self.status = int(status)
-        self.headers = {name.lower(): value.strip() for name, _, value in pairs}
+        fields = (line.partition(":") for line in header_lines)
+        self.headers = {name.lower(): value.strip() for name, _, value in fields}
         self._pieces: list[bytes] = []
         self._connections = connections
         self._connection = connection
-        self._chunked = "chunked" in self.headers.get("transfer-encoding", "").lower()
-        self._trailing = False
+
+        has_body = method != "HEAD" and self.status not in _STATUSES_WITHOUT_BODY
         length = float(self.headers.get("content-length", math.inf))
-        bodiless = method == "HEAD" or self.status in _STATUSES_WITHOUT_BODY
-        self._left = 0 if bodiless or self._chunked else length
-        self._chunked &= not bodiless
+        self._chunked = has_body and "chunked" in self.headers.get("transfer-encoding", "").lower()
+        self._in_trailers = False
+        self._remaining = length if has_body and not self._chunked else 0
+        """The unread bytes of the body or current chunk; infinite if the body ends at EOF."""
         closes = "close" in self.headers.get("connection", "").lower() or version != "HTTP/1.1"
-        self._kept = not closes and self._left != math.inf
+        self._reusable = not closes and self._remaining != math.inf
 
     def response(self) -> Response:
-        """The answer with what has come since the last call."""
-        pieces, self._pieces = self._pieces, []
-        return Response(self.status, self.headers, b"".join(pieces))
+        """Returns a Response whose body is what has been read since the last call."""
+        body = b"".join(self._pieces)
+        self._pieces = []
+        return Response(self.status, self.headers, body)
 
     async def _read(self) -> bytes:
-        """The next piece of the body, empty at its end. Who is cancelled here can go on reading.
+        """Returns the next piece of the body, or b"" at its end.
 
-        Raises OSError, EOFError, ValueError.
+        Reading can continue after a cancellation. Raises OSError, EOFError and ValueError.
         """
-        while self._chunked and not self._left:
+        # Between two chunks: read lines up to the next chunk size, or to the end of the trailers.
+        while self._chunked and not self._remaining:
             line = (await self._connection.readuntil(b"\r\n")).strip()
-            if line and not self._trailing:
-                self._left = int(line.partition(b";")[0], 16)
-                self._trailing = not self._left
-            elif self._trailing and not line:
+            if line and not self._in_trailers:
+                self._remaining = int(line.partition(b";")[0], 16)  # extensions follow the ";"
+                self._in_trailers = not self._remaining  # the last chunk has the size 0
+            elif self._in_trailers and not line:
                 self._chunked = False
-        piece = (
-            await self._connection.read(int(min(self._left, _READ_BYTES))) if self._left else b""
-        )
-        self._left -= len(piece)
-        if not piece and 0 < self._left < math.inf:
-            raise EOFError(_TRUNCATED_RESPONSE)
+        piece = b""
+        if self._remaining:
+            piece = await self._connection.read(int(min(self._remaining, _READ_BYTES)))
+        self._remaining -= len(piece)
         if not piece:
-            self._connections.give_back(self._connection, kept=self._kept)
+            if 0 < self._remaining < math.inf:
+                raise EOFError(_TRUNCATED_RESPONSE)
+            self._connections.release(self._connection, reusable=self._reusable)
         return piece
 
     async def read_for(self, seconds: float, *, some: bool = False) -> Response | Failure | None:
-        """The rest, None if its end does not come in time, or, with `some`, once there is more."""
+        """Reads the rest of the body and returns the response, or None after `seconds`.
+
+        With `some` it also returns None as soon as a piece has arrived.
+        """
         try:
             async with asyncio.timeout(seconds):
                 while piece := await self._read():
@@ -134,13 +136,13 @@ class IncomingResponse:
         return self.response()
 
     def close(self) -> None:
-        """Give up the rest."""
-        self._connection.cut()
+        """Abandons the rest of the body by closing the connection."""
+        self._connection.abort()
 
 
 @dataclass(eq=False, repr=False)
 class Connections:
-    """Kept connections by endpoint, as a client's options say. They belong to the running loop."""
+    """Connections is a client's connection pool. Its sockets belong to the running event loop."""
 
     context: ssl.SSLContext | None
     authorization: str | None
@@ -150,78 +152,85 @@ class Connections:
     unix_socket: str | None
 
     def __post_init__(self) -> None:
-        self._answering: dict[str, bool] = {}
+        self._reachable: dict[str, bool] = {}
         self._idle: dict[str, list[_Connection]] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
 
-    def patience(self, attempt: Attempt) -> float:
+    def timeout_for(self, attempt: Attempt) -> float:
+        """Returns the attempt's own timeout in seconds, or else the client's."""
         return self.timeout if attempt.timeout is None else attempt.timeout
 
     async def send(self, attempt: Attempt) -> IncomingResponse | Failure:
-        """The answer once its head is there."""
-        connection, sent = None, False
+        """Sends the request and returns the response as soon as its headers have arrived."""
+        connection = None
+        sent = False
         message = _encode_request(attempt, self.authorization)
         try:
-            async with asyncio.timeout(self.patience(attempt)):
+            async with asyncio.timeout(self.timeout_for(attempt)):
                 connection = await self._acquire(attempt.endpoint)
                 transport = connection.writer.transport
                 transport.write(message)
-                # What the kernel did not take in whole the server cannot act on. TLS has buffers of
-                # its own, so there it stays unknown.
+                # The server cannot act on a request that the kernel has not accepted completely.
+                # TLS has its own buffers, so there the request must count as sent.
                 tls = attempt.endpoint.startswith("https:")
                 sent = tls or not transport.get_write_buffer_size()
                 await connection.writer.drain()
                 sent = True
-                answer = await self._read_head(connection, attempt.request.method)
+                response = await self._read_head(connection, attempt.request.method)
             self._record_reachability(attempt.endpoint, True)
-            return answer
+            return response
         except BaseException as error:
             if connection is not None:
-                connection.cut()
+                connection.abort()
             if not isinstance(error, _CONNECTION_ERRORS):
                 raise
-            was_kept = connection is not None and connection.kept
-            if was_kept and attempt.request.repeatable and not isinstance(error, TimeoutError):
-                return await self.send(attempt)  # the server had just closed it
+            was_reused = connection is not None and connection.reused
+            if was_reused and attempt.request.repeatable and not isinstance(error, TimeoutError):
+                # The server had probably just closed the idle connection, so try another one.
+                return await self.send(attempt)
             self._record_reachability(attempt.endpoint, False)
             return Failure(_describe_error(error), sent)
 
-    def give_back(self, connection: _Connection, *, kept: bool) -> None:
-        """Keep a connection whose answer was read to its end, unless the server closes it."""
-        connection.heard, connection.kept = False, True
-        if kept and connection.is_idle():
+    def release(self, connection: _Connection, *, reusable: bool) -> None:
+        """Puts a connection back into the pool after a complete response, or closes it."""
+        connection.received = False
+        connection.reused = True
+        if reusable and connection.is_idle():
             self._idle.setdefault(connection.endpoint, []).append(connection)
         else:
-            connection.cut()
+            connection.abort()
 
     async def close(self) -> None:
-        """Close the connections that are idle."""
-        for connection in [each for kept in self._idle.values() for each in kept]:
+        """Closes the idle connections."""
+        for connection in [each for pool in self._idle.values() for each in pool]:
             connection.writer.close()
             with contextlib.suppress(OSError):
                 await connection.writer.wait_closed()
         self._idle.clear()
 
-    def _record_reachability(self, endpoint: str, answers: bool) -> None:
-        before = self._answering.get(endpoint, False)
-        self._answering[endpoint] = answers
-        if self.on_connection is not None and answers != before:
-            self.on_connection(endpoint, answers)
+    def _record_reachability(self, endpoint: str, reachable: bool) -> None:
+        was_reachable = self._reachable.get(endpoint, False)
+        self._reachable[endpoint] = reachable
+        if self.on_connection is not None and reachable != was_reachable:
+            self.on_connection(endpoint, reachable)
 
     async def _acquire(self, endpoint: str) -> _Connection:
-        """A connection that was open a moment ago, or a new one. Raises OSError."""
+        """Returns an idle connection that is still open, or a new one. Raises OSError."""
         loop = asyncio.get_running_loop()
-        if self._loop is not loop:  # those of another loop, or of the process that forked us
-            self._loop, self._idle = loop, {}
+        if self._loop is not loop:
+            # The pooled connections belong to another loop, or to the parent of a fork.
+            self._loop = loop
+            self._idle = {}
         # Let the loop read what has arrived, so that no write goes out on a connection that the
-        # server has closed: it would be lost, and its outcome unknown.
-        await asyncio.sleep(0)  # polls
-        await asyncio.sleep(0)  # calls those that have something to read
-        kept = self._idle.get(endpoint, [])
-        while kept:
-            if (connection := kept.pop()).is_idle():
+        # server has closed: the write would be lost, and its outcome unknown.
+        await asyncio.sleep(0)  # the loop polls the sockets
+        await asyncio.sleep(0)  # the loop runs the read callbacks
+        pool = self._idle.get(endpoint, [])
+        while pool:
+            connection = pool.pop()
+            if connection.is_idle():
                 return connection
-            connection.cut()
+            connection.abort()
         async with asyncio.timeout(self.connect_timeout):
             return await self._connect(endpoint, loop)
 
@@ -231,12 +240,13 @@ class Connections:
         tls = (self.context or ssl.create_default_context()) if parts.scheme == "https" else None
         reader = _Connection(limit=_MAX_HEADER_BYTES, loop=loop)
         protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
-        host, port = parts.hostname, parts.port or (80 if tls is None else 443)
-        if path := self.unix_socket:
-            transport, _ = await loop.create_unix_connection(lambda: protocol, path)
+        host = parts.hostname
+        port = parts.port or (80 if tls is None else 443)
+        if self.unix_socket:
+            transport, _ = await loop.create_unix_connection(lambda: protocol, self.unix_socket)
         else:
             transport, _ = await loop.create_connection(lambda: protocol, host, port, ssl=tls)
-            for option in _KEEPALIVE_OPTIONS:
+            for option in KEEPALIVE:
                 transport.get_extra_info("socket").setsockopt(*option)
         transport.set_write_buffer_limits(0)  # so that `drain` waits for the last byte
         reader.endpoint = endpoint
@@ -244,22 +254,30 @@ class Connections:
         return reader
 
     async def _read_head(self, connection: _Connection, method: str) -> IncomingResponse:
+        """Reads the status line and headers, skipping informational (1xx) responses."""
         while True:
             head = await connection.readuntil(b"\r\n\r\n")
-            answer = IncomingResponse(self, connection, method, head)
-            if answer.status >= HTTPStatus.OK:
-                return answer
+            response = IncomingResponse(self, connection, method, head)
+            if response.status >= HTTPStatus.OK:
+                return response
+
+    patience = timeout_for  # the name in earlier releases
+
+    def give_back(self, connection: _Connection, *, kept: bool) -> None:
+        """Calls `release`, which had this name in earlier releases."""
+        self.release(connection, reusable=kept)
 
 
 class Executor:
-    """Carries out the steps of one operation, or of one after the other."""
+    """An Executor performs the I/O for the steps of one operation at a time (see exchange.py)."""
 
     def __init__(self, connections: Connections) -> None:
         self._connections = connections
-        self._open: IncomingResponse | None = None
-        self._some = False
+        self._long_poll: IncomingResponse | None = None
+        self._streamed = False
 
     async def perform(self, step: Step) -> Outcome:
+        """Sends a request, waits on the open long poll, or sleeps, and returns the outcome."""
         if isinstance(step, Attempt):
             return await self._attempt(step)
         if isinstance(step, Listen):
@@ -268,49 +286,52 @@ class Executor:
         return None
 
     def close(self) -> None:
-        """Give up the long poll that is open, if there is one."""
-        if self._open is not None:
-            self._open.close()
-            self._open = None
+        """Abandons the open long poll, if there is one."""
+        if self._long_poll is not None:
+            self._long_poll.close()
+            self._long_poll = None
 
     async def _attempt(self, attempt: Attempt) -> Response | Failure | Open:
-        answer = await self._connections.send(attempt)
-        if isinstance(answer, Failure):
-            return answer
+        incoming = await self._connections.send(attempt)
+        if isinstance(incoming, Failure):
+            return incoming
         hold = attempt.request.hold
-        if hold is not None and answer.status == HTTPStatus.OK:
-            self.close()
-            self._open, self._some = answer, attempt.request.streamed
+        if hold is not None and incoming.status == HTTPStatus.OK:
+            self.close()  # this long poll replaces the previous one
+            self._long_poll = incoming
+            self._streamed = attempt.request.streamed
             return await self._listen(hold)
-        outcome = await answer.read_for(self._connections.patience(attempt))
+        outcome = await incoming.read_for(self._connections.timeout_for(attempt))
         if outcome is None:
-            answer.close()
+            incoming.close()
             return Failure("timed out", sent=True)
         return outcome
 
     async def _listen(self, seconds: float) -> Response | Failure | Open:
-        if self._open is None:
+        if self._long_poll is None:
             return Failure("nothing is open", sent=True)
-        outcome = await self._open.read_for(seconds, some=self._some)
+        outcome = await self._long_poll.read_for(seconds, some=self._streamed)
         if outcome is None:
-            return Open(self._open.response())
-        self._open = None
+            return Open(self._long_poll.response())
+        self._long_poll = None
         return outcome
 
 
-async def run(operation: Operation[T], line: Executor, step: Step | None = None) -> T:
-    """Drive an operation to its end, from `step` on if it has begun.
+async def run_operation(operation: Operation[T], executor: Executor, step: Step | None = None) -> T:
+    """Drives an operation to its end and returns its result. `step` resumes one that has started.
 
-    What interrupts a step is raised in the operation. If it has more to do then, such as to leave a
-    queue, that is done even if the task is cancelled once more.
+    An exception that interrupts a step is raised inside the operation. If the operation then has
+    cleanup to do, such as leaving a lock's queue, that finishes despite a second cancellation.
     """
     try:
-        step = next(operation) if step is None else step
+        if step is None:
+            step = next(operation)
         while True:
             try:
-                outcome = await line.perform(step)
+                outcome = await executor.perform(step)
             except BaseException as error:
-                return await asyncio.shield(run(operation, line, operation.throw(error)))
+                cleanup_step = operation.throw(error)
+                return await asyncio.shield(run_operation(operation, executor, cleanup_step))
             step = operation.send(outcome)
     except StopIteration as end:
         result: T = end.value
@@ -318,13 +339,13 @@ async def run(operation: Operation[T], line: Executor, step: Step | None = None)
 
 
 def _encode_request(attempt: Attempt, authorization: str | None) -> bytes:
-    """The request as it is sent. Raises ValueError for a line break where none belongs."""
+    """Returns the request's bytes. Raises ValueError for a line break in its target or headers."""
     request = attempt.request
-    sender = authorization if request.token is None else request.token
+    credentials = authorization if request.token is None else request.token
     headers = {
         "Host": urlsplit(attempt.endpoint).netloc,
         "Content-Type": request.content_type,
-        "Authorization": sender if attempt.trusted else None,
+        "Authorization": credentials if attempt.trusted else None,
     }
     lines = [f"{request.method} {request.target} HTTP/1.1"]
     lines += [f"{name}: {value}" for name, value in headers.items() if value]
@@ -336,15 +357,22 @@ def _encode_request(attempt: Attempt, authorization: str | None) -> bytes:
 
 
 def _describe_error(error: Exception) -> str:
-    """What the system says: asyncio puts addresses around it, or in its place."""
+    """Returns the operating system's message, which asyncio replaces or wraps with addresses."""
     if isinstance(error, TimeoutError):
         return "timed out"
     if isinstance(error, ConnectionResetError):
         return os.strerror(errno.ECONNRESET)
     if isinstance(error, asyncio.IncompleteReadError):
-        return _TRUNCATED_RESPONSE if error.partial else "the connection ended before the answer"
+        return _TRUNCATED_RESPONSE if error.partial else "the connection ended before the response"
     if isinstance(error, OSError):
+        # The errno of TLS and DNS errors is not a system error number.
         if error.errno and not isinstance(error, ssl.SSLError | socket.gaierror):
             return os.strerror(error.errno)
         return error.strerror or str(error) or type(error).__name__
     return str(error) or type(error).__name__
+
+
+# Earlier releases used these names, and programs may still import them.
+Answer = IncomingResponse
+Line = Executor
+run = renamed_keywords(line="executor")(run_operation)

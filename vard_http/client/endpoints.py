@@ -1,4 +1,4 @@
-"""The addresses of the members, and which of them is asked first."""
+"""This module tracks the client URLs of the members and the order in which to try them."""
 
 from collections.abc import Sequence
 from urllib.parse import urlsplit
@@ -7,9 +7,9 @@ DEFAULT_ENDPOINTS = ("http://127.0.0.1:2379",)
 
 
 class Endpoints:
-    """Client URLs of members. The one that answered last is asked first.
+    """Endpoints holds the client URLs of members. The one that responded last is tried first.
 
-    Raises ValueError for what is no `http(s)://host[:port]`.
+    It raises ValueError for a URL that is not `http(s)://host[:port]`.
     """
 
     def __init__(self, urls: str | Sequence[str]) -> None:
@@ -17,24 +17,25 @@ class Endpoints:
         self.replace(urls)
 
     def order(self) -> tuple[str, ...]:
-        """All of them, in the order in which to ask. Any thread may call it."""
-        urls, preferred = self.urls, self._preferred
+        """Returns all URLs in the order in which to try them. Any thread may call this."""
+        urls = self.urls  # read once, because another thread may replace it
+        preferred = self._preferred
         start = urls.index(preferred) if preferred in urls else 0
         return urls[start:] + urls[:start]
 
     def prefer(self, url: str) -> None:
-        """Ask `url` first from now on, if it is one of them."""
+        """Tries `url` first from now on, if it is one of the endpoints."""
         if url in self.urls:
             self._preferred = url
 
     def avoid(self, url: str) -> None:
-        """Ask the one behind `url` first, if `url` is the first."""
+        """Moves `url` to the end of the order if it is currently first."""
         first, *others = self.order()
         if url == first and others:
             self._preferred = others[0]
 
     def replace(self, urls: str | Sequence[str]) -> None:
-        """Put others in their place; the preferred one stays if it is among them."""
+        """Replaces the URLs. The preferred one stays first if it is among the new ones."""
         listed = urls.split(",") if isinstance(urls, str) else urls
         if not listed:
             raise ValueError("at least one endpoint is needed")
@@ -43,12 +44,16 @@ class Endpoints:
 
 
 def normalize_endpoint(url: str) -> str:
-    """`url` as it is compared: no slash at the end. Raises ValueError unless http(s)://host:port."""
+    """Returns `url` without a trailing slash. Raises ValueError unless it is http(s)://host:port."""
     text = url.strip().rstrip("/")
     parts = urlsplit(text)
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise ValueError(f"an endpoint is http://host:port or https://host:port, not {url!r}")
     if parts.path or parts.query or parts.fragment or "@" in parts.netloc:
         raise ValueError(f"an endpoint has no path, query or user: {url!r}")
-    _ = parts.port  # raises ValueError for a port that is none
+    _ = parts.port  # raises ValueError for an invalid port
     return text
+
+
+# Earlier releases used these names, and programs may still import them.
+checked = normalize_endpoint

@@ -1,6 +1,6 @@
-"""What can go wrong, as exceptions: the server's refusals, and the cluster that cannot be reached.
+"""This module defines the client's exceptions, for server errors and for an unreachable cluster.
 
-Codes and messages are etcd's (docs/etcd-v2-contract.md, 7).
+The codes and messages are etcd's (v2 contract 7).
 """
 
 from __future__ import annotations
@@ -9,18 +9,18 @@ from collections.abc import Iterable, Mapping
 
 
 class ClientError(Exception):
-    """The base of all errors of this client."""
+    """All errors of this client derive from ClientError."""
 
 
 BY_CODE: dict[int, type[EtcdError]] = {}
-"""The exceptions for etcd's codes, as far as they have a class of their own."""
+"""Maps etcd's error codes to the subclasses of EtcdError, which register themselves here."""
 
 
 class EtcdError(ClientError):
-    """A refusal of /v2/keys: the server answered, and says why not.
+    """The server rejected a request to /v2/keys.
 
-    `code`, `message` and `cause` are the server's; `index` is the etcd index at which it refused,
-    0 where the request did not come as far as the store.
+    `code`, `message` and `cause` come from the server. `index` is the etcd index at the time of the
+    error, or 0 if the request did not reach the store.
     """
 
     def __init_subclass__(cls, codes: Iterable[int]) -> None:
@@ -34,7 +34,7 @@ class EtcdError(ClientError):
         self.index = index
 
     def __str__(self) -> str:
-        """As etcdctl prints it: `100: Key not found (/a) [7]`."""
+        """Formats the error as etcdctl does: `100: Key not found (/a) [7]`."""
         return f"{self.code}: {self.message} ({self.cause}) [{self.index}]"
 
 
@@ -43,19 +43,19 @@ class KeyNotFound(EtcdError, codes=[100]):
 
 
 class CompareFailed(EtcdError, codes=[101]):
-    """101: `prev_value` or `prev_index` did not match; `cause` tells both sides."""
+    """101: `prev_value` or `prev_index` did not match; `cause` shows both sides."""
 
 
 class NotFile(EtcdError, codes=[102]):
-    """102: the operation is for files, the key is a directory."""
+    """102: the operation needs a file, but the key is a directory."""
 
 
 class NotDirectory(EtcdError, codes=[104]):
-    """104: a file stands where the path needs a directory."""
+    """104: a component of the path is a file instead of a directory."""
 
 
 class NodeExists(EtcdError, codes=[105]):
-    """105: `prev_exist=False`, but the key exists."""
+    """105: the key exists although `prev_exist=False` was given."""
 
 
 class RootReadOnly(EtcdError, codes=[107]):
@@ -67,7 +67,7 @@ class DirectoryNotEmpty(EtcdError, codes=[108]):
 
 
 class Unauthorized(EtcdError, codes=[110]):
-    """110: the user, or guest, may not do this."""
+    """110: the user, or guest, lacks the permission."""
 
 
 class InvalidRequest(EtcdError, codes=range(200, 300)):
@@ -75,22 +75,27 @@ class InvalidRequest(EtcdError, codes=range(200, 300)):
 
 
 class RaftInternal(EtcdError, codes=[300, 301]):
-    """300: the server could not have it agreed upon.
+    """300: the server rejected the request before proposing it, as under overload or with a full
+    disk.
 
-    Raised for what was refused before anything was proposed (too many requests, a full disk).
-    Where a write may have happened `OutcomeUnknown` is raised.
+    If a write may have been applied, `OutcomeUnknown` is raised instead.
     """
 
 
 class EventIndexCleared(EtcdError, codes=[401]):
-    """401: the history no longer holds the events from the index asked for on."""
+    """401: the event history no longer reaches back to the requested index."""
+
+
+def etcd_error(code: int, message: str, cause: str, index: int) -> EtcdError:
+    """Returns the exception for an error code: its subclass if it has one, else an EtcdError."""
+    return BY_CODE.get(code, EtcdError)(code, message, cause, index)
 
 
 class ApiError(ClientError):
-    """A refusal of the endpoints beside /v2/keys (members, auth, stats): `status` and `message`.
+    """The server rejected a request for members, auth or stats, with `status` and `message`.
 
-    A `status` of 500 after a change leaves open whether it happened: etcd answers alike when it
-    refuses a change of members and when it waited in vain for the cluster to agree.
+    After a change, status 500 leaves the outcome open: etcd responds the same way when it rejects a
+    membership change and when it times out waiting for the change to commit.
     """
 
     def __init__(self, status: int, message: str) -> None:
@@ -103,9 +108,9 @@ class ApiError(ClientError):
 
 
 class ClusterUnavailable(ClientError):
-    """No endpoint gave an answer. `errors` has one reason an endpoint, in the order of trying."""
+    """No endpoint responded. `errors` maps each endpoint to its reason, in the order tried."""
 
-    _summary = "no endpoint answered"
+    _summary = "no endpoint responded"
 
     def __init__(self, errors: Mapping[str, str]) -> None:
         super().__init__(dict(errors))
@@ -117,17 +122,18 @@ class ClusterUnavailable(ClientError):
 
 
 class OutcomeUnknown(ClusterUnavailable):
-    """A write was sent, and no answer tells whether it happened; it may still happen later.
+    """A write was sent, but no response shows whether it was applied. It may still be applied
+    later.
 
-    It was not repeated. The last of `errors` is the endpoint that it was sent to.
+    The write was not retried. The last entry of `errors` is the endpoint that it was sent to.
     """
 
     _summary = "the write may or may not have happened"
 
 
 class InvalidAnswer(ClientError):
-    """The server's answer is not one of etcd's v2 API; carries its beginning."""
+    """The response does not have the form of etcd's v2 API. The message quotes its beginning."""
 
 
 class NotHeld(ClientError):
-    """The lock is not held, or nobody was elected, so there is no fencing index."""
+    """This client does not hold the lock or lead the election, so it has no fencing index."""

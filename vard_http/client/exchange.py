@@ -1,8 +1,8 @@
-"""One call, from its first attempt to its result: who is asked next, and what is not repeated.
+"""This module decides which endpoint a call tries next, and when a retry would be unsafe.
 
-An operation is a generator. It yields steps (`Attempt`, `Listen`, `Pause`) and is sent the outcome
-of each; what it returns is the operation's result. It does no I/O, so both clients drive the same
-operations, and tests feed them outcomes by hand.
+It does no I/O. An operation is a generator that yields steps (`Attempt`, `Listen`, `Pause`), is
+sent the outcome of each, and returns its result. The `Executor` in connections.py performs the
+steps for both the blocking and the async client, and tests supply outcomes directly.
 """
 
 from collections.abc import Generator
@@ -12,6 +12,7 @@ from http import HTTPStatus
 from typing import TypeAlias, TypeVar
 from urllib.parse import urljoin, urlsplit
 
+from vard_http.client.compat import renamed_keywords
 from vard_http.client.endpoints import Endpoints, normalize_endpoint
 from vard_http.client.errors import ClusterUnavailable, EtcdError, OutcomeUnknown
 from vard_http.client.model import Response, error_from_response
@@ -22,8 +23,11 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """Send `request` to `endpoint`; the head of the answer may take `timeout` seconds (None: the
-    client's). `trusted` says that it may see the user's name and password."""
+    """An Attempt is the step that sends `request` to `endpoint`.
+
+    `timeout` limits the wait for the response headers, in seconds; None means the client's timeout.
+    Credentials are sent only if the endpoint is `trusted`.
+    """
 
     endpoint: str
     request: Request
@@ -33,17 +37,17 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """Wait that many seconds."""
+    """A Pause is the step that sleeps."""
 
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """An attempt without a complete answer.
+    """A Failure is the outcome of an attempt that got no complete response.
 
-    `sent` is False only where the server surely has not seen the whole request: no connection,
-    or one that broke before the last byte was handed over.
+    `sent` is False only if the server cannot have seen the whole request: there was no connection,
+    or it broke before the last byte was written.
     """
 
     reason: str
@@ -52,10 +56,10 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class Open:
-    """A long poll (a request with `hold`) whose answer has begun and has not ended yet.
+    """Open is the outcome of a long poll (a request with `hold`) whose response has not ended yet.
 
-    The body of `head` is what has come since it was last told. The driver keeps one such answer for
-    an operation, until it ends, a `Listen` finds it broken, or another long poll takes its place.
+    The body of `head` is what has arrived since the previous outcome. The executor keeps one such
+    response open until it ends, a `Listen` finds it broken, or another long poll replaces it.
     """
 
     head: Response
@@ -63,33 +67,37 @@ class Open:
 
 @dataclass(frozen=True, slots=True)
 class Listen:
-    """Wait up to that many seconds for the end of the long poll that is open."""
+    """A Listen is the step that waits up to `seconds` for the open long poll to end."""
 
     seconds: float
 
 
 Step: TypeAlias = Attempt | Listen | Pause
 Outcome: TypeAlias = Response | Failure | Open | None
-"""What came of a step; None of a Pause."""
+"""An Outcome is the result of a step. That of a Pause is None."""
 
 Operation: TypeAlias = Generator[Step, Outcome, T]
 
 
 class Decision(Enum):
+    """A Decision says how a call continues after an attempt."""
+
     DONE = auto()
-    """The answer is final, be it a refusal."""
+    """The response is final, even if it is an error."""
     FOLLOW = auto()
-    """Nothing was done; the same request belongs elsewhere."""
+    """The server did nothing and redirected the request."""
     NEXT = auto()
-    """Ask another endpoint."""
+    """The request can safely be sent to another endpoint."""
     UNKNOWN = auto()
-    """It may have happened, or happen yet, and must not be sent again."""
+    """The request may have been applied, or may be yet, and must not be sent again."""
 
 
-# Redirects in one attempt: a path to be cleaned, another member, and some patience.
 _MAX_REDIRECTS = 5
+"""This allows one redirect to a cleaned path, one to another member, and a margin."""
 
-# With these causes of error 300 the server refuses before it proposes anything.
+_REDIRECT_STATUSES = (301, 302, 307, 308)
+
+# With these causes of error 300, the server has rejected the request before proposing anything.
 _REJECTED_BEFORE_PROPOSAL = (
     "etcdserver: too many requests",
     "etcdserver: too many watchers",
@@ -98,37 +106,34 @@ _REJECTED_BEFORE_PROPOSAL = (
 
 
 def decide(outcome: Response | Failure, *, repeatable: bool, final: bool = False) -> Decision:
-    """What follows from an outcome.
+    """Returns how a call continues after `outcome`.
 
-    "Request timed out" (300) is no refusal: the proposal is on its way and may be committed
-    later (contract, 11). An answer of a proxy (502 to 504) tells as little.
+    "Request timed out" (error 300) is not a rejection: the proposal is in flight and may still
+    commit (v2 contract 11). A proxy's 502, 503 or 504 leaves the outcome just as open.
     """
     if isinstance(outcome, Failure):
         return Decision.NEXT if repeatable or not outcome.sent else Decision.UNKNOWN
-    if outcome.status in (301, 302, 307, 308) and "location" in outcome.headers:
+    if outcome.status in _REDIRECT_STATUSES and "location" in outcome.headers:
         return Decision.FOLLOW
-    if outcome.status < 500 or final:
+    if outcome.status < HTTPStatus.INTERNAL_SERVER_ERROR or final:
         return Decision.DONE
-    if (
-        isinstance(error := error_from_response(outcome), EtcdError)
-        and error.cause in _REJECTED_BEFORE_PROPOSAL
-    ):
+    error = error_from_response(outcome)
+    if isinstance(error, EtcdError) and error.cause in _REJECTED_BEFORE_PROPOSAL:
         return Decision.DONE
     return Decision.NEXT if repeatable else Decision.UNKNOWN
 
 
 def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) -> Operation[T]:
-    """Ask one endpoint after the other, each once, until one decides. Returns what `call` reads.
+    """Tries each endpoint once, until one gives a final response. Returns the call's result.
 
-    Raises what `call.read` raises; ClusterUnavailable if no endpoint was of use; OutcomeUnknown.
+    Raises the errors of `call.read`, OutcomeUnknown, and ClusterUnavailable if all endpoints fail.
     """
     errors: dict[str, str] = {}
     timeout = call.timeout if timeout is None else timeout
     order = endpoints.order() if call.endpoint is None else (normalize_endpoint(call.endpoint),)
     for endpoint in order:
-        outcome = yield from send_with_redirects(
-            Attempt(endpoint, call.request, timeout), endpoints
-        )
+        attempt = Attempt(endpoint, call.request, timeout)
+        outcome = yield from send_with_redirects(attempt, endpoints)
         assert not isinstance(outcome, Open)
         decision = decide(outcome, repeatable=call.request.repeatable, final=call.final)
         if decision is Decision.DONE:
@@ -136,9 +141,10 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
             if call.endpoint is None:
                 endpoints.prefer(endpoint)
             return call.read(outcome)
-        errors[endpoint] = (
-            outcome.reason if isinstance(outcome, Failure) else str(error_from_response(outcome))
-        )
+        if isinstance(outcome, Failure):
+            errors[endpoint] = outcome.reason
+        else:
+            errors[endpoint] = str(error_from_response(outcome))
         endpoints.avoid(endpoint)
         if decision is Decision.UNKNOWN:
             raise OutcomeUnknown(errors)
@@ -148,7 +154,7 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
 def send_with_redirects(
     attempt: Attempt, endpoints: Endpoints
 ) -> Operation[Response | Failure | Open]:
-    """The outcome of an attempt and of the redirects that it leads to."""
+    """Makes an attempt, follows its redirects, and returns the last outcome."""
     for _ in range(_MAX_REDIRECTS):
         outcome = yield attempt
         assert outcome is not None
@@ -160,17 +166,19 @@ def send_with_redirects(
 
 
 class BodyReader:
-    """What `endpoint` answers to a request, piece by piece; after its end another is asked first.
+    """A BodyReader yields one endpoint's response body in pieces.
 
-    `patience` is for how many seconds nothing may come. Raises ApiError if the endpoint refuses;
-    ClusterUnavailable if it does not answer, or not to the end.
+    `timeout` limits the wait for each piece, in seconds. After the body ends, the client prefers
+    another endpoint. Raises ApiError if the request is rejected, and ClusterUnavailable if the
+    response is missing or incomplete.
     """
 
+    @renamed_keywords(patience="timeout")
     def __init__(
-        self, endpoints: Endpoints, endpoint: str, request: Request, patience: float
+        self, endpoints: Endpoints, endpoint: str, request: Request, timeout: float
     ) -> None:
         self._endpoints = endpoints
-        self._attempt = Attempt(endpoint, replace(request, hold=patience, streamed=True))
+        self._attempt = Attempt(endpoint, replace(request, hold=timeout, streamed=True))
         self._outcome: Outcome = None
 
     def start(self) -> Operation[None]:
@@ -178,7 +186,9 @@ class BodyReader:
 
     def next(self) -> Operation[bytes]:
         assert self._attempt.request.hold is not None
-        outcome = self._outcome or (yield Listen(self._attempt.request.hold))
+        outcome = self._outcome  # the first piece arrives together with the headers
+        if outcome is None:
+            outcome = yield Listen(self._attempt.request.hold)
         self._outcome = None
         if isinstance(outcome, Open) and outcome.head.body:
             return outcome.head.body
@@ -193,8 +203,14 @@ class BodyReader:
 
 
 def _redirected(attempt: Attempt, location: str, endpoints: Endpoints) -> Attempt:
+    """Returns the attempt for a redirect. Credentials go only to configured endpoints."""
     parts = urlsplit(urljoin(attempt.endpoint + attempt.request.target, location))
     origin = f"{parts.scheme}://{parts.netloc}"
     target = parts._replace(scheme="", netloc="", fragment="").geturl() or "/"
     request = replace(attempt.request, target=target)
     return replace(attempt, endpoint=origin, request=request, trusted=origin in endpoints.urls)
+
+
+# Earlier releases used these names, and programs may still import them.
+ask = send_with_redirects
+Reading = BodyReader

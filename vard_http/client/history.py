@@ -1,4 +1,7 @@
-"""What was done to a key of vard_http, by whom, and what it was before; etcd keeps none of that."""
+"""This module builds the calls for key history: when a key changed, to what, and by which user.
+
+Key history is an extension of vard_http. etcd does not have it.
+"""
 
 from base64 import b64decode, b64encode
 from typing import Any, NamedTuple
@@ -7,10 +10,10 @@ from vard_http.client.requests import Call, json_request, raw
 
 
 class Change(NamedTuple):
-    """What a key was from `revision` on (of v2: its index), and who made it so; None: no such key.
+    """A Change gives a key's value from `revision` on (in v2, an index); None means no such key.
 
-    `at` is in seconds since 1970; 0 if only the value is known. `by` is USER@ADDRESS or an address,
-    empty if the cluster itself did it, as when a TTL ends.
+    `at` is in seconds since 1970, or 0 if only the value is known. `by` is USER@ADDRESS or an
+    address, and is empty if the cluster itself made the change, as when a TTL expires.
     """
 
     revision: int
@@ -21,7 +24,7 @@ class Change(NamedTuple):
 
 
 def changes(key: str | bytes, *, before: int | None = None, api: int = 2) -> Call[list[Change]]:
-    """The latest changes of a key, some 30, the last first; of those before a revision if given."""
+    """Returns about 30 of a key's latest changes, newest first; `before` limits their revision."""
     more = {} if before is None else {"before": before}
     return _history_call(key, api, _read_changes, whole=True, **more)
 
@@ -29,7 +32,10 @@ def changes(key: str | bytes, *, before: int | None = None, api: int = 2) -> Cal
 def was(
     key: str | bytes, *, revision: int | None = None, at: float = 0, api: int = 2
 ) -> Call[dict[bytes, bytes | None]]:
-    """What has changed since, as it was, of a key and all below it (v3: if it ends with "/")."""
+    """Returns the values at `revision` or time `at` of those keys that have changed since.
+
+    It covers `key` and everything below it; in v3, keys below it only if `key` ends with "/".
+    """
     moment = {"at": int(at * 1000)} if revision is None else {"then": revision}
     return _history_call(key, api, _read_keys, below=api == 2 or raw(key).endswith(b"/"), **moment)
 
@@ -40,16 +46,16 @@ def _history_call(key: str | bytes, api: int, read: Any, **more: object) -> Call
     return Call(request, lambda response: response.read(read)).repeatable()
 
 
-def _read_changes(told: Any) -> list[Change]:
+def _read_changes(document: Any) -> list[Change]:
     return [
-        Change(one["revision"], one["at"] / 1000, one["by"], one["action"], _value(one))
-        for one in told["changes"]
+        Change(entry["revision"], entry["at"] / 1000, entry["by"], entry["action"], _value(entry))
+        for entry in document["changes"]
     ]
 
 
-def _read_keys(told: Any) -> dict[bytes, bytes | None]:
-    return {b64decode(one["key"]): _value(one) for one in told["keys"]}
+def _read_keys(document: Any) -> dict[bytes, bytes | None]:
+    return {b64decode(entry["key"]): _value(entry) for entry in document["keys"]}
 
 
-def _value(one: Any) -> bytes | None:
-    return None if "deleted" in one or one["value"] is None else b64decode(one["value"])
+def _value(entry: Any) -> bytes | None:
+    return None if "deleted" in entry or entry["value"] is None else b64decode(entry["value"])

@@ -1,4 +1,7 @@
-"""What locks, kept keys and mirrors need of an API, as v2 does it; v3 has a `V3KeyApi`."""
+"""This module defines the key operations on which locks, keepalives and mirrors are built.
+
+`KeyApi` implements them with the v2 API, and its subclass `V3KeyApi` with the v3 API.
+"""
 
 import contextlib
 import uuid
@@ -14,27 +17,30 @@ from vard_http.client.watching import BaseWatcher, Resync, Watcher
 
 
 class Lease:
-    """How long a key lives unless it is refreshed, and a number that nobody else has."""
+    """A Lease pairs a key's TTL in seconds with a random ID. In v3 it becomes an etcd lease."""
 
     def __init__(self, ttl: int) -> None:
         if ttl < 1:
             raise ValueError(f"ttl is in whole seconds, 1 or more: {ttl!r}")
         self.ttl = ttl
-        self.id = uuid.uuid4().int >> 66
+        self.id = uuid.uuid4().int >> 66  # 62 bits, which fit v3's positive int64
 
 
 @dataclass
 class KeyApi:
-    """Keys as texts. Each key that is written here has one writer, who may send a write twice."""
+    """A KeyApi reads, writes and watches keys as strings.
+
+    Every key that it writes has a single writer, so repeating a write is safe.
+    """
 
     endpoints: Endpoints
 
     def prefix(self, name: str, kind: str = "") -> str:
-        """How the keys begin of a directory, or of one of the `kind` "_locks" or "_elections"."""
+        """Returns the key prefix of directory `name` below `kind`, such as "/_locks"."""
         return clean_key(f"{kind}/{name}").rstrip("/") + "/"
 
     def read(self, prefix: str, *, deep: bool = False) -> Operation[tuple[list[Node], int]]:
-        """The keys that there are now, and the index of that; `deep`: of directories in it, too."""
+        """Returns the prefix of the keys in `name`, below a `kind` such as "/_locks"."""
         try:
             call = keys.get(prefix, recursive=deep, quorum=True)
             result = yield from exchange(call, self.endpoints)
@@ -43,30 +49,35 @@ class KeyApi:
         return [leaf for node in result.node.nodes for leaf in node.leaves()], result.etcd_index
 
     def write(self, key: str, value: str, lease: Lease) -> Operation[None]:
+        """Sets a key that expires with `lease`."""
         yield from exchange(keys.set(key, value, ttl=lease.ttl).repeatable(), self.endpoints)
 
     def post(self, key: str, text: str, lease: Lease) -> Operation[None]:
-        """Write a place in a queue; one that is there keeps its `created_index`."""
+        """Creates an entry in a lock's queue. An entry that exists keeps its `created_index`."""
         call = keys.set(key, f"{lease.id:x} {text}", ttl=lease.ttl, prev_exist=False)
         with contextlib.suppress(errors.NodeExists):
             yield from exchange(call, self.endpoints)
 
     def posted(self, value: str) -> str:
-        """The text in the value of a place."""
+        """Returns the text that `post` stored in an entry's value."""
         return value.partition(" ")[2]
 
     def refresh(self, key: str, lease: Lease, timeout: float) -> Operation[None]:
-        """Give a key its TTL anew. Raises KeyNotFound if it is gone."""
+        """Resets a key's TTL. Raises KeyNotFound if the key is gone."""
         yield from exchange(keys.refresh(key, ttl=lease.ttl).repeatable(), self.endpoints, timeout)
 
     def remove(self, key: str, lease: Lease) -> Operation[None]:
+        """Deletes a key that was written with `lease`."""
         yield from exchange(keys.delete(key).repeatable(), self.endpoints)
 
     def watch(self, key: str, index: int) -> BaseWatcher[Any]:
-        """What happens after `index` to a key, or below it if it ends with a slash."""
+        """Returns a watcher for changes after `index`; it is recursive if `key` ends in a slash."""
         return Watcher(self.endpoints, key, recursive=key.endswith("/"), after_index=index)
 
     def change(self, watch: BaseWatcher[Any]) -> Operation[Node | None]:
-        """The next key that changes, without a value if it went; None if many may have."""
+        """Returns the next changed key, whose value is None if it was deleted.
+
+        Returns None if many keys may have changed, so that the caller must read them all again.
+        """
         item = yield from watch.next()
         return None if isinstance(item, Resync) or item.node.dir else item.node

@@ -1,40 +1,43 @@
-"""Locks and elections of both APIs: a place in a queue that is kept in the background."""
+"""This module implements locks and elections for both APIs, on the queue of queueing.py."""
 
 from __future__ import annotations
 
 import asyncio
-import os
-import socket
 import threading
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
 from vard_http.client.exchange import Operation
-from vard_http.client.queueing import Leader, LeaderObserver, Queue, QueueEntry, now
-from vard_http.client.sync import (
-    Asynchronous,
-    Blocking,
-    ClientResource,
-    operation_method,
-    stream_method,
+from vard_http.client.methods import operation_method
+from vard_http.client.queueing import (
+    ELECTIONS,
+    LOCKS,
+    Leader,
+    LeaderObserver,
+    Queue,
+    QueueEntry,
+    now,
+    owner,
 )
+from vard_http.client.streams import stream_method
+from vard_http.client.sync import Asynchronous, Blocking, ClientResource
 
 
 class BaseLock(ClientResource):
-    """A lock of the cluster: `with client.lock("name", ttl=10) as lock:`, or `async with`.
+    """Provides a cluster-wide lock: `with client.lock("name", ttl=10) as lock:`, or `async with`.
 
-    While it is held its key is refreshed. `lost` is set when the lock is lost before it was
-    released: its key is gone, or could not be refreshed for `ttl` seconds; `reason` says why.
-    Whoever works under it should look at `lost` or `held`, and give `fencing_index` along with what
-    it changes elsewhere. Threads or tasks that want to exclude each other need a lock each.
+    While the lock is held, its key is refreshed in the background. If the key is deleted or cannot
+    be refreshed for `ttl` seconds, the event `lost` is set and `reason` says why. The holder should
+    check `lost` or `held`, and send `fencing_index` along with its writes to other systems. Threads
+    or tasks that want to exclude each other each need their own lock object.
 
-    `text` is what others see of the holder; the default is host name and process number. With v3
-    it is the lock of `etcdctl lock`, too. With `prefix`, its keys are below `prefix`/`name`.
+    `text` identifies the holder to others; the default is the host name and process ID. With
+    `prefix`, the keys are below `prefix`/`name`. In v3 the lock is compatible with `etcdctl lock`.
     """
 
     _new_event: Callable[[], Any]
-    _kind = "_locks"
+    _kind = LOCKS
 
     def __init__(
         self,
@@ -52,53 +55,53 @@ class BaseLock(ClientResource):
             self._queue = Queue(self._key_api, self._key_api.prefix(name, self._kind))
         else:
             self._queue = Queue(self._key_api, self._key_api.prefix(f"{prefix.rstrip('/')}/{name}"))
-        self._text = text or f"{socket.gethostname()}:{os.getpid()}"
-        self._place = QueueEntry(self._queue, self._text, ttl, self._connections.timeout)
-        self._keeping: asyncio.Task[None] | None = None
+        self._text = text or owner()
+        self._entry = QueueEntry(self._queue, self._text, ttl, self._connections.timeout)
+        self._refresh_task: asyncio.Task[None] | None = None
         self._busy = False
         self.lost = self._new_event()
         self.reason = ""
 
     @property
     def busy(self) -> bool:
-        """Whether the lock is held, or waited for."""
+        """Returns whether this object holds the lock or is waiting for it."""
         return self._busy
 
     @property
     def held(self) -> bool:
-        """Whether the lock is ours, as far as can be known here and now."""
-        return self._place.held and not self.lost.is_set()
+        """Returns whether this object holds the lock, judged without sending a request."""
+        return self._entry.held and not self.lost.is_set()
 
     @property
     def fencing_index(self) -> int:
-        """The index, or revision, at which the lock's key was created. Raises NotHeld.
+        """Returns the index or revision at which the lock's key was created. Raises NotHeld.
 
-        It is higher with every holder, so that one that was suspended can be turned away.
+        It grows with every holder, so other systems can reject a holder that was suspended.
         """
-        return self._place.first.created_index
+        return self._entry.first.created_index
 
     @property
     def key(self) -> str:
-        """The lock's key. Raises NotHeld."""
-        return self._place.first.key
+        """Returns the lock's key. Raises NotHeld."""
+        return self._entry.first.key
 
     @operation_method
     def holder(self) -> Operation[Leader | None]:
-        """Who holds it now, by its `text`; None if nobody does. It need not be acquired."""
+        """Returns the current holder with its `text`, or None. This does not acquire the lock."""
         return LeaderObserver(self._queue).next()
 
     @operation_method
     def acquire(self, timeout: float | None = None) -> Operation[bool]:
-        """Wait for the lock; False if `timeout` seconds were not enough.
+        """Waits for the lock. Returns False if it was not acquired within `timeout` seconds.
 
-        Raises ClusterUnavailable if no member can be asked at the start; EtcdError; RuntimeError
-        if it is held already. Who is interrupted here, or cancelled, gives the place up.
+        If the wait is interrupted or cancelled, the caller leaves the queue. Raises EtcdError,
+        ClusterUnavailable if no member responds at the start, and RuntimeError if `busy` is true.
         """
         return self._acquire(self._text, timeout)
 
     @operation_method
     def release(self) -> Operation[None]:
-        """Give the lock to the next. If no member can be reached it goes with its TTL."""
+        """Releases the lock. If no member is reachable, the lock expires with its TTL."""
         return self._release()
 
     async def _begin(self) -> None:
@@ -110,78 +113,95 @@ class BaseLock(ClientResource):
     def _acquire(self, text: str, timeout: float | None) -> Operation[bool]:
         if self._busy:
             raise RuntimeError("the lock is held, or waited for, already")
-        self._busy, self.lost, self.reason = True, self._new_event(), ""
-        self._place = place = replace(self._place, text=text)
+        self._busy = True
+        self.lost = self._new_event()
+        self.reason = ""
+        entry = replace(self._entry, text=text)  # a new entry, with a new key
+        self._entry = entry
+        deadline = None if timeout is None else now() + timeout
         try:
-            if (yield from place.enter(None if timeout is None else now() + timeout)):
-                self._keeping = asyncio.create_task(self._execute(self._keep(place)))
+            if (yield from entry.enter(deadline)):
+                self._refresh_task = asyncio.create_task(self._execute(self._keep(entry)))
         finally:
-            if self._keeping is None:
+            if self._refresh_task is None:  # it timed out, failed or was interrupted
                 self._busy = False
-                yield from place.leave()
+                yield from entry.leave()
         return self._busy
 
     def _release(self) -> Operation[None]:
-        if self._keeping is not None:
-            self._keeping.cancel()
-            self._keeping, self._busy = None, False
-            yield from self._place.leave()
+        if self._refresh_task is not None:
+            self._refresh_task.cancel()
+            self._refresh_task = None
+            self._busy = False
+            yield from self._entry.leave()
 
-    def _keep(self, place: QueueEntry) -> Operation[None]:
-        """Refresh the lock's key until the lock is lost, and tell that."""
+    def _keep(self, entry: QueueEntry) -> Operation[None]:
+        """Refreshes the lock's key until the lock is lost, then sets `reason` and `lost`."""
         try:
-            self.reason = yield from place.keep()
+            self.reason = yield from entry.keep()
         except Exception as error:
             self.reason = str(error)
         self.lost.set()
 
 
 class BaseElection(BaseLock):
-    """An election: those who `campaign` lead one after the other, each while it holds the lock.
+    """Elects a leader: the clients that `campaign` lead one at a time, while they hold a lock.
 
     `with client.election("name", ttl=10) as election:`, or `async with`, resigns at the end.
     """
 
-    _kind = "_elections"
+    _kind = ELECTIONS
 
     @operation_method
     def campaign(self, value: str, timeout: float | None = None) -> Operation[bool]:
-        """Wait to be elected; observers see `value`. False after `timeout` seconds.
+        """Waits to be elected; observers then see `value`. Returns False after `timeout` seconds.
 
-        Raises as `acquire` does.
+        Raises the same errors as `acquire`.
         """
         return self._acquire(value, timeout)
 
     @operation_method
     def resign(self) -> Operation[None]:
-        """Let the next one lead."""
+        """Gives up the leadership, so that the next candidate is elected."""
         return self._release()
 
     @operation_method
     def leader(self) -> Operation[Leader | None]:
-        """The leader now, None without one. Raises ClusterUnavailable."""
+        """Returns the current leader, or None if there is none. Raises ClusterUnavailable."""
         return LeaderObserver(self._queue).next()
 
     @stream_method
     def observe(self) -> LeaderObserver:
-        """The leader now, and then whenever it changes; None stands for nobody.
+        """Yields the current leader and then each new one, or None while there is no leader.
 
-        One that leads only for a moment may be left out. Raises ClusterUnavailable at first only.
+        A short-lived leader may be skipped. Only the first item can raise ClusterUnavailable.
         """
         return LeaderObserver(self._queue)
 
-    async def _begin(self) -> None: ...
+    async def _begin(self) -> None:
+        """Does nothing: unlike a lock, an election is not entered until `campaign`."""
 
 
 class Lock(Blocking, BaseLock):
+    __doc__ = BaseLock.__doc__
+
     lost: threading.Event
 
 
 class AsyncLock(Asynchronous, BaseLock):
+    """An AsyncLock is a `Lock` for `async with`, whose methods are awaited."""
+
     lost: asyncio.Event
 
 
-class Election(BaseElection, Lock): ...
+class Election(BaseElection, Lock):
+    __doc__ = BaseElection.__doc__
 
 
-class AsyncElection(BaseElection, AsyncLock): ...
+class AsyncElection(BaseElection, AsyncLock):
+    """An AsyncElection is an `Election` for `async with`, whose methods are awaited."""
+
+
+# Earlier releases used these names, and programs may still import them.
+Holding = BaseLock
+Standing = BaseElection

@@ -1,4 +1,4 @@
-"""What the server's answers mean: records that hold what its JSON tells."""
+"""This module defines the client's result types, and parses v2 responses into them."""
 
 from __future__ import annotations
 
@@ -8,45 +8,53 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from vard_http.client.errors import BY_CODE, ApiError, ClientError, EtcdError, InvalidAnswer
+from vard_http.client.errors import ApiError, ClientError, InvalidAnswer, etcd_error
 
 T = TypeVar("T")
+
+_MAX_QUOTED_BYTES = 200
+"""An error message quotes at most this much of an unexpected body."""
 
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """An HTTP answer as it came. Names in `headers` are lower case."""
+    """A Response is a raw HTTP response. The names in `headers` are in lower case."""
 
     status: int
     headers: Mapping[str, str]
     body: bytes
 
     def json(self) -> Any:
-        """The body's JSON value. Raises InvalidAnswer."""
+        """Returns the body parsed as JSON. Raises InvalidAnswer."""
         return self.read(lambda body: body, refusals=False)
 
     def read(self, read: Callable[[Any], T], *, refusals: bool = True) -> T:
-        """What `read` makes of its JSON. Raises refusals, and InvalidAnswer for another shape."""
+        """Applies `read` to the body's JSON. Raises InvalidAnswer if it has an unexpected shape.
+
+        Unless `refusals` is False, an error status first raises EtcdError or ApiError.
+        """
         if refusals:
             raise_for_status(self)
         try:
             return read(json.loads(self.body))
         except (AttributeError, KeyError, TypeError, ValueError, RecursionError):
-            raise InvalidAnswer(f"status {self.status}, {self.body[:200]!r}") from None
+            raise InvalidAnswer(
+                f"status {self.status}, {self.body[:_MAX_QUOTED_BYTES]!r}"
+            ) from None
 
     def number(self, name: str) -> int:
-        """The header field `name` as a number, 0 where it is missing or none."""
+        """Returns the header `name` as an integer, or 0 if it is missing or not a number."""
         text = self.headers.get(name.lower(), "")
         return int(text) if text.isascii() and text.isdigit() else 0
 
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A file or directory of the key space.
+    """A Node is a file or a directory in the v2 tree.
 
-    `value` is None for directories and for what was deleted; `nodes` are the children that the
-    answer shows; `ttl` is what was left, in seconds, when the server answered. The root has the
-    key "/" and indexes of 0.
+    `value` is None for directories and deleted files. `nodes` are the children that the response
+    includes. `ttl` is the number of seconds that remained when the server responded. The root has
+    the key "/" and indexes of 0.
     """
 
     key: str
@@ -59,7 +67,7 @@ class Node:
     expiration: datetime.datetime | None = None
 
     def leaves(self) -> Iterator[Node]:
-        """Every file in this node's tree, as far as the answer shows it, in the answer's order."""
+        """Yields every file of this node's subtree that the response includes, in its order."""
         if not self.dir:
             yield self
         for node in self.nodes:
@@ -68,11 +76,11 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What an operation did, or what a watch saw.
+    """A Result describes what an operation did, or an event of a watch.
 
-    `etcd_index` is the index of a write's own event; for reads, the index up to which the state
-    shown is complete, so that `watch(key, after_index=result.etcd_index)` misses nothing. For
-    events of a watch it is the index when the watch was registered; the event's own index is
+    For a write, `etcd_index` is the index of the write itself. For a read, it is the index that the
+    returned state reflects, so `watch(key, after_index=result.etcd_index)` misses nothing. For an
+    event, it is the index at which the watch was registered; the event's own index is
     `node.modified_index`.
     """
 
@@ -86,7 +94,7 @@ class Result:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member of the cluster; `name` is "" and `client_urls` empty until it has started."""
+    """Describes a cluster member. `name` and `client_urls` are empty until it has started."""
 
     id: str
     name: str
@@ -96,7 +104,7 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """Whether a member can have something agreed upon, and why not, where it says so."""
+    """Health says whether a member can commit proposals, with the member's reason if it cannot."""
 
     healthy: bool
     reason: str = ""
@@ -104,7 +112,7 @@ class Health:
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """The version a member has, and the one its cluster keeps to."""
+    """A Version holds a member's own version and the version of its cluster."""
 
     server: str
     cluster: str
@@ -112,7 +120,7 @@ class Version:
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """A role; patterns that end in `*` match by prefix."""
+    """A Role has key patterns for reading and writing. A pattern that ends in `*` is a prefix."""
 
     name: str
     read: tuple[str, ...] = ()
@@ -121,14 +129,14 @@ class Role:
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """A user and the names of the roles it has."""
+    """A User has a name and the names of its roles."""
 
     name: str
     roles: tuple[str, ...] = ()
 
 
 def read_result(response: Response) -> Result:
-    """The meaning of an answer of /v2/keys. Raises EtcdError, or ApiError where it is not JSON."""
+    """Parses a response from /v2/keys. Raises EtcdError, or ApiError for an error without JSON."""
     return response.read(
         lambda body: Result(
             action=body["action"],
@@ -142,22 +150,24 @@ def read_result(response: Response) -> Result:
 
 
 def raise_for_status(response: Response) -> None:
-    """Raises EtcdError or ApiError if the server refused."""
+    """Raises EtcdError or ApiError if the status is 300 or more."""
     if response.status >= 300:
         raise error_from_response(response)
 
 
 def error_from_response(response: Response) -> ClientError:
-    """The exception for an answer with a status of 300 or more."""
+    """Returns the exception for a response with a status of 300 or more."""
     try:
         body = json.loads(response.body)
         if "errorCode" in body:
-            message, cause = str(body.get("message", "")), str(body.get("cause", ""))
-            code, index = int(body["errorCode"]), int(body.get("index", 0))
-            return BY_CODE.get(code, EtcdError)(code, message, cause, index)
+            message = str(body.get("message", ""))
+            cause = str(body.get("cause", ""))
+            code = int(body["errorCode"])
+            index = int(body.get("index", 0))
+            return etcd_error(code, message, cause, index)
         return ApiError(response.status, str(body["message"]))
     except (ValueError, KeyError, TypeError):
-        text = response.body[:200].decode(errors="replace").strip()
+        text = response.body[:_MAX_QUOTED_BYTES].decode(errors="replace").strip()
         return ApiError(response.status, text or "no reason given")
 
 
@@ -176,8 +186,13 @@ def _node(raw: dict[str, Any]) -> Node:
 
 
 def _parse_time(text: str) -> datetime.datetime | None:
-    """RFC 3339; Go gives up to 9 digits, Python keeps 6. Years Python cannot hold give None."""
+    """Parses RFC 3339, keeping 6 of Go's 9 digits. Returns None for a year that Python lacks."""
     try:
         return datetime.datetime.fromisoformat(text)
     except ValueError:
         return None
+
+
+# Earlier releases used these names, and programs may still import them.
+raise_refusal = raise_for_status
+refusal = error_from_response

@@ -1,15 +1,18 @@
-"""The clients of the v2 API: what both can do, stated once."""
+"""This module assembles `Client` and `AsyncClient`, the clients for the v2 API."""
 
 from __future__ import annotations
 
 from vard_http.client import accounts, cluster, keys
 from vard_http.client.base import AsyncBaseClient, BaseClient, BlockingBaseClient
 from vard_http.client.exchange import Operation
-from vard_http.client.sync import call_method, stream_method
+from vard_http.client.methods import call_method
+from vard_http.client.streams import stream_method
 from vard_http.client.watching import OnGap, Watcher
 
 
 class Operations(BaseClient):
+    """Operations defines the v2 methods once, for both the blocking and the async client."""
+
     get = call_method(keys.get)
     set = call_method(keys.set)
     refresh = call_method(keys.refresh)
@@ -54,14 +57,15 @@ class Operations(BaseClient):
         after_index: int | None = None,
         on_gap: OnGap = "resync",
     ) -> Watcher:
-        """Events of a file or directory (`recursive`: and all below), none lost, none twice.
+        """Yields each event of a file or directory exactly once; `recursive` includes the subtree.
 
-        They begin behind `after_index`, such as the `etcd_index` of a `get`; without it, behind
-        all that is committed at the call, or when an AsyncWatch is first awaited. Where the server
-        no longer has the events, after a long time without a connection, a `Resync` item with the
-        present state stands for them, or with `on_gap="raise"` EventIndexCleared is raised.
+        Events start after `after_index`, such as the `etcd_index` of a `get`. Without it they start
+        after everything committed at the time of the call, or when an AsyncWatch is first awaited.
+        If the server no longer has the next events, as after a long disconnection, a `Resync` item
+        with the current state replaces them; with `on_gap="raise"`, EventIndexCleared is raised
+        instead.
 
-        Raises ClusterUnavailable if nobody answers at the start.
+        Raises ClusterUnavailable if no member responds at the start.
         """
         return Watcher(
             self._endpoints, key, recursive=recursive, after_index=after_index, on_gap=on_gap
@@ -69,12 +73,12 @@ class Operations(BaseClient):
 
     def _client_urls(self) -> Operation[list[str]]:
         members = yield from self._exchange(cluster.members())
-        return [url for member in members for url in member.client_urls]
+        return cluster.client_urls(members)
 
 
 class Client(BlockingBaseClient, Operations):
-    """A client of etcd's v2 API that blocks. Threads may share one."""
+    """A Client is a blocking client for etcd's v2 API. Threads may share one."""
 
 
 class AsyncClient(AsyncBaseClient, Operations):
-    """A client of etcd's v2 API for asyncio. It belongs to one event loop."""
+    """An AsyncClient is an asyncio client for etcd's v2 API. It belongs to one event loop."""

@@ -1,4 +1,4 @@
-"""Requests: what is sent to whichever endpoint is next, and how its answer is to be read."""
+"""This module defines `Request` and `Call`, and encodes paths, queries and request bodies."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Parameters = Mapping[str, object]
 FORM = "application/x-www-form-urlencoded"
 JSON = "application/json"
 
-# All that RFC 3986 lets stand in a path; `+` must not be read as a space by anybody.
+# RFC 3986 allows these unescaped in a path. `+` is escaped so that it cannot be read as a space.
 _PATH_SAFE = "/:@!$&'()*,=~"
 
 _FORM_ESCAPES = str.maketrans({"%": "%25", "&": "%26", "+": "%2B", ";": "%3B", " ": "+"})
@@ -27,13 +27,13 @@ _FORM_ESCAPES = str.maketrans({"%": "%25", "&": "%26", "+": "%2B", ";": "%3B", "
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One HTTP request without its address.
+    """A Request is an HTTP request that is not yet bound to an endpoint.
 
-    `target` is percent-encoded, with the query. `repeatable` says that sending it twice does no
-    harm: reads, and writes that are made so that a second one changes nothing. A request with
-    `hold` is a long poll: once its answer has begun, the end is waited for that many seconds,
-    and it stays open then; of one that is `streamed` each piece is told. A `token` of the v3 API
-    stands in place of name and password; with an empty one nobody is named.
+    `target` is the percent-encoded path and query. `repeatable` means that sending the request
+    twice is harmless, as for reads and idempotent writes. `hold` makes it a long poll: once the
+    headers have arrived, the executor waits that many seconds for the body to end, and otherwise
+    leaves the response open. `streamed` delivers each piece of the body as it arrives. A v3 `token`
+    replaces the client's name and password, and an empty one sends no credentials.
     """
 
     method: str
@@ -48,11 +48,11 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Call(Generic[T]):
-    """A request, and what its answer means.
+    """A Call pairs a request with the function that converts its response into a result.
 
-    `endpoint` is the only one to ask, None for any. `final` says of an answer with status 5xx
-    that it is meant: it is given to `read`, and no other endpoint is asked. `timeout` is in seconds
-    for each endpoint, None for the client's.
+    `endpoint` restricts the call to one endpoint; None allows any. With `final`, a 5xx response is
+    passed to `read` instead of causing a failover. `timeout` is in seconds for each endpoint; None
+    means the client's timeout.
     """
 
     request: Request
@@ -62,15 +62,15 @@ class Call(Generic[T]):
     timeout: float | None = None
 
     def repeatable(self) -> Call[T]:
-        """The same, for a write that may be sent again though it may have happened."""
+        """Returns a copy that may be sent again even if it has already been applied."""
         return replace(self, request=replace(self.request, repeatable=True))
 
     def returning(self, read: Callable[[T], U]) -> Call[U]:
-        """The same, with what `read` makes of its result."""
-        whole = self.read
+        """Returns a copy whose result is converted by `read`."""
+        read_response = self.read
         return Call(
             self.request,
-            lambda response: read(whole(response)),
+            lambda response: read(read_response(response)),
             self.endpoint,
             self.final,
             self.timeout,
@@ -78,7 +78,7 @@ class Call(Generic[T]):
 
 
 def raw(data: Data) -> bytes:
-    """Raises TypeError for what is neither text nor bytes."""
+    """Returns `data` as bytes. Raises TypeError if it is neither str nor bytes."""
     if isinstance(data, str):
         return data.encode(errors="surrogateescape")
     if isinstance(data, bytes):
@@ -87,10 +87,9 @@ def raw(data: Data) -> bytes:
 
 
 def clean_key(key: str) -> str:
-    """The key as the server tells it: `a//b/` is `/a/b`.
+    """Normalizes a key as the server does: `a//b/` becomes `/a/b`.
 
-    Raises ValueError for `.` and `..`, which the server takes for steps in a path and not for
-    names.
+    Raises ValueError for `.` and `..`, which the server would resolve instead of treating as names.
     """
     names = [name for name in key.split("/") if name]
     if "." in names or ".." in names:
@@ -99,38 +98,42 @@ def clean_key(key: str) -> str:
 
 
 def key_path(key: str) -> str:
-    """The percent-encoded path of a key: `a b` is `/v2/keys/a%20b`. Raises ValueError.
+    """Returns a key's percent-encoded path: `a b` becomes `/v2/keys/a%20b`. Raises ValueError.
 
-    Bytes that are not UTF-8 stand in it as Python has them in arguments and file names
-    (`surrogateescape`).
+    Bytes that are not UTF-8 are given as surrogates, as in Python's file names (`surrogateescape`).
     """
     # The root keeps its slash: guest's `/*` lets it read `/v2/keys/`, but not `/v2/keys`.
     return "/v2/keys" + quote(clean_key(key), safe=_PATH_SAFE, errors="surrogateescape")
 
 
+def encode(parameters: Parameters) -> str:
+    """Returns the parameters that are not None as a query string."""
+    return urlencode(_format_parameters(parameters), errors="surrogateescape")
+
+
 def with_query(path: str, query: Parameters) -> str:
-    """`path` with those parameters that are not None; booleans as etcd spells them."""
-    text = urlencode(_given(query), errors="surrogateescape")
+    """Appends the parameters that are not None to `path`. Booleans become `true` and `false`."""
+    text = encode(query)
     return f"{path}?{text}" if text else path
 
 
 def get_request(path: str, query: Parameters | None = None) -> Request:
-    """A read."""
+    """Returns a repeatable GET request."""
     return Request("GET", with_query(path, query or {}), repeatable=True)
 
 
 def form_request(method: str, path: str, parameters: Parameters) -> Request:
-    """A write with its parameters in a form, which is no longer than needed.
+    """Returns a request with a form-encoded body.
 
-    Forms may have 10 MiB; so only what would be misread is written as an escape.
+    The server limits forms to 10 MiB, so only the characters that it would misread are escaped.
     """
-    given = _given(parameters)
+    given = _format_parameters(parameters)
     form = "&".join(f"{name}={value.translate(_FORM_ESCAPES)}" for name, value in given)
     return Request(method, path, form.encode(errors="surrogateescape"), FORM)
 
 
 def json_request(method: str, path: str, value: Any, token: str | None = None) -> Request:
-    """A write with a JSON body."""
+    """Returns a request with a JSON body."""
     return Request(method, path, json.dumps(value).encode(), JSON, token=token)
 
 
@@ -144,9 +147,10 @@ def request(
     endpoint: str | None = None,
     timeout: float | None = None,
 ) -> Call[Response]:
-    """Any request, for what has no method. Answers of any status are returned.
+    """Sends an arbitrary request and returns the response, whatever its status.
 
-    Raises OutcomeUnknown, ClusterUnavailable; ValueError for a form and JSON at once.
+    Raises OutcomeUnknown and ClusterUnavailable, and ValueError if both `form` and `json` are
+    given.
     """
     if form is not None and json is not None:
         raise ValueError("a request has a form or JSON, not both")
@@ -154,16 +158,16 @@ def request(
         raise ValueError(f"the path must begin with a slash: {path!r}")
     method = method.upper()
     target = with_query(quote(path, safe=_PATH_SAFE + "%"), query or {})
-    made = Request(method, target)
+    built = Request(method, target)
     if form is not None:
-        made = form_request(method, target, form)
+        built = form_request(method, target, form)
     elif json is not None:
-        made = json_request(method, target, json)
-    made = replace(made, repeatable=method in ("GET", "HEAD", "OPTIONS"))
-    return Call(made, lambda response: response, endpoint, final=True, timeout=timeout)
+        built = json_request(method, target, json)
+    built = replace(built, repeatable=method in ("GET", "HEAD", "OPTIONS"))
+    return Call(built, lambda response: response, endpoint, final=True, timeout=timeout)
 
 
-def _given(parameters: Parameters) -> list[tuple[str, str]]:
+def _format_parameters(parameters: Parameters) -> list[tuple[str, str]]:
     return [
         (name, str(value).lower() if isinstance(value, bool) else str(value))
         for name, value in parameters.items()

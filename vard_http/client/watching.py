@@ -1,21 +1,21 @@
-"""A watch: which request is next, and what an answer says about events that may be missing.
+"""This module implements v2 watches that neither lose nor repeat events across reconnects.
 
-It asks with `wait=true&waitIndex=N`, one event a request, because the server then looks through its
-history from N on: whatever happened since the last answer is found there, at any member, as all
-members number events alike. A stream would be cheaper, but etcd's streams stop after an event from
-history, drop events when they are slow, and tell of some deletions twice (contract, 10).
+A watch long-polls with `wait=true&waitIndex=N`, one event per request. The server searches its
+history from N on, so every event since the last response is found, on any member, because all
+members number events alike. `stream=true` would be cheaper, but etcd's streams stop after an event
+from history, drop events for slow readers, and report some deletions twice (v2 contract 10).
 
-`after` is the index up to which every event is known to be told. It moves
-- to the index of an event that is told;
-- to X-Etcd-Index, when an answer ended as it should and held no event: the server had looked
-  through its history up to there;
-- not when an answer is cut off: an event may have been in the part that is missing.
+`after` is the index up to which all events have been delivered. It advances
+- to the index of each delivered event;
+- to X-Etcd-Index when a complete response holds no event, since the server has searched that far;
+- not at all when a response is truncated, since the missing part may have held an event.
 
-A poll may be open for days. Every ten seconds the member is asked whether it has a leader; one that
-does not answer, or is cut off from the others, would be silent for ever.
+A poll can stay open for days. Every ten seconds the watcher checks that its member has a leader,
+because an unresponsive or partitioned member would otherwise stay silent forever.
 """
 
 from dataclasses import dataclass, replace
+from http import HTTPStatus
 from typing import Generic, Literal, TypeAlias, TypeVar
 
 from vard_http.client import errors
@@ -25,6 +25,7 @@ from vard_http.client.exchange import (
     Listen,
     Open,
     Operation,
+    Outcome,
     Pause,
     exchange,
     send_with_redirects,
@@ -35,19 +36,24 @@ from vard_http.client.requests import Call, Request, clean_key, get_request, key
 T = TypeVar("T")
 
 LEADER_CHECK_INTERVAL_SECONDS = 10.0
-_LEAST_PAUSE, _MOST_PAUSE = 0.05, 1.0
+_MIN_BACKOFF_SECONDS = 0.05
+_MAX_BACKOFF_SECONDS = 1.0
 
-# "The event in requested index is outdated and cleared", "watcher is cleared due to etcd recovery".
-_CLEARED = (401, 400)
-_SET_BACK = "the cluster's indexes have gone back"
+_WATCHER_CLEARED = 400
+"""etcd's error code for "watcher is cleared due to etcd recovery"."""
+_EVENT_INDEX_CLEARED = 401
+"""etcd's error code for "The event in requested index is outdated and cleared"."""
+
+_INDEX_WENT_BACK = "the cluster's indexes have gone back"
+_OTHER_CLUSTER = "a different cluster responded"
 
 
 @dataclass(frozen=True, slots=True)
 class Resync:
-    """A gap: events with indexes from `lost_from` to `etcd_index` may be missing.
+    """A Resync reports that the events with indexes from `lost_from` to `etcd_index` may be lost.
 
-    `node` is the watched key as it was at `etcd_index`, with its tree if the watch is recursive,
-    None if it did not exist. The events after `etcd_index` follow, without a further gap.
+    `node` is the watched key as it was at `etcd_index`, with its subtree if the watch is recursive,
+    or None if the key did not exist. The events after `etcd_index` follow without a further gap.
     """
 
     node: Node | None
@@ -58,68 +64,76 @@ class Resync:
 Item: TypeAlias = Result | Resync
 OnGap: TypeAlias = Literal["resync", "raise"]
 _State: TypeAlias = tuple[Node | None, int, str | None]
-"""The watched key, at which index, and of which cluster."""
+"""Holds the watched node, the index at which it was read, and the cluster's ID."""
 
 
 class BaseWatcher(Generic[T]):
-    """Listens to one member after the other. `start` first, then `next` again and again."""
+    """A BaseWatcher long-polls one member and fails over to the next; v2 and v3 both extend it.
+
+    Call `start` once, then `next` repeatedly.
+    """
 
     def __init__(self, endpoints: Endpoints, after: int) -> None:
         self.after = after
-        """Every event up to this index has been told; -1 until it is known where they begin."""
+        """All events up to this index have been delivered; -1 until the start index is known."""
         self._endpoints = endpoints
         self._endpoint = ""
         self._open: Open | None = None
-        self._fruitless = 0
-        self._quiet = 0.0
+        self._failovers = 0
+        """Counts the members that were tried since one last worked."""
+        self._silent_seconds = 0.0
 
     def poll(self, seconds: float) -> Operation[T | None]:
-        """Listen for that long, or until it is clear that another member has to be asked."""
+        """Waits up to `seconds` for an item. Returns None earlier if the member has failed."""
         raise NotImplementedError
 
     def next(self) -> Operation[T]:
-        """The next event or gap. Raises refusals, but never for want of an answer."""
+        """Returns the next event or gap. Raises the server's errors, but outlasts any outage."""
         while True:
             item = yield from self.poll(LEADER_CHECK_INTERVAL_SECONDS)
             if item is not None:
                 return item
 
     def _listen(self, request: Request, seconds: float) -> Operation[Response | Open | None]:
-        """What comes of the open answer, or else of `request`; None if the member has failed."""
-        attempt = Attempt(self._asked(), replace(request, repeatable=True, hold=seconds))
-        came = (
-            (yield Listen(seconds))
-            if self._open
-            else (yield from send_with_redirects(attempt, self._endpoints))
-        )
-        if isinstance(came, Open):
-            self._open, self._quiet = came, 0.0 if came.head.body else self._quiet + seconds
-            return came
-        self._open, self._quiet = None, 0.0
-        if isinstance(came, Response) and came.status < 500:
-            return came
-        yield from self._move_on()
+        """Waits on the open long poll, or else sends `request`. Returns None after a failover."""
+        endpoint = self._current_endpoint()
+        outcome: Outcome
+        if self._open:
+            outcome = yield Listen(seconds)
+        else:
+            attempt = Attempt(endpoint, replace(request, repeatable=True, hold=seconds))
+            outcome = yield from send_with_redirects(attempt, self._endpoints)
+        if isinstance(outcome, Open):
+            self._open = outcome
+            self._silent_seconds = 0.0 if outcome.head.body else self._silent_seconds + seconds
+            return outcome
+        self._open = None
+        self._silent_seconds = 0.0
+        if isinstance(outcome, Response) and outcome.status < HTTPStatus.INTERNAL_SERVER_ERROR:
+            return outcome
+        yield from self._fail_over()
         return None
 
-    def _asked(self) -> str:
-        """The member that is listened to: the one that answered last, to begin with."""
+    def _current_endpoint(self) -> str:
+        """Returns the member being watched, which at first is the one that responded last."""
         if self._endpoint not in self._endpoints.urls:
             self._endpoint = self._endpoints.order()[0]
         return self._endpoint
 
-    def _move_on(self) -> Operation[None]:
-        """Go to the next member; when all have been asked in vain, wait a little."""
+    def _fail_over(self) -> Operation[None]:
+        """Switches to the next member. Backs off exponentially after each round of all members."""
         self._open = None
         urls = self._endpoints.urls
-        self._endpoint = urls[(urls.index(self._asked()) + 1) % len(urls)]
-        self._fruitless += 1
-        rounds, rest = divmod(self._fruitless, len(urls))
-        if rest == 0:
-            yield Pause(min(_LEAST_PAUSE * 2 ** min(rounds - 1, 10), _MOST_PAUSE))
+        self._endpoint = urls[(urls.index(self._current_endpoint()) + 1) % len(urls)]
+        self._failovers += 1
+        rounds, position = divmod(self._failovers, len(urls))
+        if position == 0:
+            doublings = min(rounds - 1, 10)  # bounded, so that the power cannot overflow a float
+            yield Pause(min(_MIN_BACKOFF_SECONDS * 2**doublings, _MAX_BACKOFF_SECONDS))
 
 
 class Watcher(BaseWatcher[Item]):
-    """The state of one watch."""
+    """A Watcher holds the state of one v2 watch."""
 
     def __init__(
         self,
@@ -140,112 +154,125 @@ class Watcher(BaseWatcher[Item]):
         self._recursive = recursive
         self._on_gap = on_gap
         self._cluster: str | None = None
-        self._seems_behind = True
+        self._may_be_behind = True
+        """Is true until the current poll's member or cluster is known to have reached `after`."""
 
     def start(self) -> Operation[None]:
         if self.after < 0:
-            _, self.after, self._cluster = yield from self._read()
+            _, self.after, self._cluster = yield from self._read_state()
 
     def poll(self, seconds: float) -> Operation[Item | None]:
-        self._seems_behind |= self._open is None
+        if self._open is None:
+            self._may_be_behind = True
         query = {"wait": True, "waitIndex": self.after + 1, "recursive": self._recursive or None}
         outcome = yield from self._listen(get_request(self._path, query), seconds)
-        if isinstance(outcome, Open):
-            return (
-                (yield from self._check(outcome))
-                if self._quiet >= LEADER_CHECK_INTERVAL_SECONDS
-                else None
-            )
-        return None if outcome is None else (yield from self._judge(outcome))
+        if isinstance(outcome, Response):
+            return (yield from self._handle_response(outcome))
+        if isinstance(outcome, Open) and self._silent_seconds >= LEADER_CHECK_INTERVAL_SECONDS:
+            return (yield from self._check_member(outcome))
+        return None
 
-    def _judge(self, response: Response) -> Operation[Item | None]:
-        if response.status >= 300:
+    def _handle_response(self, response: Response) -> Operation[Item | None]:
+        """Returns the item in a finished long poll, or None if there is nothing to deliver."""
+        if response.status >= HTTPStatus.MULTIPLE_CHOICES:
             error = error_from_response(response)
-            if isinstance(error, errors.EtcdError) and error.code in _CLEARED:
-                return (yield from self._gap(error.cause))
+            cleared = (_EVENT_INDEX_CLEARED, _WATCHER_CLEARED)
+            if isinstance(error, errors.EtcdError) and error.code in cleared:
+                return (yield from self._handle_gap(error.cause))
             raise error
         if self._is_another_cluster(response):
-            return (yield from self._gap("another cluster answers"))
+            return (yield from self._handle_gap(_OTHER_CLUSTER))
         if not response.body.strip():
+            # Without either header the body ends at EOF, so it may have been truncated.
             if response.headers.keys() & {"transfer-encoding", "content-length"}:
                 self.after = max(self.after, response.number("x-etcd-index"))
-            yield from self._move_on()
+            yield from self._fail_over()
             return None
         event = read_result(response)
-        self._fruitless = 0
+        self._failovers = 0
         if event.node.modified_index <= self.after:
-            return (yield from self._gap(_SET_BACK))
+            return (yield from self._handle_gap(_INDEX_WENT_BACK))
         self.after = event.node.modified_index
-        return event if self._concerns(event) else None
+        return event if self._matches(event) else None
 
-    def _concerns(self, event: Result) -> bool:
-        """Whether a watcher that is there when it happens would be told.
+    def _matches(self, event: Result) -> bool:
+        """Returns whether a watcher that was registered at the time would have received `event`.
 
-        From its history the server also tells of hidden keys, and of the deletion of any directory
-        whose name is the beginning of ours: of `/p` to those who watch `/px` (contract, 10.3).
+        From its history the server also reports hidden keys, and the deletion of any directory
+        whose name is a string prefix of ours: of `/p` to a watcher of `/px` (v2 contract 10.3).
         """
-        within = "/" if self._key == "/" else self._key + "/"
+        prefix = "/" if self._key == "/" else self._key + "/"
         changed = event.node.key
         if changed == self._key:
             return True
-        if changed.startswith(within):
-            return not any(part.startswith("_") for part in changed[len(within) :].split("/"))
-        return within.startswith(changed if changed == "/" else changed + "/")
+        if changed.startswith(prefix):
+            return not any(name.startswith("_") for name in changed[len(prefix) :].split("/"))
+        return prefix.startswith(changed if changed == "/" else changed + "/")
 
-    def _check(self, poll: Open) -> Operation[Item | None]:
-        """Whether it makes sense to go on listening to this member."""
-        self._quiet = 0.0
+    def _check_member(self, poll: Open) -> Operation[Item | None]:
+        """Checks a silent member: reports a gap if the cluster was replaced, or fails over."""
+        self._silent_seconds = 0.0
         if self._is_another_cluster(poll.head):
-            return (yield from self._gap("another cluster answers"))
-        self._seems_behind &= poll.head.number("x-etcd-index") < self.after
-        if self._seems_behind and (yield from self._is_set_back()):
-            return (yield from self._gap(_SET_BACK))
-        leader = Attempt(self._asked(), get_request("/v2/members/leader"))
-        outcome = yield from send_with_redirects(leader, self._endpoints)
-        if isinstance(outcome, Response) and outcome.status < 500:
-            self._fruitless = 0
+            return (yield from self._handle_gap(_OTHER_CLUSTER))
+        if poll.head.number("x-etcd-index") >= self.after:
+            self._may_be_behind = False
+        if self._may_be_behind and (yield from self._index_went_back()):
+            return (yield from self._handle_gap(_INDEX_WENT_BACK))
+        attempt = Attempt(self._current_endpoint(), get_request("/v2/members/leader"))
+        outcome = yield from send_with_redirects(attempt, self._endpoints)
+        if isinstance(outcome, Response) and outcome.status < HTTPStatus.INTERNAL_SERVER_ERROR:
+            self._failovers = 0
         else:
-            yield from self._move_on()
+            yield from self._fail_over()
         return None
 
-    def _is_set_back(self) -> Operation[bool]:
-        """Whether the cluster has lost our index. A member that only lags will come to it."""
+    def _index_went_back(self) -> Operation[bool]:
+        """Returns whether the whole cluster is behind `after`, and not just a lagging member."""
         try:
-            _, index, _ = yield from self._read()
+            _, index, _ = yield from self._read_state()
         except errors.ClusterUnavailable:
             return False
-        self._seems_behind = False
+        self._may_be_behind = False
         return index < self.after
 
-    def _gap(self, cause: str) -> Operation[Item | None]:
-        """Read anew what can no longer be told event by event."""
+    def _handle_gap(self, cause: str) -> Operation[Item | None]:
+        """Reads the current state in place of the lost events, or raises EventIndexCleared."""
         self._open = None
         if self._on_gap == "raise":
-            raise errors.EventIndexCleared(401, "Events are lost", cause, self.after)
+            raise errors.EventIndexCleared(
+                _EVENT_INDEX_CLEARED, "Events are lost", cause, self.after
+            )
         lost_from = self.after + 1
         try:
-            # A quorum read is as new as any event that was told before.
-            node, self.after, self._cluster = yield from self._read()
+            # A quorum read is at least as new as any event that was delivered before.
+            node, self.after, self._cluster = yield from self._read_state()
         except errors.ClusterUnavailable:
-            yield Pause(_MOST_PAUSE)
+            yield Pause(_MAX_BACKOFF_SECONDS)
             return None
-        self._fruitless = 0
+        self._failovers = 0
         return Resync(node, self.after, lost_from)
 
-    def _read(self) -> Operation[_State]:
+    def _read_state(self) -> Operation[_State]:
         query = {"quorum": True, "recursive": self._recursive or None}
-        return exchange(Call(get_request(self._path, query), _state), self._endpoints)
+        return exchange(Call(get_request(self._path, query), _parse_state), self._endpoints)
 
     def _is_another_cluster(self, response: Response) -> bool:
-        """Whether the answer's cluster is not the one of the first answer."""
+        """Returns whether the response comes from a different cluster than the first one did."""
         cluster = response.headers.get("x-etcd-cluster-id")
         self._cluster = self._cluster or cluster
         return cluster is not None and cluster != self._cluster
 
 
-def _state(response: Response) -> _State:
-    index, cluster = response.number("x-etcd-index"), response.headers.get("x-etcd-cluster-id")
+def _parse_state(response: Response) -> _State:
+    index = response.number("x-etcd-index")
+    cluster = response.headers.get("x-etcd-cluster-id")
     try:
         return read_result(response).node, index, cluster
     except (errors.KeyNotFound, errors.NotDirectory):
         return None, index, cluster
+
+
+# Earlier releases used these names, and programs may still import them.
+Listening = BaseWatcher
+Watching = Watcher
+CHECK_SECONDS = LEADER_CHECK_INTERVAL_SECONDS

@@ -1,0 +1,1 @@
+"""These tests cover the Python client for the v3 API, `vard_http.client.v3`."""

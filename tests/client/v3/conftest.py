@@ -1,4 +1,4 @@
-"""Both clients of the v3 API on a store that is empty again afterwards."""
+"""This module overrides the `client` fixture with a v3 client, and deletes all keys afterwards."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from vard_http.client.v3 import Client
 
 
 @pytest.fixture
-def client(server: Server, manner: ClientKind) -> Iterator[Client]:
-    with open_v3_client(manner, server.endpoint.client_url) as client:
+def client(server: Server, client_kind: ClientKind) -> Iterator[Client]:
+    with open_v3_client(client_kind, server.endpoint.client_url) as client:
         yield client
         client.delete("", prefix=True)

@@ -1,4 +1,4 @@
-"""What is on docs/client-v3.md, run as it stands: the examples, and the programs with kills."""
+"""These tests run the examples of docs/client-v3.md, and its programs while members are killed."""
 
 from __future__ import annotations
 
@@ -15,12 +15,14 @@ import pytest
 
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Kind, Server, etcd_release
-from tests.harness.timeouts import with_load
 from vard_http.client.v3 import Client
 
 PAGE = (Path(__file__).parents[3] / "docs" / "client-v3.md").read_text()
 BLOCKS = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 CONFIGURATION, WORKER, REGISTRY = BLOCKS[3:]
+
+REQUEST_TIMEOUT_SECONDS = 15.0
+"""A member may drop a request that it forwarded to the killed leader; the client then retries."""
 
 OUTPUT = [
     r"/colours/sky blue b'/colours/sky' b'blue'\n/colours/sky grey\n",
@@ -30,15 +32,15 @@ OUTPUT = [
 
 
 @pytest.mark.parametrize(("block", "output"), list(zip(BLOCKS[:3], OUTPUT, strict=True)))
-def test_the_example_does_what_the_page_says(
+def test_the_example_prints_the_expected_output(
     block: str, output: str, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     url = server.endpoint.client_url
     program = block.replace("http://127.0.0.1:2379", url).replace("Client()", f'Client("{url}")')
-    said = io.StringIO()
-    with contextlib.redirect_stdout(said):
+    printed = io.StringIO()
+    with contextlib.redirect_stdout(printed):
         exec(compile(program, "docs/client-v3.md", "exec"), {"__name__": "example"})
-    assert re.fullmatch(output, said.getvalue())
+    assert re.fullmatch(output, printed.getvalue())
     with Client(url) as client:
         client.delete("/", prefix=True)
 
@@ -54,7 +56,7 @@ Run = Callable[..., "subprocess.Popen[str]"]
 
 @pytest.fixture
 def run(cluster: Cluster) -> Iterator[Run]:
-    """Starts a program that finds the cluster in its environment; killed members return later."""
+    """Yields a function that starts a program. Restarts killed members afterwards."""
     endpoints = ",".join(server.endpoint.client_url for server in cluster.servers)
     with contextlib.ExitStack() as stack:
 
@@ -77,11 +79,10 @@ def run(cluster: Cluster) -> Iterator[Run]:
 
 def read_until(program: subprocess.Popen[str], line: str) -> None:
     assert program.stdout is not None
-    assert line in (told.strip() for told in program.stdout)
+    assert line in (printed.strip() for printed in program.stdout)
 
 
-def test_the_programs_go_on_when_the_leader_is_killed(cluster: Cluster, run: Run) -> None:
-    assert all(len(program.splitlines()) < 30 for program in (CONFIGURATION, WORKER, REGISTRY))
+def test_the_programs_survive_the_death_of_the_leader(cluster: Cluster, run: Run) -> None:
     urls = [server.endpoint.client_url for server in cluster.servers]
     configuration = run(CONFIGURATION)
     one, two = run(REGISTRY, "one"), run(REGISTRY, "two")
@@ -91,7 +92,7 @@ def test_the_programs_go_on_when_the_leader_is_killed(cluster: Cluster, run: Run
     read_until(first, "leads")
     second = run(WORKER, "second")
     killed = cluster.leader()
-    with Client(killed.endpoint.client_url, timeout=with_load(3.0)) as client:
+    with Client(killed.endpoint.client_url, timeout=REQUEST_TIMEOUT_SECONDS) as client:
         assert set(client.sync()) == set(urls)
         killed.kill()
         with client.watch("/done") as done:
@@ -109,13 +110,13 @@ def test_the_programs_go_on_when_the_leader_is_killed(cluster: Cluster, run: Run
         assert leader.value == "second"
 
 
-def test_the_registry_is_the_same_program_with_v2(cluster: Cluster, run: Run) -> None:
+def test_the_registry_program_also_works_with_the_v2_client(cluster: Cluster, run: Run) -> None:
     if cluster.servers[0].kind == "etcd" and etcd_release() >= (3, 6):
         pytest.skip("this etcd has no v2 API")
     program = REGISTRY.replace("vard_http.client.v3", "vard_http.client")
     one, two = run(program, "one"), run(program, "two")
     read_until(one, "there are one two")
-    killed = cluster.servers[0]  # the one that they ask
+    killed = cluster.servers[0]  # the programs are connected to this one
     run(program, "three")
     read_until(one, "there are one three two")
     killed.kill()

@@ -1,4 +1,4 @@
-"""A kept key whose lease is lost, without a server."""
+"""This test checks, without a server, how `keep` recovers from a lost lease."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from vard_http.client.exchange import Attempt, Listen, Outcome
 from vard_http.client.v3 import Client
 
 
-def test_a_key_that_could_not_be_written_again_is_tried_once_more() -> None:
-    keeping = Client("http://a:1").keep("/k", "v", ttl=9)
+def test_a_failed_rewrite_is_retried_at_the_next_refresh() -> None:
+    keepalive = Client("http://a:1").keep("/k", "v", ttl=9)
     granted: list[int] = []
-    asked: list[str] = []
+    methods: list[str] = []
     puts: list[Outcome] = [
         RESET,
         make_response(200, {"succeeded": True, "header": {"revision": "5"}}),
@@ -24,12 +24,12 @@ def test_a_key_that_could_not_be_written_again_is_tried_once_more() -> None:
 
     def respond(step: Attempt | Listen) -> Outcome:
         assert isinstance(step, Attempt)
-        asked.append(step.request.target.removeprefix("/v3/"))
+        methods.append(step.request.target.removeprefix("/v3/"))
         message = json.loads(step.request.body or b"")
-        if asked[-1] == "lease/grant":
+        if methods[-1] == "lease/grant":
             granted.append(message["ID"])
             return make_response(200, {"ID": str(message["ID"])})
-        if asked[-1] == "kv/txn":
+        if methods[-1] == "kv/txn":
             return puts.pop(0)
         if not puts:
             assert message["ID"] == granted[-1]  # the lease with which the key was written
@@ -37,6 +37,6 @@ def test_a_key_that_could_not_be_written_again_is_tried_once_more() -> None:
         return make_response(200, {"result": {}})
 
     with contextlib.suppress(Enough):
-        drive(keeping._keep(), respond)
+        drive(keepalive._refresh_forever(), respond)
     write = ["lease/grant", "kv/txn"]
-    assert asked == ["lease/keepalive", *write, "lease/keepalive", *write, "lease/keepalive"]
+    assert methods == ["lease/keepalive", *write, "lease/keepalive", *write, "lease/keepalive"]

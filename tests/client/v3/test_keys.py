@@ -1,4 +1,4 @@
-"""Keys and transactions, with both clients, on etcd and on vard_http."""
+"""These tests cover v3 keys, transactions and logins, on etcd and on vard_http."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.harness.timeouts import PATIENCE
 from vard_http.client.v3 import Client, Conflict, KeyValue
 
 
-def test_what_is_put_is_there_until_it_is_deleted(client: Client) -> None:
+def test_put_get_and_delete(client: Client) -> None:
     assert client.get("/a") is None
     revision = client.put("/a", "é")
     found = client.get("/a")
@@ -25,7 +25,7 @@ def test_what_is_put_is_there_until_it_is_deleted(client: Client) -> None:
     assert old.text == "é"
 
 
-def test_a_range_is_read_whole_and_as_at_one_revision(client: Client) -> None:
+def test_a_range_of_several_pages_is_read_at_one_revision(client: Client) -> None:
     names = [f"/r/{number:03}" for number in range(450)]
     for first in range(0, 450, 100):
         with client.txn() as txn:
@@ -41,7 +41,7 @@ def test_a_range_is_read_whole_and_as_at_one_revision(client: Client) -> None:
 
 
 @pytest.mark.parametrize("data", [5, None, {"a": 1}])
-def test_what_is_neither_text_nor_bytes_is_refused(client: Client, data: object) -> None:
+def test_a_value_that_is_neither_str_nor_bytes_is_rejected(client: Client, data: object) -> None:
     with pytest.raises(TypeError, match="text or bytes"):
         client.put("/a", data)  # type: ignore[arg-type]  # the wrong type is the test
 
@@ -55,7 +55,7 @@ def test_a_put_may_depend_on_the_revision(client: Client) -> None:
         client.put("/a", "3", if_revision=first)
 
 
-def test_a_transaction_writes_all_at_once_or_nothing(client: Client) -> None:
+def test_a_transaction_commits_its_writes_at_one_revision(client: Client) -> None:
     client.put("/apples", "3")
     with client.txn() as txn:
         apples = txn.get("/apples")
@@ -92,7 +92,7 @@ def test_a_transaction_that_fails_writes_nothing(
     assert client.get("/apples") is None
 
 
-def test_attempts_go_on_until_nobody_else_was_faster(client: Client) -> None:
+def test_attempts_retries_until_there_is_no_conflict(client: Client) -> None:
     others = ["5", "7"]
     client.put("/n", "1")
     for txn in client.attempts():
@@ -105,23 +105,23 @@ def test_attempts_go_on_until_nobody_else_was_faster(client: Client) -> None:
     assert [kv.text for kv in client.range("/n")] == ["8"]
 
 
-def test_a_lease_takes_its_keys_along(client: Client) -> None:
+def test_revoking_a_lease_deletes_its_keys(client: Client) -> None:
     lease = client.grant(60)
     client.put("/leased", "", lease=lease)
     client.revoke(lease)
     assert client.get("/leased") is None
 
 
-def test_who_logs_in_does_so_again_when_his_token_is_no_longer_taken(server: Server) -> None:
+def test_the_client_logs_in_again_when_its_token_is_stale(server: Server) -> None:
     url = server.endpoint.client_url
-    with Client(url, timeout=PATIENCE) as anybody:
+    with Client(url, timeout=PATIENCE) as anonymous:
         for path, message in (
             ("user/add", {"name": "root", "password": "secret"}),
             ("role/add", {"name": "root"}),
             ("user/grant", {"user": "root", "role": "root"}),
             ("enable", {}),
         ):
-            assert anybody.request("POST", f"/v3/auth/{path}", json=message).status == 200
+            assert anonymous.request("POST", f"/v3/auth/{path}", json=message).status == 200
     with Client(url, username="root", password="secret", timeout=PATIENCE) as root:
         try:
             first = root.put("/a", "1")
@@ -133,5 +133,5 @@ def test_who_logs_in_does_so_again_when_his_token_is_no_longer_taken(server: Ser
         finally:
             root.delete("/a")
             root.request("POST", "/v3/auth/disable", json={})
-    with Client(url, username="root", password="secret") as nobody_asks:
-        assert nobody_asks.get("/a") is None
+    with Client(url, username="root", password="secret") as without_auth:
+        assert without_auth.get("/a") is None

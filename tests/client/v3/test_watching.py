@@ -1,4 +1,4 @@
-"""Which member a watch of v3 listens to, and from which revision on, without a server."""
+"""These tests check, without a server, on which member and at which revision a v3 watch resumes."""
 
 from __future__ import annotations
 
@@ -18,26 +18,26 @@ A, B = "http://a:1", "http://b:1"
 SILENCE = Open(Response(200, {}, b""))
 
 
-def told(**result: object) -> Open:
+def watch_response(**result: object) -> Open:
     return Open(Response(200, {}, json.dumps({"result": result}).encode() + b"\n"))
 
 
 def event(revision: int) -> Open:
     kv = {"key": to_base64(b"k"), "mod_revision": str(revision)}
-    return told(header={"revision": str(revision)}, events=[{"kv": kv}])
+    return watch_response(header={"revision": str(revision)}, events=[{"kv": kv}])
 
 
-def newest(revision: int) -> Response:
+def revision_response(revision: int) -> Response:
     return make_response(200, {"header": {"revision": str(revision)}})
 
 
 def watch() -> Watcher:
-    """A watch that has told all up to revision 10."""
+    """Returns a watcher that has delivered everything up to revision 10."""
     return Watcher(Api(Endpoints([A, B]), None), "k", prefix=False, revision=11)
 
 
 def starts(steps: list[Step]) -> list[int]:
-    """From which revisions on it was asked for events."""
+    """Returns the start revision of each watch request."""
     bodies = [json.loads(each.request.body or b"") for each in steps if isinstance(each, Attempt)]
     return [body["create_request"]["start_revision"] for body in bodies if "create_request" in body]
 
@@ -45,16 +45,16 @@ def starts(steps: list[Step]) -> list[int]:
 @pytest.mark.parametrize(
     ("outcomes", "endpoints", "revisions"),
     [
-        ([told(created=True), event(12)], [A], [11]),
+        ([watch_response(created=True), event(12)], [A], [11]),
         ([REFUSED, event(12)], [A, B], [11, 11]),
-        ([told(created=True), RESET, event(12)], [A, B], [11, 11]),
-        ([told(header={"revision": "40"}), RESET, event(50)], [A, B], [11, 41]),
-        ([SILENCE, newest(12), event(12)], [A, A], [11]),
+        ([watch_response(created=True), RESET, event(12)], [A, B], [11, 11]),
+        ([watch_response(header={"revision": "40"}), RESET, event(50)], [A, B], [11, 41]),
+        ([SILENCE, revision_response(12), event(12)], [A, A], [11]),
         ([SILENCE, REFUSED, event(12)], [A, A, B], [11, 11]),
     ],
-    ids=["told", "refused", "cut", "progress", "silent", "silent and cut off"],
+    ids=["event", "refused", "reset", "progress", "silent", "silent and cut off"],
 )
-def test_where_a_watch_goes_on(
+def test_the_endpoint_and_revision_at_which_a_watch_resumes(
     outcomes: list[Outcome], endpoints: list[str], revisions: list[int]
 ) -> None:
     _, steps = play(watch().next(), *outcomes)
@@ -62,42 +62,49 @@ def test_where_a_watch_goes_on(
     assert starts(steps) == revisions
 
 
-def test_after_an_event_the_next_revision_is_asked_for() -> None:
-    watching = watch()
-    play(watching.next(), event(12))
-    _, steps = play(watching.next(), RESET, event(13))
+def test_a_watch_resumes_after_its_last_event() -> None:
+    watcher = watch()
+    play(watcher.next(), event(12))
+    _, steps = play(watcher.next(), RESET, event(13))
     assert starts(steps) == [13]
 
 
 @pytest.mark.parametrize(
     ("outcomes", "revision"),
-    [([told(canceled=True, compact_revision="20")], 20), ([SILENCE, newest(4)], 5)],
+    [
+        ([watch_response(canceled=True, compact_revision="20")], 20),
+        ([SILENCE, revision_response(4)], 5),
+    ],
     ids=["compacted", "restored from a backup"],
 )
-def test_events_that_are_gone_are_an_error(outcomes: list[Outcome], revision: int) -> None:
+def test_lost_events_raise_compacted(outcomes: list[Outcome], revision: int) -> None:
     with pytest.raises(Compacted) as compacted:
         play(watch().next(), *outcomes)
     assert (compacted.value.wanted, compacted.value.revision) == (11, revision)
 
 
-def test_who_may_not_watch_is_told() -> None:
-    denied = told(canceled=True, cancel_reason="rpc error: permission denied")
+def test_a_denied_watch_raises() -> None:
+    denied = watch_response(canceled=True, cancel_reason="rpc error: permission denied")
     with pytest.raises(Refused, match="permission denied"):
         play(watch().next(), denied)
 
 
-def test_a_revision_counts_as_told_with_its_last_event() -> None:
-    watching = watch()
+def test_a_revision_counts_as_delivered_only_after_its_last_event() -> None:
+    watcher = watch()
     events = [{"kv": {"key": to_base64(key), "mod_revision": "12"}} for key in (b"k", b"l")]
-    play(watching.next(), told(events=events))
-    assert watching.after == 11
-    play(watching.next())
-    assert watching.after == 12
+    play(watcher.next(), watch_response(events=events))
+    assert watcher.after == 11
+    play(watcher.next())
+    assert watcher.after == 12
 
 
-def test_a_watch_goes_on_when_nobody_can_give_it_a_token_for_a_while() -> None:
-    watching = Watcher(Api(Endpoints([A]), ("ann", "pw")), "k", prefix=False, revision=11)
+def test_a_watch_survives_a_failed_login() -> None:
+    watcher = Watcher(Api(Endpoints([A]), ("ann", "pw")), "k", prefix=False, revision=11)
     found, _ = play(
-        watching.next(), REFUSED, make_response(200, {"token": "t"}), newest(12), event(12)
+        watcher.next(),
+        REFUSED,
+        make_response(200, {"token": "t"}),
+        revision_response(12),
+        event(12),
     )
     assert found.kv.revision == 12

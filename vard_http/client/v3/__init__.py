@@ -1,6 +1,7 @@
-"""A client of etcd's v3 API, for vard_http and etcd: `Client` blocks, `AsyncClient` is for asyncio.
+"""This package is a client for etcd's v3 API, as served by vard_http and by etcd.
 
-docs/client.md tells how to use it. It speaks JSON and needs nothing but the standard library.
+`Client` blocks and `AsyncClient` is for asyncio. Both use the JSON gateway, so they need only the
+standard library. docs/client-v3.md is the user guide.
 """
 
 from vard_http.client.v3.clients import AsyncClient as AsyncClient

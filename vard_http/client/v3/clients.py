@@ -1,4 +1,4 @@
-"""The clients of the v3 API and their transactions: what both can do, stated once."""
+"""This module assembles `Client` and `AsyncClient` for the v3 API, and their transactions."""
 
 from __future__ import annotations
 
@@ -9,16 +9,11 @@ from vard_http.client.base import AsyncBaseClient, BaseClient, BlockingBaseClien
 from vard_http.client.errors import KeyNotFound
 from vard_http.client.exchange import Operation
 from vard_http.client.key_api import KeyApi, Lease
+from vard_http.client.methods import call_method, operation_method
 from vard_http.client.model import Node
 from vard_http.client.requests import Call, Data, Request, raw
-from vard_http.client.sync import (
-    Asynchronous,
-    Blocking,
-    ClientResource,
-    call_method,
-    operation_method,
-    stream_method,
-)
+from vard_http.client.streams import stream_method
+from vard_http.client.sync import Asynchronous, Blocking, ClientResource
 from vard_http.client.v3 import keys
 from vard_http.client.v3.keys import Range
 from vard_http.client.v3.messages import Api, KeyValue, Refused, to_base64
@@ -29,9 +24,9 @@ T = TypeVar("T")
 
 
 class V3KeyApi(KeyApi):
-    """What locks, kept keys and mirrors need of an API, as v3 does it.
+    """A V3KeyApi gives locks, keepalives and mirrors their key operations by the v3 API.
 
-    Queues are as etcdctl's `lock` and `elect` have them: a key's last part is its lease.
+    Queues have the layout of `etcdctl lock` and `elect`: each key ends with the ID of its lease.
     """
 
     def __init__(self, api: Api) -> None:
@@ -42,14 +37,14 @@ class V3KeyApi(KeyApi):
         return name.rstrip("/") + "/"
 
     def read(self, prefix: str, *, deep: bool = False) -> Operation[tuple[list[Node], int]]:
-        found = yield from keys.read_range(self._api, prefix, None, 0)
-        return [Node(kv.name, kv.text, created_index=kv.created) for kv in found], found.revision
+        kvs = yield from keys.read_range(self._api, prefix, None, 0)
+        return [Node(kv.name, kv.text, created_index=kv.created) for kv in kvs], kvs.revision
 
     def write(self, key: str, value: str, lease: Lease) -> Operation[None]:
         try:
-            yield from self._api.ask("lease/grant", {"ID": lease.id, "TTL": lease.ttl})
-        except Refused as refusal:
-            if not refusal.lease_exists:
+            yield from self._api.rpc("lease/grant", {"ID": lease.id, "TTL": lease.ttl})
+        except Refused as error:
+            if not error.lease_exists:
                 raise
         yield from self._api.exchange(keys.put(key, value, lease=lease.id).repeatable())
 
@@ -60,8 +55,8 @@ class V3KeyApi(KeyApi):
         return value
 
     def refresh(self, key: str, lease: Lease, timeout: float) -> Operation[None]:
-        answer = yield from self._api.ask("lease/keepalive", {"ID": lease.id}, timeout)
-        alive = int(answer.get("result", {}).get("TTL", 0)) > 0
+        response = yield from self._api.rpc("lease/keepalive", {"ID": lease.id}, timeout)
+        alive = int(response.get("result", {}).get("TTL", 0)) > 0
         if not alive or (yield from self._api.exchange(keys.get(key), timeout)) is None:
             raise KeyNotFound(100, "Key not found", key)
 
@@ -80,72 +75,81 @@ class V3KeyApi(KeyApi):
 
 
 class BaseTxn(ClientResource):
-    """Several keys at once: `with client.txn() as txn:`, or `async with`.
+    """Reads and writes several keys atomically: `with client.txn() as txn:`, or `async with`.
 
-    All reads are of one revision, and see what the transaction has written itself. At the end of
-    the block everything is written together, or nothing: Conflict is raised if somebody has changed
-    a key that was read. An exception in the block writes nothing.
+    All reads see one revision, plus the transaction's own writes. At the end of the block, either
+    all writes are applied or none: Conflict is raised if another client has changed a key that was
+    read. If the block raises an exception, nothing is written.
     """
 
     def __init__(self, client: ClientResource, api: Api, *, again: bool = False) -> None:
         super().__init__(client)
         self._api = api
-        self._again = again
-        self._at = 0
-        self._read: dict[bytes, int] = {}
+        self._will_retry = again
+        self._read_revision = 0
+        self._read_keys: dict[bytes, int] = {}
         self._written: dict[bytes, KeyValue | None] = {}
         self.revision: int | None = None
-        """That of the writes, once they are done."""
+        """The revision of the commit, or None until the transaction has committed."""
 
     @operation_method
     def get(self, key: Data) -> Operation[KeyValue | None]:
-        """A key; None if there is none."""
+        """Returns a key, or None if it does not exist."""
         if raw(key) in self._written:
             return self._written[raw(key)]
-        found = yield from keys.read_range(self._api, key, raw(key) + b"\0", self._at)
-        self._at, kv = found.revision, next(iter(found), None)
-        self._read[raw(key)] = 0 if kv is None else kv.revision
+        end = raw(key) + b"\0"  # the next possible key
+        kvs = yield from keys.read_range(self._api, key, end, self._read_revision)
+        self._read_revision = kvs.revision
+        kv = next(iter(kvs), None)
+        self._read_keys[raw(key)] = 0 if kv is None else kv.revision
         return kv
 
     def put(self, key: Data, value: Data, *, lease: int = 0) -> None:
-        """Write a key at the end."""
+        """Writes a key when the transaction commits."""
         self._written[raw(key)] = KeyValue(raw(key), raw(value), lease, 0, 0)
 
     def delete(self, key: Data) -> None:
-        """Delete a key at the end."""
+        """Deletes a key when the transaction commits."""
         self._written[raw(key)] = None
 
     async def _exit_block(self, failed: bool) -> None:
         if failed:
             return
-        compare = [keys.compare_mod_revision(key, revision) for key, revision in self._read.items()]
-        wanted = [
+        compare = [
+            keys.compare_mod_revision(key, revision) for key, revision in self._read_keys.items()
+        ]
+        operations = [
             keys.put_operation(*kv[:3]) if kv else {"request_delete_range": {"key": to_base64(key)}}
             for key, kv in self._written.items()
         ]
         try:
-            commit = self._api.exchange(keys.commit(compare, wanted))
-            self.revision = await self._execute(commit) if wanted else self._at
+            commit = self._api.exchange(keys.commit(compare, operations))
+            self.revision = await self._execute(commit) if operations else self._read_revision
         except keys.Conflict:
-            if not self._again:
+            if not self._will_retry:
                 raise
 
 
-class Txn(Blocking, BaseTxn): ...
+class Txn(Blocking, BaseTxn):
+    __doc__ = BaseTxn.__doc__
 
 
-class AsyncTxn(Asynchronous, BaseTxn): ...
+class AsyncTxn(Asynchronous, BaseTxn):
+    """An AsyncTxn is a `Txn` for `async with`, whose `get` is awaited."""
 
 
 TxnT = TypeVar("TxnT", Txn, AsyncTxn)
 
 
 class Operations(BaseClient, Generic[TxnT]):
+    """Operations defines the v3 methods once, for both the blocking and the async client."""
+
     _txn: Callable[..., TxnT]
 
     def __init__(self, *endpoints: Any, **options: Any) -> None:
         super().__init__(*endpoints, **options)
-        name, password = options.get("username"), options.get("password")
+        name = options.get("username")
+        password = options.get("password")
         self.api = Api(self._endpoints, None if name is None else (name, password or ""))
         self._key_api = V3KeyApi(self.api)
 
@@ -157,37 +161,39 @@ class Operations(BaseClient, Generic[TxnT]):
 
     @operation_method
     def range(self, first: Data, end: Data | None = None, *, revision: int = 0) -> Operation[Range]:
-        """All keys that begin with `first`, or from `first` to before `end`, in their order.
+        """Returns the sorted keys with the prefix `first`, or those from `first` up to `end`.
 
-        They are as they were at one revision, the newest or the one that is given.
+        `end` is exclusive. All keys are read at one revision: the given one, or else the latest.
         """
         return keys.read_range(self.api, first, end, revision)
 
     @stream_method
     def watch(self, key: Data, *, prefix: bool = False, revision: int = 0) -> Watcher:
-        """Events of a key, or of all that begin with it, none lost, none twice.
+        """Yields each event of a key, or of all keys with that prefix, exactly once.
 
-        `revision` is the first whose events are told; without it they begin behind all that is
-        committed at the call, or when an AsyncWatch is first awaited. Raises Compacted if the
-        cluster no longer has the events that are next.
+        `revision` is the first revision to report. Without it, events start after everything
+        committed at the time of the call, or when an AsyncWatch is first awaited. Raises Compacted
+        if the cluster no longer has the next events.
         """
         return Watcher(self.api, key, prefix=prefix, revision=revision)
 
     def txn(self) -> TxnT:
-        """A transaction, for `with`, which raises Conflict if somebody else was faster."""
+        """Returns a transaction for `with`, which raises Conflict on a concurrent change."""
         return self._txn(self, self.api)
 
     def attempts(self) -> Iterator[TxnT]:
-        """The same transaction until nobody else was faster: `for txn in client.attempts():` and
-        below that `with txn:`, or `async with txn:`."""
+        """Yields transactions until one commits without a conflict.
+
+        Write `for txn in client.attempts():` and inside it `with txn:`, or `async with txn:`.
+        """
         txn = None
         while txn is None or txn.revision is None:
             txn = self._txn(self, self.api, again=True)
             yield txn
 
     def _client_urls(self) -> Operation[list[str]]:
-        answer = yield from self.api.ask("cluster/member/list", {})
-        return [url for member in answer["members"] for url in member.get("clientURLs", ())]
+        response = yield from self.api.rpc("cluster/member/list", {})
+        return [url for member in response["members"] for url in member.get("clientURLs", ())]
 
     def _exchange(self, call: Call[T]) -> Operation[T]:
         return self.api.exchange(call)
@@ -197,12 +203,17 @@ class Operations(BaseClient, Generic[TxnT]):
 
 
 class Client(BlockingBaseClient, Operations[Txn]):
-    """A client of etcd's v3 API that blocks. Threads may share one."""
+    """A Client is a blocking client for etcd's v3 API. Threads may share one."""
 
     _txn = Txn
 
 
 class AsyncClient(AsyncBaseClient, Operations[AsyncTxn]):
-    """A client of etcd's v3 API for asyncio. It belongs to one event loop."""
+    """An AsyncClient is an asyncio client for etcd's v3 API. It belongs to one event loop."""
 
     _txn = AsyncTxn
+
+
+# Earlier releases used these names, and programs may still import them.
+LeasedSpace = V3KeyApi
+Transacting = BaseTxn

@@ -1,4 +1,4 @@
-"""Keys of the v3 API as calls. Keys and values are bytes; texts are taken as UTF-8."""
+"""This module builds the v3 calls for keys and leases. Strings are encoded as UTF-8."""
 
 from __future__ import annotations
 
@@ -19,90 +19,97 @@ from vard_http.client.v3.messages import (
 )
 
 PAGE_KEYS = 200
+"""A range is read in pages of this many keys."""
+
+_SMALLEST_KEY = b"\0"
+"""etcd has no empty key. Appending this byte to a key gives the next possible key."""
 
 
 class Conflict(ClientError):
-    """Somebody else has changed a key meanwhile; nothing was written."""
+    """Another client changed a key concurrently, so nothing was written."""
 
 
 class Range(tuple[KeyValue, ...]):
-    """Keys in their order, as all of them were at `revision`."""
+    """A Range is a sorted tuple of keys, all read at `revision`."""
 
     revision: int
 
 
 def prefix_range_end(prefix: bytes) -> bytes:
-    """The first key behind all that begin with `prefix`; a zero byte where there is none."""
-    kept = prefix.rstrip(b"\xff")
-    return kept[:-1] + bytes([kept[-1] + 1]) if kept else b"\0"
+    """Returns the `range_end` for a prefix. A zero byte means that the range has no end."""
+    stem = prefix.rstrip(b"\xff")  # a last byte of 0xff cannot be incremented
+    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b"\0"
 
 
 def key_range(key: Data, prefix: bool) -> dict[str, Any]:
-    """A key, or all that begin with it, as messages have it."""
+    """Returns the `key` and `range_end` fields for one key, or for all keys with that prefix."""
     first = raw(key)
     end = {"range_end": to_base64(prefix_range_end(first))} if prefix else {}
-    return {"key": to_base64(first or b"\0"), **end}
+    return {"key": to_base64(first or _SMALLEST_KEY), **end}
 
 
 def compare_mod_revision(key: Data, revision: int) -> dict[str, Any]:
-    """The condition that a key was last changed at `revision`; 0 stands for no such key."""
+    """Returns a Txn comparison that the key's mod revision is `revision`; 0 means no such key."""
     return {"key": to_base64(raw(key)), "target": "MOD", "mod_revision": revision}
 
 
 def get(key: Data, *, revision: int = 0) -> Call[KeyValue | None]:
-    """A key, as it is now or was at `revision`; None if there is none. Linearizable."""
+    """Returns a key, now or at `revision`, or None if it is absent. The read is linearizable."""
     call = rpc_call("kv/range", {**key_range(key, False), "revision": revision})
-    return call.returning(lambda answer: next(read_keys(answer.get("kvs", ())), None))
+    return call.returning(lambda response: next(read_keys(response.get("kvs", ())), None))
 
 
 def put(key: Data, value: Data, *, lease: int = 0, if_revision: int | None = None) -> Call[int]:
-    """Write a key; returns the revision of that.
+    """Writes a key and returns the revision of the write.
 
-    With `if_revision` only if the key's `revision` is still that, 0 standing for no such key; else
-    Conflict is raised. With a `lease` the key goes when that ends.
+    With `if_revision` it raises Conflict unless the key's `revision` still has that value; 0 means
+    that the key must not exist. With a `lease`, the key is deleted when the lease ends.
     """
     compare = [] if if_revision is None else [compare_mod_revision(key, if_revision)]
     return commit(compare, [put_operation(key, value, lease)])
 
 
 def put_operation(key: Data, value: Data, lease: int) -> dict[str, Any]:
-    """A write as a transaction has it."""
+    """Returns a Put as an operation of a Txn."""
     return {
         "request_put": {"key": to_base64(raw(key)), "value": to_base64(raw(value)), "lease": lease}
     }
 
 
 def commit(compare: list[dict[str, Any]], wanted: list[dict[str, Any]]) -> Call[int]:
-    """All that is wanted, at one revision, which is returned. Raises Conflict."""
+    """Applies the operations in `wanted` atomically and returns their revision.
 
-    def read(answer: Mapping[str, Any]) -> int:
-        if not answer.get("succeeded"):
-            raise Conflict("a key has changed meanwhile")
-        return int(answer["header"]["revision"])
+    Raises Conflict if a comparison fails.
+    """
+
+    def read(response: Mapping[str, Any]) -> int:
+        if not response.get("succeeded"):
+            raise Conflict("a key was changed concurrently")
+        return int(response["header"]["revision"])
 
     message = {"compare": compare, "success": wanted}
     return rpc_call("kv/txn", message, repeatable=False).returning(read)
 
 
 def delete(key: Data, *, prefix: bool = False) -> Call[int]:
-    """Delete a key, or all that begin with it; returns how many there were."""
+    """Deletes a key, or all keys with that prefix. Returns the number of deleted keys."""
     call = rpc_call("kv/deleterange", key_range(key, prefix), repeatable=False)
-    return call.returning(lambda answer: int(answer.get("deleted", 0)))
+    return call.returning(lambda response: int(response.get("deleted", 0)))
 
 
 def grant(ttl: int) -> Call[int]:
-    """A lease that ends after `ttl` seconds, for keys that are to go then; returns its id."""
+    """Grants a lease that expires after `ttl` seconds, and returns its ID."""
     call = rpc_call("lease/grant", {"TTL": ttl}, repeatable=False)
-    return call.returning(lambda answer: int(answer["ID"]))
+    return call.returning(lambda response: int(response["ID"]))
 
 
 def revoke(lease: int) -> Call[Mapping[str, Any]]:
-    """End a lease, and its keys."""
+    """Revokes a lease, which deletes its keys."""
     return rpc_call("lease/revoke", {"ID": lease})
 
 
 class Page(NamedTuple):
-    """Some keys of a range, the cluster's revision, and where the next ones begin, if there are."""
+    """A Page holds part of a range, the cluster's revision, and the next page's start or None."""
 
     keys: list[KeyValue]
     revision: int
@@ -110,37 +117,46 @@ class Page(NamedTuple):
 
 
 def read_page(first: bytes, end: bytes, revision: int) -> Call[Page]:
-    """The first keys from `first` to before `end`, as they were at `revision` (0: now)."""
+    """Returns the first page of the range [`first`, `end`) at `revision`; 0 means the latest."""
 
-    def read(answer: Mapping[str, Any]) -> Page:
-        found = list(read_keys(answer.get("kvs", ())))
-        behind = found[-1].key + b"\0" if answer.get("more") else None
-        return Page(found, int(answer["header"]["revision"]), behind)
+    def read(response: Mapping[str, Any]) -> Page:
+        kvs = list(read_keys(response.get("kvs", ())))
+        next_key = kvs[-1].key + _SMALLEST_KEY if response.get("more") else None
+        return Page(kvs, int(response["header"]["revision"]), next_key)
 
-    wanted = {
+    request = {
         "key": to_base64(first),
         "range_end": to_base64(end),
         "limit": PAGE_KEYS,
         "revision": revision,
     }
-    return rpc_call("kv/range", wanted).returning(read)
+    return rpc_call("kv/range", request).returning(read)
 
 
 def read_range(api: Api, first: Data, end: Data | None, revision: int) -> Operation[Range]:
-    """All keys from `first` to before `end`, or that begin with `first`, as at one revision."""
-    start: bytes | None = raw(first) or b"\0"
-    behind = prefix_range_end(raw(first)) if end is None else raw(end)
-    found: list[KeyValue] = []
-    at = revision
+    """Returns all keys in [`first`, `end`), or with the prefix `first`, read at one revision."""
+    start: bytes | None = raw(first) or _SMALLEST_KEY
+    range_end = prefix_range_end(raw(first)) if end is None else raw(end)
+    kvs: list[KeyValue] = []
+    read_revision = revision
     while start is not None:
         try:
-            page = yield from api.exchange(read_page(start, behind, at))
-        except Refused as refusal:
-            if refusal.code != COMPACTED or revision or not at:
+            page = yield from api.exchange(read_page(start, range_end, read_revision))
+        except Refused as error:
+            if error.code != COMPACTED or revision or not read_revision:
                 raise
+            # The revision of the first page was compacted since, so start over at a newer one.
             return (yield from read_range(api, first, end, revision))
-        at, start = at or page.revision, page.next
-        found += page.keys
-    complete = Range(found)
-    complete.revision = at
+        read_revision = read_revision or page.revision
+        start = page.next
+        kvs += page.keys
+    complete = Range(kvs)
+    complete.revision = read_revision
     return complete
+
+
+# Earlier releases used these names, and programs may still import them.
+end_of = prefix_range_end
+span = key_range
+changed_at = compare_mod_revision
+written = put_operation

@@ -1,4 +1,4 @@
-"""Calls of etcd's v3 API, by its JSON gateway, and the token that they are made with."""
+"""This module sends calls to the JSON gateway of etcd's v3 API, and manages the auth token."""
 
 from __future__ import annotations
 
@@ -18,11 +18,12 @@ INVALID_ARGUMENT = 3
 PERMISSION_DENIED = 7
 AUTH_NOT_ENABLED = 9
 COMPACTED = 11
-"""Codes of gRPC, by what etcd means with them."""
+"""These are gRPC status codes. etcd uses FailedPrecondition (9) when auth is not enabled, and
+OutOfRange (11) for a compacted revision."""
 
 
 class Refused(ClientError):
-    """The v3 API answered with an error; `code` is that of gRPC."""
+    """The v3 API responded with an error. `code` is the gRPC status code."""
 
     def __init__(self, text: str, code: int) -> None:
         super().__init__(text)
@@ -30,7 +31,7 @@ class Refused(ClientError):
 
     @property
     def lease_exists(self) -> bool:
-        """Whether it is about a lease that was to be made, and is there already."""
+        """Returns whether a lease could not be granted because its ID is already in use."""
         return "lease already exists" in str(self)
 
 
@@ -39,7 +40,7 @@ class V3Missing(ClientError):
 
 
 class KeyValue(NamedTuple):
-    """A key; `revision` is that of its last change, `created` that of its first."""
+    """A KeyValue is a v3 key. `revision` is its mod revision, and `created` its create revision."""
 
     key: bytes
     value: bytes
@@ -49,45 +50,45 @@ class KeyValue(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The key as text."""
+        """Returns the key as a string."""
         return self.key.decode(errors="surrogateescape")
 
     @property
     def text(self) -> str:
-        """The value as text."""
+        """Returns the value as a string."""
         return self.value.decode(errors="surrogateescape")
 
 
 def rpc_call(
     path: str, message: Mapping[str, Any], token: str | None = None, *, repeatable: bool = True
 ) -> Call[Mapping[str, Any]]:
-    """The answer of a method such as `kv/range`.
+    """Builds the call for a method such as `kv/range`. Its result is the response message.
 
-    What is not `repeatable` is sent to another endpoint only if it has surely not been carried out.
-    Raises Refused, V3Missing, ClusterUnavailable, OutcomeUnknown.
+    A call that is not `repeatable` fails over only if it has certainly not been applied. The call
+    raises Refused, V3Missing, ClusterUnavailable and OutcomeUnknown.
     """
-    made = Call(json_request("POST", f"/v3/{path}", message, token=token), read_response)
-    return made.repeatable() if repeatable else made
+    call = Call(json_request("POST", f"/v3/{path}", message, token=token), read_response)
+    return call.repeatable() if repeatable else call
 
 
 def read_response(response: Response) -> Mapping[str, Any]:
-    """The message in an answer. Raises Refused, V3Missing."""
-    # With this status etcd also says that a lease is not there.
+    """Returns the message in a response. Raises Refused and V3Missing."""
+    # etcd also uses 404 for a lease that does not exist, but then with a JSON body.
     if response.status == HTTPStatus.NOT_FOUND and not response.body.startswith(b"{"):
         raise V3Missing("there is no v3 API")
-    answer: Mapping[str, Any] = response.json()
+    body: Mapping[str, Any] = response.json()
     if response.status != HTTPStatus.OK:
-        raise Refused(str(answer.get("message")), int(answer.get("code", 0)))
-    return answer
+        raise Refused(str(body.get("message")), int(body.get("code", 0)))
+    return body
 
 
 def to_base64(data: bytes) -> str:
-    """Bytes as they stand in a message."""
+    """Encodes bytes as the JSON gateway expects them."""
     return b64encode(data).decode()
 
 
 def read_keys(kvs: Iterable[Mapping[str, Any]]) -> Iterator[KeyValue]:
-    """The keys in an answer or event."""
+    """Decodes the key-value pairs of a response or an event."""
     for kv in kvs:
         yield KeyValue(
             b64decode(kv["key"]),
@@ -99,19 +100,19 @@ def read_keys(kvs: Iterable[Mapping[str, Any]]) -> Iterator[KeyValue]:
 
 
 class LineSplitter:
-    """Cuts a stream of answers, which comes in pieces, into lines."""
+    """A LineSplitter splits a streamed body into lines, each of which is one JSON message."""
 
     def __init__(self) -> None:
-        self._begun: list[bytes] = []
+        self._partial_line: list[bytes] = []
 
     def feed(self, piece: bytes) -> list[bytes]:
-        """The lines that end in `piece`."""
+        """Returns the lines that `piece` completes."""
         first, *others = piece.split(b"\n")
-        self._begun.append(first)
+        self._partial_line.append(first)
         if not others:
             return []
-        lines = [b"".join(self._begun), *others[:-1]]
-        self._begun = others[-1:]
+        lines = [b"".join(self._partial_line), *others[:-1]]
+        self._partial_line = others[-1:]
         return lines
 
 
@@ -125,47 +126,70 @@ _STALE_TOKEN_MESSAGES = (
 
 
 class Api:
-    """`login` is a name and a password, None where nobody has to say who he is."""
+    """An Api sends v3 calls with an auth token, and logs in when it needs a new one.
+
+    `login` is a name and a password, or None for a client without credentials.
+    """
 
     def __init__(self, endpoints: Endpoints, login: tuple[str, str] | None) -> None:
         self.endpoints = endpoints
         self.token: str | None = "" if login is None else None
+        """The auth token: None before the first login, and empty if none is needed."""
         self._login = login
 
     def exchange(self, call: Call[T], timeout: float | None = None) -> Operation[T]:
-        """What a call returns or raises; it is made a second time if our token was refused."""
+        """Sends a call and returns its result. Logs in and retries once if the token is stale."""
         if self.token is not None or call.request.token is not None:
             signed = replace(call, request=self.signed(call.request))
             try:
                 return (yield from exchange(signed, self.endpoints, timeout))
-            except Refused as refusal:
-                if call.request.token is not None or not self.forgives(refusal):
+            except Refused as error:
+                if call.request.token is not None or not self.is_stale_token(error):
                     raise
         yield from self.log_in()
         signed = replace(call, request=self.signed(call.request))
         return (yield from exchange(signed, self.endpoints, timeout))
 
     def signed(self, request: Request) -> Request:
-        """With our token, unless it has one."""
+        """Returns the request with the current token, unless it already has a token."""
         return request if request.token is not None else replace(request, token=self.token)
 
-    def ask(
+    def rpc(
         self, path: str, message: Mapping[str, Any], timeout: float | None = None
     ) -> Operation[Mapping[str, Any]]:
-        """The answer of a method that may be called twice."""
+        """Calls a method that is safe to repeat, and returns the response message."""
         return self.exchange(rpc_call(path, message), timeout)
 
-    def forgives(self, refusal: Refused) -> bool:
-        """Whether another token may do."""
-        return self._login is not None and any(why in str(refusal) for why in _STALE_TOKEN_MESSAGES)
+    def is_stale_token(self, error: Refused) -> bool:
+        """Returns whether logging in again may resolve the error."""
+        return self._login is not None and any(
+            message in str(error) for message in _STALE_TOKEN_MESSAGES
+        )
 
     def log_in(self) -> Operation[None]:
+        """Obtains a new token, which is empty if the cluster has authentication disabled."""
         assert self._login is not None
         name, password = self._login
         call = rpc_call("auth/authenticate", {"name": name, "password": password}, "")
         try:
             self.token = (yield from exchange(call, self.endpoints))["token"]
-        except Refused as refusal:
-            if refusal.code != AUTH_NOT_ENABLED:
+        except Refused as error:
+            if error.code != AUTH_NOT_ENABLED:
                 raise
             self.token = ""
+
+    ask = rpc  # the name in earlier releases
+
+    def forgives(self, refusal: Refused) -> bool:
+        """Calls `is_stale_token`, which had this name in earlier releases."""
+        return self.is_stale_token(refusal)
+
+
+# Earlier releases used these names, and programs may still import them.
+ask = rpc_call
+read_answer = read_response
+text = to_base64
+Lines = LineSplitter
+INVALID = INVALID_ARGUMENT
+DENIED = PERMISSION_DENIED
+NO_USERS = AUTH_NOT_ENABLED

@@ -1,4 +1,4 @@
-"""Watches, kept keys, mirrors and locks, with both clients, on etcd and on vard_http."""
+"""These tests cover v3 watches, keepalives, mirrors and locks, on etcd and on vard_http."""
 
 from __future__ import annotations
 
@@ -6,19 +6,20 @@ import itertools
 
 import pytest
 
+from tests.harness.timeouts import PATIENCE
 from vard_http.client import Leader
 from vard_http.client.v3 import Client, Compacted
 
 
-def test_a_watch_tells_each_event_once_from_a_revision_on(client: Client) -> None:
+def test_a_watch_delivers_each_event_once_from_its_start_revision(client: Client) -> None:
     with client.watch("/w/", prefix=True) as events:
         first = client.put("/w/a", "1")
         client.put("/x", "1")
         client.delete("/w/a")
-        told = [
+        received = [
             (event.kv.name, event.kv.text, event.deleted) for event in itertools.islice(events, 2)
         ]
-        assert told == [("/w/a", "1", False), ("/w/a", "", True)]
+        assert received == [("/w/a", "1", False), ("/w/a", "", True)]
         assert events.index == first + 2
     with client.watch("/w/a", revision=first + 1) as events:
         assert next(events).deleted
@@ -33,12 +34,12 @@ def test_compaction_is_an_error_that_names_the_revision(client: Client) -> None:
     assert (compacted.value.wanted, compacted.value.revision) == (old, new)
 
 
-def test_a_kept_key_is_there_while_it_is_kept(client: Client) -> None:
-    with client.keep("/s/1", "here", ttl=1) as kept, client.watch("/s/1") as events:
+def test_keep_restores_a_deleted_key_and_removes_it_at_the_end(client: Client) -> None:
+    with client.keep("/s/1", "here", ttl=1) as keepalive, client.watch("/s/1") as events:
         found = client.get("/s/1")
         assert found is not None
         assert found.text == "here"
-        kept.set("there")
+        keepalive.set("there")
         assert next(events).kv.text == "there"
         client.revoke(found.lease)
         assert next(events).deleted
@@ -49,7 +50,7 @@ def test_a_kept_key_is_there_while_it_is_kept(client: Client) -> None:
     assert client.get("/s/1") is None
 
 
-def test_a_mirror_follows_also_over_a_compaction(client: Client) -> None:
+def test_a_mirror_follows_puts_and_deletions(client: Client) -> None:
     client.put("/config/colour", "blue")
     client.put("/configuration", "")
     with client.mirror("/config") as config:
@@ -65,7 +66,7 @@ def test_a_mirror_follows_also_over_a_compaction(client: Client) -> None:
         assert dict(config) == {"size": "2"}
 
 
-def test_one_after_the_other_holds_a_lock(client: Client) -> None:
+def test_a_lock_is_mutually_exclusive(client: Client) -> None:
     with client.lock("job", ttl=5) as one:
         two = client.lock("job", ttl=5)
         assert not two.acquire(timeout=0)
@@ -73,14 +74,14 @@ def test_one_after_the_other_holds_a_lock(client: Client) -> None:
         assert found is not None
         assert one.fencing_index == found.created
         before = one.fencing_index
-    assert two.acquire(timeout=5)
+    assert two.acquire(timeout=PATIENCE)
     assert two.fencing_index > before
     assert two.held
     two.release()
     assert client.range("job/") == ()
 
 
-def test_an_election_has_one_leader_after_the_other(client: Client) -> None:
+def test_an_election_has_one_leader_at_a_time(client: Client) -> None:
     with client.election("e", ttl=5) as one, client.election("e", ttl=5) as two:
         leaders = two.observe()
         assert next(leaders) is None

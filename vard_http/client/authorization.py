@@ -1,0 +1,21 @@
+"""This module builds the Authorization header for HTTP Basic authentication, which v2 uses."""
+
+import base64
+
+
+def basic_auth_header(username: str | None, password: str | None) -> str | None:
+    """Returns the header's value, or None without a user.
+
+    Raises ValueError for a password without a name, an empty name, or a name with a colon.
+    """
+    if username is None:
+        if password is not None:
+            raise ValueError("a password needs a username")
+        return None
+    if not username or ":" in username:
+        raise ValueError(f"a user's name is not empty and has no colon: {username!r}")
+    return "Basic " + base64.b64encode(f"{username}:{password or ''}".encode()).decode()
+
+
+# Earlier releases used these names, and programs may still import them.
+basic = basic_auth_header
