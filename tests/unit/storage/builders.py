@@ -1,13 +1,20 @@
-"""Small data for storage tests, and what to read it all back with."""
+"""This module builds sample entries, snapshots, rows and schemas for the storage tests."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
 
-from vard_http.raft.messages import NORMAL, Configuration, Entry, HardState, SnapshotMeta
-from vard_http.storage import Durable, Identity, Storage, open_storage
+from sqlite_utils import Migrations
 
+from vard_http.raft.messages import NORMAL, Configuration, Entry, HardState, SnapshotMeta
+from vard_http.storage import Durable, Identity, Storage, open_storage, schema
+from vard_http.storage.database import Database
+from vard_http.storage.revisions import SqliteRevisions
+from vard_http.v3.mvcc.keyvalue import encode_kv, encode_kv_suffix
+from vard_http.v3.mvcc.rows import Row
+
+CACHE_BYTES = 10_000
 IDENTITY = Identity(cluster_id=2**64 - 1, node_id=2**63, name="néa")
 CONFIGURATION = Configuration((1, 2**64 - 1), (7,))
 
@@ -25,7 +32,7 @@ def meta(index: int, term: int = 1) -> SnapshotMeta:
 
 
 def snapshot(storage: Storage, index: int, chunks: Iterable[bytes]) -> None:
-    """Make a whole snapshot of the node's own."""
+    """Writes and commits a snapshot of the member's own state."""
     writer = storage.begin_snapshot(meta(index))
     for chunk in chunks:
         writer.write(chunk)
@@ -33,7 +40,7 @@ def snapshot(storage: Storage, index: int, chunks: Iterable[bytes]) -> None:
 
 
 def populate(storage: Storage) -> None:
-    """A snapshot at 20, entries 11 to 60 and a hard state."""
+    """Stores a snapshot at index 20, the entries 11 to 60, and a hard state."""
     for first in range(1, 51, 5):
         storage.append(entries(first, first + 4), HardState(1, 2**63 + 1, first))
     snapshot(storage, 20, [b"a" * 9000, b"b" * 100, b"c" * 5000])
@@ -47,7 +54,7 @@ Content = tuple[Identity, Durable, list[bytes]]
 
 
 def read_all(data_dir: Path) -> Content:
-    """Everything that survives a restart."""
+    """Opens a data directory and returns everything that survives a restart."""
     storage = open_storage(data_dir, None)
     try:
         recovered = storage.recover()
@@ -55,3 +62,36 @@ def read_all(data_dir: Path) -> Content:
         return storage.identity, recovered, chunks
     finally:
         storage.close()
+
+
+def row(number: int, revision: int, *, position: int = 0, size: int = 20) -> Row:
+    """Returns a v3 row whose value repeats its number `size` times. Every seventh is a deletion."""
+    kv = encode_kv(b"key", 1, revision, 1, encode_kv_suffix(b"%d" % number * size, 0))
+    return Row(number, revision, position, number % 7 == 0, kv)
+
+
+def write(stored: SqliteRevisions, opened: Database) -> None:
+    """Commits one slice of the pending rows."""
+    with opened.transaction() as connection:
+        stored.write(connection)
+    stored.written()
+
+
+def versions(count: int, *, fail: bool = False) -> Migrations:
+    """Returns `count` migrations, the real ones first. With `fail`, the last one raises."""
+    migrations = Migrations("vard_http")
+    migrations(name="create_tables")(schema.create_tables)
+    migrations(name="create_tables_of_v3")(schema.create_tables_of_v3)
+    migrations(name="create_history")(schema.create_history)
+    migrations(name="create_history_packed")(schema.create_history_packed)
+    if count >= 5:
+        migrations(name="pack_changes")(schema.pack_changes)
+    for number in range(6, count + 1):
+
+        def migrate(db, number: int = number) -> None:
+            db.table(f"version_{number}").create({"id": int}, pk="id", strict=True)
+            if fail and number == count:
+                db.execute("INSERT INTO nowhere VALUES (1)")
+
+        migrations(name=f"version_{number}")(migrate)
+    return migrations

@@ -1,3 +1,5 @@
+"""These fixtures provide an empty Storage and an empty Database."""
+
 from __future__ import annotations
 
 from collections.abc import Iterator
@@ -13,7 +15,7 @@ from vard_http.storage.schema import MIGRATIONS
 
 @pytest.fixture
 def storage(tmp_path: Path) -> Iterator[Storage]:
-    """A new one in `tmp_path / "data"`."""
+    """Yields a new storage in `tmp_path / "data"`."""
     opened = open_storage(tmp_path / "data", IDENTITY)
     yield opened
     opened.close()
@@ -21,6 +23,6 @@ def storage(tmp_path: Path) -> Iterator[Storage]:
 
 @pytest.fixture
 def opened(tmp_path: Path) -> Database:
-    """An empty database."""
+    """Returns an empty database."""
     database.create(tmp_path / "vard.db", MIGRATIONS, ())
     return Database(tmp_path / "vard.db", MIGRATIONS)

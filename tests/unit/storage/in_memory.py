@@ -1,4 +1,7 @@
-"""The real tables of the v3 store in an in-memory SQLite database that can be copied."""
+"""This module puts the v3 store's real tables into an in-memory database that can be copied.
+
+Crash tests and the simulation restart from such copies.
+"""
 
 import functools
 import math
@@ -19,18 +22,18 @@ def _empty():
 
 
 class MemoryDatabase:
-    """Stands for storage.database.Database, as far as KeptRevisions uses that."""
+    """Implements the part of storage.database.Database that SqliteRevisions uses."""
 
     path = Path("memory")
     checkpoint_due = False
 
     def __init__(self, image=None):
-        """Begin with what `image` returned, or with empty tables."""
+        """Starts from a result of `image`, or from empty tables."""
         self._connection = sqlite3.connect(":memory:", isolation_level=None)
         self._connection.deserialize(image or _empty())
 
     def image(self):
-        """Return all that is committed."""
+        """Returns a copy of everything that is committed."""
         return self._connection.serialize()
 
     def query(self, sql, parameters=()):
@@ -43,14 +46,14 @@ class MemoryDatabase:
             yield connection
 
     def on_rollback(self, undo):
-        """No transaction is repeated here."""
+        """Does nothing, because no transaction is retried here."""
 
     def count_written(self, size):
-        """Nothing is checkpointed, so nothing is counted."""
+        """Does nothing, because there are no checkpoints."""
 
 
 def use_tiny_slices(monkeypatch, rng):
-    """Make every piece of work take many slices, so that crashes fall between them."""
+    """Makes all sliced work take many slices, so that crashes fall between them."""
     monkeypatch.setattr(revisions, "FLUSH_THRESHOLD_ROWS", rng.choice((2, 6, 20)))
     monkeypatch.setattr(revisions, "SLICE_ROWS", rng.choice((1, 2, 5)))
     monkeypatch.setattr(revisions, "SLICE_BYTES", rng.choice((60, 1000)))
@@ -62,15 +65,17 @@ def use_tiny_slices(monkeypatch, rng):
 
 
 def discard_unwritten_rows_immediately(monkeypatch):
-    """Bring back the fault of 0.5: a deletion that is still in memory never reaches the disk."""
+    """Reintroduces a bug of 0.5: a deletion row that is dropped while pending is never written."""
     original = revisions.SqliteRevisions.drop
 
-    def drop(kept, freed):
-        for number in freed.keys() & kept._rows.keys():
-            size = len(kept._rows[number].kv)
-            kept._pending_bytes -= size
-            kept.size -= size
-        written = {number: row for number, row in freed.items() if not kept._rows.pop(number, None)}
-        original(kept, written)
+    def drop(stored, freed):
+        for number in freed.keys() & stored._rows.keys():
+            size = len(stored._rows[number].kv)
+            stored._pending_bytes -= size
+            stored.size -= size
+        written = {
+            number: row for number, row in freed.items() if not stored._rows.pop(number, None)
+        }
+        original(stored, written)
 
     monkeypatch.setattr(revisions.SqliteRevisions, "drop", drop)

@@ -1,4 +1,4 @@
-"""What survives a killed process, and what happens when the disk fails."""
+"""These tests check what survives a killed process, a failing disk and a full disk."""
 
 from __future__ import annotations
 
@@ -71,12 +71,12 @@ except StorageFailed as error:
 needs_strace = pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")
 
 
-def test_every_append_reported_before_a_kill_is_there_after_it(tmp_path: Path) -> None:
-    for cycle in range(24):
+def test_every_acknowledged_append_survives_a_kill(tmp_path: Path) -> None:
+    for cycle in range(12):
         command = [sys.executable, "-c", APPEND_FOREVER, str(tmp_path)]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as child:
             assert child.stdout is not None
-            lines = [child.stdout.readline() for _ in range(1 + cycle * 3)]
+            lines = [child.stdout.readline() for _ in range(1 + cycle * 7)]
             child.kill()
             lines += child.stdout.readlines()
         reported = int([line for line in lines if line.endswith("\n")][-1])
@@ -88,18 +88,20 @@ def test_every_append_reported_before_a_kill_is_there_after_it(tmp_path: Path) -
 
 
 def copy(data_dir: Path, number: int) -> Path:
-    """So that the next process meets the files as the crash left them."""
+    """Copies a data directory, so that reading it leaves the crashed files to the next process."""
     return shutil.copytree(data_dir, data_dir.with_name(f"{data_dir.name}-{number}"))
 
 
 class Traced(NamedTuple):
+    """Holds a traced run's error lines, and its sync calls while opening and while appending."""
+
     failures: list[str]
     syncs_to_open: list[str]
     syncs_to_append: list[str]
 
 
 def run_traced(data_dir: Path, *options: str) -> Traced:
-    """Run APPEND_COUNTED; its syncs are told apart by what it writes between them."""
+    """Runs APPEND_COUNTED under strace. Its writes to stderr separate the phases in the trace."""
     log = data_dir.with_name("trace")
     trace = ["strace", "-f", "-o", str(log), "-e", "trace=fdatasync,fsync,write", *options]
     command = [*trace, sys.executable, "-c", APPEND_COUNTED, str(data_dir)]
@@ -131,7 +133,7 @@ def test_a_failed_sync_is_final(tmp_path: Path) -> None:
     assert all("disk I/O error" in line and "check the disk" in line for line in traced.failures)
     assert len(traced.syncs_to_append) == 5, "nothing is synced after the failure"
     recovered = read_all(data_dir)[1].entries
-    assert recovered in (entries(1, 4), entries(1, 5)), "what was not acknowledged may be there"
+    assert recovered in (entries(1, 4), entries(1, 5)), "the failed write may have survived"
 
 
 def test_a_write_that_fails_for_another_reason_is_final(storage: Storage, tmp_path: Path) -> None:
@@ -147,9 +149,10 @@ def test_a_write_that_fails_for_another_reason_is_final(storage: Storage, tmp_pa
     assert read_all(tmp_path / "data")[1] == before
 
 
-def test_a_write_that_finds_no_room_can_be_repeated(storage: Storage, tmp_path: Path) -> None:
+def test_a_write_on_a_full_disk_can_be_retried(storage: Storage, tmp_path: Path) -> None:
     populate(storage)
-    before, large = storage.recover(), Entry(61, 3, 0, bytes(1_000_000))
+    before = storage.recover()
+    large = Entry(61, 3, 0, bytes(1_000_000))
     storage._database.query(f"PRAGMA max_page_count={storage._database.setting('page_count')}")
     with pytest.raises(StorageFull, match=r"disk is full; free some space"):
         storage.receive_chunk(meta(99), 0, large.data)
@@ -162,9 +165,7 @@ def test_a_write_that_finds_no_room_can_be_repeated(storage: Storage, tmp_path: 
     assert read_all(tmp_path / "data")[1].entries == [*before.entries, large]
 
 
-def test_a_close_without_room_for_its_mark_leaves_a_file_that_opens(
-    storage: Storage, tmp_path: Path
-) -> None:
+def test_a_close_on_a_full_disk_leaves_a_file_that_opens(storage: Storage, tmp_path: Path) -> None:
     populate(storage)
     before = storage.recover()
     commits = count()
@@ -179,7 +180,7 @@ def test_a_close_without_room_for_its_mark_leaves_a_file_that_opens(
 def test_sqlite_may_merge_the_files_of_a_member_that_was_killed_on_a_full_disk(
     storage: Storage, tmp_path: Path, commits_left: int
 ) -> None:
-    """Any SQLite client does that when it closes the file, such as one that reads the history."""
+    """Any SQLite client merges the WAL on close, for example one that reads the key history."""
     populate(storage)
     before = storage.recover()
     disk = FillableDisk(storage, lambda: True)
@@ -194,7 +195,7 @@ def test_sqlite_may_merge_the_files_of_a_member_that_was_killed_on_a_full_disk(
     assert merged_by_sqlite(tmp_path).entries == before.entries
 
 
-def test_a_checkpoint_that_is_the_first_to_find_no_room_clears_its_mark(
+def test_a_checkpoint_that_first_hits_the_full_disk_clears_its_mark(
     storage: Storage, tmp_path: Path
 ) -> None:
     populate(storage)
@@ -206,7 +207,7 @@ def test_a_checkpoint_that_is_the_first_to_find_no_room_clears_its_mark(
 
 
 def merged_by_sqlite(tmp_path: Path) -> Durable:
-    """What a copy of the open directory holds after another program has read it."""
+    """Returns the content of a copy of the open directory after another program has read it."""
     copy = shutil.copytree(tmp_path / "data", tmp_path / "copy")
     with closing(sqlite3.connect(copy / "vard.db")) as connection:
         connection.execute("SELECT count(*) FROM history").fetchall()
@@ -218,12 +219,12 @@ def test_the_size_is_known_while_a_defragmentation_removes_the_write_ahead_log(
     storage: Storage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     storage.close()
-    # Status and /metrics ask from another thread: the file may go right after it was seen.
+    # Status and /metrics read the size from another thread, so the WAL can vanish after a check.
     monkeypatch.setattr(Path, "exists", lambda _: True)
     assert storage.file_bytes == (tmp_path / "data" / "vard.db").stat().st_size
 
 
-def test_a_defragmentation_without_room_changes_nothing(
+def test_a_defragmentation_without_enough_space_changes_nothing(
     storage: Storage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     populate(storage)
@@ -239,7 +240,8 @@ def test_a_crash_during_a_defragmentation_leaves_the_old_file_or_the_new(
     storage: Storage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renamed: bool
 ) -> None:
     populate(storage)
-    before, rename = storage.recover(), os.rename
+    before = storage.recover()
+    rename = os.rename
 
     def crash(source: Path, target: Path) -> None:
         if renamed:

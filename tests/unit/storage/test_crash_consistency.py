@@ -1,8 +1,8 @@
-"""Every committed SQLite transaction leaves a v3 store that the log can be replayed onto.
+"""These tests check that the log can be replayed onto the v3 store after any SQLite transaction.
 
 Random writes and compactions run on the real storage, with slices of a few rows. After every
-transaction a copy of the database is opened, the log is replayed, and the result is compared with
-a model that knows nothing of rows.
+transaction a copy of the database is opened, the log is replayed, and the result is compared with a
+model that is independent of the row format.
 """
 
 import random
@@ -40,7 +40,8 @@ class Model:
         return len(self.states)
 
     def write(self, puts=(), deleted=()):
-        before, revision = self.states[self.revision], self.revision + 1
+        before = self.states[self.revision]
+        revision = self.revision + 1
         state = {key: fields for key, fields in before.items() if key not in deleted}
         for put in puts:
             created, _, version, _, _ = state.get(put.key, (revision, 0, 0, b"", 0))
@@ -48,32 +49,32 @@ class Model:
         if state != before:
             self.states[revision] = state
 
-    def random_request(self, chance):
-        """Make up a request that succeeds, and apply it to the model."""
-        roll = chance.random()
+    def random_request(self, rng):
+        """Generates a request that will succeed, and applies it to the model."""
+        roll = rng.random()
         if roll < 0.5:
-            put = self._put(chance.choice(KEYS), chance)
+            put = self._put(rng.choice(KEYS), rng)
             self.write(puts=[put])
             return put
         if roll < 0.62:
-            first, end = sorted(chance.sample([*KEYS, b"z"], 2))
+            first, end = sorted(rng.sample([*KEYS, b"z"], 2))
             self.write(deleted=[key for key in KEYS if first <= key < end])
             return pb.DeleteRangeRequest(key=first, range_end=end)
         if roll < 0.75:
-            return self._txn(chance)
+            return self._txn(rng)
         if roll < 0.86 and self.compacted < self.revision:
             oldest = max(self.compacted + 1, self.revision - 3)
-            self.compacted = chance.randint(oldest, self.revision)
+            self.compacted = rng.randint(oldest, self.revision)
             return pb.CompactionRequest(revision=self.compacted)
-        return self._grant_or_revoke(chance.randint(1, 2))
+        return self._grant_or_revoke(rng.randint(1, 2))
 
-    def _put(self, key, chance):
-        lease = chance.choice([0, *sorted(self.leases)])
-        return pb.PutRequest(key=key, value=chance.randbytes(chance.choice((1, 40))), lease=lease)
+    def _put(self, key, rng):
+        lease = rng.choice([0, *sorted(self.leases)])
+        return pb.PutRequest(key=key, value=rng.randbytes(rng.choice((1, 40))), lease=lease)
 
-    def _txn(self, chance):
-        deleted, *written = chance.sample(KEYS, 3)
-        puts = [self._put(key, chance) for key in written]
+    def _txn(self, rng):
+        deleted, *written = rng.sample(KEYS, 3)
+        puts = [self._put(key, rng) for key in written]
         self.write(puts, [deleted])
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=deleted))
         return pb.TxnRequest(success=[delete, *(pb.RequestOp(request_put=put) for put in puts)])
@@ -87,12 +88,14 @@ class Model:
         return pb.LeaseRevokeRequest(ID=lease)
 
     def check(self, store):
+        """Asserts that the store's keys, events and leases match the model."""
         revisions = store.revisions
         assert revisions.revision == self.revision
         for revision in range(max(1, self.compacted), self.revision + 1):
             kvs = revisions.kvs(revisions.stamps_at(b"", None, revision, 100)[0])
             assert {key_of(kv): fields_of(kv)[:5] for kv in kvs} == self.states[revision]
-            before, after = self.states.get(revision - 1, {}), self.states[revision]
+            before = self.states.get(revision - 1, {})
+            after = self.states[revision]
             events = {row.key for row in revisions.since(revision) if row.revision == revision}
             assert events == {key for key in KEYS if before.get(key) != after.get(key)}
         newest = self.states[self.revision]
@@ -117,37 +120,40 @@ class CopyingDatabase(MemoryDatabase):
 
 
 def start(database, log):
-    """Open the store in `database`, and replay the log."""
+    """Opens the store in `database` and replays the log."""
     rows = SqliteRevisions(database, 1000, Worker())
-    part = V3Applier(rows)
+    applier = V3Applier(rows)
     for index, command in enumerate(log, 1):
-        while part.apply(index, KIND_V3, command) is None:
+        while applier.apply(index, KIND_V3, command) is None:
             pass
-    return part, rows
+    return applier, rows
 
 
 def run(seed, monkeypatch):
-    chance = random.Random(seed)
-    use_tiny_slices(monkeypatch, chance)
-    model, log, copies = Model(), [], []
-    part, rows = start(CopyingDatabase(None, copies), log)
+    """Runs one random workload and checks a restart after each transaction."""
+    rng = random.Random(seed)
+    use_tiny_slices(monkeypatch, rng)
+    model = Model()
+    log = []
+    copies = []
+    applier, rows = start(CopyingDatabase(None, copies), log)
     while len(log) < WRITES:
-        log.append(encode_command(model.random_request(chance), len(log), ""))
-        while part.apply(len(log), KIND_V3, log[-1]) is None:
+        log.append(encode_command(model.random_request(rng), len(log), ""))
+        while applier.apply(len(log), KIND_V3, log[-1]) is None:
             pass
-        for _ in range(chance.choice((0, 0, 1, 3))):
-            chance.choice((part.sweep, part.sweep, rows.write_slice))()
+        for _ in range(rng.choice((0, 0, 1, 3))):
+            rng.choice((applier.sweep, applier.sweep, rows.write_slice))()
         images = copies.copy()
         copies.clear()
         for image in images:
             model.check(start(MemoryDatabase(image), log)[0].store)
-        if images and chance.random() < 0.1:
-            # The run goes on from a crash, so that later ones come on top of it.
-            part, rows = start(CopyingDatabase(images[-1], copies), log)
-    while part.sweep() or rows.pending_drops:
+        if images and rng.random() < 0.1:
+            # Continue from the crashed copy, so that crashes accumulate.
+            applier, rows = start(CopyingDatabase(images[-1], copies), log)
+    while applier.sweep() or rows.pending_drops:
         rows.write_slice()
         model.check(start(MemoryDatabase(copies.pop()), log)[0].store)
-    model.check(part.store)
+    model.check(applier.store)
     return model, rows
 
 
@@ -155,12 +161,12 @@ def run(seed, monkeypatch):
 def test_the_log_can_be_replayed_after_every_transaction(seed, monkeypatch):
     model, rows = run(seed, monkeypatch)
     compacted = [row for row in rows.read(0) if row.revision < model.compacted]
-    alive = model.states.get(model.compacted, {})
-    assert all(alive[row.key][1] == row.revision for row in compacted), "garbage is left"
+    live = model.states.get(model.compacted, {})
+    assert all(live[row.key][1] == row.revision for row in compacted), "garbage is left"
     assert rows.size == sum(len(row.kv) for row in rows.read(0))
 
 
-def test_a_deletion_that_goes_before_the_older_rows_of_its_key_is_found(monkeypatch):
+def test_the_check_detects_a_deletion_row_dropped_before_its_older_rows(monkeypatch):
     def run_all():
         for seed in range(SEEDS):
             run(seed, monkeypatch)

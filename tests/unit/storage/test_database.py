@@ -1,4 +1,4 @@
-"""The connection's settings and its checkpoints."""
+"""These tests check the SQLite connection's settings, checkpoints and defragmentation."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_settings_are_in_force(storage: Storage, name: str, value: object) -> No
     assert storage._database.setting(name) == value
 
 
-def test_a_setting_that_does_not_take_is_refused(
+def test_opening_fails_if_sqlite_ignores_a_setting(
     storage: Storage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     storage.close()
@@ -45,7 +45,7 @@ def test_there_is_no_shared_memory_and_after_close_no_wal(storage: Storage, tmp_
     assert {path.name for path in (tmp_path / "data").iterdir()} == {"LOCK", "vard.db"}
 
 
-def test_defragmentation_gives_back_what_is_free(storage: Storage, tmp_path: Path) -> None:
+def test_defragmentation_shrinks_the_file(storage: Storage, tmp_path: Path) -> None:
     for index in range(1, 101):
         storage.append([Entry(index, 1, 0, bytes(10**5))], None)
     snapshot(storage, 99, [b"all"])
@@ -75,7 +75,7 @@ def test_a_checkpoint_is_due_before_the_wal_is_long(
     assert not storage.checkpoint_due
 
 
-def test_the_wal_is_used_again_after_a_checkpoint(storage: Storage, tmp_path: Path) -> None:
+def test_the_wal_is_reused_after_a_checkpoint(storage: Storage, tmp_path: Path) -> None:
     sizes = []
     for index in range(1, 200):
         storage.append([entry(index)], None)
@@ -94,7 +94,7 @@ def test_a_checkpoint_loses_nothing(storage: Storage, tmp_path: Path) -> None:
     assert read_all(tmp_path / "data")[1].entries == entries(1, 12)
 
 
-def test_a_snapshot_being_read_does_not_hold_up_a_checkpoint(storage: Storage) -> None:
+def test_reading_a_snapshot_does_not_block_a_checkpoint(storage: Storage) -> None:
     storage.append([entry(1)], None)
     snapshot(storage, 1, [b"0", b"1", b"2"])
     chunks = storage.read_snapshot(meta(1))

@@ -1,4 +1,4 @@
-"""Appending, truncating, compacting and reading back the log and the hard state."""
+"""These tests append, truncate, compact and read back the Raft log and the hard state."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def test_a_new_storage_recovers_empty(storage: Storage) -> None:
     assert storage.recover() == Durable(HardState(0, 0, 0), None, [])
 
 
-def test_entries_and_hard_state_come_back_as_they_were(storage: Storage, tmp_path: Path) -> None:
+def test_entries_and_hard_state_survive_a_restart(storage: Storage, tmp_path: Path) -> None:
     written = [*entries(1, 3), Entry(4, 2**62 - 1, CONFIGURATION, b""), Entry(5, 9, 2, b"\0\xff")]
     storage.append(written[:2], None)
     storage.append(written[2:], HardState(9, 3, 4))
@@ -34,7 +34,9 @@ def test_term_and_vote_are_unsigned_64_bit(storage: Storage, tmp_path: Path, val
     assert reopened(storage, tmp_path).hard_state == HardState(value, value, 0)
 
 
-def test_hard_state_alone_leaves_the_log(storage: Storage, tmp_path: Path) -> None:
+def test_writing_only_the_hard_state_leaves_the_log_unchanged(
+    storage: Storage, tmp_path: Path
+) -> None:
     storage.append(entries(1, 3), HardState(1, 1, 0))
     storage.append([], HardState(2, 0, 3))
     assert reopened(storage, tmp_path) == Durable(HardState(2, 0, 3), None, entries(1, 3))
@@ -62,7 +64,7 @@ def test_a_conflicting_suffix_is_replaced(storage: Storage, tmp_path: Path, inde
     ],
     ids=["a gap", "replaces what is committed", "a hole", "commits nothing", "commits too much"],
 )
-def test_what_would_break_the_log_is_not_written(
+def test_an_append_that_would_break_the_log_is_rejected(
     storage: Storage, tmp_path: Path, batch: list[Entry], hard_state: HardState | None
 ) -> None:
     storage.append(entries(1, 3), HardState(1, 1, 2))
@@ -72,7 +74,7 @@ def test_what_would_break_the_log_is_not_written(
     assert reopened(storage, tmp_path) == Durable(HardState(1, 1, 2), None, entries(1, 4))
 
 
-def test_compaction_goes_in_slices(storage: Storage) -> None:
+def test_compaction_runs_in_slices(storage: Storage) -> None:
     for first in range(1, 101, 10):
         storage.append(entries(first, first + 9), HardState(1, 1, first))
     snapshot(storage, 85, [b"state"])
@@ -83,7 +85,7 @@ def test_compaction_goes_in_slices(storage: Storage) -> None:
         recovered = storage.recover()
         assert recovered.entries[-1].index == 100
         firsts.append(recovered.entries[0].index)
-    assert firsts == [31, 61, 81], "the batch that reaches beyond the limit stays whole"
+    assert firsts == [31, 61, 81], "the batch that straddles index 85 is not split"
 
 
 def test_compaction_drops_one_large_append_at_a_time(storage: Storage) -> None:
@@ -94,20 +96,21 @@ def test_compaction_drops_one_large_append_at_a_time(storage: Storage) -> None:
     assert storage.recover().entries == []
 
 
-def test_a_log_compacted_away_continues_after_the_snapshot(
+def test_a_fully_compacted_log_continues_after_the_snapshot(
     storage: Storage, tmp_path: Path
 ) -> None:
     storage.append(entries(1, 9), HardState(1, 1, 9))
     snapshot(storage, 9, [b"state"])
     assert not storage.compact(9)
     storage.close()
+    storage = open_storage(tmp_path / "data", IDENTITY)
     with pytest.raises(ValueError, match="cannot follow"):
-        (storage := open_storage(tmp_path / "data", IDENTITY)).append([entry(11)], None)
+        storage.append([entry(11)], None)
     storage.append([entry(10)], None)
     assert reopened(storage, tmp_path) == Durable(HardState(1, 1, 9), meta(9), [entry(10)])
 
 
-def test_what_is_in_no_snapshot_is_not_compacted(storage: Storage) -> None:
+def test_entries_beyond_the_snapshot_are_not_compacted(storage: Storage) -> None:
     storage.append(entries(1, 9), HardState(1, 1, 9))
     with pytest.raises(ValueError, match="not all in a snapshot"):
         storage.compact(1)
@@ -120,7 +123,7 @@ def test_another_thread_may_append(storage: Storage) -> None:
     assert storage.recover().entries == entries(1, 4)
 
 
-def test_the_time_of_a_commit_is_told(storage: Storage) -> None:
+def test_the_duration_of_a_commit_is_recorded(storage: Storage) -> None:
     assert storage.commit_seconds == 0
     storage.append([entry(1)], None)
     assert storage.commit_seconds > 0
@@ -146,7 +149,7 @@ def test_a_large_append_takes_several_rows(storage: Storage, tmp_path: Path) -> 
         (9, 60, 9, 0),
     ],
 )
-def test_it_is_told_how_many_entries_a_number_of_bytes_holds(
+def test_entries_within_counts_the_entries_that_fit_a_size(
     storage: Storage, size: int, up_to: int, limit: int, count: int
 ) -> None:
     for first in range(1, 61, 5):

@@ -1,4 +1,4 @@
-"""Snapshots made, sent, received, installed and released."""
+"""These tests create, read, receive, install and release Raft snapshots."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ CHUNKS = [b"one", b"two" * 9999, b""]
 
 @pytest.fixture
 def filled(storage: Storage) -> Storage:
-    """With entries 1 to 20, in batches of five, all committed."""
+    """Returns a storage with the committed entries 1 to 20, in batches of five."""
     for first in range(1, 21, 5):
         storage.append(entries(first, first + 4), HardState(1, 1, first + 4))
     return storage
@@ -33,13 +33,13 @@ def release_all(storage: Storage, *keep: int) -> None:
 
 
 def rows(storage: Storage) -> tuple[int, int]:
-    """How many snapshots and how many chunks are in the file."""
+    """Returns the number of snapshots and the number of chunks in the file."""
     query = storage._database.query
     snapshots = query("SELECT count(*) FROM snapshot")[0][0]
     return snapshots, query("SELECT count(*) FROM snapshot_chunk")[0][0]
 
 
-def test_a_snapshot_comes_back(filled: Storage, tmp_path: Path) -> None:
+def test_a_snapshot_survives_a_restart(filled: Storage, tmp_path: Path) -> None:
     snapshot(filled, 15, CHUNKS)
     filled.close()
     _, recovered, chunks = read_all(tmp_path / "data")
@@ -56,7 +56,7 @@ def test_a_snapshot_may_be_empty(filled: Storage, tmp_path: Path) -> None:
     )
 
 
-def test_an_unfinished_snapshot_is_not_there(filled: Storage) -> None:
+def test_an_unfinished_snapshot_is_invisible(filled: Storage) -> None:
     writer = filled.begin_snapshot(meta(15))
     for chunk in CHUNKS:
         writer.write(chunk)
@@ -72,15 +72,15 @@ def test_an_unfinished_snapshot_is_discarded_at_the_next_open(
     filled.begin_snapshot(meta(15)).write(b"half")
     filled.receive_chunk(meta(30), 0, b"half")
     filled.close()
-    again = open_storage(tmp_path / "data", IDENTITY)
-    assert again.recover().snapshot == meta(10)
-    assert rows(again) == (3, 3)
+    reopened = open_storage(tmp_path / "data", IDENTITY)
+    assert reopened.recover().snapshot == meta(10)
+    assert rows(reopened) == (3, 3)
     with pytest.raises(ValueError, match="does not follow"):
-        again.receive_chunk(meta(30), 1, b"other half")
-    release_all(again)
-    assert rows(again) == (1, 1)
-    assert list(again.read_snapshot(meta(10))) == [b"whole"]
-    again.close()
+        reopened.receive_chunk(meta(30), 1, b"other half")
+    release_all(reopened)
+    assert rows(reopened) == (1, 1)
+    assert list(reopened.read_snapshot(meta(10))) == [b"whole"]
+    reopened.close()
 
 
 def test_an_aborted_snapshot_is_released(filled: Storage) -> None:
@@ -94,7 +94,7 @@ def test_an_aborted_snapshot_is_released(filled: Storage) -> None:
 
 
 @pytest.mark.parametrize("end", [SnapshotWriter.commit, SnapshotWriter.abort])
-def test_a_writer_is_of_no_use_after_its_end(
+def test_a_writer_cannot_be_used_after_commit_or_abort(
     filled: Storage, end: Callable[[SnapshotWriter], None]
 ) -> None:
     writer = filled.begin_snapshot(meta(15))
@@ -152,17 +152,17 @@ def test_a_snapshot_made_after_a_restart_leaves_the_former_one(
 ) -> None:
     snapshot(filled, 10, [b"old 0", b"old 1"])
     filled.close()
-    again = open_storage(tmp_path / "data", IDENTITY)
-    writer = again.begin_snapshot(meta(15))
+    reopened = open_storage(tmp_path / "data", IDENTITY)
+    writer = reopened.begin_snapshot(meta(15))
     writer.write(b"new")
-    assert list(again.read_snapshot(meta(10))) == [b"old 0", b"old 1"]
+    assert list(reopened.read_snapshot(meta(10))) == [b"old 0", b"old 1"]
     writer.commit()
-    assert again.snapshot_chunk(10, 1) == b"old 1"
-    again.close()
+    assert reopened.snapshot_chunk(10, 1) == b"old 1"
+    reopened.close()
     assert read_all(tmp_path / "data")[2] == [b"new"]
 
 
-def test_a_snapshot_that_is_not_there_cannot_be_read(filled: Storage) -> None:
+def test_a_missing_snapshot_cannot_be_read(filled: Storage) -> None:
     snapshot(filled, 10, [b"state"])
     for other in (meta(11), meta(10, term=2)):
         with pytest.raises(ValueError, match="there is no snapshot"):
@@ -183,29 +183,29 @@ def test_an_installed_snapshot_replaces_a_log_that_lacks_its_end(
 
 
 @pytest.mark.parametrize(
-    ("index", "term", "kept"),
+    ("index", "term", "remaining"),
     [(23, 1, entries(21, 25)), (25, 1, []), (23, 2, [])],
     ids=["amid a batch", "at the end", "of another term"],
 )
 def test_entries_after_an_installed_snapshot_stay_if_the_log_has_its_end(
-    filled: Storage, index: int, term: int, kept: list[Entry]
+    filled: Storage, index: int, term: int, remaining: list[Entry]
 ) -> None:
     filled.append(entries(21, 25), None)
     receive(filled, index, term)
     filled.install_snapshot(meta(index, term), HardState(2, 0, index))
-    assert filled.recover().entries == kept
-    following = entry(kept[-1].index + 1 if kept else index + 1, 2)
+    assert filled.recover().entries == remaining
+    following = entry(remaining[-1].index + 1 if remaining else index + 1, 2)
     filled.append([following], None)
-    assert filled.recover().entries == [*kept, following]
+    assert filled.recover().entries == [*remaining, following]
 
 
-def test_installing_without_its_term_in_hard_state_keeps_the_old_one(filled: Storage) -> None:
+def test_installing_without_a_hard_state_keeps_the_old_one(filled: Storage) -> None:
     receive(filled, 30)
     filled.install_snapshot(meta(30), None)
     assert filled.recover().hard_state == HardState(1, 1, 20)
 
 
-def test_receiving_begins_anew_at_chunk_0(filled: Storage) -> None:
+def test_chunk_0_restarts_the_transfer(filled: Storage) -> None:
     filled.receive_chunk(meta(30), 0, b"abandoned")
     receive(filled, 31)
     filled.install_snapshot(meta(31), HardState(1, 1, 31))
@@ -215,19 +215,21 @@ def test_receiving_begins_anew_at_chunk_0(filled: Storage) -> None:
 
 
 @pytest.mark.parametrize(("other", "number"), [(meta(30), 2), (meta(31), 1), (meta(30, 2), 1)])
-def test_chunks_out_of_order_are_refused(filled: Storage, other: SnapshotMeta, number: int) -> None:
+def test_chunks_out_of_order_are_rejected(
+    filled: Storage, other: SnapshotMeta, number: int
+) -> None:
     filled.receive_chunk(meta(30), 0, b"first")
     with pytest.raises(ValueError, match="does not follow"):
         filled.receive_chunk(other, number, b"out of order")
 
 
-def test_what_was_not_received_is_not_installed(filled: Storage) -> None:
+def test_a_snapshot_that_was_not_received_cannot_be_installed(filled: Storage) -> None:
     receive(filled, 30)
     with pytest.raises(ValueError, match="no chunk"):
         filled.install_snapshot(meta(31), HardState(1, 1, 31))
 
 
-def test_a_refused_installation_changes_nothing(filled: Storage) -> None:
+def test_a_rejected_installation_changes_nothing(filled: Storage) -> None:
     receive(filled, 30)
     before = filled.recover()
     with pytest.raises(ValueError, match="beyond the log's end"):

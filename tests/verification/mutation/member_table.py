@@ -22,11 +22,11 @@ STORAGE = (
     ),
     caught(
         storage.lose_the_last_row,
-        unit(f"{LOG}::test_entries_and_hard_state_come_back_as_they_were"),
+        unit(f"{LOG}::test_entries_and_hard_state_survive_a_restart"),
     ),
     caught(
         storage.lose_the_hard_state,
-        unit(f"{LOG}::test_entries_and_hard_state_come_back_as_they_were"),
+        unit(f"{LOG}::test_entries_and_hard_state_survive_a_restart"),
     ),
     caught(
         storage.keep_the_conflicting_suffix, unit(f"{LOG}::test_a_conflicting_suffix_is_replaced")
@@ -34,29 +34,29 @@ STORAGE = (
     caught(storage.cut_whole_rows, unit(f"{LOG}::test_a_conflicting_suffix_is_replaced")),
     caught(
         storage.replace_what_is_committed,
-        unit(f"{LOG}::test_what_would_break_the_log_is_not_written"),
+        unit(f"{LOG}::test_an_append_that_would_break_the_log_is_rejected"),
     ),
     caught(
         storage.trust_rows_unchecked,
         unit(
             "storage/test_damage.py"
-            "::test_a_flipped_bit_in_the_database_is_refused_or_does_not_matter"
+            "::test_a_flipped_bit_in_the_database_is_rejected_or_does_not_matter"
         ),
     ),
     caught(
         storage.trust_the_hard_state_unchecked,
-        unit("storage/test_refusals.py::test_a_database_that_is_not_whole_is_refused"),
+        unit("storage/test_opening.py::test_a_damaged_database_is_rejected"),
     ),
     caught(
         storage.trust_chunks_unchecked,
         unit(
             "storage/test_damage.py"
-            "::test_a_flipped_bit_in_the_database_is_refused_or_does_not_matter"
+            "::test_a_flipped_bit_in_the_database_is_rejected_or_does_not_matter"
         ),
     ),
     caught(
         storage.compact_what_is_in_no_snapshot,
-        unit(f"{LOG}::test_what_is_in_no_snapshot_is_not_compacted"),
+        unit(f"{LOG}::test_entries_beyond_the_snapshot_are_not_compacted"),
     ),
     caught(
         storage.install_beside_the_old_log,
@@ -73,7 +73,7 @@ STORAGE = (
     ),
     caught(
         storage.take_received_chunks_in_any_order,
-        unit("storage/test_snapshots.py::test_chunks_out_of_order_are_refused"),
+        unit("storage/test_snapshots.py::test_chunks_out_of_order_are_rejected"),
     ),
 )
 

@@ -1,4 +1,4 @@
-"""Reading a pending response to its end, as the member that has the client does."""
+"""These helpers read a PendingResponse to its end, as the member that serves the client does."""
 
 from contextlib import closing
 
@@ -6,7 +6,7 @@ from vard_http.v3.mvcc.pending import PendingResponse
 
 
 def steps_of(pending):
-    """Open a pending response at once, and return the pauses of reading it."""
+    """Opens a pending response now, and returns a generator that reads it slice by slice."""
     pending.open()
 
     def steps():
@@ -18,9 +18,9 @@ def steps_of(pending):
 
 
 def finished(outcome):
-    """Return an outcome of the store with all its values read."""
+    """Returns an outcome of the store with all its values read."""
     if isinstance(outcome, list):
-        return [finished(one) for one in outcome]
+        return [finished(entry) for entry in outcome]
     if not isinstance(outcome, PendingResponse):
         return outcome
     for _ in steps_of(outcome):

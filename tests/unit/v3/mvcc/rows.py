@@ -1,4 +1,4 @@
-"""Rows of the store of revisions, in memory."""
+"""This module implements the v3 store's Rows protocol in memory, for tests."""
 
 from __future__ import annotations
 
@@ -9,11 +9,13 @@ from vard_http.v3.mvcc.rows import MetadataValue, Row
 
 
 class MemoryRows:
+    """Keeps rows and metadata in dicts. It is never busy, and it drops rows immediately."""
+
     pending_drops = 0
 
     def __init__(self) -> None:
         self._rows: dict[int, Row] = {}
-        self._facts: dict[str, MetadataValue] = {}
+        self._metadata: dict[str, MetadataValue] = {}
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -46,18 +48,20 @@ class MemoryRows:
             del self._rows[number]
 
     def set_metadata(self, name: str, value: MetadataValue) -> None:
-        self._facts[name] = value
+        self._metadata[name] = value
 
     def metadata(self) -> Mapping[str, bytes]:
-        now = {name: fact() if callable(fact) else fact for name, fact in self._facts.items()}
-        return {name: value for name, value in now.items() if value is not None}
+        current = {
+            name: value() if callable(value) else value for name, value in self._metadata.items()
+        }
+        return {name: value for name, value in current.items() if value is not None}
 
     def truncate(self, number: int) -> None:
         self._rows = {key: row for key, row in self._rows.items() if key < number}
 
     def clear(self) -> None:
         self._rows.clear()
-        self._facts.clear()
+        self._metadata.clear()
 
     def flush_excess(self) -> None:
-        """Nothing waits."""
+        """Does nothing, because there is no disk to flush to."""

@@ -1,14 +1,14 @@
-"""Users and roles of v3: what they allow, and where they are kept (contract 6)."""
+"""These tests check what v3 users may do, and that users and roles persist (v3 contract 6)."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.v3.mvcc.support import READ, READWRITE, WRITE, Member
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.commands import (
     KIND_ACCESS,
-    KIND_V3,
     check_command,
     encode_command,
     encode_user_command,
@@ -16,7 +16,6 @@ from vard_http.v3.mvcc.commands import (
 from vard_http.v3.mvcc.errors import DENIED, USER_EMPTY, USER_NOT_FOUND, StatusError
 from vard_http.v3.mvcc.permissions import RangeSet
 from vard_http.v3.pb import administration as pb
-from vard_http.v3.pb.administration import PermissionType
 from vard_http.v3.pb.messages import (
     CompactionRequest,
     Compare,
@@ -35,28 +34,10 @@ from vard_http.v3.pb.messages import (
 )
 from vard_http.v3.pb.protobuf import Message
 
-READ, WRITE, READWRITE = PermissionType
-
-
-class Member:
-    """A member's part that applies what is asked for at once."""
-
-    def __init__(self) -> None:
-        self.part = V3Applier(MemoryRows())
-        self._index = 0
-
-    def do(self, request: Message, user: str | None = None, by: str = "me") -> object:
-        """What comes of a request, of a user if one is given."""
-        self._index += 1
-        body = encode_command(request, 1, by)
-        if user is None:
-            return self.part.apply(self._index, KIND_V3, body)
-        return self.part.apply(self._index, KIND_ACCESS, bytes(encode_user_command(user, body)))
-
 
 @pytest.fixture
 def member() -> Member:
-    """Access is on; u may write a to b, read b to d, and write w."""
+    """Returns a member with auth enabled. User u may read [a, d), and write [a, b) and w."""
     member = Member()
     changes: list[Message] = [pb.AuthUserAddRequest(name=name) for name in ("root", "u", "v")]
     changes += [
@@ -72,16 +53,16 @@ def member() -> Member:
         permission = pb.Permission(permType=kind, key=key, range_end=end)
         changes.append(pb.AuthRoleGrantPermissionRequest(name="r", perm=permission))
     for change in (*changes, pb.AuthEnableRequest()):
-        assert not isinstance(member.do(change, ""), StatusError)
-    member.do(LeaseGrantRequest(ID=1, TTL=60), "root")
-    member.do(PutRequest(key=b"a", lease=1), "root")
-    member.do(LeaseGrantRequest(ID=2, TTL=60), "root")
-    member.do(PutRequest(key=b"z", lease=2), "root")
+        assert not isinstance(member.apply(change, ""), StatusError)
+    member.apply(LeaseGrantRequest(ID=1, TTL=60), "root")
+    member.apply(PutRequest(key=b"a", lease=1), "root")
+    member.apply(LeaseGrantRequest(ID=2, TTL=60), "root")
+    member.apply(PutRequest(key=b"z", lease=2), "root")
     return member
 
 
 def nested(request: TxnRequest, depth: int) -> TxnRequest:
-    """A transaction within others, of which nothing is carried out."""
+    """Wraps a Txn in `depth` others, in branches that are not executed."""
     for _ in range(depth):
         request = TxnRequest(failure=[RequestOp(request_txn=request)])
     return request
@@ -104,7 +85,7 @@ def puts(request: PutRequest) -> TxnRequest:
         (PutRequest(key=b"w", prev_kv=True), False),
         (PutRequest(key=b"b"), False),
         (PutRequest(key=b"a", lease=1), True),
-        (PutRequest(key=b"a", lease=2), False),  # it would end with another's key
+        (PutRequest(key=b"a", lease=2), False),  # lease 2 holds a forbidden key
         (DeleteRangeRequest(key=b"a", range_end=b"b", prev_kv=True), True),
         (DeleteRangeRequest(key=b"a", range_end=b"c"), False),
         (puts(PutRequest(key=b"w")), True),
@@ -130,48 +111,50 @@ def puts(request: PutRequest) -> TxnRequest:
         (pb.AuthUserListRequest(), False),
     ],
 )
-def test_what_a_user_may_do(member: Member, request_: Message, allowed: bool) -> None:
-    store = member.part.store
+def test_requests_are_authorized_by_the_users_permissions(
+    member: Member, request_: Message, allowed: bool
+) -> None:
+    store = member.applier.store
     store.auth.check("root", request_, store.leases)
     for user, possible in (
         ("u", [None if allowed else DENIED]),
         ("", [USER_EMPTY]),
         ("x", [DENIED, USER_NOT_FOUND]),
     ):
-        found = None
+        status = None
         try:
             store.auth.check(user, request_, store.leases)
         except StatusError as error:
-            found = error.status
-        assert found in possible, user
+            status = error.status
+        assert status in possible, user
 
 
-def test_that_there_is_no_such_lease_may_be_told_to_anybody(member: Member) -> None:
-    store = member.part.store
+def test_an_anonymous_client_may_learn_that_a_lease_does_not_exist(member: Member) -> None:
+    store = member.applier.store
     store.auth.check("", LeaseTimeToLiveRequest(ID=9, keys=True), store.leases)
 
 
-def test_what_a_member_let_pass_that_was_behind_is_refused_when_applied(member: Member) -> None:
-    """The log has an order; a member's knowledge when it was asked does not count."""
-    assert member.do(PutRequest(key=b"a")).status == USER_EMPTY
-    assert member.do(PutRequest(key=b"z"), "u").status == DENIED
-    assert member.do(pb.AuthRoleAddRequest(name="x"), "u").status == DENIED
-    assert not isinstance(member.do(LeaseRevokeRequest(ID=2), by=""), StatusError)  # it has ended
+def test_permissions_are_checked_again_when_an_entry_is_applied(member: Member) -> None:
+    """The state at the entry's log position decides, not what the proposing member knew."""
+    assert member.apply(PutRequest(key=b"a")).status == USER_EMPTY
+    assert member.apply(PutRequest(key=b"z"), "u").status == DENIED
+    assert member.apply(pb.AuthRoleAddRequest(name="x"), "u").status == DENIED
+    assert not isinstance(member.apply(LeaseRevokeRequest(ID=2), by=""), StatusError)  # an expiry
 
 
-def test_users_are_kept_with_the_rows_and_travel_in_snapshots(member: Member) -> None:
-    chunks = list(member.part.freeze())
-    other = V3Applier(MemoryRows())
-    other.restore(chunks)
-    again = V3Applier(member.part.store.revisions.rows)
-    for part in (other, again):
-        access = part.store.auth
-        assert access.metadata() == member.part.store.auth.metadata()
-        assert (access.enabled, sorted(access.users)) == (True, ["root", "u", "v"])
-        assert [*part.digest()][-1] == [*member.part.digest()][-1]
+def test_users_survive_a_restart_and_a_snapshot_restore(member: Member) -> None:
+    chunks = list(member.applier.freeze())
+    restored = V3Applier(MemoryRows())
+    restored.restore(chunks)
+    restarted = V3Applier(member.applier.store.revisions.rows)
+    for applier in (restored, restarted):
+        auth = applier.store.auth
+        assert auth.metadata() == member.applier.store.auth.metadata()
+        assert (auth.enabled, sorted(auth.users)) == (True, ["root", "u", "v"])
+        assert [*applier.digest()][-1] == [*member.applier.digest()][-1]
 
 
-def test_commands_about_users_are_refused_as_those_of_older_versions() -> None:
+def test_auth_requests_are_rejected_outside_a_valid_access_command() -> None:
     body = encode_command(pb.AuthEnableRequest(), 1, "me")
     check_command(encode_user_command("", body), KIND_ACCESS)
     with pytest.raises(ValueError, match="not allowed in this kind of command"):
@@ -193,9 +176,9 @@ def test_commands_about_users_are_refused_as_those_of_older_versions() -> None:
         (b"y", b"a", False),
     ],
 )
-def test_permissions_that_meet_count_as_one(key: bytes, end: bytes, covered: bool) -> None:
-    spans = RangeSet([(b"l", b"m"), (b"a", b""), (b"k", b"l"), (b"x", b"\0"), (b"z", b"b")])
-    assert spans.covers(key, end) == covered
+def test_adjacent_permissions_are_merged(key: bytes, end: bytes, covered: bool) -> None:
+    ranges = RangeSet([(b"l", b"m"), (b"a", b""), (b"k", b"l"), (b"x", b"\0"), (b"z", b"b")])
+    assert ranges.covers(key, end) == covered
 
 
 def test_a_permission_without_a_key_allows_nothing() -> None:

@@ -1,4 +1,4 @@
-"""Commands of the log, and what the rows say of who had them carried out."""
+"""These tests check that v3 log commands record their client and time, and obey alarms."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from vard_http.v3.pb.messages import (
 from vard_http.v3.pb.protobuf import Message, encode
 
 
-def test_a_change_is_kept_with_its_time_and_its_author() -> None:
+def test_a_row_records_the_time_and_the_client_of_its_request() -> None:
     store = MvccStore(MemoryRows())
     put = PutRequest(key=b"a", value=b"1")
     body = encode_command(put, 1_700_000_000 * 10**9, "10.0.0.7:4711")
@@ -30,20 +30,20 @@ def test_a_change_is_kept_with_its_time_and_its_author() -> None:
 
 
 @pytest.mark.parametrize(
-    ("alarm", "refused", "error"),
+    ("alarm", "write", "error"),
     [
         (AlarmType.NOSPACE, PutRequest(key=b"a"), NO_SPACE),
         (AlarmType.CORRUPT, DeleteRangeRequest(key=b"a"), CORRUPT),
     ],
 )
-def test_an_alarm_counts_from_its_place_in_the_log_to_that_of_its_end(
-    alarm: AlarmType, refused: Message, error: Status
+def test_an_alarm_rejects_the_entries_between_its_activation_and_deactivation(
+    alarm: AlarmType, write: Message, error: Status
 ) -> None:
-    """On all members, whatever they knew when they were asked."""
+    """The log position decides on all members, whatever the proposing member knew."""
     store = MvccStore(MemoryRows())
     outcomes = []
     for action in (AlarmAction.ACTIVATE, AlarmAction.DEACTIVATE):
         apply_command(store, encode_command(AlarmRequest(action=action, alarm=alarm), 1, "me"))
-        outcomes.append(apply_command(store, encode_command(refused, 1, "me")))
+        outcomes.append(apply_command(store, encode_command(write, 1, "me")))
     assert outcomes[0].status == error
     assert not isinstance(outcomes[1], StatusError)

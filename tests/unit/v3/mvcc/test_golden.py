@@ -1,4 +1,7 @@
-"""What etcd 3.4.23 answered to requests of keys and transactions, asked of the store itself."""
+"""These tests replay KV and Txn requests against the store and compare with etcd 3.4.23.
+
+The expected responses are the golden records of tests/conformance. No server is involved.
+"""
 
 from __future__ import annotations
 
@@ -23,10 +26,10 @@ SCENARIOS = [name for name in load() if name.startswith(("kv-", "txn-", "k8s-"))
 
 
 def _unchecked(_: Any) -> None:
-    """For requests whose fields are not looked at before they are applied."""
+    """Accepts a request that is not validated before it is applied."""
 
 
-CARRIED_OUT: dict[str, tuple[Callable[[Any], None], Callable[[MvccStore, Any], Message | None]]] = {
+HANDLERS: dict[str, tuple[Callable[[Any], None], Callable[[MvccStore, Any], Message | None]]] = {
     "etcdserverpb.KV/Range": (validation.check_range, MvccStore.range),
     "etcdserverpb.KV/Put": (validation.check_put, MvccStore.put),
     "etcdserverpb.KV/DeleteRange": (validation.check_delete, MvccStore.delete_range),
@@ -38,36 +41,36 @@ CARRIED_OUT: dict[str, tuple[Callable[[Any], None], Callable[[MvccStore, Any], M
 
 
 @pytest.mark.parametrize("name", sorted(set(SCENARIOS) - NEED_THE_SERVER))
-def test_the_store_answers_as_recorded(name: str) -> None:
+def test_the_store_responds_as_etcd_did(name: str) -> None:
     store = MvccStore(MemoryRows())
     for step in load()[name]:
         method, message = _call(step)
-        if method in CARRIED_OUT:
-            assert _answer(store, method, message) == _expected(step["response"]), step["step"]
+        if method in HANDLERS:
+            assert _response(store, method, message) == _expected(step["response"]), step["step"]
 
 
 def _call(step: Step) -> tuple[str, Any]:
-    """The method and the message of a step, whichever way it went."""
+    """Returns the method and the message of a step, whether it used gRPC or the JSON gateway."""
     request = step["request"]
     if step["via"] == "grpc":
         return request.get("method", ""), expand(request.get("message"))
     return PATHS.get(request["path"].removeprefix("/v3/"), ""), json.loads(request["body"] or "{}")
 
 
-def _answer(store: MvccStore, method: str, message: Any) -> object:
-    check, carry_out = CARRIED_OUT[method]
+def _response(store: MvccStore, method: str, message: Any) -> object:
+    check, execute = HANDLERS[method]
     request = from_json(types_of(method)[0], read_value(json.dumps(message))[0])
     try:
         check(request)
-        answer = finished(carry_out(store, request))
-        assert answer is not None
-        return json.loads(to_json(answer))
+        response = finished(execute(store, request))
+        assert response is not None
+        return json.loads(to_json(response))
     except StatusError as error:
         return error.code, error.text
 
 
 def _expected(response: Any) -> object:
-    """Of a header the store knows the revision only."""
+    """Returns the recorded response, with only the revision in its header, as the store does."""
     if "status" in response:
         message = json.loads(response["body"])
         if response["status"] != 200:

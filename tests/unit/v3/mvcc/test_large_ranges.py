@@ -1,4 +1,4 @@
-"""Ranges of many keys: others have to wait for them, so they are bounded or go in slices."""
+"""These tests check that work on many keys is bounded or sliced, so it cannot block a member."""
 
 from __future__ import annotations
 
@@ -40,6 +40,8 @@ ALL = b"\0"
 
 
 class UnreadRows(MemoryRows):
+    """Fails the test if a value is read."""
+
     def kv(self, number: int) -> bytes:
         raise AssertionError("a row was read")
 
@@ -51,7 +53,7 @@ def store_of(keys: int, rows: MemoryRows) -> MvccStore:
     return store
 
 
-def within(request: TxnRequest) -> TxnRequest:
+def nested(request: TxnRequest) -> TxnRequest:
     return TxnRequest(success=[RequestOp(request_txn=request)])
 
 
@@ -64,9 +66,9 @@ DELETE = RequestOp(request_delete_range=DeleteRangeRequest(key=ALL, range_end=AL
     "request_",
     [
         TxnRequest(compare=[ONE, ONE]),
-        within(TxnRequest(compare=[ONE, ONE])),
+        nested(TxnRequest(compare=[ONE, ONE])),
         TxnRequest(success=[READ], failure=[DELETE]),
-        within(within(TxnRequest(compare=[ONE], success=[DELETE]))),
+        nested(nested(TxnRequest(compare=[ONE], success=[DELETE]))),
     ],
 )
 def test_a_transaction_whose_ranges_have_too_many_keys_changes_nothing(
@@ -74,9 +76,9 @@ def test_a_transaction_whose_ranges_have_too_many_keys_changes_nothing(
 ) -> None:
     monkeypatch.setattr(store_module, "MAX_KEYS", 150)
     store = store_of(100, MemoryRows())
-    with pytest.raises(StatusError) as refused:
+    with pytest.raises(StatusError) as raised:
         store.txn(request_)
-    assert refused.value.status == TOO_MANY_KEYS
+    assert raised.value.status == TOO_MANY_KEYS
     assert store.revisions.count(ALL, ALL) == 100
 
 
@@ -89,8 +91,8 @@ def test_only_comparisons_of_values_read_rows(target: CompareTarget) -> None:
 
 
 REQUESTS = [
-    RangeRequest(key=ALL, range_end=ALL, **more)
-    for more in (
+    RangeRequest(key=ALL, range_end=ALL, **options)
+    for options in (
         {},
         {"limit": 25},
         {"limit": 25, "revision": 60},
@@ -105,27 +107,28 @@ REQUESTS = [
 
 
 @pytest.mark.parametrize("request_", REQUESTS)
-def test_a_range_read_in_slices_is_that_of_its_beginning(
+def test_writes_between_the_slices_of_a_range_do_not_change_its_result(
     request_: RangeRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = MvccStore(MemoryRows())
     for number in range(100):
         store.put(PutRequest(key=b"%04d" % number, value=b"%d" % (number * 7 % 10)))
     store.delete_range(DeleteRangeRequest(key=b"0010", range_end=b"0015"))
-    whole = finished(store.range(request_))
+    expected = finished(store.range(request_))
     monkeypatch.setattr(ranges, "KEYS_PER_SLICE", 10)
-    pending, pauses = store.range(request_), 0
+    pending = store.range(request_)
+    pauses = 0
     for pauses, _ in enumerate(steps_of(pending), 1):
         store.put(PutRequest(key=b"%04d" % (pauses * 9), value=b"new"))
         store.put(PutRequest(key=b"%04d+" % (pauses * 11)))
         store.delete_range(DeleteRangeRequest(key=b"%04d" % (pauses * 9 + 1)))
         store.compact(CompactionRequest(revision=store.revisions.revision))
         store.revisions.sweep(1000)
-    assert pending.message == whole
+    assert pending.message == expected
     assert pauses > 1
 
 
-def test_a_range_is_whole_across_a_put_a_compaction_and_a_deletion_in_slices(monkeypatch):
+def test_a_range_is_complete_despite_a_put_a_compaction_and_a_sliced_delete(monkeypatch):
     monkeypatch.setattr(ranges, "KEYS_PER_SLICE", 10)
     monkeypatch.setattr(store_module, "DELETE_SLICE_KEYS", 5)
     store = store_of(60, MemoryRows())
@@ -138,18 +141,18 @@ def test_a_range_is_whole_across_a_put_a_compaction_and_a_deletion_in_slices(mon
     assert len(pending.message.kvs) == pending.message.count == 60
 
 
-def test_a_read_that_was_ended_fails_with_a_status(monkeypatch):
+def test_an_evicted_read_fails_with_a_status(monkeypatch):
     monkeypatch.setattr(ranges, "KEYS_PER_SLICE", 10)
     store = store_of(30, MemoryRows())
     steps = steps_of(store.range(RangeRequest(key=ALL, range_end=ALL)))
     next(steps)
     store.revisions.readers.close_before(100)
-    with pytest.raises(StatusError) as refused:
+    with pytest.raises(StatusError) as raised:
         next(steps)
-    assert refused.value.status == REVISION_GONE
+    assert raised.value.status == REVISION_GONE
 
 
-def test_reads_that_need_much_memory_are_refused_while_others_hold_it(monkeypatch):
+def test_a_large_read_is_rejected_while_other_reads_hold_the_memory(monkeypatch):
     monkeypatch.setattr(readers, "GUARANTEED_MEMORY_BYTES", 1000)
     monkeypatch.setattr(readers, "MAX_MEMORY_BYTES", 10_000)
     store = MvccStore(MemoryRows())
@@ -159,9 +162,9 @@ def test_reads_that_need_much_memory_are_refused_while_others_hold_it(monkeypatc
     first = store.range(by_value)
     first.open()
     list(first.select())
-    with pytest.raises(StatusError) as refused:
+    with pytest.raises(StatusError) as raised:
         finished(store.range(by_value))
-    assert refused.value.status == TOO_MANY_REQUESTS
+    assert raised.value.status == TOO_MANY_REQUESTS
     assert finished(store.range(RangeRequest(key=ALL, range_end=ALL))).count == 10
     first.close()
     assert finished(store.range(by_value)).count == 10
@@ -174,17 +177,17 @@ WITH_PREVIOUS = DeleteRangeRequest(key=ALL, range_end=ALL, prev_kv=True)
 @pytest.mark.parametrize(
     "request_",
     [
-        within(TxnRequest(success=[ALL_KEYS] * 100)),
+        nested(TxnRequest(success=[ALL_KEYS] * 100)),
         TxnRequest(success=[RequestOp(request_delete_range=WITH_PREVIOUS)]),
         WITH_PREVIOUS,
         PutRequest(key=b"0001", prev_kv=True),
     ],
 )
 def test_applying_an_entry_reads_no_value_for_its_response(request_):
-    part = V3Applier(UnreadRows())
+    applier = V3Applier(UnreadRows())
     for number in range(80):
-        part.store.put(PutRequest(key=b"%04d" % number))
-    assert part.apply(1, KIND_V3, encode_command(request_, 1, "")).message.header.revision >= 81
+        applier.store.put(PutRequest(key=b"%04d" % number))
+    assert applier.apply(1, KIND_V3, encode_command(request_, 1, "")).message.header.revision >= 81
 
 
 def test_each_range_of_a_transaction_sees_the_operations_before_it_only():
@@ -193,8 +196,12 @@ def test_each_range_of_a_transaction_sees_the_operations_before_it_only():
     delete = RequestOp(request_delete_range=DeleteRangeRequest(key=b"0", range_end=b"1"))
     pending = store.txn(TxnRequest(success=[ALL_KEYS, put, ALL_KEYS, delete, ALL_KEYS]))
     store.put(PutRequest(key=b"later"))
-    found = [one.response_range for one in finished(pending).responses[::2]]
-    assert [(one.count, len(one.kvs)) for one in found] == [(3, 3), (4, 4), (1, 1)]
+    responses = [response.response_range for response in finished(pending).responses[::2]]
+    assert [(response.count, len(response.kvs)) for response in responses] == [
+        (3, 3),
+        (4, 4),
+        (1, 1),
+    ]
 
 
 BY_VALUE = Compare(key=ALL, range_end=ALL, target=CompareTarget.VALUE, result=CompareResult.GREATER)
@@ -202,22 +209,23 @@ COPIES = [RequestOp(request_put=PutRequest(key=b"%d" % n, ignore_value=True)) fo
 
 
 @pytest.mark.parametrize(
-    "request_", [within(TxnRequest(compare=[BY_VALUE])), within(TxnRequest(success=COPIES))]
+    "request_", [nested(TxnRequest(compare=[BY_VALUE])), nested(TxnRequest(success=COPIES))]
 )
 def test_the_values_that_a_transaction_compares_or_copies_are_bounded(request_, monkeypatch):
     monkeypatch.setattr(transactions, "MAX_VALUE_BYTES", 3500)
-    refusing, replaying = V3Applier(UnreadRows()), V3Applier(MemoryRows())
-    for part in (refusing, replaying):
+    rejecting = V3Applier(UnreadRows())
+    replaying = V3Applier(MemoryRows())
+    for applier in (rejecting, replaying):
         for number in range(4):
-            part.store.put(PutRequest(key=b"%d" % number, value=bytes(1000)))
+            applier.store.put(PutRequest(key=b"%d" % number, value=bytes(1000)))
     command = encode_command(request_, 1, "")
     assert (
-        refusing.apply(1, KIND_BOUNDED, encode_user_command("", command)).status == TOO_MANY_VALUES
+        rejecting.apply(1, KIND_BOUNDED, encode_user_command("", command)).status == TOO_MANY_VALUES
     )
     assert replaying.apply(1, KIND_V3, command).succeeded, "the entries of 0.5 keep their meaning"
 
 
-def test_a_deletion_of_large_keys_goes_in_slices_of_bytes(monkeypatch):
+def test_a_delete_of_large_keys_is_sliced_by_bytes(monkeypatch):
     monkeypatch.setattr(store_module, "DELETE_SLICE_BYTES", 2500)
     store = MvccStore(MemoryRows())
     for number in range(6):
@@ -228,27 +236,28 @@ def test_a_deletion_of_large_keys_goes_in_slices_of_bytes(monkeypatch):
 
 
 @pytest.mark.parametrize("by_lease", [False, True])
-def test_a_large_deletion_goes_in_slices_which_nobody_sees(
+def test_a_sliced_delete_is_invisible_until_its_last_slice(
     by_lease: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(store_module, "DELETE_SLICE_KEYS", 10)
     monkeypatch.setattr(ranges, "KEYS_PER_SLICE", 7)
-    part = V3Applier(MemoryRows())
-    store = part.store
+    applier = V3Applier(MemoryRows())
+    store = applier.store
     store.grant(LeaseGrantRequest(ID=1, TTL=60))
     for number in range(35):
         store.put(PutRequest(key=b"%04d" % number, lease=1))
     store.applied = 1
-    before, revision = "".join(part.digest()), store.revisions.revision
+    before = "".join(applier.digest())
+    revision = store.revisions.revision
     request: Message = DeleteRangeRequest(key=ALL, range_end=ALL, prev_kv=True)
     if by_lease:
         request = LeaseRevokeRequest(ID=1)
     command = encode_command(request, 1, "")
 
     slices = 0
-    while (outcome := part.apply(2, KIND_V3, command)) is None:
+    while (outcome := applier.apply(2, KIND_V3, command)) is None:
         slices += 1
-        assert "".join(part.digest()) == before
+        assert "".join(applier.digest()) == before
         seen = finished(store.range(RangeRequest(key=ALL, range_end=ALL, limit=30)))
         assert (seen.header.revision, seen.count, len(seen.kvs)) == (revision, 35, 30)
         with pytest.raises(Busy):

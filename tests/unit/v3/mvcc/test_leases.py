@@ -1,4 +1,4 @@
-"""Leases: when they end, on the leader."""
+"""These tests check granting leases, attaching keys, and the leader's tracking of expiry."""
 
 from __future__ import annotations
 
@@ -17,13 +17,14 @@ SECOND = 1_000_000_000
 
 
 def granted(*ttls: int) -> Leases:
+    """Returns leases with these TTLs and the IDs 1, 2, and so on."""
     leases = Leases()
     for number, ttl in enumerate(ttls, 1):
         leases.grant(number, ttl)
     return leases
 
 
-def test_a_new_leader_gives_every_lease_its_full_time() -> None:
+def test_a_new_leader_gives_every_lease_its_full_ttl() -> None:
     leases = granted(10, 20)
     deadlines = Deadlines(leases, 100 * SECOND, SECOND)
     assert [deadlines.remaining(lease, 100 * SECOND) for lease in leases] == [11, 21]
@@ -65,12 +66,13 @@ def test_a_check_examines_a_bounded_number_of_deadlines() -> None:
     assert deadlines.due(10 * SECOND) == [MAX_EXAMINED_PER_CHECK + 1]
 
 
-def test_renewed_and_revoked_leases_leave_nothing_behind() -> None:
+def test_renewals_and_revocations_do_not_grow_the_heap() -> None:
     leases = granted(MAX_TTL_SECONDS)
     deadlines = Deadlines(leases, 0, 0)
     for number in range(2, 10 * MAX_REVOKED_PER_CHECK):
         deadlines.renew(leases.find(1), number)
-        deadlines.renew(lease := leases.grant(number, MAX_TTL_SECONDS), number)
+        lease = leases.grant(number, MAX_TTL_SECONDS)
+        deadlines.renew(lease, number)
         deadlines.forget(lease)
     assert len(deadlines._heap) < 2 * MAX_REVOKED_PER_CHECK
 
@@ -83,7 +85,7 @@ def test_the_lease_clock_stops_during_a_stall_and_expires_nothing_right_after_it
     assert clock.advance(9010) == 90
 
 
-def test_many_that_end_together_go_a_part_at_a_time_the_first_first() -> None:
+def test_many_expired_leases_are_returned_in_batches_earliest_first() -> None:
     deadlines = Deadlines(granted(*[5] * MAX_REVOKED_PER_CHECK, 1), 0, 0)
     first = deadlines.due(5 * SECOND)
     assert (len(first), first[0]) == (MAX_REVOKED_PER_CHECK, MAX_REVOKED_PER_CHECK + 1)
@@ -94,11 +96,13 @@ def test_many_that_end_together_go_a_part_at_a_time_the_first_first() -> None:
     ("number", "ttl", "error"),
     [(1, 5, LEASE_EXISTS), (2, MAX_TTL_SECONDS + 1, LEASE_TTL_TOO_LARGE)],
 )
-def test_what_cannot_be_granted_is_refused(number: int, ttl: int, error: Status) -> None:
+def test_a_duplicate_id_or_an_excessive_ttl_is_rejected(
+    number: int, ttl: int, error: Status
+) -> None:
     leases = granted(5)
-    with pytest.raises(StatusError) as refused:
+    with pytest.raises(StatusError) as raised:
         leases.grant(number, ttl)
-    assert refused.value.status == error
+    assert raised.value.status == error
 
 
 def test_a_key_moves_between_leases() -> None:

@@ -1,4 +1,4 @@
-"""Puts that share an entry of the log are what they would be one after the other."""
+"""These tests check that Puts batched in one log entry behave like separate Puts."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from tests.unit.v3.mvcc.rows import MemoryRows
-from tests.unit.v3.mvcc.test_watches import Client, create
+from tests.unit.v3.mvcc.support import FakeWatchClient, create_watch
 from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.mvcc.commands import (
     KIND_ACCESS,
@@ -29,39 +29,41 @@ KEYS = (b"a", b"ab", b"b" * 127, b"c")
 
 
 def put(request: PutRequest) -> Put:
-    found = parse_simple_put(encode(request))
-    assert found is not None
-    return "me", *found
+    """Returns the batched form of a simple Put."""
+    parsed = parse_simple_put(encode(request))
+    assert parsed is not None
+    return "me", *parsed
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_each_gets_a_revision_and_rows_as_if_it_had_come_alone(seed: int) -> None:
-    chance = random.Random(seed)
-    together, alone = V3Applier(MemoryRows()), V3Applier(MemoryRows())
-    clients = Client(), Client()
-    for part, client in zip((together, alone), clients, strict=True):
-        part.apply(1, KIND_V3, encode_command(Grant(ID=7, TTL=60), 1, ""))
+def test_batched_puts_produce_the_same_rows_and_events_as_single_puts(seed: int) -> None:
+    rng = random.Random(seed)
+    batched = V3Applier(MemoryRows())
+    unbatched = V3Applier(MemoryRows())
+    clients = FakeWatchClient(), FakeWatchClient()
+    for applier, client in zip((batched, unbatched), clients, strict=True):
+        applier.apply(1, KIND_V3, encode_command(Grant(ID=7, TTL=60), 1, ""))
         leased = PutRequest(key=b"a", value=b"1", lease=7)
-        part.apply(2, KIND_V3, encode_command(leased, 1, "me"))
-        WatchStream(part.hub, client, 1 << 20).receive(create(b"a", b"c", prev_kv=True))
+        applier.apply(2, KIND_V3, encode_command(leased, 1, "me"))
+        WatchStream(applier.hub, client, 1 << 20).receive(create_watch(b"a", b"c", prev_kv=True))
     for index in range(3, 20):
-        size = chance.choice((1, 127, 128, 16_383))
+        size = rng.choice((1, 127, 128, 16_383))
         puts = [
-            PutRequest(key=chance.choice(KEYS), value=chance.randbytes(size))
-            for _ in range(chance.randint(1, 5))
+            PutRequest(key=rng.choice(KEYS), value=rng.randbytes(size))
+            for _ in range(rng.randint(1, 5))
         ]
-        body = encode_puts([put(one) for one in puts], index)
-        together.check(KIND_PUTS, body)
-        first = alone.store.revisions.revision + 1
-        assert together.apply(index, KIND_PUTS, body) == list(range(first, first + len(puts)))
-        for one in puts:
-            alone.apply(index, KIND_V3, encode_command(one, index, "me"))
-            alone.store.applied = 0  # else it would pass over the next one
-        alone.store.applied = index
-    assert list(together.store.revisions.since(0)) == list(alone.store.revisions.since(0))
-    assert list(together.digest())[-1] == list(alone.digest())[-1]
+        body = encode_puts([put(request) for request in puts], index)
+        batched.check(KIND_PUTS, body)
+        first = unbatched.store.revisions.revision + 1
+        assert batched.apply(index, KIND_PUTS, body) == list(range(first, first + len(puts)))
+        for request in puts:
+            unbatched.apply(index, KIND_V3, encode_command(request, index, "me"))
+            unbatched.store.applied = 0  # or it would skip the next Put
+        unbatched.store.applied = index
+    assert list(batched.store.revisions.since(0)) == list(unbatched.store.revisions.since(0))
+    assert list(batched.digest())[-1] == list(unbatched.digest())[-1]
     assert clients[0].responses == clients[1].responses
-    assert together.store.leases.find(7).keys == alone.store.leases.find(7).keys
+    assert batched.store.leases.find(7).keys == unbatched.store.leases.find(7).keys
 
 
 @pytest.mark.parametrize(
@@ -75,13 +77,13 @@ def test_each_gets_a_revision_and_rows_as_if_it_had_come_alone(seed: int) -> Non
         PutRequest(key=b"k", value=b"1", ignore_lease=True),
     ],
 )
-def test_whoever_wants_more_than_a_value_has_an_entry_alone(request_: PutRequest) -> None:
+def test_a_put_with_options_or_an_empty_field_is_not_batched(request_: PutRequest) -> None:
     assert parse_simple_put(encode(request_)) is None
 
 
 @pytest.mark.parametrize("size", [1, 127, 128, 300, 16_383])
 @pytest.mark.parametrize("key", [b"k", b"k" * 127])
-def test_the_usual_request_is_read_as_it_came(key: bytes, size: int) -> None:
+def test_a_simple_put_is_parsed_without_decoding(key: bytes, size: int) -> None:
     request = PutRequest(key=key, value=b"v" * size)
     assert parse_simple_put(encode(request)) == (key, put(request)[2])
 
@@ -89,26 +91,27 @@ def test_the_usual_request_is_read_as_it_came(key: bytes, size: int) -> None:
 @pytest.mark.parametrize(
     "request_",
     [
+        # The key's tag is "\n" and the value's tag is 0x12. These requests are truncated:
         b"",
         b"\n",
         b"\n\x01",
         b"\n\x01k",
         b"\n\x01k\x12",
-        b"\n\x01k\x12\x00",
-        b"\n\x00\x12\x01v",
-        b"\n\x01k\x12\x02v",
-        b"\n\x01k\x12\x01v ",
-        b"\n\x01k\x12\x01v \x01",
-        b"\n\x01k\x12\x81\x00v",
-        b"\n\x01k\x12\x01v\x12\x01w",
-        b"\n\x01k\x1a\x01v",
-        b"\x12\x01v\n\x01k",
-        b"\n\x81\x00k\x12\x01v",
-        b"\n\x01k\x12\x80\x80\x01" + bytes(1 << 14),
+        b"\n\x01k\x12\x00",  # an empty value
+        b"\n\x00\x12\x01v",  # an empty key
+        b"\n\x01k\x12\x02v",  # a truncated value
+        b"\n\x01k\x12\x01v ",  # the tag of prev_kv without its value
+        b"\n\x01k\x12\x01v \x01",  # prev_kv
+        b"\n\x01k\x12\x81\x00v",  # a padded value length
+        b"\n\x01k\x12\x01v\x12\x01w",  # two values
+        b"\n\x01k\x1a\x01v",  # another field instead of the value
+        b"\x12\x01v\n\x01k",  # the value before the key
+        b"\n\x81\x00k\x12\x01v",  # a padded key length
+        b"\n\x01k\x12\x80\x80\x01" + bytes(1 << 14),  # a value of 16 KiB
     ],
     ids=lambda request: request[:12].hex(),
 )
-def test_any_other_request_is_decoded(request_: bytes) -> None:
+def test_an_irregular_encoding_is_left_to_the_general_decoder(request_: bytes) -> None:
     assert parse_simple_put(request_) is None
 
 
@@ -116,6 +119,7 @@ def test_any_other_request_is_decoded(request_: bytes) -> None:
     "puts",
     [
         [],
+        # In a KeyValue suffix, "*" is the value's tag and "0" is the lease's tag.
         [("me", b"", b"*\x011")],
         [("me", b"k", b"")],
         [("me", bytes(128), b"*\x011")],
@@ -131,14 +135,14 @@ def test_any_other_request_is_decoded(request_: bytes) -> None:
     ],
     ids=str,
 )
-def test_what_no_member_proposes_does_not_get_into_the_log(puts: list[Put]) -> None:
+def test_a_malformed_batch_is_rejected_before_it_enters_the_log(puts: list[Put]) -> None:
     with pytest.raises((ValueError, msgspec.MsgspecError)):
         V3Applier(MemoryRows()).check(KIND_PUTS, encode_puts(puts, 1))
 
 
-def test_an_alarm_refuses_all_of_them() -> None:
-    part = V3Applier(MemoryRows())
+def test_an_alarm_rejects_the_whole_batch() -> None:
+    applier = V3Applier(MemoryRows())
     alarm = AlarmRequest(action=AlarmAction.ACTIVATE, alarm=AlarmType.NOSPACE)
-    part.apply(1, KIND_ACCESS, encode_user_command("", encode_command(alarm, 1, "")))
-    assert part.apply(2, KIND_PUTS, encode_puts([("me", b"k", b"")], 1)).status == NO_SPACE
-    assert part.store.revisions.revision == 1
+    applier.apply(1, KIND_ACCESS, encode_user_command("", encode_command(alarm, 1, "")))
+    assert applier.apply(2, KIND_PUTS, encode_puts([("me", b"k", b"")], 1)).status == NO_SPACE
+    assert applier.store.revisions.revision == 1

@@ -1,4 +1,4 @@
-"""The store of revisions against a list of all states there ever were."""
+"""These tests compare the MVCC core with a model that keeps the full state of every revision."""
 
 from __future__ import annotations
 
@@ -20,22 +20,22 @@ from vard_http.v3.pb.messages import KeyValue, RangeRequest
 from vard_http.v3.pb.protobuf import encode
 
 State = dict[bytes, tuple[int, int, int, bytes]]
-"""What each key is at a revision: created, modified, version, value."""
+"""A state maps each key to its create revision, mod revision, version and value."""
 
 KEYS = [b"%c%c" % (first, second) for first in b"abc" for second in b"\x00xyz\xff"]
 
 
-def write(revisions: Revisions, state: State, chance: random.Random) -> State:
-    """A random write; the state after it."""
+def write(revisions: Revisions, state: State, rng: random.Random) -> State:
+    """Commits a random write and returns the model's state after it."""
     state = dict(state)
     new = revisions.revision + 1
-    for key in chance.sample(KEYS, chance.randint(1, 3)):
+    for key in rng.sample(KEYS, rng.randint(1, 3)):
         item = revisions.get_live(key)
-        if item is not None and chance.random() < 0.4:
+        if item is not None and rng.random() < 0.4:
             revisions.delete([item])
             del state[key]
-        elif chance.random() < 0.8:
-            value = b"%d" % chance.randint(0, 99)
+        elif rng.random() < 0.8:
+            value = b"%d" % rng.randint(0, 99)
             created, _, version, _ = state.get(key, (new, 0, 0, b""))
             revisions.put(key, value, 0)
             state[key] = (created, new, version + 1, value)
@@ -44,6 +44,7 @@ def write(revisions: Revisions, state: State, chance: random.Random) -> State:
 
 
 def read(revisions: Revisions, revision: int) -> State:
+    """Reads all keys at `revision`, and checks that a count-only Range agrees."""
     revision = revision if revision > 0 else revisions.current
     kvs = [revisions.kv(stamp) for stamp in revisions.stamps_at(b"", None, revision, 1 << 30)[0]]
     counting = RangeRequest(key=b"\x00", range_end=b"\x00", revision=revision, count_only=True)
@@ -54,31 +55,31 @@ def read(revisions: Revisions, revision: int) -> State:
 
 
 def fingerprint(revisions: Revisions) -> str:
-    found = hashlib.sha256()
-    for _ in revisions.fingerprint(found):
+    digest = hashlib.sha256()
+    for _ in revisions.fingerprint(digest):
         pass
-    return found.hexdigest()
+    return digest.hexdigest()
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_every_revision_stays_as_it_was_until_it_is_compacted(seed: int) -> None:
-    chance = random.Random(seed)
+def test_every_revision_is_readable_until_it_is_compacted(seed: int) -> None:
+    rng = random.Random(seed)
     rows = MemoryRows()
     revisions = Revisions(rows)
     states: dict[int, State] = {1: {}}
     for _ in range(150):
-        state = write(revisions, states[revisions.revision], chance)
+        state = write(revisions, states[revisions.revision], rng)
         states[revisions.revision] = state
-        if chance.random() < 0.05:
-            revisions.compact(chance.randint(revisions.compacted + 1, revisions.revision))
-        if chance.random() < 0.2:
-            revisions.sweep(chance.randint(1, 20))
-        if chance.random() < 0.05:
+        if rng.random() < 0.05:
+            revisions.compact(rng.randint(revisions.compacted + 1, revisions.revision))
+        if rng.random() < 0.2:
+            revisions.sweep(rng.randint(1, 20))
+        if rng.random() < 0.05:
             loaded = Revisions(rows)
             list(loaded.load(*revisions.state()))
             assert fingerprint(loaded) == fingerprint(revisions)
             revisions = loaded
-        for revision in chance.sample(sorted(states), min(5, len(states))):
+        for revision in rng.sample(sorted(states), min(5, len(states))):
             if revision >= revisions.compacted:
                 assert read(revisions, revision) == states[revision]
     while revisions.sweep(1000):
@@ -122,8 +123,9 @@ def test_a_sweep_reads_a_bounded_number_of_bytes():
     assert len(rows) == 19
 
 
-def test_a_sweep_keeps_what_an_open_reader_needs():
-    revisions = Revisions(rows := MemoryRows())
+def test_a_sweep_keeps_the_rows_that_an_open_reader_needs():
+    rows = MemoryRows()
+    revisions = Revisions(rows)
     for value in (b"1", b"2", b"3"):
         revisions.put(b"k", value, 0)
         revisions.commit()
@@ -136,16 +138,16 @@ def test_a_sweep_keeps_what_an_open_reader_needs():
     assert [row.revision for row in rows.read(0)] == [4]
 
 
-def test_revisions_that_are_gone_or_to_come_are_refused() -> None:
+def test_compacted_and_future_revisions_are_rejected() -> None:
     revisions = Revisions(MemoryRows())
     for value in (b"1", b"2", b"3"):
         revisions.put(b"a", value, 0)
         revisions.commit()
     revisions.compact(3)
     for revision, error in ((2, COMPACTED), (5, FUTURE_REVISION)):
-        with pytest.raises(StatusError) as refused:
+        with pytest.raises(StatusError) as raised:
             revisions.check(revision)
-        assert refused.value.status == error
+        assert raised.value.status == error
     for revision in (-1, 0, 3, 4):
         revisions.check(revision)
 
@@ -159,7 +161,7 @@ def test_a_write_that_changes_nothing_makes_no_revision() -> None:
 @pytest.mark.parametrize(
     ("value", "lease"), [(b"", 0), (b"v", 0), (b"", -5), (b"v" * 300, 1 << 40)]
 )
-def test_a_key_value_is_encoded_as_the_codec_would(value: bytes, lease: int) -> None:
+def test_the_hand_written_keyvalue_encoding_matches_the_codec(value: bytes, lease: int) -> None:
     kv = encode_kv(b"k" * 200, 3, 1 << 33, 1, encode_kv_suffix(value, lease))
     message = KeyValue(
         key=b"k" * 200, create_revision=3, mod_revision=1 << 33, version=1, value=value, lease=lease
@@ -169,23 +171,23 @@ def test_a_key_value_is_encoded_as_the_codec_would(value: bytes, lease: int) -> 
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_of_one_key_all_changes_are_told_that_are_on_record(seed: int) -> None:
-    chance = random.Random(seed)
+def test_all_stored_changes_of_a_key_are_returned_newest_first(seed: int) -> None:
+    rng = random.Random(seed)
     revisions = Revisions(MemoryRows())
     states: dict[int, State] = {1: {}}
     for _ in range(60):
-        state = write(revisions, states[revisions.revision], chance)
+        state = write(revisions, states[revisions.revision], rng)
         states[revisions.revision] = state
-    revisions.compact(chance.randint(2, revisions.revision))
+    revisions.compact(rng.randint(2, revisions.revision))
     for key in KEYS:
         readable: list[tuple[int, object]] = []
         for revision in range(2, revisions.revision + 1):
             state = states[revision]
             if state.get(key) != states[revision - 1].get(key):
                 readable.append((revision, state.get(key)))
-        for limit in (chance.randint(1, revisions.revision + 1), 1 << 62):
-            told = [
+        for limit in (rng.randint(1, revisions.revision + 1), 1 << 62):
+            returned = [
                 (row.revision, None if row.deleted else fields_of(row.kv)[:4])
                 for row in revisions.changes(key, limit)
             ]
-            assert told == [one for one in reversed(readable) if one[0] < limit]
+            assert returned == [change for change in reversed(readable) if change[0] < limit]

@@ -1,18 +1,15 @@
-"""Watches: whatever a client does, it gets all events that it asked for, once and in order."""
+"""These tests check that every v3 watcher gets exactly its events, once and in order."""
 
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
-from dataclasses import dataclass, field
 
 import pytest
 
-from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
+from tests.unit.v3.mvcc.support import FakeWatchClient, create_watch
 from vard_http.v3.mvcc import watch_hub, watch_stream
 from vard_http.v3.mvcc.key_index import bounds
-from vard_http.v3.mvcc.keyvalue import key_of
 from vard_http.v3.mvcc.store import MvccStore
 from vard_http.v3.mvcc.watch_hub import WATCHERS_PER_SLICE, WatchHub
 from vard_http.v3.mvcc.watch_stream import WatchStream
@@ -27,50 +24,13 @@ from vard_http.v3.pb.messages import (
     RequestOp,
     TxnRequest,
     WatchCancelRequest,
-    WatchCreateRequest,
     WatchProgressRequest,
     WatchRequest,
-    WatchResponse,
 )
-from vard_http.v3.pb.protobuf import decode, encode
+from vard_http.v3.pb.protobuf import decode
 
 KEYS = (b"a", b"ab", b"abc", b"b", b"ba", b"c")
 RANGES = ((b"a", b""), (b"a", b"b"), (b"ab", b"ac"), (b"b", b"\0"), (b"\0", b"\0"), (b"aa", b"bb"))
-
-
-@dataclass
-class Client:
-    """Takes responses, or lets them wait."""
-
-    busy: bool = False
-    responses: list[WatchResponse] = field(default_factory=list)
-
-    def accepts(self, size):
-        return not self.busy
-
-    def send_pending(self, response):
-        self.send(finished(response))
-
-    def send(self, response: WatchResponse, numbers: Sequence[bytes] = (b"",)) -> None:
-        whole = encode(response)
-        self.responses += [decode(WatchResponse, whole + number) for number in numbers]
-
-    def changes(self, watch_id: int) -> list[tuple[int, bytes]]:
-        """Revision and key of each event."""
-        found = []
-        for response in self.responses:
-            for data in response.events if response.watch_id == watch_id else ():
-                event = decode(Event, data)
-                assert event.kv is not None
-                found.append((decode(KeyValue, event.kv).mod_revision, key_of(event.kv)))
-        return found
-
-
-def create(key: bytes, range_end: bytes = b"", start: int = 0, **more: object) -> WatchRequest:
-    request = WatchCreateRequest(key=key, range_end=range_end, start_revision=start)
-    for name, value in more.items():
-        setattr(request, name, value)
-    return WatchRequest(create_request=request)
 
 
 def put(store: MvccStore, hub: WatchHub, key: bytes) -> None:
@@ -80,24 +40,24 @@ def put(store: MvccStore, hub: WatchHub, key: bytes) -> None:
 
 @pytest.mark.parametrize("seed", range(40))
 def test_every_watcher_gets_its_events_once_and_in_order(seed: int) -> None:
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     store = MvccStore(MemoryRows())
     hub = WatchHub(store.revisions)
     written: list[tuple[int, bytes]] = []
     watching = []
     for _ in range(200):
-        if chance.random() < 0.1:
-            client = Client()
+        if rng.random() < 0.1:
+            client = FakeWatchClient()
             stream = WatchStream(hub, client, 1 << 20)
-            key, range_end = chance.choice(RANGES)
-            start = chance.choice((0, chance.randint(1, store.revisions.revision + 5)))
+            key, range_end = rng.choice(RANGES)
+            start = rng.choice((0, rng.randint(1, store.revisions.revision + 5)))
             watching.append((client, key, range_end, start or store.revisions.revision + 1))
-            stream.receive(create(key, range_end, start))
-        if chance.random() < 0.3 and watching:
-            chance.choice(watching)[0].busy ^= True
-        if chance.random() < 0.3:
+            stream.receive(create_watch(key, range_end, start))
+        if rng.random() < 0.3 and watching:
+            rng.choice(watching)[0].busy ^= True
+        if rng.random() < 0.3:
             hub.catch_up()
-        key = chance.choice(KEYS)
+        key = rng.choice(KEYS)
         put(store, hub, key)
         written.append((store.revisions.revision, key))
     for client, *_ in watching:
@@ -114,15 +74,15 @@ def test_every_watcher_gets_its_events_once_and_in_order(seed: int) -> None:
         assert client.changes(0) == expected
 
 
-def test_a_watcher_of_what_is_compacted_is_told_where_to_go_on() -> None:
+def test_a_compacted_watcher_is_cancelled_with_the_compact_revision() -> None:
     store = MvccStore(MemoryRows())
     hub = WatchHub(store.revisions)
     for _ in range(5):
         put(store, hub, b"a")
     store.compact(CompactionRequest(revision=4))
-    client = Client()
+    client = FakeWatchClient()
     stream = WatchStream(hub, client, 1 << 20)
-    stream.receive(create(b"a", start=3))
+    stream.receive(create_watch(b"a", start=3))
     hub.catch_up()
     created, ended = client.responses
     assert (created.created, ended.canceled, ended.compact_revision) == (True, True, 4)
@@ -132,13 +92,13 @@ def test_a_watcher_of_what_is_compacted_is_told_where_to_go_on() -> None:
     assert not len(hub)
 
 
-def test_progress_is_told_once_all_watchers_are_in_step() -> None:
+def test_progress_is_sent_once_all_watchers_are_synced() -> None:
     store = MvccStore(MemoryRows())
     hub = WatchHub(store.revisions)
     put(store, hub, b"a")
-    client = Client()
+    client = FakeWatchClient()
     stream = WatchStream(hub, client, 1 << 20)
-    stream.receive(create(b"a", start=1))
+    stream.receive(create_watch(b"a", start=1))
     stream.receive(WatchRequest(progress_request=WatchProgressRequest()))
     assert len(client.responses) == 1
     hub.catch_up()
@@ -146,15 +106,15 @@ def test_progress_is_told_once_all_watchers_are_in_step() -> None:
 
 
 @pytest.mark.parametrize("start", [-7, 1, 3])
-def test_progress_does_not_wait_for_a_watcher_of_what_is_compacted(start: int) -> None:
+def test_progress_does_not_wait_for_a_compacted_watcher(start: int) -> None:
     store = MvccStore(MemoryRows())
     hub = WatchHub(store.revisions)
     for _ in range(5):
         put(store, hub, b"a")
     store.compact(CompactionRequest(revision=4))
-    client = Client()
+    client = FakeWatchClient()
     stream = WatchStream(hub, client, 1 << 20)
-    stream.receive(create(b"a", start=start))
+    stream.receive(create_watch(b"a", start=start))
     stream.receive(WatchRequest(progress_request=WatchProgressRequest()))
     hub.catch_up()
     assert [response.watch_id for response in client.responses] == [0, 0, -1]
@@ -164,9 +124,9 @@ def test_progress_does_not_wait_for_a_cancelled_watcher() -> None:
     store = MvccStore(MemoryRows())
     hub = WatchHub(store.revisions)
     put(store, hub, b"a")
-    client = Client(busy=True)
+    client = FakeWatchClient(busy=True)
     stream = WatchStream(hub, client, 1 << 20)
-    stream.receive(create(b"a", start=1))
+    stream.receive(create_watch(b"a", start=1))
     stream.receive(WatchRequest(progress_request=WatchProgressRequest()))
     stream.receive(WatchRequest(cancel_request=WatchCancelRequest(watch_id=0)))
     assert [response.watch_id for response in client.responses] == [0, 0, -1]
@@ -176,31 +136,31 @@ def test_progress_does_not_wait_for_a_cancelled_watcher() -> None:
     ("start", "compacted", "next_revisions"),
     [(0, None, [3]), (-1, None, [3]), (-7, None, []), (0, 2, [3]), (-1, 2, []), (-7, 2, [])],
 )
-def test_a_watch_from_a_negative_revision_wants_what_is_gone(
+def test_a_negative_start_revision_counts_as_compacted(
     start: int, compacted: int | None, next_revisions: list[int]
 ) -> None:
-    """As in etcd, where -1 stands for the revision of a compaction before there was one."""
+    """As in etcd, -1 is an exception until the first compaction: it then means "from now on"."""
     store = MvccStore(MemoryRows())
     hub = WatchHub(store.revisions)
     put(store, hub, b"a")
     if compacted is not None:
         store.compact(CompactionRequest(revision=compacted))
-    client = Client()
+    client = FakeWatchClient()
     stream = WatchStream(hub, client, 1 << 20)
-    stream.receive(create(b"a", start=start))
+    stream.receive(create_watch(b"a", start=start))
     hub.catch_up()
     put(store, hub, b"a")
     assert [revision for revision, _ in client.changes(0)] == next_revisions
     assert client.responses[-1].canceled == (not next_revisions)
 
 
-def test_what_was_before_is_what_the_revision_before_had() -> None:
-    """Not what the same transaction wrote; etcd takes a deletion without a last key with puts."""
+def test_prev_kv_is_the_value_at_the_previous_revision() -> None:
+    """It is not what the same Txn wrote. etcd allows Puts beside an open-ended DeleteRange."""
     store = MvccStore(MemoryRows())
     hub = WatchHub(store.revisions)
     put(store, hub, b"a")
-    client = Client()
-    WatchStream(hub, client, 1 << 20).receive(create(b"a", b"\0", prev_kv=True))
+    client = FakeWatchClient()
+    WatchStream(hub, client, 1 << 20).receive(create_watch(b"a", b"\0", prev_kv=True))
     delete = RequestOp(request_delete_range=DeleteRangeRequest(key=b"a", range_end=b"\0"))
     puts = [RequestOp(request_put=PutRequest(key=key, value=b"new")) for key in (b"a", b"b")]
     store.txn(TxnRequest(success=[*puts, delete]))
@@ -217,88 +177,89 @@ def test_what_was_before_is_what_the_revision_before_had() -> None:
 def test_a_closed_stream_leaves_no_watcher() -> None:
     store = MvccStore(MemoryRows())
     hub = WatchHub(store.revisions)
-    stream = WatchStream(hub, Client(), 1 << 20)
+    stream = WatchStream(hub, FakeWatchClient(), 1 << 20)
     for key, range_end in RANGES:
-        stream.receive(create(key, range_end))
-        stream.receive(create(key, range_end, start=1))
+        stream.receive(create_watch(key, range_end))
+        stream.receive(create_watch(key, range_end, start=1))
     assert len(hub) == 2 * len(RANGES)
     stream.close()
     assert not len(hub)
 
 
-def test_large_responses_are_divided_for_who_allows_it() -> None:
+def test_large_responses_are_fragmented_if_the_watch_allows_it() -> None:
     store = MvccStore(MemoryRows())
     hub = WatchHub(store.revisions)
     for _ in range(5):
         put(store, hub, b"a")
-    whole, parts = Client(), Client()
-    WatchStream(hub, whole, 40).receive(create(b"a", start=2))
-    WatchStream(hub, parts, 40).receive(create(b"a", start=2, fragment=True))
+    plain = FakeWatchClient()
+    fragmented = FakeWatchClient()
+    WatchStream(hub, plain, 40).receive(create_watch(b"a", start=2))
+    WatchStream(hub, fragmented, 40).receive(create_watch(b"a", start=2, fragment=True))
     hub.catch_up()
-    assert len(whole.responses) == 2
-    assert [response.fragment for response in parts.responses[1:]] == [True, True, False]
-    assert parts.changes(0) == whole.changes(0)
+    assert len(plain.responses) == 2
+    assert [response.fragment for response in fragmented.responses[1:]] == [True, True, False]
+    assert fragmented.changes(0) == plain.changes(0)
 
 
-def test_interests_find_the_same_as_comparing_all() -> None:
-    chance = random.Random(3)
-    interests: WatcherIndex[int] = WatcherIndex()
-    ranges = {number: chance.choice(RANGES) for number in range(100)}
+def test_the_watcher_index_matches_a_linear_search() -> None:
+    rng = random.Random(3)
+    index: WatcherIndex[int] = WatcherIndex()
+    ranges = {number: rng.choice(RANGES) for number in range(100)}
     for number, (key, range_end) in ranges.items():
-        interests.add(number, key, range_end)
-    for number in chance.sample(sorted(ranges), 40):
-        interests.remove(number, *ranges.pop(number))
+        index.add(number, key, range_end)
+    for number in rng.sample(sorted(ranges), 40):
+        index.remove(number, *ranges.pop(number))
     for key in (*KEYS, b"", b"zz", b"a\0"):
-        expected = {
-            number
-            for number, one in ranges.items()
-            if (span := bounds(*one))[0] <= key and (span[1] is None or key < span[1])
-        }
-        assert set(interests.watchers_of(key)) == expected
+        expected = set()
+        for number, watched in ranges.items():
+            first, end = bounds(*watched)
+            if first <= key and (end is None or key < end):
+                expected.add(number)
+        assert set(index.watchers_of(key)) == expected
 
 
-def test_of_very_many_watchers_some_are_told_at_once_and_all_in_the_end() -> None:
+def test_many_watchers_are_notified_in_slices() -> None:
     store = MvccStore(MemoryRows())
     hub = WatchHub(store.revisions)
-    client = Client()
+    client = FakeWatchClient()
     streams = [WatchStream(hub, client, 1 << 20) for _ in range(3 * WATCHERS_PER_SLICE)]
     for stream in streams:
-        stream.receive(create(b"a"))
+        stream.receive(create_watch(b"a"))
     client.responses.clear()
     store.put(PutRequest(key=b"a"))
     assert hub.publish(store.changes)
-    told = [len(client.responses)]
+    notified = [len(client.responses)]
     stream.receive(WatchRequest(progress_request=WatchProgressRequest()))
     while hub.catch_up():
-        told.append(len(client.responses))
-    assert told == [WATCHERS_PER_SLICE, 2 * WATCHERS_PER_SLICE]
+        notified.append(len(client.responses))
+    assert notified == [WATCHERS_PER_SLICE, 2 * WATCHERS_PER_SLICE]
     assert [response.watch_id for response in client.responses] == [0] * len(streams) + [-1]
 
 
-def test_watchers_of_one_stream_that_get_the_same_are_told_together() -> None:
+def test_watchers_of_one_stream_with_the_same_events_are_notified_together() -> None:
     store = MvccStore(MemoryRows())
     hub = WatchHub(store.revisions)
-    client = Client()
+    client = FakeWatchClient()
     stream = WatchStream(hub, client, 1 << 20)
     for _ in range(3 * WATCHERS_PER_SLICE):
-        stream.receive(create(b"a"))
+        stream.receive(create_watch(b"a"))
     client.responses.clear()
     store.put(PutRequest(key=b"a"))
     assert not hub.publish(store.changes)
     assert {response.watch_id for response in client.responses} == {*range(3 * WATCHERS_PER_SLICE)}
 
 
-def test_more_watches_than_there_is_memory_for_are_refused(
+def test_watches_beyond_the_memory_limit_are_rejected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(watch_stream, "MAX_WATCHER_MEMORY_BYTES", 100 << 10)
     hub = WatchHub(MvccStore(MemoryRows()).revisions)
-    client = Client()
+    client = FakeWatchClient()
     stream = WatchStream(hub, client, 1 << 20)
     for key, range_end, fit in ((b"a", b"", 99), (b"a" * 50_000, b"", 2), (b"a", b"cc", 4)):
         client.responses.clear()
         for _ in range(fit + 1):
-            stream.receive(create(key, range_end))
+            stream.receive(create_watch(key, range_end))
         assert [response.canceled for response in client.responses] == [False] * fit + [True]
         stream.close()
         assert hub.memory_bytes == 0
@@ -310,28 +271,32 @@ def catch_up(hub):
 
 
 def test_a_watch_from_the_compacted_revision_gets_its_deletion():
-    store, client = MvccStore(MemoryRows()), Client()
+    store = MvccStore(MemoryRows())
+    client = FakeWatchClient()
     store.put(PutRequest(key=b"a"))
     store.put(PutRequest(key=b"a"))
     store.delete_range(DeleteRangeRequest(key=b"a"))
     store.compact(CompactionRequest(revision=4))
     assert not store.revisions.sweep(100)
-    WatchStream(hub := WatchHub(store.revisions), client, 1 << 20).receive(create(b"a", start=4))
+    hub = WatchHub(store.revisions)
+    WatchStream(hub, client, 1 << 20).receive(create_watch(b"a", start=4))
     catch_up(hub)
     assert client.changes(0) == [(4, b"a")]
     assert decode(Event, client.responses[-1].events[0]).type == EventType.DELETE
 
 
-def test_no_progress_makes_a_watch_resume_before_its_start():
-    store, client = MvccStore(MemoryRows()), Client()
-    stream = WatchStream(hub := WatchHub(store.revisions), client, 1 << 20)
-    stream.receive(create(b"a", start=50, progress_notify=True))
+def test_progress_never_makes_a_watch_resume_before_its_start():
+    store = MvccStore(MemoryRows())
+    client = FakeWatchClient()
+    hub = WatchHub(store.revisions)
+    stream = WatchStream(hub, client, 1 << 20)
+    stream.receive(create_watch(b"a", start=50, progress_notify=True))
     client.responses.clear()
     while store.revisions.revision < 50:
         put(store, hub, b"other")
         stream.notify()
         stream.receive(WatchRequest(progress_request=WatchProgressRequest()))
-    assert [(one.watch_id, one.header.revision) for one in client.responses] == [
+    assert [(item.watch_id, item.header.revision) for item in client.responses] == [
         (-1, 49),
         (0, 50),
         (-1, 50),
@@ -342,14 +307,16 @@ def test_no_progress_makes_a_watch_resume_before_its_start():
 @pytest.mark.parametrize(
     "options", [{}, {"prev_kv": True}, {"prev_kv": True, "fragment": True}, {"filters": [0]}]
 )
-def test_a_large_revision_gives_the_events_of_a_small_one(limit, options, monkeypatch):
+def test_a_streamed_revision_gives_the_same_events_as_a_buffered_one(limit, options, monkeypatch):
     def responses():
-        store, client = MvccStore(MemoryRows()), Client()
-        stream = WatchStream(hub := WatchHub(store.revisions), client, 1000)
-        stream.receive(create(b"010", b"290", **options))
+        store = MvccStore(MemoryRows())
+        client = FakeWatchClient()
+        hub = WatchHub(store.revisions)
+        stream = WatchStream(hub, client, 1000)
+        stream.receive(create_watch(b"010", b"290", **options))
         puts = [PutRequest(key=b"%03d" % number, value=bytes(50)) for number in range(300)]
         for _ in range(2):
-            store.txn(TxnRequest(success=[RequestOp(request_put=one) for one in puts]))
+            store.txn(TxnRequest(success=[RequestOp(request_put=item) for item in puts]))
             hub.publish(store.changes)
             catch_up(hub)
         store.delete_range(DeleteRangeRequest(key=b"0", range_end=b"3"))
@@ -358,28 +325,29 @@ def test_a_large_revision_gives_the_events_of_a_small_one(limit, options, monkey
         assert not hub.unsynced_count
         return client.responses
 
-    def events(found):
-        return [event for response in found for event in response.events]
+    def events(actual):
+        return [event for response in actual for event in response.events]
 
     expected = responses()
     monkeypatch.setattr(watch_hub, limit, 100)
-    found = responses()
-    assert events(found) == events(expected)
-    assert sum(not one.fragment for one in found) == sum(not one.fragment for one in expected)
+    actual = responses()
+    assert events(actual) == events(expected)
+    assert sum(not item.fragment for item in actual) == sum(not item.fragment for item in expected)
     if options.get("fragment"):
-        assert max(sum(map(len, one.events)) for one in found) <= 1000
+        assert max(sum(map(len, item.events)) for item in actual) <= 1000
 
 
 def test_a_large_write_reads_no_value_for_watchers_while_it_is_applied(monkeypatch):
-    store, client = MvccStore(rows := MemoryRows()), Client()
+    rows = MemoryRows()
+    store = MvccStore(rows)
+    client = FakeWatchClient()
     for number in range(5):
         store.put(PutRequest(key=b"%d" % number, value=bytes(1 << 20)))
-    WatchStream(hub := WatchHub(store.revisions), client, 1 << 20).receive(
-        create(b"0", b"9", prev_kv=True)
-    )
+    hub = WatchHub(store.revisions)
+    WatchStream(hub, client, 1 << 20).receive(create_watch(b"0", b"9", prev_kv=True))
     store.delete_range(DeleteRangeRequest(key=b"0", range_end=b"9"))
     with monkeypatch.context() as patch:
         patch.setattr(rows, "kv", None)
         assert hub.publish(store.changes)
     catch_up(hub)
-    assert [len(one.events) for one in client.responses] == [0, 5]
+    assert [len(item.events) for item in client.responses] == [0, 5]

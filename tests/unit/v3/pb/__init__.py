@@ -1,0 +1,1 @@
+"""These tests cover the protobuf and JSON codecs of the v3 API."""

@@ -1,6 +1,6 @@
-"""Requests to the gateway that few clients write: what they mean, and how they are refused.
+"""These tests check how unusual JSON gateway requests are parsed or rejected.
 
-Recorded from etcd 3.4.23.
+The error texts were recorded from etcd 3.4.23.
 """
 
 from __future__ import annotations
@@ -31,13 +31,15 @@ def read(kind: type[Message], text: str) -> Message:
         ),
     ],
 )
-def test_what_is_refused(kind: type[Message], text: str, reason: str) -> None:
-    with pytest.raises(GoJsonError) as refused:
+def test_invalid_json_is_rejected_with_gos_error_text(
+    kind: type[Message], text: str, reason: str
+) -> None:
+    with pytest.raises(GoJsonError) as raised:
         read(kind, text)
-    assert str(refused.value) == reason
+    assert str(raised.value) == reason
 
 
-def test_half_a_character_is_refused_as_a_number() -> None:
+def test_an_unpaired_surrogate_is_rejected_as_a_number() -> None:
     with pytest.raises(GoJsonError, match="invalid character"):
         read(RangeRequest, r'{"limit": "\ud800"}')
 
@@ -47,7 +49,7 @@ def nested_txn(levels: int) -> str:
 
 
 @pytest.mark.parametrize("levels", [MAX_DEPTH // 2, 200, 300, 5000])
-def test_a_request_that_is_nested_too_deeply_is_refused(levels: int) -> None:
+def test_a_request_that_is_nested_too_deeply_is_rejected(levels: int) -> None:
     with pytest.raises(GoJsonError, match="exceeded max depth"):
         read(TxnRequest, nested_txn(levels))
 

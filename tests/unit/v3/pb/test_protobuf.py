@@ -1,4 +1,4 @@
-"""The codec against the protobuf package, which reads the same declarations."""
+"""These tests compare our protobuf codec with Google's, using the same message declarations."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ from vard_http.v3.pb.protobuf import (
     is_message,
     varint,
 )
+from vard_http.v3.pb.tags import tag_of
 
 ALL = [
     kind
@@ -31,10 +32,11 @@ ALL = [
     if isinstance(kind, type) and issubclass(kind, Message) and kind is not Message
 ]
 _TYPES = descriptor_pb2.FieldDescriptorProto
-"""Has the numbers of the types."""
+"""This class has the constants for protobuf's field types and labels."""
 
 
 def _field(field: Field) -> tuple[int, str]:
+    """Returns a field's protobuf type, and its type name if it is a message."""
     kind = field.kind.kind if isinstance(field.kind, Encoded) else field.kind
     if is_message(kind):
         return _TYPES.TYPE_MESSAGE, f".test.{kind.__name__}"
@@ -51,8 +53,8 @@ def _field(field: Field) -> tuple[int, str]:
     return names[kind], ""
 
 
-def _judges() -> dict[str, Any]:
-    """The same messages as classes of the protobuf package."""
+def _reference_classes() -> dict[str, Any]:
+    """Builds the same messages as classes of Google's protobuf package."""
     file = descriptor_pb2.FileDescriptorProto(name="test.proto", package="test", syntax="proto3")
     for kind in ALL:
         declared = file.message_type.add(name=kind.__name__)
@@ -80,53 +82,55 @@ def _judges() -> dict[str, Any]:
     }
 
 
-JUDGES = _judges()
+REFERENCE_CLASSES = _reference_classes()
 
 
-def some(kind: type[Message], chance: random.Random, depth: int = 3) -> Message:
-    """A message with random content."""
-    chosen = [field for field in fields(kind) if chance.random() < 0.6]
+def random_message(kind: type[Message], rng: random.Random, depth: int = 3) -> Message:
+    """Returns a message with random content."""
+    chosen = [field for field in fields(kind) if rng.random() < 0.6]
     ours = [field for field in chosen if field.name in kind.ONEOF]
     chosen = [field for field in chosen if field not in ours[1:]]
     values = {}
     for field in chosen:
-        number = chance.randint(0, 3) if field.repeated else 1
-        made = [_value(field.kind, chance, depth) for _ in range(number)]
-        if None not in made:
-            values[field.name] = made if field.repeated else made[0]
+        number = rng.randint(0, 3) if field.repeated else 1
+        items = [_value(field.kind, rng, depth) for _ in range(number)]
+        if None not in items:
+            values[field.name] = items if field.repeated else items[0]
     return kind(**values)
 
 
-def _value(kind: Any, chance: random.Random, depth: int) -> Any:
+def _value(kind: Any, rng: random.Random, depth: int) -> Any:
     if is_message(kind) or isinstance(kind, Encoded):
         if not depth:
             return None
         if isinstance(kind, Encoded):
-            return encode(some(kind.kind, chance, depth - 1))
-        return some(kind, chance, depth - 1)
+            return encode(random_message(kind.kind, rng, depth - 1))
+        return random_message(kind, rng, depth - 1)
     if kind is bytes:
-        return chance.randbytes(chance.choice((0, 1, 200)))
+        return rng.randbytes(rng.choice((0, 1, 200)))
     if kind is str:
-        return chance.choice(("", "a", "é€" * 50))
+        return rng.choice(("", "a", "é€" * 50))
     if kind is bool:
-        return chance.random() < 0.5
+        return rng.random() < 0.5
     if isinstance(kind, enum.EnumType):
-        return chance.choice((0, 1, 9, -1))
-    number = chance.choice((0, 1, 127, 128, 1 << 20, 1 << 31, 1 << 62))
-    return number & 0xFFFFFFFF if kind == UINT32 else -number if kind is int else number
+        return rng.choice((0, 1, 9, -1))
+    number = rng.choice((0, 1, 127, 128, 1 << 20, 1 << 31, 1 << 62))
+    if kind == UINT32:
+        return number & 0xFFFFFFFF
+    return -number if kind is int else number
 
 
 @pytest.mark.parametrize("kind", ALL, ids=lambda kind: kind.__name__)
 def test_messages_are_encoded_and_decoded_as_protobuf_does(kind: type[Message]) -> None:
-    chance = random.Random(kind.__name__)
+    rng = random.Random(kind.__name__)
     for _ in range(30):
-        message = some(kind, chance)
+        message = random_message(kind, rng)
         data = encode(message)
-        judge = JUDGES[kind.__name__]()
-        judge.ParseFromString(data)
-        again = judge.SerializeToString(deterministic=True)
-        assert encode(decode(kind, again)) == encode(decode(kind, data)) == data
-        assert len(again) == len(data)
+        reference = REFERENCE_CLASSES[kind.__name__]()
+        reference.ParseFromString(data)
+        reencoded = reference.SerializeToString(deterministic=True)
+        assert encode(decode(kind, reencoded)) == encode(decode(kind, data)) == data
+        assert len(reencoded) == len(data)
 
 
 @pytest.mark.parametrize(
@@ -143,31 +147,33 @@ def test_messages_are_encoded_and_decoded_as_protobuf_does(kind: type[Message]) 
         (b"\x7a\x05a", "unexpected EOF"),
     ],
 )
-def test_what_is_no_message_is_refused_in_the_words_of_etcd(data: bytes, reason: str) -> None:
-    with pytest.raises(DecodeError) as refused:
+def test_malformed_input_is_rejected_with_etcds_error_text(data: bytes, reason: str) -> None:
+    with pytest.raises(DecodeError) as raised:
         decode(PutRequest, data)
-    assert str(refused.value) == reason
+    assert str(raised.value) == reason
 
 
-def test_unknown_fields_are_passed_over() -> None:
+def test_unknown_fields_are_skipped() -> None:
+    # Field 15 occurs as a varint, as bytes, as a fixed32, as a fixed64 and as a group.
     unknown = b"\x78\x05" + b"\x7a\x01x" + b"\x7d1234" + b"\x79" + bytes(8) + b"\x7b\x08\x01\x7c"
     assert decode(PutRequest, unknown + b"\x0a\x01k" + unknown).key == b"k"
 
 
-def test_of_a_oneof_the_last_member_counts() -> None:
+def test_the_last_member_of_a_oneof_wins() -> None:
     data = encode(Compare(version=5)) + encode(Compare(value=b"v")) + encode(Compare(lease=7))
     assert decode(Compare, data) == Compare(lease=7)
 
 
-def test_numbers_travel_together_or_apart() -> None:
+def test_repeated_numbers_may_be_packed_or_unpacked() -> None:
+    # Field 5 occurs first as the single varint 1, and then packed as [0, 1].
     assert decode(WatchCreateRequest, b"\x28\x01\x2a\x02\x00\x01").filters == [1, 0, 1]
 
 
-def test_messages_within_each_other_end_somewhere() -> None:
+def test_the_nesting_depth_is_limited() -> None:
     txn = b""
     for _ in range(200):
-        operation = b"\x22" + varint(len(txn)) + txn
-        txn = b"\x12" + varint(len(operation)) + operation
+        operation = tag_of(RequestOp, "request_txn") + varint(len(txn)) + txn
+        txn = tag_of(TxnRequest, "success") + varint(len(operation)) + operation
     with pytest.raises(DecodeError, match="too many messages"):
         decode(TxnRequest, txn)
 
@@ -176,15 +182,15 @@ def test_messages_within_each_other_end_somewhere() -> None:
     "kind", [kind for kind in ALL if not kind.ONEOF], ids=lambda kind: kind.__name__
 )
 def test_a_message_in_several_parts_is_merged_as_protobuf_does(kind: type[Message]) -> None:
-    chance = random.Random(kind.__name__)
+    rng = random.Random(kind.__name__)
     for _ in range(30):
-        data = b"".join(encode(some(kind, chance)) for _ in range(3))
+        data = b"".join(encode(random_message(kind, rng)) for _ in range(3))
         ours = encode(decode(kind, data))
-        judge = JUDGES[kind.__name__]
-        assert judge.FromString(ours) == judge.FromString(data)
+        reference = REFERENCE_CLASSES[kind.__name__]
+        assert reference.FromString(ours) == reference.FromString(data)
 
 
 def test_a_repeated_member_of_a_oneof_is_replaced_as_in_etcd() -> None:
-    """The protobuf package merges it; etcd 3.4.23 answers this with "key is not provided"."""
+    """Google's package merges the two. etcd 3.4.23 responds with "key is not provided"."""
     parts = [RequestOp(request_put=put) for put in (PutRequest(key=b"k"), PutRequest(value=b"v"))]
     assert decode(RequestOp, b"".join(map(encode, parts))) == parts[1]

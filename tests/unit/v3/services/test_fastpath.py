@@ -4,7 +4,7 @@ import pytest
 
 from tests.unit.httpapi.support import running_replica
 from tests.unit.replica.support import until
-from tests.unit.v3.mvcc.test_swaps import swap
+from tests.unit.v3.mvcc.support import swap
 from tests.unit.v3.services.test_batching import forget_puts
 from tests.unit.v3.support import Client, FakeMember, NoFastPath, headers, server_of
 from vard_http.net.hpack import Encoder

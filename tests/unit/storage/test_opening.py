@@ -1,4 +1,4 @@
-"""What `open_storage` refuses, and that it leaves what it refused as it was."""
+"""These tests check which directories `open_storage` rejects, and that it leaves them intact."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ sys.stdin.read()
 
 @pytest.fixture
 def data_dir(storage: Storage, tmp_path: Path) -> Path:
-    """A populated one, closed."""
+    """Returns a populated data directory that has been closed."""
     populate(storage)
     storage.close()
     return tmp_path / "data"
@@ -43,25 +43,27 @@ def contents(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
-def test_a_directory_of_another_user_is_refused_with_the_command_that_helps(
+def test_a_directory_of_another_user_is_rejected_with_a_chown_hint(
     data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse(path: Path) -> bool:
+    def deny(path: Path) -> bool:
         raise PermissionError(13, "Permission denied", str(path))
 
-    monkeypatch.setattr(Path, "exists", refuse)
+    monkeypatch.setattr(Path, "exists", deny)
     monkeypatch.setattr("os.geteuid", lambda: 4_000_000)
     with pytest.raises(StorageError, match=rf"`chown -R 4000000: {data_dir}`, as root"):
         exists(data_dir)
 
 
-def test_exists_tells_a_data_directory_in_use(storage: Storage, tmp_path: Path) -> None:
+def test_exists_is_true_only_for_a_directory_with_a_database(
+    storage: Storage, tmp_path: Path
+) -> None:
     assert exists(tmp_path / "data")
     assert not exists(tmp_path)
     assert not exists(tmp_path / "nowhere")
 
 
-def test_an_identity_is_recorded_and_found_again(data_dir: Path) -> None:
+def test_the_identity_survives_a_restart(data_dir: Path) -> None:
     for identity in (IDENTITY, None):
         with closing(open_storage(data_dir, identity)) as storage:
             assert storage.identity == IDENTITY
@@ -75,11 +77,11 @@ def test_an_identity_is_recorded_and_found_again(data_dir: Path) -> None:
         Identity(IDENTITY.cluster_id, IDENTITY.node_id, "other"),
     ],
 )
-def test_another_members_directory_is_refused(data_dir: Path, other: Identity) -> None:
-    with pytest.raises(StorageError) as refusal:
+def test_another_members_directory_is_rejected(data_dir: Path, other: Identity) -> None:
+    with pytest.raises(StorageError) as raised:
         open_storage(data_dir, other)
-    assert str(IDENTITY) in str(refusal.value)
-    assert str(other) in str(refusal.value)
+    assert str(IDENTITY) in str(raised.value)
+    assert str(other) in str(raised.value)
     assert read_all(data_dir)[0] == IDENTITY
 
 
@@ -90,7 +92,7 @@ def test_without_an_identity_nothing_is_created(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_directory_in_use_is_refused(tmp_path: Path) -> None:
+def test_a_directory_in_use_is_rejected(tmp_path: Path) -> None:
     command = [sys.executable, "-c", HOLD_LOCK, str(tmp_path / "LOCK")]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdout is not None
@@ -102,14 +104,14 @@ def test_a_directory_in_use_is_refused(tmp_path: Path) -> None:
     open_storage(tmp_path, IDENTITY).close()
 
 
-def test_a_directory_is_free_again_after_a_refusal(data_dir: Path) -> None:
+def test_a_failed_open_releases_the_lock(data_dir: Path) -> None:
     with pytest.raises(StorageError):
         open_storage(data_dir, Identity(1, 2, "other"))
     open_storage(data_dir, IDENTITY).close()
 
 
 @pytest.mark.parametrize("part", ["snap", "wal"])
-def test_etcds_directory_is_refused_and_left_alone(tmp_path: Path, part: str) -> None:
+def test_etcds_directory_is_rejected_and_left_alone(tmp_path: Path, part: str) -> None:
     (tmp_path / "member" / part).mkdir(parents=True)
     (tmp_path / "member" / part / "0.file").write_bytes(b"etcd's")
     with pytest.raises(StorageError, match=f"of etcd .*member/{part}"):
@@ -117,7 +119,7 @@ def test_etcds_directory_is_refused_and_left_alone(tmp_path: Path, part: str) ->
     assert contents(tmp_path) == {"0.file": b"etcd's"}
 
 
-def test_a_path_that_is_no_directory_is_refused(tmp_path: Path) -> None:
+def test_a_path_that_is_not_a_directory_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(StorageError, match="cannot be used"):
         open_storage(tmp_path / "file", IDENTITY)
@@ -132,7 +134,7 @@ def test_a_path_that_is_no_directory_is_refused(tmp_path: Path) -> None:
         (b"SQLite format 3\0" + bytes(200), r"another program's .*application_id 00000000"),
     ],
 )
-def test_a_foreign_file_is_refused_and_left_alone(
+def test_a_foreign_file_is_rejected_and_left_alone(
     tmp_path: Path, content: bytes, message: str
 ) -> None:
     (tmp_path / "vard.db").write_bytes(content)
@@ -141,7 +143,7 @@ def test_a_foreign_file_is_refused_and_left_alone(
     assert contents(tmp_path)["vard.db"] == content
 
 
-def test_another_programs_database_is_refused_and_left_alone(tmp_path: Path) -> None:
+def test_another_programs_database_is_rejected_and_left_alone(tmp_path: Path) -> None:
     edit(tmp_path, "PRAGMA application_id=7", "CREATE TABLE log (last)")
     before = contents(tmp_path)["vard.db"]
     with pytest.raises(StorageError, match="another program's"):
@@ -149,7 +151,7 @@ def test_another_programs_database_is_refused_and_left_alone(tmp_path: Path) -> 
     assert contents(tmp_path)["vard.db"] == before
 
 
-def test_a_database_open_in_another_program_is_refused(data_dir: Path) -> None:
+def test_a_database_open_in_another_program_is_rejected(data_dir: Path) -> None:
     with closing(sqlite3.connect(data_dir / "vard.db", isolation_level=None)) as other:
         other.execute("BEGIN IMMEDIATE")
         other.execute("DELETE FROM log")
@@ -191,22 +193,20 @@ def test_a_database_open_in_another_program_is_refused(data_dir: Path) -> None:
         ("UPDATE snapshot_chunk SET data = x'00' WHERE id & 3 = 1", "chunk 1 .* its checksum"),
     ],
 )
-def test_a_database_that_is_not_whole_is_refused(
-    data_dir: Path, statement: str, message: str
-) -> None:
+def test_a_damaged_database_is_rejected(data_dir: Path, statement: str, message: str) -> None:
     edit(data_dir, statement)
-    with pytest.raises(StorageError, match=message) as refusal:
+    with pytest.raises(StorageError, match=message) as raised:
         read_all(data_dir)
-    assert "add it again with an empty data directory" in str(refusal.value)
+    assert "add it again with an empty data directory" in str(raised.value)
     assert exists(data_dir)
 
 
 def crash_copy(storage: Storage, tmp_path: Path) -> Path:
-    """What a crash would leave of an open storage."""
+    """Returns a copy of an open storage's directory, as a crash would leave it."""
     return shutil.copytree(tmp_path / "data", tmp_path / "copy")
 
 
-def test_a_database_copied_without_its_wal_is_refused(storage: Storage, tmp_path: Path) -> None:
+def test_a_database_copied_without_its_wal_is_rejected(storage: Storage, tmp_path: Path) -> None:
     populate(storage)
     copy = crash_copy(storage, tmp_path)
     (copy / "vard.db-wal").unlink()
@@ -215,7 +215,7 @@ def test_a_database_copied_without_its_wal_is_refused(storage: Storage, tmp_path
             open_storage(copy, IDENTITY)
 
 
-def test_a_wal_without_its_database_is_refused(storage: Storage, tmp_path: Path) -> None:
+def test_a_wal_without_its_database_is_rejected(storage: Storage, tmp_path: Path) -> None:
     populate(storage)
     copy = crash_copy(storage, tmp_path)
     (copy / "vard.db").unlink()
@@ -225,7 +225,7 @@ def test_a_wal_without_its_database_is_refused(storage: Storage, tmp_path: Path)
     assert contents(copy)["vard.db-wal"] == before
 
 
-def test_an_unfinished_creation_is_begun_anew(tmp_path: Path) -> None:
+def test_an_interrupted_creation_starts_over(tmp_path: Path) -> None:
     for name in ("vard.db.new", "vard.db.new-journal"):
         (tmp_path / name).write_bytes(b"left by a crash")
     open_storage(tmp_path, IDENTITY).close()
@@ -233,7 +233,7 @@ def test_an_unfinished_creation_is_begun_anew(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("close", [Storage.close, lambda storage: None], ids=["closed", "crashed"])
-def test_what_was_refused_can_be_read_by_its_owner(
+def test_a_directory_stays_readable_after_another_member_was_rejected(
     storage: Storage, tmp_path: Path, close: Callable[[Storage], None]
 ) -> None:
     populate(storage)
