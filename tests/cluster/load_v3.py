@@ -16,7 +16,7 @@ import grpc
 from tests.cluster.client import wait_until
 from tests.cluster.load import ROAMING_PATIENCE
 from tests.cluster.roaming import SYNC_EVERY
-from tests.conformance.v3golden import types_of
+from tests.conformance.v3client import types_of
 from tests.harness.processes import Server
 from tests.harness.timeouts import PATIENCE
 from vard_http.v3.pb.messages import (

@@ -11,7 +11,7 @@ from base64 import b64decode
 from collections.abc import Iterator
 from typing import Any, Final
 
-from tests.conformance.v3golden import TIMEOUT_SECONDS, Client, Stream
+from tests.conformance.v3client import TIMEOUT_SECONDS, Client, Stream
 from tests.harness.processes import Server
 from tests.harness.v3 import encoded
 

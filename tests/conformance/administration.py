@@ -1,4 +1,4 @@
-"""Random requests to every endpoint but /v2/keys, and what may differ in their answers."""
+"""Generates random requests to the endpoints other than /v2/keys, and masks their responses."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ from tests.conformance.comparison import shape
 from tests.conformance.steps import AdminRequest
 from tests.harness.http1 import Response
 
-OWN_ID, OWN_PEER_URL = "{own-id}", "{own-peer-url}"
-"""Stand for what is different on each side, in requests and answers."""
+OWN_ID = "{own-id}"
+OWN_PEER_URL = "{own-peer-url}"
+"""These placeholders stand for values that differ between the two servers."""
 
 READ_TARGETS = (
     *("/v2/members", "/v2/members/", "/v2/members/leader", "/v2/members/none", "/v2/machines"),
@@ -93,74 +94,74 @@ _COUNTED = ("etcd_http_received", "etcd_http_failed", "etcd_debugging_store_", "
 _SUCCESSES = "etcd_http_successful_duration_seconds_count"
 
 
-def random_admin_request(category: str, choice: random.Random) -> AdminRequest:
-    """A request of one of the endpoints."""
-    draw = choice.random()
+def random_admin_request(category: str, rng: random.Random) -> AdminRequest:
+    """Returns a random request to one of these endpoints."""
+    draw = rng.random()
     if draw < 0.3:
-        return AdminRequest(category, "GET", choice.choice(COUNTER_TARGETS))
+        return AdminRequest(category, "GET", rng.choice(COUNTER_TARGETS))
     if draw < 0.65:
-        method = "GET" if choice.random() < 0.75 else choice.choice(METHODS)
-        return AdminRequest(category, method, choice.choice(READ_TARGETS), _origin(choice))
+        method = "GET" if rng.random() < 0.75 else rng.choice(METHODS)
+        return AdminRequest(category, method, rng.choice(READ_TARGETS), _origin(rng))
     if draw < 0.8:
-        method = choice.choice(("POST", "PUT", "PUT", "DELETE"))
-        # With a URL of its own a member would really be added, and the quorum lost.
-        body = choice.choice(MEMBER_BODIES).encode()
-        headers = {"Content-Type": choice.choice(TYPES), **_origin(choice)}
+        method = rng.choice(("POST", "PUT", "PUT", "DELETE"))
+        # No body has a new valid URL, because adding a member would lose the quorum.
+        body = rng.choice(MEMBER_BODIES).encode()
+        headers = {"Content-Type": rng.choice(TYPES), **_origin(rng)}
         return AdminRequest(
-            category, method, "/v2/members" + choice.choice(MEMBER_PATHS), headers, body
+            category, method, "/v2/members" + rng.choice(MEMBER_PATHS), headers, body
         )
     if draw < 0.93:
-        kind, name, bodies = choice.choice(AUTH)
-        method = choice.choice(("PUT", "PUT", "PUT", "DELETE"))
+        kind, name, bodies = rng.choice(AUTH)
+        method = rng.choice(("PUT", "PUT", "PUT", "DELETE"))
         target = f"/v2/auth/{kind}/{name}"
-        return AdminRequest(
-            category, method, target, _origin(choice), choice.choice(bodies).encode()
-        )
-    level = json.dumps({"Level": choice.choice(LEVELS)})
-    text = choice.choice((level, level, "{", '{"level":"i"} x'))
-    return AdminRequest(category, "PUT", "/config/local/log", _origin(choice), text.encode())
+        return AdminRequest(category, method, target, _origin(rng), rng.choice(bodies).encode())
+    level = json.dumps({"Level": rng.choice(LEVELS)})
+    text = rng.choice((level, level, "{", '{"level":"i"} x'))
+    return AdminRequest(category, "PUT", "/config/local/log", _origin(rng), text.encode())
 
 
-def _origin(choice: random.Random) -> Mapping[str, str]:
-    origin = choice.choice(ORIGINS)
+def _origin(rng: random.Random) -> Mapping[str, str]:
+    origin = rng.choice(ORIGINS)
     return {"Origin": origin} if origin else {}
 
 
 def reports_watcher_count(step: AdminRequest) -> bool:
-    """Whether the answer counts watchers, who come and go in their own time."""
+    """Returns whether the response counts watchers, which close asynchronously."""
     return step.target in ("/v2/stats/store", "/metrics")
 
 
-def comparable(step: AdminRequest, answer: Response, own: Mapping[bytes, bytes]) -> tuple[Any, ...]:
-    """All of an answer that must be equal; `own` are texts of one side with their placeholders."""
-    head = answer.head
-    first = (head.version, head.status, head.reason)
+def comparable(
+    step: AdminRequest, response: Response, own: Mapping[bytes, bytes]
+) -> tuple[Any, ...]:
+    """Returns the parts of a response that must be equal. `own` maps values to placeholders."""
+    head = response.head
+    status_line = (head.version, head.status, head.reason)
     if step.target == "/debug/vars" and head.status == 200 and step.method == "GET":
-        return *first, head.get("Content-Type"), _debug_shape(answer.body)
+        return *status_line, head.get("Content-Type"), _debug_shape(response.body)
     if step.target == "/metrics":
-        return *first, head.get("Content-Type"), _counters(answer.body)
-    body = answer.body
+        return *status_line, head.get("Content-Type"), _counters(response.body)
+    body = response.body
     for text, placeholder in own.items():
         body = body.replace(text, placeholder)
     for pattern, replacement in _MASKED:
         body = pattern.sub(replacement, body)
     length = head.get("Content-Length")
-    measured = length is None or step.method == "HEAD" or int(length) == len(answer.body)
+    length_matches = length is None or step.method == "HEAD" or int(length) == len(response.body)
     fields = [(name, _masked_field(name, value)) for name, value in head.headers]
-    return *first, fields, measured, body
+    return *status_line, fields, length_matches, body
 
 
-def describe_mismatch(one: tuple[Any, ...], other: tuple[Any, ...]) -> str:
-    """In a few words what differs; of counters, which."""
-    if len(one) != len(other):
-        return "answers differ"
-    for here, there in zip(one, other, strict=True):
-        if here != there:
-            if isinstance(here, dict) and isinstance(there, dict):
-                differing = sorted(set(here.items()) ^ set(there.items()), key=repr)
+def describe_mismatch(left: tuple[Any, ...], right: tuple[Any, ...]) -> str:
+    """Describes the first difference between two results of `comparable`."""
+    if len(left) != len(right):
+        return "responses differ"
+    for left_part, right_part in zip(left, right, strict=True):
+        if left_part != right_part:
+            if isinstance(left_part, dict) and isinstance(right_part, dict):
+                differing = sorted(set(left_part.items()) ^ set(right_part.items()), key=repr)
                 return f"counters differ: {differing}"
-            return f"{here!r} is not {there!r}"
-    return "answers differ"
+            return f"{left_part!r} is not {right_part!r}"
+    return "responses differ"
 
 
 def _masked_field(name: str, value: str) -> str:

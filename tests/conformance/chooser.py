@@ -1,4 +1,4 @@
-"""Choosing keys, values and parameters that hit what exists more often than not."""
+"""Chooses random keys, values and parameters, with a bias towards nodes that exist."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from tests.conformance.observed_state import ObservedState
 
 
 class Chooser:
-    """Draws from `random`, guided by what is known of the servers."""
+    """Makes random choices that are guided by the observed state of the servers."""
 
-    def __init__(self, choice: random.Random, knowledge: ObservedState) -> None:
-        self.random = choice
-        self.observed = knowledge
+    def __init__(self, rng: random.Random, observed: ObservedState) -> None:
+        self.random = rng
+        self.observed = observed
 
     def key(self, existing: float = 0.45, files: bool | None = None) -> bytes:
-        """A key as written in the target.
+        """Returns a key as it is written in a request target.
 
-        `existing` is the share of those that exist; of these, most are files if `files` is true,
-        directories if it is false.
+        `existing` is the probability of picking an existing node. That is usually a file if `files`
+        is true, and a directory if it is false.
         """
         known = list(self.observed.nodes)
         if known and self.random.random() < existing:
@@ -42,17 +42,17 @@ class Chooser:
         return [key for key, node in nodes if (node.value is not None) == files]
 
     def _avoid_file_ancestors(self, key: bytes) -> bytes:
-        """The key, or mostly the file that stands in its way."""
+        """Returns the key or, usually, an ancestor of it that is a file and would block it."""
         parts = key.split(b"/")
         for end in range(2, len(parts)):
-            above = b"/".join(parts[:end])
-            node = self.observed.nodes.get(above)
+            ancestor = b"/".join(parts[:end])
+            node = self.observed.nodes.get(ancestor)
             if node is not None and node.value is not None and self.random.random() < 0.8:
-                return above
+                return ancestor
         return key
 
     def name(self) -> bytes:
-        """One path segment as written in the target."""
+        """Returns one path segment as it is written in a request target."""
         draw = self.random.random()
         if draw < 0.75:
             return self.random.choice(words.COMMON_NAMES)
@@ -68,24 +68,26 @@ class Chooser:
             return self.random.choice(words.VALUES[:5])
         return self.random.choice(words.VALUES)
 
-    def boolean(self, name: bytes, share: float, wrong: float = 0.1) -> list[Parameter]:
-        """`name=true` in that share of the cases, now and then `name=false`."""
+    def boolean(
+        self, name: bytes, probability: float, false_probability: float = 0.1
+    ) -> list[Parameter]:
+        """Returns `name=true` with that probability, and otherwise `name=false` or nothing."""
         draw = self.random.random()
-        if draw < share:
+        if draw < probability:
             return [(name, self.random.choice(words.TRUE_WORDS))]
-        if draw < share + wrong * (1 - share):
+        if draw < probability + false_probability * (1 - probability):
             return [(name, self.random.choice(words.FALSE_WORDS))]
         return []
 
     def common(self) -> list[Parameter]:
-        """Parameters that go with any successful write."""
+        """Returns optional parameters that are valid for any write."""
         parameters = self.boolean(b"noValueOnSuccess", 0.06, 0.03)
         if self.random.random() < 0.12:
             parameters.append((b"ttl", self.random.choice((*words.LONG_TTLS, b""))))
         return parameters
 
     def comparisons(self, key: bytes) -> list[Parameter]:
-        """prevValue, prevIndex or both, right more often than not."""
+        """Returns prevValue, prevIndex or both, which usually match the node."""
         which = self.random.choices(("value", "index", "both"), (5, 4, 3))[0]
         parameters = []
         if which != "index":
@@ -108,6 +110,7 @@ class Chooser:
         return b"%d" % self.random.choice(wrong)
 
     def wait_index(self) -> int:
+        """Returns a waitIndex near the current index or near the edge of the event history."""
         now = self.observed.index
         oldest = max(now - 999, 1)
         near = max(now - self.random.randrange(30), 0)

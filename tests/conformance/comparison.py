@@ -1,4 +1,4 @@
-"""Comparing recorded bodies, which hold placeholders, with received ones."""
+"""Compares received bodies with the golden records, which contain placeholders."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import json
 import re
 from typing import Any
 
-# RFC 3339 in UTC with up to nine digits and no trailing zero (contract 2).
+# Matches RFC 3339 in UTC, with up to nine decimals and no trailing zero (v2 contract 2).
 EXPIRATION = re.compile(rb'"expiration":"(-?\d{4,}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{0,8}[1-9])?Z)"')
 ADDED = "<id:added>"
 
 
 class Placeholders:
-    """What the placeholders of one scenario stand for."""
+    """Holds the values of the placeholders in one scenario."""
 
     def __init__(self, values: dict[str, str]) -> None:
         self.values = values
@@ -23,7 +23,7 @@ class Placeholders:
         return text
 
     def learn_added(self, expected: str, received: str) -> None:
-        """Takes the id of an added member from the first answer that shows one."""
+        """Learns the id of an added member from the first response that contains it."""
         if ADDED in self.values or ADDED not in expected:
             return
         pattern = re.escape(expected).replace(re.escape(ADDED), "([0-9a-f]{1,16})")
@@ -35,7 +35,7 @@ class Placeholders:
 def describe_difference(
     mode: str, expected: str, body: bytes, placeholders: Placeholders
 ) -> str | None:
-    """None if `body` equals `expected` as `mode` (bytes, unordered, shape) wants it."""
+    """Returns None if `body` matches `expected` in `mode` (bytes, unordered or shape)."""
     masked = EXPIRATION.sub(b'"expiration":"<expiration>"', body)
     received = masked.decode("utf-8", "surrogateescape")
     placeholders.learn_added(expected, received)
@@ -50,7 +50,7 @@ def describe_difference(
 
 
 class _Object(tuple[tuple[str, Any], ...]):
-    """A JSON object that remembers the order of its members."""
+    """Holds the fields of a JSON object in their original order."""
 
 
 def _pairs(text: str) -> Any:
@@ -61,9 +61,9 @@ def _pairs(text: str) -> Any:
 
 
 def _unordered(text: str) -> Any:
-    """The value with its `nodes` and `members` in a fixed order; all other order is kept.
+    """Parses `text` and sorts its `nodes` and `members` lists, but nothing else.
 
-    The line end is kept too, since it is outside the JSON value.
+    The result also says whether `text` ends with a newline, which parsing would lose.
     """
     return _sorted(_pairs(text)), text.endswith("\n")
 
@@ -82,7 +82,7 @@ def _sorted_member(name: str, member: Any) -> Any:
 
 
 def shape(value: Any) -> Any:
-    """The value with its scalars replaced by the names of their types."""
+    """Returns `value` with each scalar replaced by the name of its type."""
     if isinstance(value, _Object):
         return [(name, shape(member)) for name, member in value]
     if isinstance(value, list):

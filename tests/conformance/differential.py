@@ -1,9 +1,10 @@
-"""Random requests to two servers, whose answers must be equal byte for byte.
+"""Sends the same random v2 requests to two servers, and compares the responses byte for byte.
 
-`python -m tests.conformance.differential --seeds 0:200 --steps 100 --left etcd --right vard`
-prints the first difference of each seed and exits with 1 if there is one; `--shrink` first looks
-for the few steps it needs, on fresh servers. etcd against etcd must show no difference: each one
-of a run against vard is then real.
+    python -m tests.conformance.differential --seeds 0:200 --steps 100 --left etcd --right vard
+
+This prints the first difference of each seed, and exits with 1 if there is any. `--shrink` first
+minimizes the steps on fresh servers. Running etcd against etcd must show no difference, which
+proves that a difference against vard is real.
 """
 
 from __future__ import annotations
@@ -13,16 +14,17 @@ import sys
 from collections.abc import Iterator, Sequence
 
 from tests.conformance.runner import Difference, Runner, format_difference
-from tests.conformance.shrink import shrink
+from tests.conformance.shrink import SHRINK_TIMEOUT_SECONDS, shrink
 from tests.conformance.side import Side
 from tests.conformance.steps import Step
 from tests.harness.processes import Kind, Server, start_server
+from tests.harness.timeouts import PATIENCE
 
 
 def compare(
     seeds: range, steps: int, left: Kind, right: Kind, skip: frozenset[str] = frozenset()
 ) -> Iterator[Difference | None]:
-    """For each seed its first difference or None. Only a difference costs a new pair of servers."""
+    """Yields each seed's first difference, or None. The servers restart only after a difference."""
     runner: Runner | None = None
     try:
         for seed in seeds:
@@ -38,10 +40,10 @@ def compare(
 
 
 def _shrink_on_fresh_servers(found: Difference, left: Kind, right: Kind) -> Difference:
-    """The difference with as few steps as can be found."""
+    """Returns the same difference with as few steps as can be found."""
 
     def replay(steps: Sequence[Step]) -> Difference | None:
-        runner = _start_pair(left, right, frozenset())
+        runner = _start_pair(left, right, frozenset(), SHRINK_TIMEOUT_SECONDS)
         try:
             return runner.replay(found.seed, steps)
         finally:
@@ -50,14 +52,14 @@ def _shrink_on_fresh_servers(found: Difference, left: Kind, right: Kind) -> Diff
     return shrink(found, replay)
 
 
-def _start_pair(left: Kind, right: Kind, skip: frozenset[str]) -> Runner:
+def _start_pair(left: Kind, right: Kind, skip: frozenset[str], timeout: float = PATIENCE) -> Runner:
     first: Server = start_server(left)
     try:
         second = start_server(right)
     except BaseException:
         first.close()
         raise
-    return Runner(Side(left, first), Side(right, second), skip)
+    return Runner(Side(left, first), Side(right, second), skip, timeout=timeout)
 
 
 def _close(runner: Runner) -> None:
@@ -66,6 +68,7 @@ def _close(runner: Runner) -> None:
 
 
 def parse_seeds(text: str) -> range:
+    """Parses `A:B`, or a single seed, as a range."""
     first, _, last = text.partition(":")
     return range(int(first), int(last or int(first) + 1))
 
@@ -76,14 +79,14 @@ def main() -> int:
     parser.add_argument("--steps", type=int, default=100)
     parser.add_argument("--left", choices=("etcd", "vard"), default="etcd")
     parser.add_argument("--right", choices=("etcd", "vard"), default="vard")
-    parser.add_argument("--skip", default="", help="categories not to generate, by comma")
-    parser.add_argument("--shrink", action="store_true", help="look for fewer steps (slow)")
+    parser.add_argument("--skip", default="", help="comma-separated categories to leave out")
+    parser.add_argument("--shrink", action="store_true", help="minimize the steps (slow)")
     options = parser.parse_args()
-    found = 0
+    count = 0
     skip = frozenset(options.skip.split(",")) - {""}
     for difference in compare(options.seeds, options.steps, options.left, options.right, skip):
         if difference is not None:
-            found += 1
+            count += 1
             if options.shrink:
                 difference = _shrink_on_fresh_servers(difference, options.left, options.right)
             before = 40 if options.shrink else 6
@@ -93,8 +96,8 @@ def main() -> int:
                 flush=True,
             )
     seeds = options.seeds
-    print(f"seeds {seeds.start}:{seeds.stop} x {options.steps} steps: {found} differences")
-    return 1 if found else 0
+    print(f"seeds {seeds.start}:{seeds.stop} x {options.steps} steps: {count} differences")
+    return 1 if count else 0
 
 
 if __name__ == "__main__":

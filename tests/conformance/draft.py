@@ -1,4 +1,4 @@
-"""Key requests before they become bytes."""
+"""Builds /v2/keys requests from their parts and serializes them."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ Parameter = tuple[bytes, bytes]
 
 @dataclass
 class RequestDraft:
-    """A key request. `raw_form` is a body as it is, `form` one that still has to be encoded.
+    """Describes a /v2/keys request. The body is `raw_form` as it is, or else `form` encoded.
 
-    `cut` asks for a chunked body, cut in two there.
+    With `chunk_split`, the body is sent as two chunks, split at that fraction of its length.
     """
 
     category: str
@@ -30,18 +30,19 @@ class RequestDraft:
     raw_form: bytes | None = None
     chunk_split: float | None = None
 
-    def spread(self, parameters: list[Parameter], choice: random.Random) -> RequestDraft:
-        """Puts the parameters of a write, shuffled, into query and form."""
-        choice.shuffle(parameters)
-        everywhere = choice.choices(("form", "query", "both"), (5, 2, 2))[0]
+    def spread(self, parameters: list[Parameter], rng: random.Random) -> RequestDraft:
+        """Shuffles the parameters of a write, and distributes them between query and form."""
+        rng.shuffle(parameters)
+        placement = rng.choices(("form", "query", "both"), (5, 2, 2))[0]
         self.form = []
         for parameter in parameters:
-            into_form = everywhere == "form" or (everywhere == "both" and choice.random() < 0.5)
+            into_form = placement == "form" or (placement == "both" and rng.random() < 0.5)
             (self.form if into_form else self.query).append(parameter)
-        self.chunk_split = choice.random() if choice.random() < 0.04 else None
+        self.chunk_split = rng.random() if rng.random() < 0.04 else None
         return self
 
     def to_step(self) -> SingleRequest:
+        """Serializes the request."""
         body = self.raw_form
         if body is None and self.form is not None:
             body = encode(self.form)
@@ -54,16 +55,16 @@ class RequestDraft:
 
 
 def encode(parameters: list[Parameter]) -> bytes:
-    """As a form or query."""
+    """Encodes parameters as a form or query string."""
     return b"&".join(name + b"=" + percent_encoded(value) for name, value in parameters)
 
 
 def target(key: bytes, parameters: list[Parameter]) -> bytes:
-    """A request target; the key is taken as it is."""
+    """Returns a request target. The key is not escaped."""
     return PREFIX + key + (b"?" + encode(parameters) if parameters else b"")
 
 
-def _chunks(body: bytes, cut: float) -> bytes:
-    at = int(cut * len(body))
-    parts = [part for part in (body[:at], body[at:]) if part]
+def _chunks(body: bytes, fraction: float) -> bytes:
+    split = int(fraction * len(body))
+    parts = [part for part in (body[:split], body[split:]) if part]
     return b"".join(b"%x\r\n%s\r\n" % (len(part), part) for part in parts) + b"0\r\n\r\n"

@@ -1,4 +1,4 @@
-"""Requests that make nodes expire within a second or two, in an order that cannot vary."""
+"""Generates requests that make nodes expire within two seconds, in a deterministic order."""
 
 from __future__ import annotations
 
@@ -9,19 +9,23 @@ from tests.conformance.draft import PREFIX, Parameter, RequestDraft
 from tests.conformance.steps import Expire, SingleRequest
 
 SENTINEL_KEY = b"zguard"
-"""A key in whose name no other key's begins: watches of history match names by their beginning."""
+"""No other key is a prefix of this one, which matters because past events match by prefix."""
 
 
 def expire_step(category: str, choose: Chooser) -> Expire:
-    """A recipe for expiry on a chosen key. At most its last request makes a node due at once."""
+    """Returns a random expiry recipe. Only its last request may expire a node immediately."""
     key = choose.key() or b"/a"
-    short, now = (b"ttl", b"1"), (b"ttl", b"0")
-    value, exist = (b"value", choose.value()), (b"prevExist", b"true")
-    wrapped, minus_one = (b"ttl", b"9223372036"), (b"ttl", b"18446744073709551615")
+    short = (b"ttl", b"1")
+    now = (b"ttl", b"0")
+    value = (b"value", choose.value())
+    exist = (b"prevExist", b"true")
+    wrapped = (b"ttl", b"9223372036")
+    minus_one = (b"ttl", b"18446744073709551615")
 
     def put(*parameters: Parameter, below: bytes = b"", method: str = "PUT") -> SingleRequest:
         return RequestDraft(category, method, key + below, form=list(parameters)).to_step()
 
+    # Each recipe is the sentinel's TTL and the requests.
     recipes: tuple[tuple[bytes, list[SingleRequest]], ...] = (
         (b"1", [put(value, now)]),
         (b"1", [put(value, now, method="POST")]),
@@ -37,8 +41,8 @@ def expire_step(category: str, choose: Chooser) -> Expire:
         (b"2", [put(value, short, below=b"/x"), put(short, exist, (b"dir", b"true"))]),
         (b"2", [put(value, short, below=b"/x"), put(value, now, below=b"/_y")]),
     )
-    guard_ttl, asks = choose.random.choice(recipes)
-    form = [(b"value", b""), (b"ttl", guard_ttl)]
-    guard = RequestDraft(category, "PUT", b"/" + SENTINEL_KEY, form=form).to_step()
-    guard = replace(guard, key=None)
-    return Expire(category, guard, PREFIX + b"/" + SENTINEL_KEY, tuple(asks))
+    sentinel_ttl, requests = choose.random.choice(recipes)
+    form = [(b"value", b""), (b"ttl", sentinel_ttl)]
+    sentinel = RequestDraft(category, "PUT", b"/" + SENTINEL_KEY, form=form).to_step()
+    sentinel = replace(sentinel, key=None)
+    return Expire(category, sentinel, PREFIX + b"/" + SENTINEL_KEY, tuple(requests))

@@ -1,4 +1,4 @@
-"""Replays recorded exchanges of v2 through a gateway within this process: it starts in no time."""
+"""Replays the v2 golden records through a gateway, which runs in this process to start quickly."""
 
 from __future__ import annotations
 
@@ -63,26 +63,28 @@ V3_AUTH_CALLS: Final[Mapping[str, Mapping[int, Sequence[V3Call]]]] = {
         59: [("role/delete", {"role": "guest"})],
     },
 }
-"""A gateway changes no users. So that what follows can be compared, these steps are done by v3."""
+"""A gateway cannot change users, so these steps are done through v3 instead. That lets the steps
+after them be compared.
+"""
 
 
 def replay_through_gateway(scenario: Scenario, kind: Kind) -> list[Mismatch]:
-    """The steps whose answers differ, in front of a fresh server that has only v3.
+    """Replays a scenario through a gateway to a fresh v3-only server, and returns the mismatches.
 
-    The gateway follows all that is written there. So it never has to write by itself to find out
-    how far it is, and indexes have no gaps.
+    The gateway sees every write to that server. It therefore never needs a write of its own to
+    learn the current revision, and the indexes have no gaps.
     """
     with (
         start_server(kind, ["--enable-v2=false", "--bcrypt-cost=4"]) as etcd,
         Gateway([etcd.endpoint.client_url]) as gateway,
-        patch.multiple(upstream, PATIENCE=PATIENCE, PROBE_SECONDS=0.2),
+        patch.multiple(upstream, CATCH_UP_TIMEOUT_SECONDS=PATIENCE, PROBE_INTERVAL_SECONDS=0.2),
         patch.object(users, "IDENTITY_CACHE_SECONDS", 0),
     ):
         for _ in range(2):
             v3.put(etcd, PREFIX + SYNC_KEY.decode(), "")
-        behind, flags = read_gateway_options(gateway.command()[4:])
+        options, flags = read_gateway_options(gateway.command()[4:])
         serving = run_gateway(
-            load(flags, {}), UpstreamConfig(behind.endpoints, behind.prefix, "root", "rp")
+            load(flags, {}), UpstreamConfig(options.endpoints, options.prefix, "root", "rp")
         )
         after = partial(_apply_v3_auth_calls, scenario, etcd, gateway)
         replaying = partial(replay, scenario, gateway, created=False, after=after)
@@ -90,23 +92,30 @@ def replay_through_gateway(scenario: Scenario, kind: Kind) -> list[Mismatch]:
 
 
 def _apply_v3_auth_calls(scenario: Scenario, etcd: Server, gateway: Server, step: Step) -> None:
-    """Also moves the index on as far as the step has in etcd, where users are keys."""
+    """Runs a step's v3 calls, then advances the index as far as the step does in etcd's v2.
+
+    There, users are keys, so changing them uses up indexes.
+    """
     if step.step not in V3_AUTH_CALLS.get(scenario.name, ()):
         return
 
-    def root() -> str:
+    def root_token() -> str:
         return str(v3.ask(etcd, "auth/authenticate", name="root", password="rp").get("token", ""))
 
     for path, message in V3_AUTH_CALLS[scenario.name][step.step]:
-        answer = v3.ask(etcd, f"auth/{path}", token=root(), **message)
-        assert "error" not in answer, answer
-    later = next(each for each in scenario.steps[step.step :] if _index(each))
-    token, index = root(), _index(later) - (later.request.method == "PUT")
-    for _ in range(int(answer["header"]["revision"]), index):
+        response = v3.ask(etcd, f"auth/{path}", token=root_token(), **message)
+        assert "error" not in response, response
+    later = next(later_step for later_step in scenario.steps[step.step :] if _index(later_step))
+    token = root_token()
+    index = _index(later) - (later.request.method == "PUT")
+    for _ in range(int(response["header"]["revision"]), index):
         v3.put(etcd, PREFIX + SYNC_KEY.decode(), "", token=token)
     assert get(gateway, "/health").status == 200
-    switch = b"true" if token else b"false"
-    wait_until(lambda: switch in get(gateway, "/v2/auth/enable").body, "noticing the users")
+    enabled = b"true" if token else b"false"
+    wait_until(
+        lambda: enabled in get(gateway, "/v2/auth/enable").body,
+        "the gateway to see the auth change",
+    )
 
 
 def _index(step: Step) -> int:

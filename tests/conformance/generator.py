@@ -1,4 +1,4 @@
-"""Random steps, reproducible from a seed and the answers so far."""
+"""Generates the random steps of a v2 differential run from a seed and the responses so far."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ from tests.harness.wire import FORM, request_bytes
 
 
 class Generator:
-    """Draws steps with fixed weights. `knowledge` is updated by the runner."""
+    """Draws steps with fixed weights. The runner keeps `observed` up to date."""
 
     def __init__(
-        self, seed: int, knowledge: ObservedState, skip: frozenset[str] = frozenset()
+        self, seed: int, observed: ObservedState, skip: frozenset[str] = frozenset()
     ) -> None:
         self.random = random.Random(seed)
-        self.choose = Chooser(self.random, knowledge)
+        self.choose = Chooser(self.random, observed)
         table: list[tuple[int, str, Callable[[str], Step]]] = [
             (220, "set", self._set),
             (50, "create", self._create),
@@ -137,15 +137,15 @@ class Generator:
 
     def _get(self, category: str) -> Step:
         draft = RequestDraft(category, "GET", self.choose.key(existing=0.7))
-        draft.query = self._reading()
+        draft.query = self._read_parameters()
         return draft.to_step()
 
     def _head(self, category: str) -> Step:
         draft = RequestDraft(category, "HEAD", self.choose.key(existing=0.7))
-        draft.query = self._reading()
+        draft.query = self._read_parameters()
         return draft.to_step()
 
-    def _reading(self) -> list[Parameter]:
+    def _read_parameters(self) -> list[Parameter]:
         parameters = self.choose.boolean(b"recursive", 0.4) + self.choose.boolean(b"sorted", 0.4)
         parameters += self.choose.boolean(b"quorum", 0.12) + self.choose.boolean(b"stream", 0.03)
         if (b"quorum", b"true") in parameters:
@@ -185,7 +185,7 @@ class Generator:
             return OpenWatch(category, b"GET " + watched + b" HTTP/1.0\r\n\r\n")
         return OpenWatch(category, request_bytes("GET", watched))
 
-    # Requests that are wrong, or right in an unusual way.
+    # Requests that are invalid, or valid but unusual.
 
     def _any_draft(self, category: str) -> RequestDraft:
         method = self.random.choices(("PUT", "POST", "GET", "DELETE", "HEAD"), (5, 2, 3, 2, 1))[0]
@@ -261,20 +261,20 @@ class Generator:
             category, request_bytes(method, odd, {"Content-Type": FORM}, body), method
         )
 
-    # Connections of their own.
+    # Steps that use a connection of their own.
 
     def _unusual(self, category: str) -> Step:
         data, methods = self.random.choice(UNUSUAL)
-        before = self._before()
+        before = self._leading_request()
         return OwnConnection(category, before + data, ("GET",) * bool(before) + methods)
 
     def _broken(self, category: str) -> Step:
-        return MalformedRequest(category, self._before() + self.random.choice(BROKEN))
+        return MalformedRequest(category, self._leading_request() + self.random.choice(BROKEN))
 
-    def _before(self) -> bytes:
-        """Often a request of another endpoint, which is answered first on the same connection."""
-        elsewhere = self.random.choice((b"", b"", *words.OTHER_ENDPOINTS))
-        return request_bytes("GET", elsewhere) if elsewhere else b""
+    def _leading_request(self) -> bytes:
+        """Returns nothing, or a request to another endpoint to send first on the connection."""
+        other_target = self.random.choice((b"", b"", *words.OTHER_ENDPOINTS))
+        return request_bytes("GET", other_target) if other_target else b""
 
     def _expect(self, category: str) -> Step:
         body = b"value=" + words.percent_encoded(self.choose.value())
@@ -286,17 +286,20 @@ class Generator:
     def _pipeline(self, category: str) -> Step:
         makers = (
             *(self._set, self._get, self._post, self._delete),
-            *(self._absent, self._odd_target, self._other_endpoint),
+            *(self._head_of_missing_key, self._odd_target, self._other_endpoint),
         )
         steps = [self.random.choice(makers)(category) for _ in range(self.random.randint(2, 5))]
-        # The length that HEAD announces may follow the digits of a time that it does not show.
-        asks = [
-            self._absent(category) if step.method == "HEAD" else step
+        # Avoid HEAD on real keys: its Content-Length depends on the digits of a time that is not
+        # visible.
+        requests = [
+            self._head_of_missing_key(category) if step.method == "HEAD" else step
             for step in steps
             if isinstance(step, SingleRequest)
         ]
         return OwnConnection(
-            category, b"".join(ask.data for ask in asks), tuple(ask.method for ask in asks)
+            category,
+            b"".join(request.data for request in requests),
+            tuple(request.method for request in requests),
         )
 
     def _other_endpoint(self, category: str) -> SingleRequest:
@@ -304,7 +307,7 @@ class Generator:
             category, request_bytes("GET", self.random.choice(words.OTHER_ENDPOINTS)), "GET"
         )
 
-    def _absent(self, category: str) -> SingleRequest:
+    def _head_of_missing_key(self, category: str) -> SingleRequest:
         return SingleRequest(category, request_bytes("HEAD", PREFIX + b"/absent"), "HEAD")
 
     def _plain_target(self) -> bytes:

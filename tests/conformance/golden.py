@@ -1,4 +1,4 @@
-"""Replays recorded exchanges with etcd 3.4.23 against a running server (format: data/ORIGIN)."""
+"""Replays v2 exchanges recorded from etcd 3.4.23 against a server. data/ORIGIN has the format."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ import msgspec
 from tests.conformance.comparison import Placeholders, describe_difference
 from tests.harness.http1 import Head, MalformedResponse, Response
 from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import (
     Connection,
     ConnectionEnded,
@@ -26,21 +27,24 @@ from tests.harness.wire import (
 
 GOLDEN_FILE = Path(__file__).parent / "data" / "etcd-v2-golden.jsonl"
 
-# How long a watch may take to deliver what it should, and is observed for delivering more.
-WATCH_TIMEOUT_SECONDS = 3.0
 WATCH_QUIET_SECONDS = 0.05
+"""After its expected events, a watch is observed this long for unexpected ones."""
 
 
 _CREATED = re.compile(r',"createdIndex":\d+')
 
 
 class BodyGen(msgspec.Struct, frozen=True):
+    """Describes a body that is too large to record: `prefix`, then `count` times `fill`."""
+
     prefix: str
     fill: str
     count: int
 
 
 class Request(msgspec.Struct, frozen=True):
+    """Holds a recorded request, which is sent `repeat` times."""
+
     method: str
     path: str
     headers: dict[str, str]
@@ -50,13 +54,15 @@ class Request(msgspec.Struct, frozen=True):
 
 
 class RecordedResponse(msgspec.Struct, frozen=True):
+    """Holds etcd's response to a request."""
+
     status: int
     headers: dict[str, str]
     body: str
 
 
 class Step(msgspec.Struct, frozen=True, rename={"is_async": "async"}, forbid_unknown_fields=True):
-    """One line of the golden file."""
+    """Holds one line of the golden file."""
 
     scenario: str
     step: int
@@ -75,18 +81,20 @@ class Step(msgspec.Struct, frozen=True, rename={"is_async": "async"}, forbid_unk
 
 @dataclass(frozen=True)
 class Scenario:
+    """Holds the steps that are replayed on one fresh server."""
+
     name: str
     steps: tuple[Step, ...]
 
     @property
     def flags(self) -> tuple[str, ...]:
-        """Server flags beyond --enable-v2, which the harness always gives."""
+        """Returns the server's flags except --enable-v2, which the harness always passes."""
         return tuple(flag for flag in self.steps[0].flags if flag != "--enable-v2")
 
 
 @dataclass(frozen=True)
 class Mismatch:
-    """A step whose answer differs from the recorded one."""
+    """Describes a step whose response differs from the recorded one."""
 
     step: Step
     what: str
@@ -101,7 +109,7 @@ class Mismatch:
 
 @cache
 def load() -> dict[str, Scenario]:
-    """All scenarios by name, in the order of the file."""
+    """Returns all scenarios by name, in the order of the file."""
     lines = GOLDEN_FILE.read_bytes().splitlines()
     steps = [msgspec.json.decode(line, type=Step) for line in lines]
     names = dict.fromkeys(step.scenario for step in steps)
@@ -118,9 +126,9 @@ def replay(
     created: bool = True,
     after: Callable[[Step], None] = lambda _: None,
 ) -> list[Mismatch]:
-    """Sends the steps to a fresh server and returns those whose answers differ.
+    """Sends the steps to a fresh server, and returns those whose responses differ.
 
-    Without `created` any createdIndex will do. `after` is called after each step.
+    If `created` is false, createdIndex is not compared. `after` is called after each step.
     """
     with server.connect() as connection:
         return list(_Replay(scenario, server, connection, created).run(after))
@@ -150,13 +158,13 @@ class _Replay:
         for step in self.scenario.steps:
             time.sleep(step.delay_ms / 1000)
             try:
-                what = self._open(step) if step.is_async else self._exchange(step)
+                problem = self._open(step) if step.is_async else self._exchange(step)
             except (ConnectionEnded, Deadline, MalformedResponse) as error:
-                what = f"  no answer: {error!r}"
+                problem = f"  no response: {error!r}"
                 self._reconnect()
-            if what is not None:
-                yield Mismatch(step, what)
-            yield from self._settle(step.step)
+            if problem is not None:
+                yield Mismatch(step, problem)
+            yield from self._check_watches(step.step)
             after(step)
         for watch in self.watches:
             watch.incoming.connection.close()
@@ -164,15 +172,15 @@ class _Replay:
     def _exchange(self, step: Step) -> str | None:
         request = self._bytes(step.request)
         for _ in range(step.request.repeat):
-            answer = self._send(request, step.request.method)
-        return self._compare(step, answer)
+            response = self._send(request, step.request.method)
+        return self._compare(step, response)
 
     def _send(self, request: bytes, method: str) -> Response:
         self.connection.send(request)
-        answer = self.connection.read(method)
-        if answer.head.get("Connection") == "close":
+        response = self.connection.read(method)
+        if response.head.get("Connection") == "close":
             self._reconnect()
-        return answer
+        return response
 
     def _reconnect(self) -> None:
         self.connection.close()
@@ -189,11 +197,11 @@ class _Replay:
         path = self.placeholders.fill(request.path)
         return request_bytes(request.method, path, request.headers, body)
 
-    def _compare(self, step: Step, answer: Response) -> str | None:
-        head = _head_difference(step, answer.head)
+    def _compare(self, step: Step, response: Response) -> str | None:
+        head = _head_difference(step, response.head)
         if head is not None or step.compare == "status":
             return head
-        return self._difference(step, answer.body, step.compare)
+        return self._difference(step, response.body, step.compare)
 
     def _difference(self, step: Step, body: bytes, mode: str) -> str | None:
         expected = self.placeholders.fill(step.response.body)
@@ -209,17 +217,17 @@ class _Replay:
         self.watches.append(_OpenWatch(step, incoming))
         return _head_difference(step, incoming.wait_head())
 
-    def _settle(self, number: int) -> Iterator[Mismatch]:
-        """Compares the watches that are to be looked at after this step.
+    def _check_watches(self, number: int) -> Iterator[Mismatch]:
+        """Compares the watches that are due after step `number`.
 
-        They stay connected until the scenario ends: stats-store[78] still counts one.
+        They stay connected until the scenario ends, because stats-store[78] still counts one.
         """
         for watch in self.watches:
             if watch.step.until_step != number:
                 continue
-            what = self._watch_difference(watch)
-            if what is not None:
-                yield Mismatch(watch.step, what)
+            problem = self._watch_difference(watch)
+            if problem is not None:
+                yield Mismatch(watch.step, problem)
 
     def _watch_difference(self, watch: _OpenWatch) -> str | None:
         def difference() -> str | None:
@@ -227,7 +235,7 @@ class _Replay:
                 return f"  finished: expected {watch.step.finished}, got {watch.incoming.finished}"
             return self._difference(watch.step, watch.incoming.body, "bytes")
 
-        deadline = time.monotonic() + WATCH_TIMEOUT_SECONDS
+        deadline = time.monotonic() + PATIENCE
         while difference() is not None and time.monotonic() < deadline:
             watch.incoming.pump(0.02)
             if watch.incoming.finished:
@@ -249,26 +257,26 @@ def _head_difference(step: Step, head: Head) -> str | None:
         "Allow": recorded.headers.get("Allow"),
         "Location": step.extra.get("Location"),
     }
-    got = {name: _exactly(head, name) for name in expected}
+    got = {name: _case_sensitive_header(head, name) for name in expected}
     return None if got == expected else f"  headers: expected {expected}, got {got}"
 
 
-def _exactly(head: Head, name: str) -> str | None:
-    """The field of exactly this spelling."""
+def _case_sensitive_header(head: Head, name: str) -> str | None:
+    """Returns the header with exactly this spelling, or None."""
     return next((value for key, value in head.headers if key == name), None)
 
 
 def main() -> None:
-    """`python -m tests.conformance.golden etcd|vard [scenario …]` prints what differs."""
+    """Prints the mismatches: `python -m tests.conformance.golden etcd|vard [SCENARIO...]`."""
     total = equal = 0
     for name, scenario in load().items():
         if len(sys.argv) > 2 and name not in sys.argv[2:]:
             continue
         with start_server("vard" if sys.argv[1] == "vard" else "etcd", scenario.flags) as server:
-            differing = replay(scenario, server)
+            mismatches = replay(scenario, server)
         total += len(scenario.steps)
-        equal += len(scenario.steps) - len({each.step.step for each in differing})
-        for mismatch in differing:
+        equal += len(scenario.steps) - len({mismatch.step.step for mismatch in mismatches})
+        for mismatch in mismatches:
             print(mismatch)
     print(f"{equal}/{total} equal")
 

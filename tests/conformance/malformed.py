@@ -1,7 +1,7 @@
-"""Requests at the edge of HTTP/1.1 and beyond it.
+"""Lists unusual and malformed HTTP/1 requests.
 
-They name the key /raw, a file without TTL that no other step touches: answers to broken requests
-are compared as raw bytes, in which listing orders and times could not be told apart.
+They use the key /raw, which has no TTL and which no other step touches. The responses to malformed
+requests are compared as raw bytes, so they must not contain times or unordered listings.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ def _put(fields: bytes, body: bytes) -> bytes:
     return b"PUT /v2/keys/raw HTTP/1.1\r\n" + _HOST + form + fields + b"\r\n" + body
 
 
-# Answered like any other request: (bytes, methods of the answers).
+# These are served normally. Each entry has the bytes to send and the methods of the requests.
 UNUSUAL: tuple[tuple[bytes, tuple[str, ...]], ...] = (
     (_get(b"/v2/keys/raw", b"", b"HTTP/1.0"), ("GET",)),
     (_get(b"/v2/keys/raw", _HOST, b"HTTP/1.0"), ("GET",)),
@@ -67,7 +67,7 @@ UNUSUAL: tuple[tuple[bytes, tuple[str, ...]], ...] = (
     ),
 )
 
-# Refused before any handler sees them, or ended too early.
+# These are rejected before they reach a handler, or are truncated.
 BROKEN: tuple[bytes, ...] = (
     b"",
     b"\r\n",

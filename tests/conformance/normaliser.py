@@ -1,4 +1,4 @@
-"""Two answers to the same request, made comparable: what must differ is masked, nothing else."""
+"""Compares two servers' responses to a request, masking only what must differ between them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 from tests.conformance.comparison import EXPIRATION
 from tests.harness.http1 import Framing, Response
 
-# Both servers take the time from the same clock, a few milliseconds apart.
+# Both servers read the same clock, normally a few milliseconds apart.
 TIME_TOLERANCE_SECONDS = 3.0
 
 _TTL = re.compile(rb'"ttl":(-?\d+)')
@@ -26,46 +26,50 @@ _MASKED_LINES = [
     for name, value in _MASKED_VALUES.items()
 ]
 
-# A body near this size is framed either way, depending on how many digits a time has.
+# A body near this size may be chunked or not, depending on how many digits its times have.
 _CHUNKED_FROM = 2048
 _TIME_SLACK = 64
 
 
 @dataclass(frozen=True)
 class MaskedTimes:
-    """The times that were masked in a body, in order."""
+    """Holds the times that were masked in a body, in order."""
 
     expirations: tuple[float, ...]
     ttls: tuple[int, ...]
 
 
 def body_difference(left: bytes, right: bytes, *, any_order: bool = True) -> str | None:
-    """None if the bodies are equal but for clock readings and, if `any_order`, for the order in
-    which directories list their children."""
+    """Returns None if the bodies are equal except for clock readings.
+
+    With `any_order`, directories may also list their children in different orders.
+    """
     if left == right:
         return None
     masked_left, times_left = _mask_times(left)
     masked_right, times_right = _mask_times(right)
     if masked_left != masked_right:
-        # A reordered body has the same bytes in all, spelling of escapes included.
+        # Reordering keeps the same multiset of bytes, so this still catches different escapes.
         if not any_order or sorted(masked_left) != sorted(masked_right):
             return "bodies differ"
         masked_left, times_left = _mask_times(_ordered(left))
         masked_right, times_right = _mask_times(_ordered(right))
         if masked_left != masked_right:
             return "bodies differ"
-    return None if _close(times_left, times_right) else "times differ by more than seconds"
+    return (
+        None if _within_tolerance(times_left, times_right) else "times differ by more than seconds"
+    )
 
 
 def response_difference(left: Response, right: Response, *, any_order: bool = True) -> str | None:
-    """None if two answers are equal: status line, header fields with order, framing, body."""
+    """Returns None if the status line, the headers and their order, framing and body are equal."""
     if _status_line(left) != _status_line(right):
         return "status lines differ"
     if len(left.interim) != len(right.interim):
-        return "interim answers differ"
-    for early_left, early_right in zip(left.interim, right.interim, strict=True):
-        if early_left != early_right:
-            return "interim answers differ"
+        return "interim responses differ"
+    for left_interim, right_interim in zip(left.interim, right.interim, strict=True):
+        if left_interim != right_interim:
+            return "interim responses differ"
     if not _same_headers(left, right):
         return "header fields differ"
     body = body_difference(left.body, right.body, any_order=any_order)
@@ -77,7 +81,7 @@ def response_difference(left: Response, right: Response, *, any_order: bool = Tr
 
 
 def raw_difference(left: bytes, right: bytes) -> str | None:
-    """None if all that two connections delivered is equal, dates and ids masked."""
+    """Returns None if two connections received the same bytes, except for dates and ids."""
     for pattern, replacement in _MASKED_LINES:
         left = pattern.sub(replacement, left)
         right = pattern.sub(replacement, right)
@@ -89,10 +93,11 @@ def _status_line(response: Response) -> tuple[str, int, str]:
 
 
 def _same_headers(left: Response, right: Response) -> bool:
-    left_fields, right_fields = _masked_headers(left), _masked_headers(right)
+    left_fields = _masked_headers(left)
+    right_fields = _masked_headers(right)
     if left_fields == right_fields:
         return True
-    # The length of a body follows the number of digits of the times in it.
+    # Content-Length depends on the number of digits of the times in the body.
     if not (_has_times(left) and _has_times(right)):
         return False
     if _near_limit(left, right):
@@ -147,7 +152,7 @@ def _seconds(text: str) -> float:
     return datetime.fromisoformat(whole + "+00:00").timestamp() + float(f"0.{fraction or 0}")
 
 
-def _close(left: MaskedTimes, right: MaskedTimes) -> bool:
+def _within_tolerance(left: MaskedTimes, right: MaskedTimes) -> bool:
     def near(one: tuple[float, ...], other: tuple[float, ...]) -> bool:
         return len(one) == len(other) and all(
             abs(a - b) <= TIME_TOLERANCE_SECONDS for a, b in zip(one, other, strict=True)
@@ -157,7 +162,7 @@ def _close(left: MaskedTimes, right: MaskedTimes) -> bool:
 
 
 def _ordered(body: bytes) -> bytes:
-    """A listing with the children of every node sorted by key; other bodies as they are."""
+    """Sorts the children of every node in a listing by key. Other bodies are unchanged."""
     if b'"nodes":[' not in body:
         return body
     try:
@@ -176,5 +181,5 @@ def _sorted(value: Any) -> Any:
 
 
 def _listing_order(node: Any) -> tuple[str, int]:
-    # Keys of invalid bytes look alike; the order of creation tells them apart.
+    # Keys with invalid UTF-8 can look the same, so createdIndex breaks ties.
     return str(node.get("key")), int(node.get("createdIndex", 0))

@@ -1,4 +1,4 @@
-"""What a run has learned from the answers, so that later requests can hit what exists."""
+"""Tracks the nodes seen in responses, so that later random requests can target them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.harness.http1 import Response
 
 @dataclass(frozen=True)
 class ObservedNode:
-    """A node as last seen. `value` is None for a directory."""
+    """Describes a node as it was last seen. `value` is None for a directory."""
 
     value: bytes | None
     modified_index: int
@@ -19,22 +19,23 @@ class ObservedNode:
 
 @dataclass
 class ObservedState:
-    """Nodes by key as written in the request target, and the highest etcd index seen."""
+    """Holds the known nodes, by key as written in a target, and the highest etcd index seen."""
 
     nodes: dict[bytes, ObservedNode] = field(default_factory=dict)
     index: int = 0
 
-    def observe(self, ask: SingleRequest, answer: Response) -> None:
-        self.index = max(self.index, int(answer.head.get("X-Etcd-Index") or 0))
-        if ask.key is None or ask.method == "HEAD":
+    def observe(self, request: SingleRequest, response: Response) -> None:
+        """Updates the state from the response to a request."""
+        self.index = max(self.index, int(response.head.get("X-Etcd-Index") or 0))
+        if request.key is None or request.method == "HEAD":
             return
-        if answer.status == 404:
-            self._forget(ask.key)
-        elif answer.status in (200, 201):
-            self._learn(ask, answer.body)
+        if response.status == 404:
+            self._forget(request.key)
+        elif response.status in (200, 201):
+            self._learn(request, response.body)
 
-    def _learn(self, ask: SingleRequest, body: bytes) -> None:
-        assert ask.key is not None
+    def _learn(self, request: SingleRequest, body: bytes) -> None:
+        assert request.key is not None
         try:
             event = json.loads(body)
         except ValueError:
@@ -42,16 +43,16 @@ class ObservedState:
         node = event.get("node") if isinstance(event, dict) else None
         if not node or "key" not in node:
             return
-        key = ask.key
+        key = request.key
         if event["action"] in ("delete", "compareAndDelete", "expire"):
             self._forget(key)
             return
-        if ask.method == "POST":
+        if request.method == "POST":
             key += b"/" + node["key"].rpartition("/")[2].encode()
         value = None if node.get("dir") else str(node.get("value", "")).encode()
         self.nodes[key] = ObservedNode(value, int(node["modifiedIndex"]))
 
     def _forget(self, key: bytes) -> None:
         below = key + b"/"
-        for name in [each for each in self.nodes if each == key or each.startswith(below)]:
+        for name in [known for known in self.nodes if known == key or known.startswith(below)]:
             del self.nodes[name]

@@ -1,4 +1,4 @@
-"""Doing one seed's steps to two servers and reporting the first difference."""
+"""Runs the steps of a v2 differential test on two servers, and reports the first difference."""
 
 from __future__ import annotations
 
@@ -28,22 +28,25 @@ from tests.conformance.steps import (
     bytes_sent,
 )
 from tests.harness.http1 import Response
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import request_bytes
 
-# Watches are compared once both have delivered the same, or after this many seconds.
-WATCH_TIMEOUT_SECONDS = 2.0
 WATCH_QUIET_SECONDS = 0.03
+"""Once two watches have delivered the same, they are observed this long for further events."""
 
 _SORTED = re.compile(rb"[?&]sorted=(?:1|t|T|true|TRUE|True)[& ]")
 
 
-# What a story can show of one side.
+# A report of a difference shows one of these for each server.
 Observation = Received | WatchedBody | bytes
 
 
 @dataclass(frozen=True)
 class Difference:
-    """The first step of a seed to which the servers answered differently."""
+    """Describes the first step at which the servers responded differently.
+
+    `done` lists all steps up to and including it.
+    """
 
     seed: int
     number: int
@@ -57,26 +60,31 @@ class Difference:
 class _DifferenceFound(Exception):
     def __init__(self, step: Step, what: str, left: Observation, right: Observation) -> None:
         super().__init__(what)
-        self.step, self.what, self.left, self.right = step, what, left, right
+        self.step = step
+        self.what = what
+        self.left = left
+        self.right = right
 
 
 @dataclass
 class Runner:
-    """A pair of servers in equal states, and the watches that are open on both."""
+    """Drives two servers that are in the same state, and tracks the watches open on both."""
 
     left: Side
     right: Side
     skip: frozenset[str] = frozenset()
     observed: ObservedState = field(default_factory=ObservedState)
     watches: list[OpenWatch] = field(default_factory=list)
+    timeout: float = PATIENCE
+    """Watches and watcher counts have this many seconds to become equal."""
 
     def run(self, seed: int, count: int) -> Difference | None:
-        """One seed from an empty tree. After a difference the pair is of no more use."""
+        """Runs one seed from an empty tree. After a difference, the servers must be replaced."""
         generator = Generator(seed, self.observed, self.skip)
         return self.replay(seed, (generator.next() for _ in range(count)))
 
     def replay(self, seed: int, steps: Iterable[Step]) -> Difference | None:
-        """The given steps from an empty tree; each is drawn after the one before was answered."""
+        """Runs `steps` from an empty tree, drawing each after the previous one has completed."""
         done: list[Step] = []
         try:
             self._reset()
@@ -86,7 +94,7 @@ class Runner:
         return None
 
     def replay_one(self, step: Step) -> Difference | None:
-        """One step on whatever is there."""
+        """Runs one step on the current state."""
         try:
             self._do(step)
         except _DifferenceFound as found:
@@ -97,7 +105,7 @@ class Runner:
         for step in steps:
             done.append(step)
             self._do(step)
-        self._settle_watches()
+        self._compare_watches()
 
     def _reset(self) -> None:
         """Empties both trees with the same requests."""
@@ -112,7 +120,8 @@ class Runner:
 
     def _listed_names(self) -> set[bytes]:
         listing = SingleRequest("reset", request_bytes("GET", b"/v2/keys"), "GET")
-        root, _ = self.left.exchange(listing), self.right.exchange(listing)
+        root = self.left.exchange(listing)
+        self.right.exchange(listing)  # This keeps the two servers' request counters equal.
         if not isinstance(root, Response):
             return set()
         nodes = json.loads(root.body)["node"].get("nodes", [])
@@ -123,11 +132,11 @@ class Runner:
             case SingleRequest():
                 self._exchange(step)
             case OwnConnection():
-                self._both(step, lambda side: side.send_on_new_connection(step))
+                self._compare_sequences(step, lambda side: side.send_on_new_connection(step))
             case ExpectContinue():
-                self._both(step, lambda side: side.send_with_expect(step))
+                self._compare_sequences(step, lambda side: side.send_with_expect(step))
             case MalformedRequest():
-                self._broken(step)
+                self._send_malformed(step)
             case OpenWatch():
                 self._open_watch(step)
             case Expire():
@@ -135,70 +144,79 @@ class Runner:
             case AdminRequest():
                 self._administer(step)
 
-    def _exchange(self, ask: SingleRequest) -> None:
-        left, right = self.left.exchange(ask), self.right.exchange(ask)
-        what = _difference(ask, left, right)
-        if what is not None and not (ask.method == "HEAD" and self._head_is_right(ask)):
-            raise _DifferenceFound(ask, what, left, right)
+    def _exchange(self, request: SingleRequest) -> None:
+        left = self.left.exchange(request)
+        right = self.right.exchange(request)
+        what = _difference(request, left, right)
+        if what is not None and not (
+            request.method == "HEAD" and self._head_differs_only_by_times(request)
+        ):
+            raise _DifferenceFound(request, what, left, right)
         if isinstance(left, Response):
-            self.observed.observe(ask, left)
+            self.observed.observe(request, left)
 
-    def _head_is_right(self, ask: SingleRequest) -> bool:
-        """Whether HEAD differs only because the body it stands for holds times.
+    def _head_differs_only_by_times(self, request: SingleRequest) -> bool:
+        """Returns whether two HEAD responses differ only because the omitted body has times.
 
-        True if the same request as GET has equal answers and each HEAD announced its own.
+        That is so if the GET responses are equal, and each HEAD announces the length of its GET.
         """
         as_get = SingleRequest(
-            ask.category, b"GET" + ask.data.removeprefix(b"HEAD"), "GET", ask.key
+            request.category, b"GET" + request.data.removeprefix(b"HEAD"), "GET", request.key
         )
-        heads = [self.left.exchange(ask), self.right.exchange(ask)]
+        heads = [self.left.exchange(request), self.right.exchange(request)]
         gets = [self.left.exchange(as_get), self.right.exchange(as_get)]
         if _difference(as_get, *gets) is not None or not all(
-            isinstance(answer, Response) and b'"expiration"' in answer.body for answer in gets
+            isinstance(response, Response) and b'"expiration"' in response.body for response in gets
         ):
             return False
         return all(_framing(head) == _framing(get) for head, get in zip(heads, gets, strict=True))
 
-    def _both(self, step: Step, act: Callable[[Side], tuple[Received, ...]]) -> None:
-        left, right = act(self.left), act(self.right)
+    def _compare_sequences(self, step: Step, act: Callable[[Side], tuple[Received, ...]]) -> None:
+        left = act(self.left)
+        right = act(self.right)
         if len(left) != len(right):
-            raise _DifferenceFound(step, "numbers of answers differ", left[-1], right[-1])
+            raise _DifferenceFound(step, "numbers of responses differ", left[-1], right[-1])
         for one, other in zip(left, right, strict=True):
             what = _difference(step, one, other)
             if what is not None:
                 raise _DifferenceFound(step, what, one, other)
 
-    def _broken(self, step: MalformedRequest) -> None:
-        left, right = self.left.send_malformed(step), self.right.send_malformed(step)
+    def _send_malformed(self, step: MalformedRequest) -> None:
+        left = self.left.send_malformed(step)
+        right = self.right.send_malformed(step)
         what = raw_difference(left, right)
         if what is not None:
             raise _DifferenceFound(step, what, left, right)
 
     def _open_watch(self, step: OpenWatch) -> None:
-        left, right = self.left.open_watch(step), self.right.open_watch(step)
+        left = self.left.open_watch(step)
+        right = self.right.open_watch(step)
         what = _difference(step, left, right)
         if what is not None:
             raise _DifferenceFound(step, what, left, right)
         self.watches.append(step)
 
     def _expire(self, step: Expire) -> None:
-        """Does the step and waits for the guard's event; polling would count on one side more."""
+        """Runs the step and watches the sentinel expire. Polling would skew the counters."""
         self._exchange(step.sentinel)
         target = step.sentinel_target + b"?wait=true&waitIndex=%d" % (self.observed.index + 1)
-        for ask in step.requests:
-            self._exchange(ask)
+        for request in step.requests:
+            self._exchange(request)
         for side in (self.left, self.right):
-            gone = side.wait_for(target)
-            if not (isinstance(gone, Response) and b'"action":"expire"' in gone.body):
-                raise _DifferenceFound(step, f"{side.name}: the guard did not expire", gone, gone)
+            event = side.wait_for(target)
+            if not (isinstance(event, Response) and b'"action":"expire"' in event.body):
+                raise _DifferenceFound(
+                    step, f"{side.name}: the sentinel did not expire", event, event
+                )
         self._exchange(
             SingleRequest(step.category, request_bytes("GET", b"/v2/keys?recursive=true"), "GET")
         )
 
     def _administer(self, step: AdminRequest) -> None:
-        deadline = time.monotonic() + WATCH_TIMEOUT_SECONDS
+        deadline = time.monotonic() + self.timeout
         while True:
-            left, right = self.left.administer(step), self.right.administer(step)
+            left = self.left.administer(step)
+            right = self.right.administer(step)
             what = self._administered_difference(step, left, right)
             if what is None:
                 return
@@ -211,42 +229,46 @@ class Runner:
     ) -> str | None:
         if not (isinstance(left, Response) and isinstance(right, Response)):
             return _difference(step, left, right)
-        ours = comparable(step, left, self.left.own)
-        theirs = comparable(step, right, self.right.own)
-        return None if ours == theirs else describe_mismatch(ours, theirs)
+        left_parts = comparable(step, left, self.left.own)
+        right_parts = comparable(step, right, self.right.own)
+        return None if left_parts == right_parts else describe_mismatch(left_parts, right_parts)
 
-    def _settle_watches(self) -> None:
+    def _compare_watches(self) -> None:
         """Compares what all open watches have received, and closes them."""
         for number, step in enumerate(self.watches):
             what = self._watch_difference(number)
             if what is not None:
-                left, right = self.left.watched(number), self.right.watched(number)
+                left = self.left.watched(number)
+                right = self.right.watched(number)
                 raise _DifferenceFound(step, f"watch: {what}", left, right)
         self.left.close_watches()
         self.right.close_watches()
         self.watches.clear()
 
     def _watch_difference(self, number: int) -> str | None:
-        deadline = time.monotonic() + WATCH_TIMEOUT_SECONDS
+        deadline = time.monotonic() + self.timeout
         quiet = False
         while True:
             what = _watched_difference(self.left.watched(number), self.right.watched(number))
             if (what is None and quiet) or time.monotonic() > deadline:
                 return what
-            # The first watch waits for all; the others find everything delivered.
+            # Waiting for the first watch gives the others time too, so they need not wait again.
             wait = WATCH_QUIET_SECONDS if number == 0 or what is not None else 0.0
             moved = [side.pump(number, wait) for side in (self.left, self.right)]
             quiet = not any(moved)
 
 
 def format_difference(difference: Difference, names: tuple[str, str], before: int = 6) -> str:
-    """The difference for people: what was sent and what came back, after a few earlier steps."""
+    """Formats the last `before` steps, the failing request and both responses for a reader."""
     found = difference
     earlier = [step for step in found.done if step is not found.step][-before:]
     lines = [f"seed {found.seed}, step {found.number}: {found.what}"]
-    lines += [f"  before: {_short(step)}" for step in earlier]
+    lines += [f"  before: {_summarize(step)}" for step in earlier]
     lines += [f"  sent ({found.step.category}): {_clip(bytes_sent(found.step))}"]
-    lines += [f"  {names[0]}: {_show(found.left)}", f"  {names[1]}: {_show(found.right)}"]
+    lines += [
+        f"  {names[0]}: {_format_observation(found.left)}",
+        f"  {names[1]}: {_format_observation(found.right)}",
+    ]
     return "\n".join(lines)
 
 
@@ -260,7 +282,7 @@ def _difference(step: Step, left: Received, right: Received) -> str | None:
         return response_difference(left, right, any_order=not in_order)
     if isinstance(left, NoResponse) and isinstance(right, NoResponse):
         return None if left == right else "failures differ"
-    return "only one answered"
+    return "only one responded"
 
 
 def _watched_difference(left: WatchedBody, right: WatchedBody) -> str | None:
@@ -276,14 +298,14 @@ def _framing(received: Received) -> tuple[str | None, str | None] | None:
     return received.head.get("Content-Length"), received.head.get("Transfer-Encoding")
 
 
-def _short(step: Step) -> str:
+def _summarize(step: Step) -> str:
     data = bytes_sent(step)
     line, _, rest = data.partition(b"\r\n")
     body = rest.partition(b"\r\n\r\n")[2]
     return f"[{step.category}] {_clip(line, 160)} {_clip(body, 120) if body else ''}"
 
 
-def _show(received: Observation) -> str:
+def _format_observation(received: Observation) -> str:
     if not isinstance(received, Response):
         return _clip(received, 1500) if isinstance(received, bytes) else str(received)[:3000]
     head = received.head

@@ -1,13 +1,16 @@
-"""Finding the few steps of a seed that a difference needs."""
+"""Minimizes the steps that are needed to reproduce a difference."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeVar
 
+SHRINK_TIMEOUT_SECONDS = 2.0
+"""While shrinking, watches get only this long to become equal, because many replays fail."""
+
 
 class Failure(Protocol):
-    """A difference: what it is, at which step, and all steps up to this one."""
+    """Describes a difference: `what` differs, at which `step`, and the steps `done` up to it."""
 
     @property
     def what(self) -> str: ...
@@ -22,25 +25,25 @@ class Failure(Protocol):
 F = TypeVar("F", bound=Failure)
 
 
-def shrink(found: F, replay: Callable[[Sequence[Any]], F | None]) -> F:
-    """Drops ever smaller runs of steps as long as the same kind of difference remains.
+def shrink(failure: F, replay: Callable[[Sequence[Any]], F | None]) -> F:
+    """Removes ever shorter runs of steps for as long as the same kind of difference remains.
 
-    `replay` does the steps to a fresh pair of servers. Steps that name an index of the original
-    run may lose their meaning, so the result is small, not always the smallest.
+    `replay` runs steps on two fresh servers. A step that refers to an index of the original run may
+    lose its meaning, so the result is small but not always minimal.
     """
-    size = max(len(found.done) // 2, 1)
+    size = max(len(failure.done) // 2, 1)
     while True:
-        end = len(found.done)
+        end = len(failure.done)
         while end > 0:
             start = max(end - size, 0)
-            fewer = replay([*found.done[:start], *found.done[end:]])
-            if fewer is not None and _same_kind(fewer, found):
-                found = fewer
-            end = min(start, len(found.done))
+            smaller = replay([*failure.done[:start], *failure.done[end:]])
+            if smaller is not None and _same_kind(smaller, failure):
+                failure = smaller
+            end = min(start, len(failure.done))
         if size == 1:
-            return found
+            return failure
         size = max(size // 2, 1)
 
 
-def _same_kind(one: Failure, other: Failure) -> bool:
-    return one.what == other.what and one.step.category == other.step.category
+def _same_kind(first: Failure, second: Failure) -> bool:
+    return first.what == second.what and first.step.category == second.step.category

@@ -1,4 +1,4 @@
-"""One of the two servers of a differential run, and how steps are done to it."""
+"""Sends the steps of a v2 differential run to one of its two servers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.harness.http1 import Head, MalformedResponse, Response
 from tests.harness.processes import Server
 from tests.harness.wire import Connection, ConnectionEnded, Deadline, Incoming, request_bytes
 
-# How long a server is given to answer or close before it counts as waiting for more.
+# A server that neither responds nor closes for this long is assumed to wait for more input.
 _QUIET_SECONDS = 0.2
 
 _PROBE = request_bytes("GET", b"/v2/keys/probe?sorted=true")
@@ -25,7 +25,7 @@ _PROBE = request_bytes("GET", b"/v2/keys/probe?sorted=true")
 
 @dataclass(frozen=True)
 class NoResponse:
-    """No complete answer: `why` is closed, silent or malformed."""
+    """Records that no complete response arrived. `why` is closed, silent or malformed."""
 
     why: str
     detail: str = field(default="", compare=False)
@@ -33,7 +33,7 @@ class NoResponse:
 
 @dataclass(frozen=True)
 class WatchedBody:
-    """What a watch has delivered. `ended` if the server has ended the answer."""
+    """Holds what a watch has delivered. `ended` is true if the server has ended the response."""
 
     body: bytes
     ended: bool
@@ -43,7 +43,7 @@ Received = Response | NoResponse
 
 
 class Side:
-    """A running server with the connection that asks share and the watches open on it."""
+    """Holds a running server, the connection that most steps share, and the open watches."""
 
     def __init__(self, name: str, server: Server) -> None:
         self.name = name
@@ -62,9 +62,9 @@ class Side:
         self._connection.close()
         self.server.close()
 
-    def exchange(self, ask: SingleRequest) -> Received:
-        """One request on the shared connection, which is renewed if the server gave it up."""
-        return self._send(ask.data, ask.method)
+    def exchange(self, request: SingleRequest) -> Received:
+        """Sends a request on the shared connection, and reconnects if the server closes it."""
+        return self._send(request.data, request.method)
 
     def _send(self, data: bytes, method: str) -> Received:
         self._connection.send(data)
@@ -75,27 +75,28 @@ class Side:
         return received
 
     def administer(self, step: AdminRequest) -> Received:
-        """One request on the shared connection, with this side's own ids and URLs."""
-        target, body = step.target.encode(), step.body
+        """Sends a request on the shared connection, with this server's ids and URLs filled in."""
+        target = step.target.encode()
+        body = step.body
         for text, placeholder in self.own.items():
             target = target.replace(placeholder, text)
             body = body.replace(placeholder, text) if body is not None else None
         return self._send(request_bytes(step.method, target, step.headers, body), step.method)
 
     def wait_for(self, target: bytes) -> Received:
-        """The answer to a GET on a connection of its own."""
+        """Sends a GET on a new connection and returns the response."""
         with self.server.connect() as connection:
             connection.send(request_bytes("GET", target))
             return _read(connection, "GET")
 
     def send_on_new_connection(self, step: OwnConnection) -> tuple[Received, ...]:
-        """The answers, then that to a probe."""
+        """Returns the responses to the step, followed by the response to a probe request."""
         with self.server.connect() as connection:
             connection.send(step.data)
             return _read_all(connection, step.methods)
 
     def send_with_expect(self, step: ExpectContinue) -> tuple[Received, ...]:
-        """The answer, its body sent only if the server asked for it, then that to a probe."""
+        """Sends the body only after a 100 Continue. Returns the response, then that to a probe."""
         with self.server.connect() as connection:
             connection.send(step.head)
             incoming = Incoming(connection, step.method)
@@ -107,16 +108,16 @@ class Side:
             if incoming.parser.interim:
                 connection.send(step.body)
             try:
-                answer = incoming.wait_end()
+                response = incoming.wait_end()
             except (ConnectionEnded, Deadline, MalformedResponse) as error:
-                return (_lost(error),)
-            return (answer, _probe(connection))
+                return (_no_response(error),)
+            return (response, _probe(connection))
 
     def send_malformed(self, step: MalformedRequest) -> bytes:
-        """All that comes back until the server closes.
+        """Returns all bytes that the server sends until it closes the connection.
 
-        A server that waits for more is told after a while that nothing will come. Not at once:
-        etcd may then close without the answer it would have given.
+        If the server waits for more input, the connection is half-closed after a delay. Without the
+        delay, etcd might close without sending its response.
         """
         with self.server.connect() as connection:
             connection.send(step.data)
@@ -130,14 +131,14 @@ class Side:
                 return b"(never closed) " + str(error).encode()
 
     def open_watch(self, step: OpenWatch) -> Received:
-        """The head of the answer, as an answer without a body."""
+        """Starts a watch, and returns its headers as a response without a body."""
         connection = self.server.connect()
         connection.send(step.data)
         incoming = Incoming(connection, "GET")
         try:
             head: Head = incoming.wait_head()
         except (ConnectionEnded, Deadline, MalformedResponse) as error:
-            return _lost(error)
+            return _no_response(error)
         self._watches.append(incoming)
         return Response(head, incoming.parser.framing, b"")
 
@@ -146,7 +147,7 @@ class Side:
         return WatchedBody(incoming.body, incoming.finished or incoming.parser.at_eof)
 
     def pump(self, number: int, timeout: float) -> bool:
-        """Takes in what the watch delivers within `timeout` seconds; False if nothing."""
+        """Reads what a watch delivers within `timeout` seconds. Returns False if nothing came."""
         return self._watches[number].pump(timeout)
 
     def close_watches(self) -> None:
@@ -159,7 +160,7 @@ def _read(connection: Connection, method: str) -> Received:
     try:
         return connection.read(method)
     except (ConnectionEnded, Deadline, MalformedResponse) as error:
-        return _lost(error)
+        return _no_response(error)
 
 
 def _read_all(connection: Connection, methods: tuple[str, ...]) -> tuple[Received, ...]:
@@ -176,6 +177,6 @@ def _probe(connection: Connection) -> Received:
     return _read(connection, "GET")
 
 
-def _lost(error: Exception) -> NoResponse:
+def _no_response(error: Exception) -> NoResponse:
     why = {ConnectionEnded: "closed", Deadline: "silent"}.get(type(error), "malformed")
     return NoResponse(why, str(error))

@@ -1,4 +1,4 @@
-"""What a differential run does to both servers, as data."""
+"""Defines the kinds of steps in a v2 differential run. Each is sent to both servers."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from tests.harness.wire import request_bytes
 
 @dataclass(frozen=True)
 class SingleRequest:
-    """One request on the connection that a seed keeps open.
+    """Sends one request on the shared connection.
 
-    `key` is the key as written in the target (empty for the root, None if it is no key request).
+    `key` is the key as written in the target. It is empty for the root, and None for other
+    endpoints.
     """
 
     category: str
@@ -23,9 +24,9 @@ class SingleRequest:
 
 @dataclass(frozen=True)
 class OwnConnection:
-    """Bytes on a connection of their own; one answer is read for each of `methods`.
+    """Sends bytes on a new connection, and reads one response for each of `methods`.
 
-    Afterwards a plain GET on the same connection shows whether the server keeps it open.
+    A plain GET on the same connection then shows whether the server keeps it open.
     """
 
     category: str
@@ -35,7 +36,7 @@ class OwnConnection:
 
 @dataclass(frozen=True)
 class ExpectContinue:
-    """A request whose body is held back until the server asks for it with 100 Continue."""
+    """Sends a request's head, and sends its body only after a 100 Continue."""
 
     category: str
     head: bytes
@@ -45,7 +46,7 @@ class ExpectContinue:
 
 @dataclass(frozen=True)
 class MalformedRequest:
-    """Bytes that are no proper request; all that comes back is compared, byte for byte."""
+    """Sends an invalid request. Everything that comes back is compared byte for byte."""
 
     category: str
     data: bytes
@@ -53,7 +54,7 @@ class MalformedRequest:
 
 @dataclass(frozen=True)
 class OpenWatch:
-    """A GET with wait=true on a connection of its own; its body is compared when the seed ends."""
+    """Starts a watch on a new connection. Its events are compared at the end of the seed."""
 
     category: str
     data: bytes
@@ -61,9 +62,10 @@ class OpenWatch:
 
 @dataclass(frozen=True)
 class Expire:
-    """Requests that make nodes expire soon, preceded by `guard`, a key that expires last.
+    """Sends requests that make nodes expire soon, after creating a `sentinel` that expires last.
 
-    The run goes on when the guard is gone from both servers: then so is all that was due before.
+    The run continues once the sentinel has expired on both servers, because by then all other nodes
+    have expired too.
     """
 
     category: str
@@ -74,9 +76,9 @@ class Expire:
 
 @dataclass(frozen=True)
 class AdminRequest:
-    """A request that is no key request, on the connection that a seed keeps open.
+    """Sends a request to an endpoint other than /v2/keys, on the shared connection.
 
-    It may hold placeholders (`administration.py`) for what is different on each side.
+    It may contain placeholders (administration.py) for values that differ between the servers.
     """
 
     category: str
@@ -98,12 +100,12 @@ Step = (
 
 
 def bytes_sent(step: Step) -> bytes:
-    """All the bytes of the step, for people to read."""
+    """Returns all bytes that a step sends, for reports."""
     match step:
         case ExpectContinue(head=head, body=body):
             return head + body
-        case Expire(sentinel=guard, requests=asks):
-            return b"".join(ask.data for ask in (guard, *asks))
+        case Expire(sentinel=sentinel, requests=requests):
+            return b"".join(request.data for request in (sentinel, *requests))
         case AdminRequest():
             return request_bytes(step.method, step.target, step.headers, step.body)
         case _:

@@ -1,4 +1,4 @@
-"""Random administration of users and roles, and use of keys, on vard_http and on etcd.
+"""Compares v2 auth with etcd's, using random changes of users and roles and random key requests.
 
 `python -m tests.conformance.test_auth FIRST LAST STEPS` runs more seeds.
 """
@@ -58,6 +58,8 @@ _SECRET = "correct horse battery staple"
 
 @dataclass(frozen=True)
 class Step:
+    """Describes one HTTP request."""
+
     method: str
     target: str
     headers: dict[str, str]
@@ -68,7 +70,7 @@ class Step:
 
 
 class Chooser:
-    """Random steps that keep the data changing."""
+    """Generates random steps that keep changing the users, roles and keys."""
 
     def __init__(self, seed: int) -> None:
         self._random = random.Random(seed)
@@ -85,7 +87,7 @@ class Chooser:
             return self._step(
                 self._random.choice(("PUT", "GET", "DELETE")), "/v2/auth/enable", None
             )
-        return self._look()
+        return self._read_auth()
 
     def _use_of_keys(self) -> Step:
         method = self._random.choice(("GET", "GET", "HEAD", "PUT", "POST", "DELETE", "PATCH"))
@@ -102,7 +104,7 @@ class Chooser:
             body["password"] = "rp" if name == "root" else self._random.choice(_PASSWORDS)
         for part, odds in (("roles", 0.2), ("grant", 0.3), ("revoke", 0.2)):
             if self._random.random() < odds:
-                body[part] = self._some(_ROLES)
+                body[part] = self._sample(_ROLES)
         return self._put(target, body)
 
     def _change_of_role(self) -> Step:
@@ -114,7 +116,7 @@ class Chooser:
         for part, odds in (("permissions", 0.3), ("grant", 0.4), ("revoke", 0.3)):
             if self._random.random() < odds:
                 lists = {
-                    k: self._some(_PATTERNS)
+                    k: self._sample(_PATTERNS)
                     for k in ("read", "write")
                     if self._random.random() < 0.8
                 }
@@ -127,7 +129,7 @@ class Chooser:
             text = self._random.choice(_BODIES)
         return self._step("PUT", target + self._random.choice(("", "", "/")), text)
 
-    def _look(self) -> Step:
+    def _read_auth(self) -> Step:
         kind, names = self._random.choice((("users", _USERS), ("roles", _ROLES)))
         name = self._random.choice(("", "/", "/a/b", *("/" + _quoted(name) for name in names)))
         method = self._random.choice(("GET", "GET", "GET", "HEAD", "POST"))
@@ -148,12 +150,12 @@ class Chooser:
             return _basic(self._random.choice(_USERS), self._random.choice(_PASSWORDS))
         return self._random.choice((None, None, "", "Basic !", "Bearer x", "Basic cm9vdA=="))
 
-    def _some(self, words: tuple[str, ...]) -> list[str]:
+    def _sample(self, words: tuple[str, ...]) -> list[str]:
         return self._random.choices(words, k=self._random.randint(0, 2))
 
 
 class Pair:
-    """etcd and vard_http, freshly started."""
+    """Sends each step to both etcd and vard_http."""
 
     def __init__(self, etcd: Server, vard: Server) -> None:
         self._servers = (etcd, vard)
@@ -166,16 +168,16 @@ class Pair:
             step.headers,
             None if step.body is None else step.body.encode(),
         )
-        answers = []
+        responses = []
         for connection in self._connections:
             connection.send(data)
-            answers.append(connection.read(step.method))
-        return answers[0], answers[1]
+            responses.append(connection.read(step.method))
+        return responses[0], responses[1]
 
     def difference(self, step: Step) -> str | None:
         etcd, vard = self.send(step)
-        what = response_difference(etcd, vard, any_order=False)
-        return what and f"{what}: {step}\n  etcd {etcd}\n  vard {vard}"
+        problem = response_difference(etcd, vard, any_order=False)
+        return problem and f"{problem}: {step}\n  etcd {etcd}\n  vard {vard}"
 
 
 def _quoted(name: str) -> str:
@@ -191,16 +193,16 @@ def _first_difference(seed: int, steps: int) -> str | None:
     with start_server("etcd") as etcd, start_server("vard") as vard:
         pair = Pair(etcd, vard)
         done: list[Step] = []
-        # Auth is on for most of the way.
+        # Auth is enabled after the first fifth of the steps.
         enabling = Step("PUT", "/v2/auth/enable", {"Authorization": _basic("root", "rp")}, None)
         root = Step("PUT", "/v2/auth/users/root", {}, '{"user":"root","password":"rp"}')
         for number in range(steps):
             step = {steps // 5: root, steps // 5 + 1: enabling}.get(number) or chooser.step()
             done.append(step)
-            found = pair.difference(step)
-            if found is not None:
+            difference = pair.difference(step)
+            if difference is not None:
                 before = "\n".join(str(step) for step in done[-12:-1])
-                return f"seed {seed}, step {number}, after\n{before}\n{found}"
+                return f"seed {seed}, step {number}, after\n{before}\n{difference}"
         counters = pair.difference(Step("GET", "/v2/stats/store", {}, None))
         return counters and f"seed {seed}: {counters}"
 
@@ -229,8 +231,8 @@ def test_no_password_and_no_hash_is_logged() -> None:
 
 
 @pytest.mark.etcd
-def test_what_breaks_etcds_handler_is_refused_here() -> None:
-    """An empty pattern that has to be compared, and an empty name of a user."""
+def test_requests_that_crash_etcds_handler_get_a_401() -> None:
+    """etcd's handler panics on an empty permission pattern and on an empty user name."""
     with start_server("etcd") as etcd, start_server("vard") as vard:
         pair = Pair(etcd, vard)
         for name, body in (
@@ -250,7 +252,7 @@ def test_what_breaks_etcds_handler_is_refused_here() -> None:
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("seed", range(4))
-def test_vard_answers_like_etcd(seed: int) -> None:
+def test_vard_responds_like_etcd(seed: int) -> None:
     assert _first_difference(seed, 80) is None
 
 

@@ -1,4 +1,4 @@
-"""vard_http against etcd over random requests, and etcd against itself to keep the test honest."""
+"""Compares vard_http with etcd on random v2 requests, and etcd with itself as a control."""
 
 from __future__ import annotations
 
@@ -13,15 +13,19 @@ STEPS = 100
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("first", range(0, 20, 5))
-def test_vard_answers_like_etcd(first: int) -> None:
+def test_vard_responds_like_etcd(first: int) -> None:
     _assert_equal(range(first, first + 5), "etcd", "vard")
 
 
 @pytest.mark.etcd
-def test_etcd_answers_like_etcd() -> None:
+def test_etcd_responds_like_etcd() -> None:
     _assert_equal(range(5), "etcd", "etcd")
 
 
 def _assert_equal(seeds: range, left: Kind, right: Kind) -> None:
-    found = [each for each in compare(seeds, STEPS, left, right) if each is not None]
-    assert not found, "\n\n".join(format_difference(each, (left, right)) for each in found)
+    differences = [
+        difference for difference in compare(seeds, STEPS, left, right) if difference is not None
+    ]
+    assert not differences, "\n\n".join(
+        format_difference(difference, (left, right)) for difference in differences
+    )

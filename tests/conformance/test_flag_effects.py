@@ -1,4 +1,4 @@
-"""Flags that change what clients get: the same requests and flags for vard_http and etcd."""
+"""Compares vard_http with etcd under the flags that change what clients receive."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ pytestmark = pytest.mark.etcd
 
 @dataclass(frozen=True)
 class Case:
-    """Flags, and requests whose answers they may change."""
+    """Holds flags, and requests whose responses they may change."""
 
     flags: tuple[str, ...]
     steps: tuple[Step, ...]
 
 
-def ask(method: str, target: str, **headers: str) -> SingleRequest:
+def request(method: str, target: str, **headers: str) -> SingleRequest:
     named = {name.replace("_", "-").title(): value for name, value in headers.items()}
     return SingleRequest("flag", request_bytes(method, target, named), method)
 
@@ -36,8 +36,8 @@ def put(form: str) -> SingleRequest:
     return SingleRequest("flag", data, "PUT")
 
 
-def old_style(target: str) -> MalformedRequest:
-    """HTTP/1.0 without a Host."""
+def http_1_0_request(target: str) -> MalformedRequest:
+    """Returns an HTTP/1.0 request without a Host header."""
     return MalformedRequest("flag", f"GET {target} HTTP/1.0\r\n\r\n".encode())
 
 
@@ -60,28 +60,28 @@ CASES = {
     "cors": Case(
         ("--cors=http://b:2,http://a:1",),
         (
-            *(ask("GET", "/v2/keys/none", origin=origin) for origin in ORIGINS),
-            *(ask("GET", target, origin="http://a:1") for target in TARGETS),
-            *(ask("OPTIONS", target, origin="http://b:2") for target in TARGETS),
-            ask("OPTIONS", "/v2/keys", origin="http://c:3"),
-            ask("POST", "/version", origin="http://a:1"),
-            ask("GET", "/v2/keys/none"),
+            *(request("GET", "/v2/keys/none", origin=origin) for origin in ORIGINS),
+            *(request("GET", target, origin="http://a:1") for target in TARGETS),
+            *(request("OPTIONS", target, origin="http://b:2") for target in TARGETS),
+            request("OPTIONS", "/v2/keys", origin="http://c:3"),
+            request("POST", "/version", origin="http://a:1"),
+            request("GET", "/v2/keys/none"),
         ),
     ),
     "host-whitelist": Case(
         ("--host-whitelist=good,127.0.0.1,::1",),
         (
-            *(ask("GET", "/v2/keys/none", host=host) for host in HOSTS),
-            *(ask("GET", target, host="evil<b>%22") for target in TARGETS),
-            *(ask("OPTIONS", target, host="bad:1") for target in TARGETS),
-            ask("PUT", "/v2/keys/none", host="bad"),
-            old_style("/v2/keys/none"),
+            *(request("GET", "/v2/keys/none", host=host) for host in HOSTS),
+            *(request("GET", target, host="evil<b>%22") for target in TARGETS),
+            *(request("OPTIONS", target, host="bad:1") for target in TARGETS),
+            request("PUT", "/v2/keys/none", host="bad"),
+            http_1_0_request("/v2/keys/none"),
         ),
     ),
     "enable-v2": Case(
         ("--enable-v2=false",),
         tuple(
-            ask(method, target)
+            request(method, target)
             for method in ("GET", "PUT", "OPTIONS", "PATCH")
             for target in (
                 *("/v2/keys", "/v2/keys/a", "/v2//keys", "/v2/members", "/v2/machines"),
@@ -103,7 +103,7 @@ CASES = {
 
 
 @contextmanager
-def both(flags: Sequence[str]) -> Iterator[Runner]:
+def started_pair(flags: Sequence[str]) -> Iterator[Runner]:
     with (
         Server("etcd", extra_flags=flags) as left,
         Server("vard", extra_flags=[*flags]) as right,
@@ -111,12 +111,12 @@ def both(flags: Sequence[str]) -> Iterator[Runner]:
         for server in (left, right):
             server.spawn()
         for server in (left, right):
-            wait_until(lambda server=server: is_settled(server), "it serves")  # type: ignore[misc]  # mypy cannot type the default
+            wait_until(lambda server=server: is_ready(server), "the server to start")
         yield Runner(Side("etcd", left), Side("vard", right))
 
 
-def is_settled(server: Server) -> bool:
-    """Whether the cluster version, the last of the first entries, is known."""
+def is_ready(server: Server) -> bool:
+    """Returns whether the cluster version is known, which is the last of the initial entries."""
     try:
         with server.connect() as connection:
             headers = {"Host": "good"}
@@ -126,9 +126,9 @@ def is_settled(server: Server) -> bool:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_vard_answers_like_etcd(name: str) -> None:
+def test_vard_responds_like_etcd(name: str) -> None:
     case = CASES[name]
-    with both(case.flags) as pair:
+    with started_pair(case.flags) as pair:
         for step in case.steps:
             difference = pair.replay_one(step)
             assert difference is None, format_difference(difference, ("etcd", "vard"))

@@ -1,6 +1,6 @@
-"""The recorded exchanges of etcd 3.4.23, replayed through a gateway to an etcd that has only v3.
+"""Replays the v2 golden records through a gateway to a server that has only v3.
 
-That is the one on the PATH, or vard_http with `GATEWAY_BEHIND=vard`.
+That server is the etcd on the PATH, or vard_http if `GATEWAY_BEHIND=vard` is set.
 """
 
 from __future__ import annotations
@@ -16,34 +16,34 @@ from tests.conformance.gateway import replay_through_gateway
 from tests.conformance.golden import Request, load
 from tests.harness.processes import Kind
 
-BEHIND: Final[Kind] = "vard" if os.environ.get("GATEWAY_BEHIND") == "vard" else "etcd"
+UPSTREAM: Final[Kind] = "vard" if os.environ.get("GATEWAY_BEHIND") == "vard" else "etcd"
 
-DIFFERENT: Final[Mapping[str, Set[int]]] = {
-    # A value has at most 1.5 MB.
+KNOWN_DIFFERENCES: Final[Mapping[str, Set[int]]] = {
+    # v3 limits a value to 1.5 MB.
     "body-size": {1, 2, 5},
-    # POST never meets a key that is there already; what comes after has other indexes.
+    # A POST never collides with an existing key, so the later indexes differ.
     "in-order": set(range(16, 27)),
     # The members are the gateways, and cannot be changed.
     "members": {1, 2, 3, 34, 35, 42, 43, 45, 46, 47, 49, 53, 54},
     "members-add-lose-quorum": {*range(1, 9), 10},
     "auth-enable": {19, 20, 27},
     "stats-self-leader": {1, 2, 19},
-    # Users and roles that v2 was to make are not there, nor the indexes of that.
+    # The users and roles that v2 should have created are missing, and so are their indexes.
     "auth-users": {24, 26, 27, 32, 33, 44, 47, 50, 51, 56, 57},
     "auth-roles": {31, 32, 36},
-    # Rights are those of v3: they go by the keys that are touched, not by how a request names them.
+    # Permissions are v3's: they depend on the keys accessed, not on how a request spells them.
     "auth-permissions": {11, 13, 17, 18, 25, 26, 29, 30, 35, 37, 48, 49, 56, 61},
     # There is no /metrics, and no /debug/vars.
     "misc-endpoints": {10, 11, 12},
-    # /v2/stats/store counts what the gateway tried.
+    # /v2/stats/store counts the gateway's attempts.
     "stats-store": {*range(1, 78, 2), 68, 78},
     "ttl-expiry": {23},
     # A TTL ends in 2109 at the latest.
     "ttl-set": {13, 14, 22},
-    # History begins with the first key, where etcd's has three events of its own before it.
+    # The event history starts with the first key, while etcd's has three internal events first.
     "watch-index-cleared": {5, 8, 9, 10},
 }
-"""By scenario: the steps whose answers differ, as docs/gateway.md says."""
+"""Lists the steps of each scenario that differ as docs/gateway.md describes."""
 
 
 def _changes_users(request: Request) -> bool:
@@ -52,12 +52,16 @@ def _changes_users(request: Request) -> bool:
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("name", sorted(load()))
-def test_a_gateway_answers_as_recorded(name: str) -> None:
-    differing = replay_through_gateway(load()[name], BEHIND)
+def test_a_gateway_responds_as_recorded(name: str) -> None:
+    mismatches = replay_through_gateway(load()[name], UPSTREAM)
     changes = {step.step for step in load()[name].steps if _changes_users(step.request)}
-    refused = {
-        each.step.step for each in differing if re.search("got 403$|of the v3 API", each.what)
+    rejected = {
+        mismatch.step.step
+        for mismatch in mismatches
+        if re.search("got 403$|of the v3 API", mismatch.what)
     }
-    assert refused == changes
-    unexpected = ({each.step.step for each in differing} - refused) ^ DIFFERENT.get(name, set())
-    assert not unexpected, "\n".join(str(each) for each in differing)
+    assert rejected == changes
+    unexpected = (
+        {mismatch.step.step for mismatch in mismatches} - rejected
+    ) ^ KNOWN_DIFFERENCES.get(name, set())
+    assert not unexpected, "\n".join(str(mismatch) for mismatch in mismatches)

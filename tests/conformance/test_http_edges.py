@@ -1,4 +1,4 @@
-"""Every odd target, method, content type and malformed request once, to vard_http and to etcd."""
+"""Compares vard_http with etcd on every odd target, method, content type and malformed request."""
 
 from __future__ import annotations
 
@@ -63,6 +63,6 @@ def pair() -> Iterator[Runner]:
 
 
 @pytest.mark.parametrize("step", STEPS, ids=lambda step: step.category)
-def test_vard_answers_like_etcd(pair: Runner, step: Step) -> None:
+def test_vard_responds_like_etcd(pair: Runner, step: Step) -> None:
     difference = pair.replay_one(step)
     assert difference is None, format_difference(difference, ("etcd", "vard"))

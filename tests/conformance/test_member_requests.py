@@ -1,4 +1,4 @@
-"""Odd requests of /v2/members, once to vard_http and once to etcd (contract 13.2 to 13.4)."""
+"""Compares vard_http with etcd on odd requests to /v2/members (v2 contract 13.2 to 13.4)."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ BODIES: tuple[bytes, ...] = (
     b'{"peerURLs":["unix://a:1/x"]}',
 )
 
-TOLD_OTHERWISE: tuple[bytes, ...] = (
+BODIES_WITH_OTHER_MESSAGES: tuple[bytes, ...] = (
     b'{"a":1 x',
     b"[1 2]",
     b"[1}",
@@ -129,7 +129,7 @@ TOLD_OTHERWISE: tuple[bytes, ...] = (
     b"[" * 10_001,
     b"[" * 10_000 + b"]" * 10_000,
 )
-"""What breaks off within a value is refused in fewer words."""
+"""These have a syntax error inside a value, for which our message is less detailed."""
 
 CONTENT_TYPES = (
     "",
@@ -175,44 +175,50 @@ def servers() -> Iterator[tuple[Server, Server]]:
         yield vard, etcd
 
 
-def _same(
+def _assert_same_response(
     servers: tuple[Server, Server],
     method: str,
     path: str,
     content_type: str,
     body: bytes,
     *,
-    text: bool = True,
+    compare_body: bool = True,
 ) -> None:
-    """With the same `text`, or only the same status."""
-    answers = []
+    """Asserts that the responses are equal or, without `compare_body`, that their statuses are."""
+    responses = []
     for server in servers:
         headers = {"Content-Type": content_type} if content_type else {}
         with server.connect() as connection:
-            answer = connection.request(method, f"/v2/members{path}", headers, body)
-        shown = [answer.head.get(name) for name in ("Content-Type", "Content-Length", "Allow")]
+            response = connection.request(method, f"/v2/members{path}", headers, body)
+        compared_headers = [
+            response.head.get(name) for name in ("Content-Type", "Content-Length", "Allow")
+        ]
         own = server.endpoint.member_id.encode()
-        answers.append((answer.status, shown, answer.body.replace(own, b"<id>")))
-    ours, theirs = answers if text else [answer[:1] for answer in answers]
+        responses.append((response.status, compared_headers, response.body.replace(own, b"<id>")))
+    ours, theirs = responses if compare_body else [response[:1] for response in responses]
     assert ours == theirs
 
 
-@pytest.mark.parametrize("body", TOLD_OTHERWISE, ids=lambda body: repr(body[:40]))
-def test_bodies_that_break_off(servers: tuple[Server, Server], body: bytes) -> None:
-    _same(servers, "PUT", "/abc", JSON, body, text=False)
+@pytest.mark.parametrize("body", BODIES_WITH_OTHER_MESSAGES, ids=lambda body: repr(body[:40]))
+def test_syntax_errors_inside_a_value_get_etcds_status(
+    servers: tuple[Server, Server], body: bytes
+) -> None:
+    _assert_same_response(servers, "PUT", "/abc", JSON, body, compare_body=False)
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: repr(body[:40]))
-def test_bodies(servers: tuple[Server, Server], body: bytes) -> None:
-    _same(servers, "PUT", "/abc", JSON, body)
+def test_bodies_get_etcds_response(servers: tuple[Server, Server], body: bytes) -> None:
+    _assert_same_response(servers, "PUT", "/abc", JSON, body)
 
 
 @pytest.mark.parametrize("content_type", CONTENT_TYPES)
-def test_content_types(servers: tuple[Server, Server], content_type: str) -> None:
-    _same(servers, "POST", "", content_type, b"{}")
+def test_content_types_get_etcds_response(
+    servers: tuple[Server, Server], content_type: str
+) -> None:
+    _assert_same_response(servers, "POST", "", content_type, b"{}")
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE", "HEAD", "PATCH"])
 @pytest.mark.parametrize("path", PATHS)
-def test_paths(servers: tuple[Server, Server], method: str, path: str) -> None:
-    _same(servers, method, path, JSON, b'{"peerURLs":["http://a:1"]}')
+def test_paths_get_etcds_response(servers: tuple[Server, Server], method: str, path: str) -> None:
+    _assert_same_response(servers, method, path, JSON, b'{"peerURLs":["http://a:1"]}')

@@ -1,7 +1,8 @@
-"""/metrics of both servers after the same requests: names, types, texts, labels and counts."""
+"""Compares /metrics with etcd's after the same requests: names, types, help, labels and counts."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -9,13 +10,13 @@ import pytest
 from prometheus_client.core import Metric
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.conformance.v3golden import Client
+from tests.conformance.v3client import Client
 from tests.harness.processes import Kind, Server, start_server
 from tests.harness.wire import FORM
 
 pytestmark = pytest.mark.etcd
 
-NOT_HERE = (
+UNSUPPORTED_NAME_PARTS = (
     "_bbolt",
     "_defrag",
     "etcd_snap_",
@@ -25,7 +26,7 @@ NOT_HERE = (
     "_compaction_",
     "_proxy_",
 )
-"""Parts of the names of what belongs to etcd's storage, and to its proxy."""
+"""Metrics with these words in their name describe etcd's storage engine or its proxy."""
 
 ONLY_ETCD = {
     "etcd_debugging_lease_ttl_total",
@@ -47,7 +48,7 @@ ONLY_ETCD = {
     "etcd_server_slow_read_indexes",
     "etcd_server_snapshot_apply_in_progress_total",
 }
-GAUGES_HERE = {"etcd_server_health_failures", "etcd_server_health_success"}
+COUNTERS_SERVED_AS_GAUGES = {"etcd_server_health_failures", "etcd_server_health_success"}
 ONLY_OURS = {
     "vard_build_info",
     "vard_database_size_bytes",
@@ -145,10 +146,12 @@ COUNTED = (
 
 
 class Scraped(NamedTuple):
-    """The families of one server by the name without `_total`, and the lines they came in."""
+    """Holds one server's metric families, by name without `_total`, and the raw lines."""
 
     families: Mapping[str, Metric]
     lines: frozenset[str]
+    elapsed_seconds: float
+    """The server had been running for at most this long when it was scraped."""
 
     def samples(self, name: str) -> dict[tuple[str, tuple[tuple[str, str], ...]], float]:
         return {
@@ -157,16 +160,17 @@ class Scraped(NamedTuple):
         }
 
 
-def after_the_requests(kind: Kind) -> Scraped:
+def scrape_after_requests(kind: Kind) -> Scraped:
+    started = time.monotonic()
     with start_server(kind) as server:
-        _ask(server)
+        _send_requests(server)
         with server.connect() as connection:
             text = connection.request("GET", "/metrics").body.decode()
     families = {family.name: family for family in text_string_to_metric_families(text)}
-    return Scraped(families, frozenset(text.splitlines()))
+    return Scraped(families, frozenset(text.splitlines()), time.monotonic() - started)
 
 
-def _ask(server: Server) -> None:
+def _send_requests(server: Server) -> None:
     with server.connect() as connection:
         for method, key, query, body in REQUESTS:
             headers = {"Content-Type": FORM} if body else {}
@@ -182,46 +186,47 @@ def _ask(server: Server) -> None:
 
 @pytest.fixture(scope="module")
 def both() -> tuple[Scraped, Scraped]:
-    return after_the_requests("etcd"), after_the_requests("vard")
+    return scrape_after_requests("etcd"), scrape_after_requests("vard")
 
 
-def ours(name: str) -> bool:
-    return not any(part in name for part in NOT_HERE) and name not in ONLY_ETCD
+def is_supported(name: str) -> bool:
+    return not any(part in name for part in UNSUPPORTED_NAME_PARTS) and name not in ONLY_ETCD
 
 
-def test_every_metric_of_etcd_that_can_be_here_is_here(both: tuple[Scraped, Scraped]) -> None:
+def test_every_supported_etcd_metric_is_present(both: tuple[Scraped, Scraped]) -> None:
     etcd, vard = both
     wanted = {name for name in etcd.families if name.startswith(("etcd_", "process_", "os_"))}
-    assert {name for name in wanted if ours(name)} - vard.families.keys() == set()
+    assert {name for name in wanted if is_supported(name)} - vard.families.keys() == set()
 
 
-def test_names_types_and_texts_are_etcds(both: tuple[Scraped, Scraped]) -> None:
+def test_types_and_help_texts_are_etcds(both: tuple[Scraped, Scraped]) -> None:
     etcd, vard = both
     for name in etcd.families.keys() & vard.families.keys():
-        theirs, own = etcd.families[name], vard.families[name]
+        theirs = etcd.families[name]
+        own = vard.families[name]
         assert own.documentation == theirs.documentation
-        assert own.type == ("gauge" if name in GAUGES_HERE else theirs.type), name
+        assert own.type == ("gauge" if name in COUNTERS_SERVED_AS_GAUGES else theirs.type), name
 
 
 def test_numbers_are_written_as_etcd_writes_them(both: tuple[Scraped, Scraped]) -> None:
     numbers = {"etcd_server_has_leader 1", "etcd_server_quota_backend_bytes 2.147483648e+09"}
-    assert [numbers - each.lines for each in both] == [set(), set()]
+    assert [numbers - scraped.lines for scraped in both] == [set(), set()]
 
 
-def test_our_own_are_few_and_told_by_their_names(both: tuple[Scraped, Scraped]) -> None:
+def test_the_vard_metrics_are_exactly_the_known_ones(both: tuple[Scraped, Scraped]) -> None:
     _, vard = both
     assert {name for name in vard.families if name.startswith("vard_")} == ONLY_OURS
 
 
 @pytest.mark.parametrize("name", COUNTED)
-def test_the_same_requests_count_the_same(name: str, both: tuple[Scraped, Scraped]) -> None:
+def test_counters_match_after_the_same_requests(name: str, both: tuple[Scraped, Scraped]) -> None:
     etcd, vard = both
     assert vard.samples(name) == etcd.samples(name)
 
 
 @pytest.mark.parametrize("name", ["started", "handled", "msg_received", "msg_sent"])
-def test_calls_of_grpc_count_the_same(name: str, both: tuple[Scraped, Scraped]) -> None:
-    etcd, vard = (each.samples(f"grpc_server_{name}") for each in both)
+def test_grpc_counters_match(name: str, both: tuple[Scraped, Scraped]) -> None:
+    etcd, vard = (scraped.samples(f"grpc_server_{name}") for scraped in both)
     assert {key: count for key, count in etcd.items() if count}.items() <= vard.items()
     assert sum(etcd.values()) == sum(vard.values())
 
@@ -240,12 +245,12 @@ def test_histograms_have_etcds_buckets(name: str, both: tuple[Scraped, Scraped])
     assert vard.samples(name).keys() == etcd.samples(name).keys()
 
 
-def test_durations_are_counted_and_plausible(both: tuple[Scraped, Scraped]) -> None:
+def test_durations_are_counted_and_measured_in_seconds(both: tuple[Scraped, Scraped]) -> None:
     _, vard = both
     durations = vard.samples("etcd_http_successful_duration_seconds")
     put = (("method", "PUT"),)
     assert durations["etcd_http_successful_duration_seconds_count", put] == 6
-    assert 0 < durations["etcd_http_successful_duration_seconds_sum", put] < 5
+    assert 0 < durations["etcd_http_successful_duration_seconds_sum", put] < vard.elapsed_seconds
     syncs = vard.samples("etcd_disk_wal_fsync_duration_seconds")
     assert syncs["etcd_disk_wal_fsync_duration_seconds_count", ()] > 10
-    assert 0 < syncs["etcd_disk_wal_fsync_duration_seconds_sum", ()] < 10
+    assert 0 < syncs["etcd_disk_wal_fsync_duration_seconds_sum", ()] < vard.elapsed_seconds

@@ -1,4 +1,4 @@
-"""What the differential comparison lets pass, and what it must not."""
+"""Tests which differences the differential comparison masks, and which it reports."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from tests.conformance.normaliser import body_difference, raw_difference, respon
 from tests.harness.http1 import Response, ResponseParser
 
 
-def _answer(body: str = "{}", head: str = "", status: str = "200 OK", length: int = -1) -> Response:
+def _response(
+    body: str = "{}", head: str = "", status: str = "200 OK", length: int = -1
+) -> Response:
     parser = ResponseParser("GET")
     size = len(body) if length < 0 else length
     parser.feed(f"HTTP/1.1 {status}\r\n{head}Content-Length: {size}\r\n\r\n{body}".encode())
@@ -38,35 +40,38 @@ MOVED = '{"node":{"nodes":[{"key":"/b","value":"x"},{"key":"/a","value":"\\u003c
 @pytest.mark.parametrize(
     ("left", "right"),
     [
-        (_answer(head="X-Raft-Index: 4\r\n"), _answer(head="X-Raft-Index: 977\r\n")),
-        (_answer(head="X-Etcd-Cluster-Id: ab\r\n"), _answer(head="X-Etcd-Cluster-Id: cd01\r\n")),
-        (_answer(_node(".123456789", 100)), _answer(_node(".12345678", 100))),
-        (_answer(_node(".9", 100)), _answer(_node("", 99, second=6))),
-        (_answer(LISTED), _answer(SWAPPED)),
+        (_response(head="X-Raft-Index: 4\r\n"), _response(head="X-Raft-Index: 977\r\n")),
+        (
+            _response(head="X-Etcd-Cluster-Id: ab\r\n"),
+            _response(head="X-Etcd-Cluster-Id: cd01\r\n"),
+        ),
+        (_response(_node(".123456789", 100)), _response(_node(".12345678", 100))),
+        (_response(_node(".9", 100)), _response(_node("", 99, second=6))),
+        (_response(LISTED), _response(SWAPPED)),
     ],
     ids=["raft index", "cluster id", "digits of a time", "clock", "order of a listing"],
 )
-def test_lets_pass(left: Response, right: Response) -> None:
+def test_expected_differences_are_masked(left: Response, right: Response) -> None:
     assert response_difference(left, right) is None
 
 
 @pytest.mark.parametrize(
     ("left", "right"),
     [
-        (_answer(status="200 OK"), _answer(status="200 Ok")),
-        (_answer(status="200 OK"), _answer(status="201 OK")),
-        (_answer(head="A: 1\r\nB: 2\r\n"), _answer(head="B: 2\r\nA: 1\r\n")),
-        (_answer(head="X-Etcd-Index: 1\r\n"), _answer(head="X-etcd-Index: 1\r\n")),
-        (_answer(head="X-Etcd-Index: 1\r\n"), _answer(head="X-Etcd-Index: 2\r\n")),
-        (_answer(head="X-Raft-Index: 1\r\n"), _answer()),
-        (_answer(head="X-Raft-Index: 1\r\n"), _answer(head="X-Raft-Index: x\r\n")),
-        (_answer("{}"), _answer("{}\n")),
-        (_answer(_node(".1", 100)), _answer(_node(".10", 100))),
-        (_answer(_node(".1", 100)), _answer(_node(".1", 90))),
-        (_answer(_node(".1", 100)), _answer(_node(".1", 100, second=15))),
-        (_answer(LISTED), _answer(RESPELT)),
-        (_answer(LISTED), _answer(MOVED)),
-        (_answer("x"), _chunked("x")),
+        (_response(status="200 OK"), _response(status="200 Ok")),
+        (_response(status="200 OK"), _response(status="201 OK")),
+        (_response(head="A: 1\r\nB: 2\r\n"), _response(head="B: 2\r\nA: 1\r\n")),
+        (_response(head="X-Etcd-Index: 1\r\n"), _response(head="X-etcd-Index: 1\r\n")),
+        (_response(head="X-Etcd-Index: 1\r\n"), _response(head="X-Etcd-Index: 2\r\n")),
+        (_response(head="X-Raft-Index: 1\r\n"), _response()),
+        (_response(head="X-Raft-Index: 1\r\n"), _response(head="X-Raft-Index: x\r\n")),
+        (_response("{}"), _response("{}\n")),
+        (_response(_node(".1", 100)), _response(_node(".10", 100))),
+        (_response(_node(".1", 100)), _response(_node(".1", 90))),
+        (_response(_node(".1", 100)), _response(_node(".1", 100, second=15))),
+        (_response(LISTED), _response(RESPELT)),
+        (_response(LISTED), _response(MOVED)),
+        (_response("x"), _chunked("x")),
         (_chunked("ab", "c"), _chunked("abc")),
     ],
     ids=[
@@ -87,7 +92,7 @@ def test_lets_pass(left: Response, right: Response) -> None:
         "chunk boundaries",
     ],
 )
-def test_reports(left: Response, right: Response) -> None:
+def test_real_differences_are_reported(left: Response, right: Response) -> None:
     assert response_difference(left, right) is not None
 
 

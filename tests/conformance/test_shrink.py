@@ -1,4 +1,4 @@
-"""Shrinking, with a made-up cause instead of servers."""
+"""Tests shrinking with a simulated failure instead of real servers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ STEPS = tuple(SingleRequest("set", b"step %d" % number, "PUT") for number in ran
 
 
 def _replay(steps: Sequence[Step]) -> Difference | None:
-    """Differs at step 30 if step 7 came before it."""
+    """Reports a difference at step 30 if step 7 came before it."""
     if STEPS[7] not in steps or STEPS[30] not in steps:
         return None
     done = tuple(steps[: steps.index(STEPS[30]) + 1])
@@ -20,6 +20,6 @@ def _replay(steps: Sequence[Step]) -> Difference | None:
 
 
 def test_keeps_only_the_steps_the_difference_needs() -> None:
-    found = _replay(STEPS)
-    assert found is not None
-    assert shrink(found, _replay).done == (STEPS[7], STEPS[30])
+    difference = _replay(STEPS)
+    assert difference is not None
+    assert shrink(difference, _replay).done == (STEPS[7], STEPS[30])

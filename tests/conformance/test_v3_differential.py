@@ -1,4 +1,4 @@
-"""Random requests to the v3 API of vard_http and etcd; etcd against itself proves the test."""
+"""Compares vard_http with etcd on random v3 requests, and etcd with itself as a control."""
 
 from __future__ import annotations
 
@@ -13,12 +13,14 @@ from tests.harness.processes import Kind
 @pytest.mark.parametrize(
     ("left", "right", "seeds"), [("etcd", "vard", range(8)), ("etcd", "etcd", range(2))]
 )
-def test_answers_and_events_are_equal(left: Kind, right: Kind, seeds: range) -> None:
-    found = [str(each) for each in compare(seeds, 100, left, right) if each is not None]
-    assert not found, "\n\n".join(found)
+def test_responses_and_events_are_equal(left: Kind, right: Kind, seeds: range) -> None:
+    differences = [
+        str(difference) for difference in compare(seeds, 100, left, right) if difference is not None
+    ]
+    assert not differences, "\n\n".join(differences)
 
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("seed", [0, 1])
-def test_users_may_do_the_same(seed: int) -> None:
+def test_users_have_the_same_permissions(seed: int) -> None:
     assert v3access.compare(seed, 150, "etcd", "vard") is None

@@ -1,4 +1,4 @@
-"""What etcd 3.4.23 answered over gRPC and as JSON, replayed against vard_http and etcd itself."""
+"""Replays the v3 exchanges recorded from etcd 3.4.23 against vard_http, and against etcd."""
 
 from __future__ import annotations
 
@@ -8,37 +8,37 @@ import pytest
 
 from tests.conformance.v3golden import load, replay
 
-NOT_HERE = {"v2v3": "--v2-data takes the place of this mode, with other keys and with TTLs"}
-"""Scenarios that are left out."""
+SKIPPED_SCENARIOS = {"v2v3": "--v2-data replaces this mode, with another key layout and with TTLs"}
+"""Maps the scenarios that are not replayed to the reason."""
 
-CLOSED_SINCE = "as in 3.4.42, whoever is not known may not"
+NEEDS_AUTH = "as in 3.4.42, an unauthenticated client is rejected"
 DEPARTURES: Mapping[str, Mapping[int, str]] = {
-    "cluster-learner": {10: "a learner whose URLs change stays one, as since 3.5.31"},
+    "cluster-learner": {10: "as in 3.5.31, a learner stays a learner when its URLs change"},
     "auth-kv": dict.fromkeys((56, 57), "as in 3.4.42, only root may compact"),
     "auth-txn": {
-        18: "what a put returns must be allowed to be read",
-        21: "within a transaction within a transaction permissions count, too",
-        22: "the same",
-        27: "step 18 would have made a revision",
+        18: "a put that returns the previous value needs read permission",
+        21: "permissions are checked in nested transactions too",
+        22: "permissions are checked in nested transactions too",
+        27: "step 18 would have created a revision",
     },
     "maint-alarm-nospace": dict.fromkeys((26, 27, 32), "as in 3.5.33, all puts count"),
-    "auth-watch": dict.fromkeys((17, 19, 23), "a range without end needs a permission for it"),
-    "auth-lease": dict.fromkeys((11, 12, *range(22, 28), 30, 31, 33, 34), CLOSED_SINCE),
+    "auth-watch": dict.fromkeys((17, 19, 23), "an unbounded range needs an unbounded permission"),
+    "auth-lease": dict.fromkeys((11, 12, *range(22, 28), 30, 31, 33, 34), NEEDS_AUTH),
     "auth-admin": {
-        **dict.fromkeys((20, 24, 25, 26, 77, 82, 83), CLOSED_SINCE),
+        **dict.fromkeys((20, 24, 25, 26, 77, 82, 83), NEEDS_AUTH),
         44: "as in 3.4.42, only root may move the leader",
-        67: "a snapshot has another size",
+        67: "a snapshot has a different size",
     },
 }
-"""Steps that would be answered otherwise on purpose, and are left out."""
+"""Lists the steps that are skipped because vard_http differs on purpose, with the reason."""
 
 
-@pytest.mark.parametrize("name", [name for name in load() if name not in NOT_HERE])
-def test_vard_answers_as_recorded(name: str) -> None:
+@pytest.mark.parametrize("name", [name for name in load() if name not in SKIPPED_SCENARIOS])
+def test_vard_responds_as_recorded(name: str) -> None:
     assert replay("vard", name, DEPARTURES.get(name, {}).keys()) == []
 
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("name", ["kv-basic", "watch-basic", "lease-keepalive"])
-def test_etcd_still_answers_as_recorded(name: str) -> None:
+def test_etcd_still_responds_as_recorded(name: str) -> None:
     assert replay("etcd", name) == []

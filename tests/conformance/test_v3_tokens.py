@@ -1,4 +1,4 @@
-"""JWTs of vard_http and etcd, each taken by the other one."""
+"""Tests that vard_http and etcd accept each other's JWTs, and reject the same options."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from vard_http.v3.services.tokens import make_tokens
 pytestmark = pytest.mark.etcd
 
 
-def keys(folder: Path, method: str) -> list[str]:
-    """Options with files for a method; those of RSA for HMAC, too, which takes any bytes."""
+def write_keys(folder: Path, method: str) -> list[str]:
+    """Writes key files and returns their options. HMAC accepts any bytes, so it gets an RSA key."""
     private: Any = ec.generate_private_key(ec.SECP384R1())
     if method[0] != "E":
         private = rsa.generate_private_key(65537, 2048)
@@ -31,8 +31,8 @@ def keys(folder: Path, method: str) -> list[str]:
     return [f"sign-method={method}", f"priv-key={folder}/key", f"pub-key={folder}/pub"]
 
 
-def uses(server: Server, token: str, old: str) -> Iterator[Any]:
-    """What a server answers to who has a token, and one from before the last change."""
+def errors_for_tokens(server: Server, token: str, old: str) -> Iterator[Any]:
+    """Yields the errors for a valid token, an outdated one and several malformed ones."""
     for path, message in (
         ("kv/range", {"key": encoded("a")}),
         ("kv/put", {"key": encoded("b")}),
@@ -41,13 +41,13 @@ def uses(server: Server, token: str, old: str) -> Iterator[Any]:
         ("auth/user/get", {"name": "u"}),
         ("auth/user/list", {}),
     ):
-        for shown in (token, old, token[:-9] + "A" * 9, "x.y", "W1tb.x.y"):
-            yield path, ask(server, path, token=shown, **message).get("error")
+        for candidate in (token, old, token[:-9] + "A" * 9, "x.y", "W1tb.x.y"):
+            yield path, ask(server, path, token=candidate, **message).get("error")
 
 
 @pytest.mark.parametrize("method", ["RS256", "PS512", "ES384", "HS512"])
-def test_what_one_signs_the_other_takes(method: str, tmp_path: Path) -> None:
-    flags = [f"--auth-token=jwt,{','.join(keys(tmp_path, method))},ttl=1h"]
+def test_each_server_accepts_the_others_tokens(method: str, tmp_path: Path) -> None:
+    flags = [f"--auth-token=jwt,{','.join(write_keys(tmp_path, method))},ttl=1h", "--bcrypt-cost=4"]
     with start_server("etcd", flags) as etcd, start_server("vard", flags) as vard:
         for server in (etcd, vard):
             protect(server)
@@ -55,26 +55,27 @@ def test_what_one_signs_the_other_takes(method: str, tmp_path: Path) -> None:
         for server in (etcd, vard):
             ask(server, "auth/role/add", token=first[server][1], name="new")
         for name, old in zip(("u", "root"), first[etcd], strict=True):
-            answers = [
-                list(uses(server, log_in(signer, name), old))
+            results = [
+                list(errors_for_tokens(server, log_in(signer, name), old))
                 for server in (etcd, vard)
                 for signer in (etcd, vard)
             ]
-            assert answers[0][0] == ("kv/range", None)
-            assert answers[1:] == answers[:1] * 3
+            assert results[0][0] == ("kv/range", None)
+            assert results[1:] == results[:1] * 3
 
 
 @pytest.mark.parametrize(
     "options",
     ["x", "jwt", "jwt,sign-method=RS256", "jwt,sign-method=HS256,ttl",
-     "jwt,sign-method=ES256,priv-key=/nowhere", "jwt,sign-method=HS256,priv-key=/etc/passwd,ttl=x",
+     "jwt,sign-method=ES256,priv-key=/nowhere", "jwt,sign-method=HS256,priv-key=ANY_FILE,ttl=x",
      "simple,a=b,a=b"],
 )  # fmt: skip
-def test_it_does_not_start_where_etcd_does_not(options: str) -> None:
+def test_invalid_token_options_are_rejected_as_in_etcd(options: str) -> None:
+    options = options.replace("ANY_FILE", __file__)  # Any readable file is a valid HMAC key.
     with Server("etcd", extra_flags=[f"--auth-token={options}"]) as etcd:
         etcd.spawn()
         assert etcd.wait_end() == 1
         reason = etcd.log().splitlines()[-1].partition(": ")[2]
-    with pytest.raises(ConfigError) as refused:
+    with pytest.raises(ConfigError) as raised:
         make_tokens(load([f"--auth-token={options}"], {}))
-    assert str(refused.value).startswith(reason)
+    assert str(raised.value).startswith(reason)

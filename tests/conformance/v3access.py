@@ -1,9 +1,9 @@
-"""Random users, roles and permissions on two servers, and what they then may do.
+"""Compares v3 auth on two servers, with random users, roles and permissions.
 
-That is with keys, leases, watches and members. Every other seed has JWTs, by which each request
-tells whether the servers count the changes of users and roles alike.
+The users then access keys, leases, watches and members. Odd seeds use JWTs, which contain the auth
+revision, so every request also checks that both servers count auth changes alike.
 
-python -m tests.conformance.v3access --seeds 0:20 --steps 400
+Usage: python -m tests.conformance.v3access --seeds 0:20 --steps 400
 """
 
 from __future__ import annotations
@@ -19,8 +19,9 @@ from contextlib import ExitStack
 from typing import Any, Final
 
 from tests.conformance.differential import parse_seeds
-from tests.conformance.v3differential import _IDENTITY
-from tests.conformance.v3golden import TIMEOUT_SECONDS, Client, Stream, equal
+from tests.conformance.v3client import TIMEOUT_SECONDS, Client, Stream
+from tests.conformance.v3differential import IDENTITY_FIELDS
+from tests.conformance.v3golden import equal
 from tests.harness.processes import Kind, start_server
 
 Json = Any
@@ -40,7 +41,7 @@ LEASES: Final = ("7", "8")
 _NUMBERS: Final = re.compile(r'("(?:TTL|dbSize|dbSizeInUse|raft\w+)": )"\d+"')
 _MEMBER: Final = re.compile(r'"(?:ID|member_id)": "(\d{10,})"')
 _STALE_TOKEN: Final = (16, "etcdserver: revision of auth store is old")
-"""A code and a text after which a user has to log in again."""
+"""After this status code or this message, the user must log in again."""
 
 
 def _base64(data: bytes) -> str:
@@ -48,16 +49,17 @@ def _base64(data: bytes) -> str:
 
 
 class StepGenerator:
-    """Requests with the name of who sends them; "" is nobody."""
+    """Generates steps of the form (user, method, message). An empty user is anonymous."""
 
     def __init__(self, seed: int) -> None:
         self._random = random.Random(seed)
-        # While it is off etcd 3.4.23 refuses JWTs that are old, as 3.4.28 does not.
-        self._off: tuple[str, Json] = (("AuthDisable" if seed % 2 == 0 else "AuthEnable"), {})
+        # Seeds with JWTs never disable auth: etcd 3.4.23 would still reject old JWTs, unlike
+        # 3.4.28.
+        self._disable: tuple[str, Json] = (("AuthDisable" if seed % 2 == 0 else "AuthEnable"), {})
         self._pick = self._random.choice
 
     def steps(self, count: int) -> Iterator[tuple[str, str, Json]]:
-        """Users and roles first, then `count` requests by them."""
+        """Yields the steps that set up users and roles, then `count` random ones."""
         for user in USERS:
             yield "", f"{AUTH}UserAdd", {"name": user, "password": user}
         yield "", f"{AUTH}UserGrantRole", {"user": "root", "role": "root"}
@@ -72,19 +74,22 @@ class StepGenerator:
             elif draw < 0.35:
                 yield ("root", *self._administer())
             elif draw < 0.45:
-                # Of these etcd 3.4.23 lets nobody do more than a user, as 3.4.42 does not.
+                # Always send a user: etcd 3.4.23 allows these calls to anonymous clients, unlike
+                # 3.4.42.
                 yield (self._pick(USERS), *self._inspect_or_lease())
             else:
                 yield (self._pick((*USERS[1:], "u", "u", "")), *self._use())
 
     def _range(self) -> Json:
-        """Not one that ends before it begins: etcd's permissions take it, and then mean nothing."""
+        """Returns a key range that is not reversed, which etcd would take as allowing nothing."""
         key = self._pick(KEYS)
         ends = [end for end in ENDS if not end or end == b"\0" or end > key]
         return {"key": _base64(key), "range_end": _base64(self._pick(ends))}
 
     def _change(self) -> tuple[str, Json]:
-        anybody, user, role = self._pick(USERS), self._pick(USERS[1:]), self._pick(ROLES)
+        any_user = self._pick(USERS)
+        user = self._pick(USERS[1:])
+        role = self._pick(ROLES)
         method, message = self._pick(
             (
                 ("UserGrantRole", {"user": user, "role": role}),
@@ -93,13 +98,13 @@ class StepGenerator:
                 ("RoleDelete", {"role": role}),
                 ("RoleAdd", {"name": role}),
                 ("RoleRevokePermission", {"role": role, **self._range()}),
-                ("UserAdd", {"name": anybody, "password": anybody}),
+                ("UserAdd", {"name": any_user, "password": any_user}),
                 ("UserGrantRole", {"user": "root", "role": "root"}),
-                ("UserDelete", {"name": anybody}),
+                ("UserDelete", {"name": any_user}),
                 ("UserChangePassword", {"name": user, "password": user}),
                 ("UserGet", {"name": user}),
                 ("UserList", {}),
-                self._pick((("AuthEnable", {}), self._off)),
+                self._pick((("AuthEnable", {}), self._disable)),
                 ("RoleList", {}),
                 *[("RoleGrantPermission", {"name": role, "perm": self._permission()})] * 5,
             )
@@ -107,11 +112,11 @@ class StepGenerator:
         return AUTH + method, message
 
     def _administer(self) -> tuple[str, Json]:
-        """A second member is a learner only: another one would have to be there."""
+        """Returns an administrative call. It adds only learners, as a voter would cost quorum."""
         member = {"ID": self._pick(("#0", "#1", "#2", "77"))}
         url = {"peerURLs": [self._pick(("http://127.0.0.1:1", "http://127.0.0.1:2", "x"))]}
         other = {"ID": self._pick(("#1", "#2", "77"))}
-        # One that is a learner has a vote after this in etcd 3.4.23.
+        # Never update a learner, which etcd 3.4.23 would turn into a voter.
         update = {"ID": self._pick(("#0", "77")), "peerURLs": ["http://127.0.0.1:3"]}
         return self._pick(
             (
@@ -140,14 +145,14 @@ class StepGenerator:
         )
 
     def _permission(self) -> Json:
-        # One without a key allows nothing.
+        # A permission without a key allows nothing.
         keyless = {"key": "", "range_end": self._pick(("AA==", "ZA=="))}
         bounds = keyless if self._random.random() < 0.1 else self._range()
         return {**bounds, "permType": self._pick(("READ", "WRITE", "READWRITE"))}
 
     def _use(self) -> tuple[str, Json]:
         put = {"key": _base64(self._pick(KEYS)), "value": "MQ=="}
-        # Who may read a key may watch all from there on in etcd.
+        # Avoid unbounded watches, which etcd allows to any user that may read their first key.
         watched = {**self._range(), "range_end": self._pick(("", "ZQ=="))}
         previous = {"prev_kv": True} if self._random.random() < 0.3 else {}
         operations = (
@@ -178,76 +183,78 @@ class StepGenerator:
 
 
 class Side:
-    """One server, with the tokens of those who logged in."""
+    """Holds one server and the tokens of the users that have logged in."""
 
     def __init__(self, client: Client, urls: Mapping[str, str]) -> None:
-        """`urls`: what to call its own."""
+        """`urls` maps the server's own URLs to the placeholders that replace them."""
         self._client = client
         self._urls = urls
         self._tokens: dict[str, str] = {}
         self._members: list[str] = []
-        """Their ids as they came up; in requests and answers a member is its place here."""
+        """Lists member ids in order of appearance. In a step, `#1` means the id at index 1."""
 
     def call(self, user: str, method: str, message: Json) -> Json:
+        """Makes a call as `user`, logging in if necessary, and returns the masked response."""
         if user and not self._tokens.get(user):
             login = {"name": user, "password": user}
-            answer = self._client.grpc({"method": f"{AUTH}Authenticate", "message": login})
-            self._tokens[user] = answer.get("message", {}).get("token", "")
+            response = self._client.grpc({"method": f"{AUTH}Authenticate", "message": login})
+            self._tokens[user] = response.get("message", {}).get("token", "")
         if user not in ("", "root") and not self._tokens[user]:
             return {}
         text = json.dumps(message)
-        for place, member in enumerate(self._members):
-            text = text.replace(f"#{place}", member)
+        for position, member in enumerate(self._members):
+            text = text.replace(f"#{position}", member)
         text = re.sub(r"#\d", "99", text)
         metadata = {"token": self._tokens[user]} if user and self._tokens[user] else {}
         request = {"method": method, "message": json.loads(text), "metadata": metadata}
-        answer = self._watch(request) if method == WATCH else self._client.grpc(request)
-        if answer.get("code") == _STALE_TOKEN[0] or answer.get("details") == _STALE_TOKEN[1]:
+        response = self._watch(request) if method == WATCH else self._client.grpc(request)
+        if response.get("code") == _STALE_TOKEN[0] or response.get("details") == _STALE_TOKEN[1]:
             del self._tokens[user]
         if method == f"{AUTH}AuthDisable":
             self._tokens.clear()
         if method in (f"{AUTH}UserDelete", f"{AUTH}UserChangePassword"):
             self._tokens.pop(message["name"], None)
-        return self._comparable(json.dumps(answer))
+        return self._comparable(json.dumps(response))
 
     def _watch(self, request: Json) -> Json:
         stream = Stream(self._client.channel, request)
         stream.send(request["message"])
-        answer = stream.receive(TIMEOUT_SECONDS)
+        response = stream.receive(TIMEOUT_SECONDS)
         stream.cancel()
-        return answer
+        return response
 
     def _comparable(self, text: str) -> Json:
         for member in _MEMBER.findall(text):
             if member not in self._members:
                 self._members.append(member)
-        for place, member in enumerate(self._members):
-            text = text.replace(member, f"#{place}")
-        # An id is made of the URL and the second.
+        for position, member in enumerate(self._members):
+            text = text.replace(member, f"#{position}")
+        # A member's id depends on its URL and the current second, so either error can occur.
         text = text.replace("member ID already exist", "Peer URLs already exists")
         for url, name in self._urls.items():
             text = text.replace(url, name)
-        return json.loads(_NUMBERS.sub(r'\1"n"', re.sub(_IDENTITY, r"\1", text)))
+        return json.loads(_NUMBERS.sub(r'\1"n"', re.sub(IDENTITY_FIELDS, r"\1", text)))
 
 
 def compare(seed: int, steps: int, left: Kind, right: Kind) -> str | None:
-    """The first difference between two new servers."""
+    """Runs one seed on two fresh servers, and returns the first difference, if any."""
     token = f"--auth-token=jwt,sign-method=HS256,priv-key={__file__}"
+    flags = ["--bcrypt-cost=4", token] if seed % 2 else ["--bcrypt-cost=4"]
     with ExitStack() as stack:
         sides = []
         for kind in (left, right):
-            server = stack.enter_context(start_server(kind, [token] * (seed % 2)))
+            server = stack.enter_context(start_server(kind, flags))
             client = Client(server)
             stack.callback(client.close)
             own = server.endpoint
             sides.append(Side(client, {own.client_url: "client", own.peer_url: "peer"}))
         done = []
         for step in StepGenerator(seed).steps(steps):
-            answers = [side.call(*step) for side in sides]
+            responses = [side.call(*step) for side in sides]
             done.append(json.dumps(step))
-            if not equal(answers[0], answers[1], "unordered"):
-                shown = [json.dumps(answer)[:800] for answer in answers]
-                return "\n".join([f"seed {seed}, step {len(done)}:", *done[-40:], *shown])
+            if not equal(responses[0], responses[1], "unordered"):
+                formatted = [json.dumps(response)[:800] for response in responses]
+                return "\n".join([f"seed {seed}, step {len(done)}:", *done[-40:], *formatted])
     return None
 
 
@@ -258,9 +265,9 @@ def main() -> int:
     options = parser.parse_args()
     count = 0
     for seed in options.seeds:
-        if (found := compare(seed, options.steps, "etcd", "vard")) is not None:
+        if (difference := compare(seed, options.steps, "etcd", "vard")) is not None:
             count += 1
-            print(found, end="\n\n", flush=True)
+            print(difference, end="\n\n", flush=True)
     print(f"{len(options.seeds)} seeds x {options.steps} steps: {count} differences")
     return 1 if count else 0
 

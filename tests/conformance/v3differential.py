@@ -1,11 +1,13 @@
-"""Random requests to the v3 API of two servers, whose answers must be equal.
+"""Sends the same random v3 requests to two servers, and compares the responses and events.
 
-`python -m tests.conformance.v3differential --seeds 0:500 --steps 200` prints the first difference
-of each seed and exits with 1 if there is one; `--shrink` first looks for the few steps it needs.
-etcd against etcd must show no difference: each one of a run against vard is then real.
+    python -m tests.conformance.v3differential --seeds 0:500 --steps 200
 
-Ids of the cluster and of members, and terms, are left out. Of watches, what each watcher got is
-compared: etcd divides events into responses by the moment.
+This prints the first difference of each seed, and exits with 1 if there is any. `--shrink` first
+minimizes the steps. Running etcd against etcd must show no difference, which proves that a
+difference against vard is real.
+
+Cluster ids, member ids and terms are masked. Watches are compared by the events of each watcher,
+because etcd's grouping of events into responses depends on timing.
 """
 
 from __future__ import annotations
@@ -26,31 +28,32 @@ from contextlib import ExitStack
 from typing import Any, Final, NamedTuple
 
 from tests.conformance.differential import parse_seeds
-from tests.conformance.shrink import shrink
+from tests.conformance.shrink import SHRINK_TIMEOUT_SECONDS, shrink
+from tests.conformance.v3client import TIMEOUT_SECONDS, Client, Stream
 from tests.conformance.v3generator import LEASES, PATHS, WATCH, Step, generate
-from tests.conformance.v3golden import TIMEOUT_SECONDS, Client, Stream, equal
+from tests.conformance.v3golden import equal
 from tests.harness.processes import Kind, start_server
-from tests.harness.timeouts import PATIENCE, with_load
+from tests.harness.timeouts import PATIENCE
 
 Json = Any
 
 QUIET_SECONDS: Final = 0.03
-"""After so many seconds without an event none is expected."""
+"""After this long without an event, no further event is expected."""
 
 WATCHER_SYNC_SECONDS: Final = 0.25
-"""etcd looks every 0.1 s for watchers that want the past; a compaction must not be earlier."""
+"""etcd syncs its unsynced watchers every 0.1 s. A compaction must wait for that."""
 
-_IDENTITY: Final = re.compile(r'((?:cluster_id|member_id|raft_term)\\*": ?\\*")\d+')
+IDENTITY_FIELDS: Final = re.compile(r'((?:cluster_id|member_id|raft_term)\\*": ?\\*")\d+')
 _REMAINING: Final = re.compile(r'("TTL\\*": ?\\*")\d+')
 _REVISION: Final = re.compile(r'"revision\\*": ?\\*"(\d+)')
 _MALFORMED: Final = re.compile("invalid character|unexpected (EOF|end)")
 _RELATIVE: Final = re.compile(r"@([-+]\d+)")
 _FIRST_MARKER: Final = 1000
-"""Ids of watches from here on mark the end of a step; the generator uses none of them."""
+"""Watch ids from this one up mark the end of a step. The generator does not use them."""
 
 
 class Difference(NamedTuple):
-    """The first step of a seed to which the servers answered differently, and those before it."""
+    """Describes the first step at which the servers differed. `done` lists the steps up to it."""
 
     seed: int
     step: Step
@@ -61,13 +64,13 @@ class Difference(NamedTuple):
 
     def __str__(self) -> str:
         steps = [f"  {step.via} {step.category} {step.text}" for step in self.done[-12:]]
-        answers = [f"  {json.dumps(answer)[:1500]}" for answer in (self.left, self.right)]
+        responses = [f"  {json.dumps(response)[:1500]}" for response in (self.left, self.right)]
         head = f"seed {self.seed}, step {len(self.done)}: {self.what}: {self.step.category}"
-        return "\n".join([head, *steps, *answers])
+        return "\n".join([head, *steps, *responses])
 
 
 class _GatewayWatch:
-    """A watch through the gateway; as Stream, but its requests are all sent at first."""
+    """Reads a watch through the JSON gateway. Unlike `Stream`, it sends all requests up front."""
 
     def __init__(self, port: int, text: str) -> None:
         self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_SECONDS)
@@ -84,7 +87,7 @@ class _GatewayWatch:
             for line in response:
                 self._lines.put(json.loads(line)["result"])
         except (OSError, ValueError, http.client.HTTPException):
-            """The stream was cancelled."""
+            return  # The stream was cancelled.
 
     def receive(self, timeout: float) -> Json:
         return self._lines.get(timeout=timeout)
@@ -97,7 +100,7 @@ class _GatewayWatch:
 
 
 class _Side:
-    """One of the two servers, with the watches open on it."""
+    """Holds one of the two servers and its open watches."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -105,7 +108,7 @@ class _Side:
         self.compacted = 0
         self._streams: dict[int, Stream | _GatewayWatch] = {}
         self.watched: dict[tuple[int, str], list[Json]] = defaultdict(list)
-        """What each watcher got, by its stream and number."""
+        """Holds what each watcher has received, by stream number and watch id."""
 
     def call(self, step: Step, text: str) -> Json:
         if step.category.endswith("KeepAlive") and step.via == "grpc":
@@ -118,7 +121,7 @@ class _Side:
         return self._client.http({"method": "POST", "path": path, "body": text, "headers": {}})
 
     def watch(self, step: Step, text: str) -> None:
-        """Send a request; a watch that is created behind it tells when it is carried out."""
+        """Sends a watch request, and waits until a marker watch created after it is confirmed."""
         assert step.stream is not None
         marker = str(next(self._markers))
         barrier = {"create_request": {"key": "bWFya2Vy", "watch_id": marker}}
@@ -137,22 +140,24 @@ class _Side:
             pass
 
     def _take(self, number: int, timeout: float) -> str:
-        """Take in the next message of a stream; return its watch id. Raises queue.Empty."""
+        """Records the next message of a stream and returns its watch id. Raises queue.Empty."""
         message = self._streams[number].receive(timeout)
         watch_id = message.pop("watch_id", "0")
         watcher = self.watched[number, watch_id]
         if "events" in message:
             watcher.extend(event for event in message["events"] if not self._may_be_lost(event))
         else:
-            watcher.append(json.loads(_IDENTITY.sub(r"\1", json.dumps(message))))
+            watcher.append(json.loads(IDENTITY_FIELDS.sub(r"\1", json.dumps(message))))
         return watch_id
 
     def _may_be_lost(self, event: Json) -> bool:
-        """etcd before 3.4.34 loses the deletions of the revision that it has compacted at."""
+        """Returns whether etcd before 3.4.34 may lose the event: a delete at the compacted
+        revision.
+        """
         return event.get("type") == "DELETE" and int(event["kv"]["mod_revision"]) == self.compacted
 
     def take_all(self) -> None:
-        """Take in what has come, until nothing comes for a while."""
+        """Records messages until all streams are quiet."""
         for number in self._streams:
             try:
                 while True:
@@ -168,9 +173,11 @@ class _Side:
 
 
 class Pair:
-    """Two servers in equal states."""
+    """Drives two servers that are in the same state."""
 
-    def __init__(self, left: Kind, right: Kind) -> None:
+    def __init__(self, left: Kind, right: Kind, timeout: float = PATIENCE) -> None:
+        self._timeout = timeout
+        """The watchers of both servers have this many seconds to receive the same events."""
         with ExitStack() as stack:
             self._sides = []
             for kind in (left, right):
@@ -180,87 +187,92 @@ class Pair:
                 stack.callback(self._sides[-1].end_watches)
             self._stack = stack.pop_all()
         self._revision = 1
-        self._past_since = 0.0
-        """When a watcher last asked for the past."""
-        for _ in range(30):  # a past, so that a seed's steps mean here what they mean later
+        self._last_watch_request = 0.0
+        """Records when a watcher was last created, which may have started out unsynced."""
+        # Create some history, so that relative revisions mean the same in the first seed as in
+        # later ones.
+        for _ in range(30):
             self._do(Step("etcdserverpb.KV/Put", '{"key": "YQ=="}', "grpc"))
 
     def close(self) -> None:
         self._stack.close()
 
     def run(self, seed: int, steps: Iterable[Step]) -> Difference | None:
-        """The first difference. After one the pair is of no more use."""
+        """Returns the first difference, if any. After one, the servers must be replaced."""
         done: list[Step] = []
         for step in [*_cleanup_steps(), *steps]:
             done.append(step)
-            found = self._do(step)
-            if found is not None:
-                return Difference(seed, step, *found, done)
-        found = self._settle()
+            mismatch = self._do(step)
+            if mismatch is not None:
+                return Difference(seed, step, *mismatch, done)
+        mismatch = self._compare_watches()
         for side in self._sides:
             side.end_watches()
-        return None if found is None else Difference(seed, step, *found, done)
+        return None if mismatch is None else Difference(seed, step, *mismatch, done)
 
     def _do(self, step: Step) -> tuple[str, Json, Json] | None:
         text = _RELATIVE.sub(lambda match: str(self._revision + int(match[1])), step.text)
         if step.stream is not None:
-            # What etcd has not sent yet when a watch is cancelled is not sent any more.
-            found = self._settle() if "cancel_request" in text else None
+            # etcd drops the events that it has not sent yet when a watch is cancelled.
+            mismatch = self._compare_watches() if "cancel_request" in text else None
             for side in self._sides:
                 side.watch(step, text)
-            self._past_since = time.monotonic()
-            return found
+            self._last_watch_request = time.monotonic()
+            return mismatch
         if step.category.endswith("Compact"):
-            time.sleep(max(0, self._past_since + WATCHER_SYNC_SECONDS - time.monotonic()))
-            if (found := self._settle()) is not None:
-                return found
+            time.sleep(max(0, self._last_watch_request + WATCHER_SYNC_SECONDS - time.monotonic()))
+            if (mismatch := self._compare_watches()) is not None:
+                return mismatch
         left, right = (self._comparable(step, side.call(step, text)) for side in self._sides)
         revision = _REVISION.search(json.dumps(left))
         if step.category.endswith("Compact") and revision is not None:
-            asked = re.search(r"\d+", text)
+            requested = re.search(r"\d+", text)
             for side in self._sides:
-                side.compacted = int(asked[0]) if asked else 0
+                side.compacted = int(requested[0]) if requested else 0
         if revision is not None:
             self._revision = int(revision[1])
-        how = "unordered" if step.category.endswith("TimeToLive") else ""
-        return None if equal(left, right, how) else ("answers differ", left, right)
+        mode = "unordered" if step.category.endswith("TimeToLive") else ""
+        return None if equal(left, right, mode) else ("responses differ", left, right)
 
-    def _comparable(self, step: Step, answer: Json) -> Json:
-        if step.category.endswith("KeepAlive") and "body" in answer:
-            # Now and then etcd's gateway leaves a second message of one body without an answer.
-            answer = {**answer, "body": "".join(answer["body"].partition("\n")[:2])}
-        if _MALFORMED.search(answer.get("body", "")):
-            return {**answer, "body": '"malformed"'}  # where and why is told otherwise
-        text = _IDENTITY.sub(r"\1", json.dumps(answer))
+    def _comparable(self, step: Step, response: Json) -> Json:
+        if step.category.endswith("KeepAlive") and "body" in response:
+            # etcd's gateway sometimes does not respond to the second message of a body.
+            response = {**response, "body": "".join(response["body"].partition("\n")[:2])}
+        if _MALFORMED.search(response.get("body", "")):
+            return {**response, "body": '"malformed"'}  # The wording of syntax errors differs.
+        text = IDENTITY_FIELDS.sub(r"\1", json.dumps(response))
         if step.category.endswith("TimeToLive"):
             text = _REMAINING.sub(r"\1", text)
         return json.loads(text)
 
-    def _settle(self) -> tuple[str, Json, Json] | None:
-        """Wait until the watchers of both have got the same."""
-        deadline = time.monotonic() + with_load(2.0)
+    def _compare_watches(self) -> tuple[str, Json, Json] | None:
+        """Waits until both servers' watchers have the same events, or returns the difference."""
+        deadline = time.monotonic() + self._timeout
         while True:
             for side in self._sides:
                 side.take_all()
             left, right = (side.watched for side in self._sides)
             if left == right:
                 return None
-            for which in {*left, *right}:
-                ours, theirs = left[which], right[which]
-                late = time.monotonic() > deadline and ours != theirs
-                if late or any(one != other for one, other in zip(ours, theirs, strict=False)):
-                    return f"watcher {which} got other events", ours, theirs
+            for watcher in {*left, *right}:
+                left_events = left[watcher]
+                right_events = right[watcher]
+                late = time.monotonic() > deadline and left_events != right_events
+                if late or any(
+                    one != other for one, other in zip(left_events, right_events, strict=False)
+                ):
+                    return f"watcher {watcher} got different events", left_events, right_events
 
 
 def _cleanup_steps() -> Iterator[Step]:
-    """What ends all keys and leases of the seed before."""
+    """Yields the steps that delete all keys and leases of the previous seed."""
     yield Step("etcdserverpb.KV/DeleteRange", '{"key": "AA==", "range_end": "AA=="}', "grpc")
     for lease in LEASES:
         yield Step("etcdserverpb.Lease/LeaseRevoke", json.dumps({"ID": str(lease)}), "grpc")
 
 
 def compare(seeds: range, steps: int, left: Kind, right: Kind) -> Iterator[Difference | None]:
-    """For each seed its first difference or None. Only a difference costs a new pair of servers."""
+    """Yields each seed's first difference, or None. The servers restart only after a difference."""
     pair: Pair | None = None
     try:
         for seed in seeds:
@@ -278,10 +290,10 @@ def compare(seeds: range, steps: int, left: Kind, right: Kind) -> Iterator[Diffe
 def replay_on_fresh_servers(
     seed: int, left: Kind, right: Kind
 ) -> Callable[[Sequence[Step]], Difference | None]:
-    """Does steps to servers that are new each time."""
+    """Returns a function that runs steps on two new servers each time it is called."""
 
     def replay(steps: Sequence[Step]) -> Difference | None:
-        pair = Pair(left, right)
+        pair = Pair(left, right, SHRINK_TIMEOUT_SECONDS)
         try:
             return pair.run(seed, steps)
         finally:
@@ -296,17 +308,18 @@ def main() -> int:
     parser.add_argument("--steps", type=int, default=200)
     parser.add_argument("--left", choices=("etcd", "vard"), default="etcd")
     parser.add_argument("--right", choices=("etcd", "vard"), default="vard")
-    parser.add_argument("--shrink", action="store_true", help="look for fewer steps (slow)")
+    parser.add_argument("--shrink", action="store_true", help="minimize the steps (slow)")
     options = parser.parse_args()
     count = 0
-    for found in compare(options.seeds, options.steps, options.left, options.right):
-        if found is not None:
+    for difference in compare(options.seeds, options.steps, options.left, options.right):
+        if difference is not None:
             count += 1
             if options.shrink:
-                found = shrink(
-                    found, replay_on_fresh_servers(found.seed, options.left, options.right)
+                difference = shrink(
+                    difference,
+                    replay_on_fresh_servers(difference.seed, options.left, options.right),
                 )
-            print(found, end="\n\n", flush=True)
+            print(difference, end="\n\n", flush=True)
     seeds = options.seeds
     print(f"seeds {seeds.start}:{seeds.stop} x {options.steps} steps: {count} differences")
     return 1 if count else 0

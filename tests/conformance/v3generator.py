@@ -1,7 +1,7 @@
-"""Random requests to etcd's v3 API: few keys, small values, so that they meet each other.
+"""Generates random v3 requests, with few keys and small values so that they collide.
 
-A revision is written `@-3`: that of the store when the request is sent, less 3. So steps mean the
-same wherever they are done.
+A revision written as `@-3` means the store's revision at the time of sending, minus 3. A step
+therefore means the same whenever it is run.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 Json = Any
 
 KEYS: Final = (b"a", b"a\0", b"aa", b"b", b"c", b"d", b"\xff")
-"""Go's sort is stable for so few: the order of keys that are equal is then that of etcd, too."""
+"""Go's sort is stable for so few items, so etcd's order of ties is deterministic."""
 ENDS: Final = (b"b", b"c", b"\xff", b"a", b"\0\0", b"a\0")
 UNBOUNDED_END: Final = b"\0"
 VALUES: Final = (b"", b"1", b"2", b"<&>", b"\xff\0")
@@ -28,7 +28,7 @@ WRONG_VALUES: Final = (
     "{}", '{"a":1}', '"1"', '" 2"', '"2 x"', '"-"', '"nul"', '"null"', '""', '"YQ"', '"Y Q=="',
     '"_-=="', '"NONE"', '"18446744073709551616"',
 )  # fmt: skip
-"""What may stand for any value in a request to the gateway."""
+"""Any value in a request to the JSON gateway may be replaced with one of these."""
 
 PATHS: Final = {
     "etcdserverpb.KV/Range": "kv/range",
@@ -46,9 +46,9 @@ WATCH: Final = "etcdserverpb.Watch/Watch"
 
 
 class Step(NamedTuple):
-    """A request; `text` is its message in JSON, for the gateway as it is sent.
+    """Describes a request. `text` is its message in JSON, which the gateway receives verbatim.
 
-    With `stream` it goes to that stream of watches.
+    `category` is the gRPC method, and `via` is "grpc" or "http". `stream` selects a watch stream.
     """
 
     category: str
@@ -58,7 +58,7 @@ class Step(NamedTuple):
 
 
 def generate(seed: int, count: int) -> Iterator[Step]:
-    """The steps of a seed."""
+    """Yields `count` steps for a seed."""
     draw = _StepGenerator(seed)
     for _ in range(count):
         yield draw.step()
@@ -69,18 +69,20 @@ class _StepGenerator:
         self._random = random.Random(seed)
         self._pick = self._random.choice
 
-    def _with_probability(self, share: float) -> bool:
-        return self._random.random() < share
+    def _with_probability(self, probability: float) -> bool:
+        return self._random.random() < probability
 
-    def _some(self, share: float, **members: Json) -> dict[str, Json]:
-        """Each of `members` in that share of the cases."""
-        return {name: value for name, value in members.items() if self._with_probability(share)}
+    def _optional(self, probability: float, **fields: Json) -> dict[str, Json]:
+        """Returns each of `fields` with that probability."""
+        return {
+            name: value for name, value in fields.items() if self._with_probability(probability)
+        }
 
     def _key(self) -> str:
         return _base64(self._pick(KEYS)) if self._with_probability(0.99) else ""
 
     def _keys(self, unbounded: bool = True) -> dict[str, str]:
-        """One key, or a range, perhaps an empty one."""
+        """Returns one key or a range, which may be empty."""
         if self._with_probability(0.4):
             return {"key": self._key()}
         end = UNBOUNDED_END if unbounded and self._with_probability(0.5) else self._pick(ENDS)
@@ -96,7 +98,9 @@ class _StepGenerator:
             (self._range, 22), (self._put, 25), (self._delete, 8), (self._txn, 22),
             (self._compact, 2), (self._lease, 8), (self._watch, 13), (self._hash, 4),
         )  # fmt: skip
-        make = self._random.choices([kind for kind, _ in kinds], [share for _, share in kinds])[0]
+        make = self._random.choices(
+            [kind for kind, _ in kinds], [probability for _, probability in kinds]
+        )[0]
         return make()
 
     def _request(self, method: str, message: Json) -> Step:
@@ -104,7 +108,7 @@ class _StepGenerator:
             return Step(method, json.dumps(message), "grpc")
         return Step(
             method,
-            self._odd(message) if self._with_probability(0.3) else json.dumps(message),
+            self._mangle(message) if self._with_probability(0.3) else json.dumps(message),
             "http",
         )
 
@@ -112,27 +116,30 @@ class _StepGenerator:
         return self._request("etcdserverpb.KV/Range", self._range_message())
 
     def _range_message(self) -> Json:
-        flags = self._some(0.12, serializable=True, keys_only=True, count_only=True)
+        flags = self._optional(0.12, serializable=True, keys_only=True, count_only=True)
         bounds = [
-            f"{most}_{which}_revision" for most in ("min", "max") for which in ("mod", "create")
+            f"{bound}_{which}_revision" for bound in ("min", "max") for which in ("mod", "create")
         ]
         return {
             **self._keys(),
-            **self._some(0.3, limit=self._pick(INTEGERS), revision=self._revision()),
-            **self._some(0.3, sort_order=self._pick((0, 1, 2, 2, 7, -1))),
-            **self._some(0.3, sort_target=self._pick(range(5))),  # another one crashes etcd
-            **self._some(0.08, **{name: self._revision() for name in bounds}),
+            **self._optional(0.3, limit=self._pick(INTEGERS), revision=self._revision()),
+            **self._optional(0.3, sort_order=self._pick((0, 1, 2, 2, 7, -1))),
+            # Any other target crashes etcd.
+            **self._optional(0.3, sort_target=self._pick(range(5))),
+            **self._optional(0.08, **{name: self._revision() for name in bounds}),
             **flags,
         }
 
     def _put(self) -> Step:
-        return self._request("etcdserverpb.KV/Put", self._put_message(keeping=True))
+        return self._request("etcdserverpb.KV/Put", self._put_message(allow_ignore=True))
 
-    def _put_message(self, keeping: bool) -> Json:
+    def _put_message(self, allow_ignore: bool) -> Json:
         message = {"key": self._key(), "value": _base64(self._pick(VALUES))}
-        message |= self._some(0.2, lease=str(self._pick(LEASES))) | self._some(0.3, prev_kv=True)
-        if keeping:
-            message |= self._some(0.1, ignore_value=True, ignore_lease=True)
+        message |= self._optional(0.2, lease=str(self._pick(LEASES))) | self._optional(
+            0.3, prev_kv=True
+        )
+        if allow_ignore:
+            message |= self._optional(0.1, ignore_value=True, ignore_lease=True)
             if "ignore_value" in message and self._with_probability(0.9):
                 del message["value"]
             if "ignore_lease" in message and self._with_probability(0.9):
@@ -140,12 +147,12 @@ class _StepGenerator:
         return message
 
     def _delete(self) -> Step:
-        message = {**self._keys(), **self._some(0.3, prev_kv=True)}
+        message = {**self._keys(), **self._optional(0.3, prev_kv=True)}
         return self._request("etcdserverpb.KV/DeleteRange", message)
 
     def _txn(self) -> Step:
-        # etcd dies of a put that keeps the value of a key which the same transaction has deleted.
-        # It refuses this, but for deletions without a last key.
+        # etcd crashes on a put with ignore_value for a key that the same Txn has deleted. It
+        # rejects such a Txn, except when the deletion has no upper bound.
         return self._request(
             "etcdserverpb.KV/Txn", self._txn_message(self._with_probability(0.2), 0)
         )
@@ -164,10 +171,13 @@ class _StepGenerator:
         if draw < 0.35:
             return {"request_range": self._range_message()}
         if draw < 0.7:
-            return {"request_put": self._put_message(keeping=not unbounded)}
+            return {"request_put": self._put_message(allow_ignore=not unbounded)}
         if draw < 0.85 or depth == 2:
             return {
-                "request_delete_range": {**self._keys(unbounded), **self._some(0.3, prev_kv=True)}
+                "request_delete_range": {
+                    **self._keys(unbounded),
+                    **self._optional(0.3, prev_kv=True),
+                }
             }
         return {"request_txn": self._txn_message(unbounded, depth + 1)}
 
@@ -185,16 +195,16 @@ class _StepGenerator:
             **(self._keys() if self._with_probability(0.3) else {"key": self._key()}),
             "target": target if self._with_probability(0.97) else 9,
             "result": self._pick((0, 1, 2, 3)) if self._with_probability(0.97) else 9,
-            **self._some(0.85, **{name: operands[name]}),
+            **self._optional(0.85, **{name: operands[name]}),
         }
 
     def _compact(self) -> Step:
-        # Without `physical` etcd keeps what is compacted for a moment longer.
+        # Without `physical`, compacted revisions stay readable in etcd for a moment.
         message = {"revision": self._revision(-12), "physical": True}
         return self._request("etcdserverpb.KV/Compact", message)
 
     def _hash(self) -> Step:
-        """Equal only if the stores are, with all their history."""
+        """Returns a HashKV, whose results are equal only if the stores and their histories are."""
         message = {"revision": self._revision(-12)} if self._with_probability(0.7) else {}
         return Step("etcdserverpb.Maintenance/HashKV", json.dumps(message), "grpc")
 
@@ -205,13 +215,14 @@ class _StepGenerator:
                 ("LeaseGrant", {"TTL": self._pick(("600", "7000", "9000000000", "9000000001"))}),
                 ("LeaseGrant", {"TTL": "800"}),
                 ("LeaseRevoke", {}),
-                ("LeaseTimeToLive", self._some(0.7, keys=True)),
+                ("LeaseTimeToLive", self._optional(0.7, keys=True)),
                 ("LeaseKeepAlive", {}),
                 ("LeaseLeases", {}),
             )
         )
         message = lease | more if method != "LeaseLeases" else {}
-        # A lease without its time would end, on each server at another moment.
+        # Never mangle a grant: a lease without its TTL would expire at different times on the two
+        # servers.
         if method == "LeaseGrant":
             return Step(
                 f"etcdserverpb.Lease/{method}", json.dumps(message), self._pick(("grpc", "http"))
@@ -219,22 +230,22 @@ class _StepGenerator:
         return self._request(f"etcdserverpb.Lease/{method}", message)
 
     def _watch(self) -> Step:
-        number = self._some(0.3, watch_id=self._pick(("0", "1", "2", "3", "-7")))
+        number = self._optional(0.3, watch_id=self._pick(("0", "1", "2", "3", "-7")))
         if self._with_probability(0.2):
             return Step(WATCH, json.dumps({"cancel_request": number}), "grpc", self._pick((0, 1)))
         message = {
             **self._keys(),
-            **self._some(0.5, start_revision=self._revision()),
-            **self._some(0.5, prev_kv=True),
-            **self._some(0.2, filters=self._pick((["NOPUT"], ["NODELETE"], [1, 0], [5]))),
-            **self._some(0.1, fragment=True, progress_notify=True),
+            **self._optional(0.5, start_revision=self._revision()),
+            **self._optional(0.5, prev_kv=True),
+            **self._optional(0.2, filters=self._pick((["NOPUT"], ["NODELETE"], [1, 0], [5]))),
+            **self._optional(0.1, fragment=True, progress_notify=True),
             **number,
         }
         via, stream = self._pick((("grpc", 0), ("grpc", 0), ("grpc", 1), ("http", 2)))
         return Step(WATCH, json.dumps({"create_request": message}), via, stream)
 
-    def _odd(self, message: Json) -> str:
-        """A message as few clients write it, or wrongly."""
+    def _mangle(self, message: Json) -> str:
+        """Serializes a message in an unusual or invalid way."""
         text = json.dumps(message)
         change = self._random.randrange(6)
         if change == 0:
@@ -250,8 +261,8 @@ class _StepGenerator:
         values = list(re.finditer(r'(?<=": )("[^"]*"|true|\d+)', text))
         if not values:
             return "null"
-        place = self._pick(values)
-        return text[: place.start()] + self._pick(WRONG_VALUES) + text[place.end() :]
+        match = self._pick(values)
+        return text[: match.start()] + self._pick(WRONG_VALUES) + text[match.end() :]
 
 
 def _base64(data: bytes) -> str:

@@ -1,10 +1,10 @@
-"""The words that random requests are made of: key names, values, good and bad parameters."""
+"""Lists the keys, values, parameters and targets that random v2 requests are built from."""
 
 from __future__ import annotations
 
 from urllib.parse import quote_plus
 
-# Path segments as written in the target, with weights. Few names, so that requests collide.
+# These path segments are written as in a target. There are few, so that requests collide.
 COMMON_NAMES = (b"a", b"b", b"c", b"d", b"q")
 HIDDEN_NAMES = (b"_h", b"_", b"_a", b"%5fx")
 ODD_NAMES = (
@@ -108,7 +108,7 @@ BAD_INDEXES = (
 )
 BAD_TTLS = tuple(each for each in BAD_INDEXES if each)
 
-# Long enough never to expire within a run.
+# These TTLs are too long to expire during a run.
 LONG_TTLS = (b"1000", b"500", b"86400", b"0000600", b"100000000")
 
 BOOLS = (b"recursive", b"sorted", b"wait", b"dir", b"quorum", b"stream")
@@ -174,7 +174,7 @@ METHODS = (
     "!#$%&'*+-.^_`|~",
 )
 
-# Endpoints beside the keys that answer the same on every server.
+# These endpoints give the same response on every server.
 OTHER_ENDPOINTS = (
     b"/version",
     b"/health",
@@ -183,7 +183,7 @@ OTHER_ENDPOINTS = (
     b"/v2/stats/none",
 )
 
-# Targets that need cleaning, lead out of the key space, or name nothing.
+# These targets need cleaning, lead out of the key space, or match no endpoint.
 ODD_TARGETS = (
     b"/",
     b"/v2",
@@ -243,5 +243,5 @@ ODD_TARGETS = (
 
 
 def percent_encoded(value: bytes) -> bytes:
-    """As a value in a query or form."""
+    """Encodes a value for a query string or form."""
     return quote_plus(value).encode()

@@ -1,4 +1,7 @@
-"""What a stranger sends costs time in proportion to its size, in every parser that he reaches."""
+"""Tests that every parser an untrusted client can reach takes time linear in its input.
+
+Each test compares the CPU time of a small input with that of one GROWTH times as large.
+"""
 
 from __future__ import annotations
 
@@ -31,16 +34,16 @@ from vard_http.v3.pb.messages import PutResponse
 from vard_http.v3.pb.protobuf import decode
 from vard_http.vard.codec import FrameError, parse_request
 
-SIZE: Final = 1 << 14
+SMALL_INPUT_BYTES: Final = 1 << 14
 GROWTH: Final = 8
-BOUND: Final = 3 * GROWTH
-"""Between proportion, GROWTH, and the square, GROWTH * GROWTH."""
+MAX_COST_RATIO: Final = 3 * GROWTH
+"""This lies between linear growth (GROWTH) and quadratic growth (GROWTH * GROWTH)."""
 
-UNMEASURABLE: Final = 0.002
-"""Seconds that any text of this size may take."""
+NEGLIGIBLE_SECONDS: Final = 0.002
+"""A large input that takes less CPU time than this always passes."""
 
 ATTEMPTS: Final = 12
-"""Pairs of measurements, at most; one that is in proportion ends them."""
+"""A test measures up to this many times, and passes at the first linear result."""
 
 FORM: Final = b"application/x-www-form-urlencoded"
 START: Final = b"GET / HTTP/1.1\r\nHost: h\r\n"
@@ -78,9 +81,9 @@ def put(path: bytes) -> None:
 
 
 PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]] = {
-    # What reads a text, and the text: a beginning, what is repeated, an end.
-    "names in a path": (lambda path: find_endpoint(path, v2=True), b"", b"/a", b""),
-    "names in a metrics path": (
+    # Each case is a parser and its input: a prefix, a part that is repeated, and a suffix.
+    "segments in a path": (lambda path: find_endpoint(path, v2=True), b"", b"/a", b""),
+    "segments in a metrics path": (
         lambda path: find_endpoint(path, v2=False),
         b"/metrics",
         b"/a",
@@ -91,7 +94,7 @@ PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]]
     "a broken escape": (split_target, b"/", b"%41", b"%4"),
     "a scheme without end": (split_target, b"", b"a", b""),
     "a redirect": (lambda path: redirect(b"GET", path, path), b"/", b"\xff", b""),
-    "names in a key": (put, b"", b"/a", b""),
+    "segments in a key": (put, b"", b"/a", b""),
     "parameters": (lambda body: Form(body, b""), b"", b"a&", b""),
     "named parameters": (lambda body: Form(body, b""), b"", b"a=%41&", b""),
     "semicolons in a form": (lambda body: Form(body, b""), b"", b";&", b""),
@@ -104,7 +107,7 @@ PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]]
     ),
     "parameters of a media type": (check_media_type, FORM, b";a=b", b""),
     "spaces in a media type": (check_media_type, FORM + b";", b" ", b"x"),
-    "a quoted text in a media type": (check_media_type, FORM + b';a="', b"\\a", b""),
+    "a quoted string in a media type": (check_media_type, FORM + b';a="', b"\\a", b""),
     "a token in a media type": (check_media_type, b"", b"a", b""),
     "header fields": (fields, b"", b"a: b\r\n", b"c:"),
     "a repeated header field": (fields, b"Host: h", b"\r\nHost: h", b""),
@@ -118,13 +121,13 @@ PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]]
     "a trailer": (chunks, b"0\r\n", b"a: b\r\n", b""),
     "a password": (parse_basic_auth, b"Basic ", b"YTph", b""),
     "a user's roles": (parse_user_change, b'{"roles":[', b'"a",', b'"a"]}'),
-    "repeated members of a user": (parse_user_change, b"{", b'"user":"a",', b'"user":"a"}'),
+    "repeated fields of a user": (parse_user_change, b"{", b'"user":"a",', b'"user":"a"}'),
     "brackets for a user": (parse_user_change, b"", b"[", b""),
     "a role's permissions": (parse_role, b'{"permissions":{"kv":{"read":[', b'"a",', b'"a"]}}}'),
     "peer URLs": (read_peer_urls, b'{"peerURLs":[', b'"a",', b'"a"]}'),
     "brackets for peer URLs": (read_peer_urls, b"", b"[", b""),
     "escapes in JSON": (read_peer_urls, b'"', b"\\n", b'"'),
-    "a broken text for v3": (lambda text: read_value(text.decode()), b"[", b"1,", b"x"),
+    "invalid JSON for v3": (lambda text: read_value(text.decode()), b"[", b"1,", b"x"),
     # Field 2, `perm`, holding field 2, `key`.
     "a protobuf message in many parts": (
         partial(decode, AuthRoleGrantPermissionRequest),
@@ -144,10 +147,10 @@ PARSERS: Final[dict[str, tuple[Callable[[bytes], object], bytes, bytes, bytes]]]
     "a peer's handshake": (parse_handshake, b"GET / HTTP/1.1\r\n", b"a: b\r\n", b"\r\n"),
     "vard's request": (parse_request, b"1 PUT ", b"a ", b""),
     "spaces in vard's request": (parse_request, b"1 PUT ", b" ", b"a"),
-    "writing a deep key while somebody watches": (write_while_watched, b"", b"/a", b""),
+    "writing a deep key that is being watched": (write_while_watched, b"", b"/a", b""),
 }
 
-REFUSALS: Final = (
+PARSE_ERRORS: Final = (
     GoJsonError,
     ValueError,
     RecursionError,
@@ -159,13 +162,15 @@ REFUSALS: Final = (
 )
 
 
-def seconds(parser: Callable[[bytes], object], text: bytes) -> float:
-    """Processor time. The collector rests: it would look through all that other tests hold."""
+def cpu_seconds(parser: Callable[[bytes], object], text: bytes) -> float:
+    """Returns the parser's CPU time. The garbage collector is off, as it would scan other tests'
+    data.
+    """
     gc.collect(0)
     gc.disable()
     try:
         started = time.thread_time()
-        with contextlib.suppress(*REFUSALS):
+        with contextlib.suppress(*PARSE_ERRORS):
             parser(text)
         return time.thread_time() - started
     finally:
@@ -173,15 +178,17 @@ def seconds(parser: Callable[[bytes], object], text: bytes) -> float:
 
 
 @pytest.mark.parametrize("name", PARSERS)
-def test_the_cost_grows_no_faster_than_the_bytes(name: str) -> None:
+def test_cpu_time_is_linear_in_the_input_size(name: str) -> None:
     parser, start, repeated, end = PARSERS[name]
-    count = SIZE // len(repeated)
+    count = SMALL_INPUT_BYTES // len(repeated)
     small = start + repeated * count + end
     large = start + repeated * (GROWTH * count) + end
-    least_small = least_large = float("inf")  # what others do at the same time only adds
+    # Other load can only slow a run down, so the minimum counts.
+    fastest_small = float("inf")
+    fastest_large = float("inf")
     for _ in range(ATTEMPTS):
-        least_small = min(least_small, seconds(parser, small))
-        least_large = min(least_large, seconds(parser, large))
-        if least_large < max(BOUND * least_small, UNMEASURABLE):
+        fastest_small = min(fastest_small, cpu_seconds(parser, small))
+        fastest_large = min(fastest_large, cpu_seconds(parser, large))
+        if fastest_large < max(MAX_COST_RATIO * fastest_small, NEGLIGIBLE_SECONDS):
             return
-    pytest.fail(f"{GROWTH} times the bytes: {least_small:.6f} s became {least_large:.6f} s")
+    pytest.fail(f"{GROWTH} times the bytes: {fastest_small:.6f} s became {fastest_large:.6f} s")

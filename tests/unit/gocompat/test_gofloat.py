@@ -1,4 +1,4 @@
-"""Floats look as Go's encoding/json writes them."""
+"""Tests that floats are formatted as Go's encoding/json formats them."""
 
 import orjson
 import pytest

@@ -1,4 +1,4 @@
-"""The texts in which etcd refuses a body of /v2/members; recorded from etcd 3.4.23."""
+"""Tests the parsing of /v2/members bodies, with error messages recorded from etcd 3.4.23."""
 
 from __future__ import annotations
 
@@ -41,10 +41,10 @@ STRUCT = r'struct { PeerURLs []string "json:\"peerURLs\"" }'
     ],
     ids=lambda each: repr(each[:30]),
 )
-def test_what_is_refused(text: bytes, reason: str) -> None:
-    with pytest.raises(GoJsonError) as refused:
+def test_invalid_bodies_give_gos_error_message(text: bytes, reason: str) -> None:
+    with pytest.raises(GoJsonError) as raised:
         read_peer_urls(text)
-    assert str(refused.value) == reason
+    assert str(raised.value) == reason
 
 
 @pytest.mark.parametrize(
@@ -62,5 +62,5 @@ def test_what_is_refused(text: bytes, reason: str) -> None:
     ],
     ids=lambda each: repr(each[:30]),
 )
-def test_what_is_read(text: bytes, urls: list[str]) -> None:
+def test_peer_urls_are_read_by_gos_rules(text: bytes, urls: list[str]) -> None:
     assert read_peer_urls(text) == urls

@@ -1,4 +1,4 @@
-"""Times and durations as Go prints them (contract 2)."""
+"""Tests that times and durations are formatted as Go formats them (v2 contract 2)."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ SECOND = 1_000_000_000
         (100 * 3600 * SECOND + 1, "100h0m0.000000001s"),
     ],
 )
-def test_durations(nanoseconds: int, text: str) -> None:
+def test_durations_are_formatted_like_go(nanoseconds: int, text: str) -> None:
     assert format_duration(nanoseconds) == text
 
 
 @pytest.fixture
 def zone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """The local time zone for one test."""
+    """Sets the local time zone for one test."""
     monkeypatch.setenv("TZ", request.param)
     time.tzset()
     yield
@@ -55,5 +55,5 @@ def zone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Ite
     indirect=["zone"],
 )
 @pytest.mark.usefixtures("zone")
-def test_local_times(nanoseconds: int, text: str) -> None:
+def test_local_times_are_formatted_like_go(nanoseconds: int, text: str) -> None:
     assert format_local_time(nanoseconds) == text

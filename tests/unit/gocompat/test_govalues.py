@@ -1,4 +1,4 @@
-"""Values are read as Go's flag package reads them."""
+"""Tests that values are parsed as Go's flag package parses them."""
 
 import pytest
 
@@ -14,7 +14,7 @@ def test_booleans_have_gos_spellings(text: str, value: bool) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "yes", "tRUE", "on", "2", " true"])
-def test_other_spellings_are_no_booleans(text: str) -> None:
+def test_other_spellings_of_booleans_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"^parse error$"):
         parse_bool(text)
 
@@ -33,14 +33,14 @@ def test_other_spellings_are_no_booleans(text: str) -> None:
         ("18446744073709551615", 2**64 - 1),
     ],
 )
-def test_unsigned_numbers_take_gos_literals(text: str, value: int) -> None:
+def test_unsigned_numbers_accept_gos_literals(text: str, value: int) -> None:
     assert parse_unsigned(text) == value
 
 
 @pytest.mark.parametrize(
     "text", ["", "-1", "+1", "1.5", "1e3", "1__0", "_1", "08", "0x", " 1", "١"]
 )
-def test_other_texts_are_no_unsigned_numbers(text: str) -> None:
+def test_invalid_unsigned_numbers_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"^parse error$"):
         parse_unsigned(text)
 
@@ -72,6 +72,6 @@ def test_durations_are_sums_of_numbers_with_units(text: str, nanoseconds: int) -
 
 
 @pytest.mark.parametrize("text", ["", "5", "-", "s", ".s", "5d", "1 s", "9999999999h"])
-def test_other_texts_are_no_durations(text: str) -> None:
+def test_invalid_durations_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"^parse error$"):
         parse_duration(text)

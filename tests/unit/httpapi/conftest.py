@@ -1,3 +1,5 @@
+"""Provides a service, a request handler and a client for the tests of the HTTP API."""
+
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
@@ -11,7 +13,7 @@ from vard_http.v2.api.service import Service
 
 
 class StoppedClock(DateClock):
-    """It is always the same second."""
+    """Always returns the same date, so that responses can be compared byte for byte."""
 
     def date(self) -> bytes:
         return b"Mon, 24 Nov 2025 16:00:00 GMT"
@@ -19,21 +21,21 @@ class StoppedClock(DateClock):
 
 @pytest.fixture
 async def service() -> AsyncIterator[Service]:
-    """That of a cluster of one, with a clock that stands still."""
-    async with running_replica() as node:
-        service = make_service(node)
+    """Yields the service of a one-member cluster, with a stopped clock."""
+    async with running_replica() as replica:
+        service = make_service(replica)
         service.clock = StoppedClock()
         yield service
 
 
 @pytest.fixture
-async def site(service: Service) -> AsyncIterator[ClientHandler]:
-    """What a client's connection asks."""
-    async with client_handler(service) as site:
-        yield site
+async def handler(service: Service) -> AsyncIterator[ClientHandler]:
+    """Yields the request handler of the client port."""
+    async with client_handler(service) as handler:
+        yield handler
 
 
 @pytest.fixture
-def client(site: ClientHandler) -> Client:
-    """One on a connection of its own."""
-    return Client(site)
+def client(handler: ClientHandler) -> Client:
+    """Returns a client with a connection of its own."""
+    return Client(handler)

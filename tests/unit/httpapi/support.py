@@ -1,4 +1,4 @@
-"""A node's API on real sockets, and without any."""
+"""Serves the HTTP API of a one-member cluster in process, on a socket or a fake transport."""
 
 from __future__ import annotations
 
@@ -28,32 +28,37 @@ from vard_http.v2.api.service import Service
 
 @contextlib.asynccontextmanager
 async def running_replica(settings: Settings = FAST_ELECTIONS) -> AsyncIterator[ServerReplica]:
-    """A cluster of one that has settled: its etcd index is 3."""
+    """Yields the replica of a one-member cluster that is ready. Its etcd index is 3."""
     with tempfile.TemporaryDirectory() as directory:
-        node = make_replica(new_storage(Path(directory) / "data"), settings=settings)
-        node.start()
-        await wait_until_ready(node)
+        replica = make_replica(new_storage(Path(directory) / "data"), settings=settings)
+        replica.start()
+        await wait_until_ready(replica)
         try:
-            yield node
+            yield replica
         finally:
-            await node.stop()
+            await replica.stop()
 
 
 def make_service(
-    node: ServerReplica,
+    replica: ServerReplica,
     *,
     cors: tuple[str, ...] = ("*",),
     hosts: tuple[str, ...] = ("*",),
     v2: bool = True,
 ) -> Service:
     return Service(
-        MemberBackend(node), node, cors=cors, host_whitelist=hosts, v2=v2, client_cert_auth=False
+        MemberBackend(replica),
+        replica,
+        cors=cors,
+        host_whitelist=hosts,
+        v2=v2,
+        client_cert_auth=False,
     )
 
 
 @contextlib.asynccontextmanager
 async def client_handler(service: Service) -> AsyncIterator[ClientHandler]:
-    """What the connections of a member's clients ask."""
+    """Yields the request handler of a member's client port."""
     application = await Application.start(make_app(service))
     try:
         yield ClientHandler(service, application)
@@ -63,22 +68,22 @@ async def client_handler(service: Service) -> AsyncIterator[ClientHandler]:
 
 @contextlib.asynccontextmanager
 async def listening(service: Service) -> AsyncIterator[int]:
-    """The port on which `service` answers; no connection outlives the context."""
-    crowd = ConnectionLimiter()
-    async with client_handler(service) as site:
-        make = functools.partial(Http1Connection, site, crowd)
-        server = await asyncio.get_running_loop().create_server(make, "127.0.0.1", 0)
+    """Serves `service` on a local port, yields the port, and finally aborts all connections."""
+    limiter = ConnectionLimiter()
+    async with client_handler(service) as handler:
+        make_connection = functools.partial(Http1Connection, handler, limiter)
+        server = await asyncio.get_running_loop().create_server(make_connection, "127.0.0.1", 0)
         try:
             yield server.sockets[0].getsockname()[1]
         finally:
             server.close()
-            crowd.close()
+            limiter.close()
 
 
 class FakeTransport(asyncio.Transport):
-    """A transport without a socket: it keeps what is written until somebody looks.
+    """Records what a protocol writes and does, in place of a socket.
 
-    `unsent` is how many bytes the client seems not to have taken.
+    A test can set `unsent` to simulate bytes that the client has not read.
     """
 
     def __init__(self) -> None:
@@ -91,7 +96,7 @@ class FakeTransport(asyncio.Transport):
         self.ended = False
 
     def take(self) -> bytes:
-        """What was written since the last look."""
+        """Returns and clears the bytes written since the last call."""
         written = bytes(self.written)
         self.written.clear()
         return written
@@ -127,30 +132,32 @@ class FakeTransport(asyncio.Transport):
 
 
 class Client:
-    """The other end of a connection."""
+    """Drives an `Http1Connection` through a fake transport."""
 
-    def __init__(self, site: RequestHandler, limiter: ConnectionLimiter | None = None) -> None:
+    def __init__(self, handler: RequestHandler, limiter: ConnectionLimiter | None = None) -> None:
         self.transport = FakeTransport()
         self.limiter = limiter or ConnectionLimiter()
-        self.connection = Http1Connection(site, self.limiter)
+        self.connection = Http1Connection(handler, self.limiter)
         self.connection.connection_made(self.transport)
 
     def send(self, data: bytes) -> None:
         self.connection.data_received(data)
 
     async def responses(self, *methods: str) -> list[Response]:
-        """Those to requests of these methods, once they are all here; none must follow."""
+        """Waits for the responses to requests with these methods. Nothing may follow them."""
         await until(lambda: self._count(methods) == len(methods))
-        data, found = self.transport.take(), []
+        data = self.transport.take()
+        responses = []
         for method in methods:
             parser = ResponseParser(method)
             parser.feed(data)
-            found.append(parser.response())
+            responses.append(parser.response())
             data = parser.leftover
         assert data == b""
-        return found
+        return responses
 
     def _count(self, methods: tuple[str, ...]) -> int:
+        """Returns how many of those responses are complete."""
         data = bytes(self.transport.written)
         for number, method in enumerate(methods):
             parser = ResponseParser(method)

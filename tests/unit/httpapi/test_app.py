@@ -1,4 +1,4 @@
-"""The aiohttp application behind the door, and behind aiohttp's own client and server."""
+"""Tests the aiohttp application, behind our own HTTP server and behind aiohttp's."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ KEY = "/v2/keys/k"
 JSON = {"Content-Type": "application/json"}
 
 
-async def test_the_application_answers_aiohttps_own_client(
+async def test_the_application_works_behind_aiohttps_own_server(
     service: Service, aiohttp_client: AiohttpClient
 ) -> None:
     client = await aiohttp_client(make_app(service))
@@ -51,34 +51,36 @@ async def test_requests_reach_an_endpoint_as_they_were_sent(client: Client) -> N
     ("target", "size", "status"),
     [("/v2/members", 64 << 10, 400), ("/v2/members", (64 << 10) + 1, 413), ("/version", 99, 405)],
 )
-async def test_a_body_may_be_as_long_as_its_endpoint_needs(
+async def test_each_endpoint_limits_its_body_size(
     client: Client, target: str, size: int, status: int
 ) -> None:
     client.send(request_bytes("POST", target, JSON, b"x" * size))
-    (answer,) = await client.responses("POST")
-    assert answer.status == status
+    (response,) = await client.responses("POST")
+    assert response.status == status
 
 
 async def test_the_largest_form_is_accepted(client: Client) -> None:
     body = b"value=".ljust(MAX_FORM_BYTES, b"x")
     client.send(request_bytes("PUT", KEY, {"Content-Type": FORM}, body))
-    (answer,) = await client.responses("PUT")
-    assert answer.status == 201
+    (response,) = await client.responses("PUT")
+    assert response.status == 201
 
 
-async def test_a_bug_is_told_without_its_traceback(
+async def test_an_exception_gives_a_500_without_details(
     client: Client, service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(service, "backend", "a secret")
     client.send(request_bytes("GET", "/version"))
-    (answer,) = await client.responses("GET")
-    assert answer.status == 500
-    assert answer.head.get("Connection") == "close"
-    assert answer.body == b'{"message":"Internal Server Error"}'
+    (response,) = await client.responses("GET")
+    assert response.status == 500
+    assert response.head.get("Connection") == "close"
+    assert response.body == b'{"message":"Internal Server Error"}'
 
 
 @pytest.mark.parametrize("query", ["", "&stream=true"])
-async def test_a_watch_goes_when_its_client_does(service: Service, query: str) -> None:
+async def test_a_watch_is_cancelled_when_its_client_disconnects(
+    service: Service, query: str
+) -> None:
     async with listening(service) as port:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(request_bytes("GET", KEY + "?wait=true" + query))
@@ -88,7 +90,7 @@ async def test_a_watch_goes_when_its_client_does(service: Service, query: str) -
         await until(lambda: service.store.watchers == 0)
 
 
-async def test_open_watches_are_cut_off_at_once_on_a_stop(service: Service) -> None:
+async def test_stopping_the_server_aborts_open_watches(service: Service) -> None:
     async with asyncio.timeout(PATIENCE):
         async with listening(service) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -98,27 +100,27 @@ async def test_open_watches_are_cut_off_at_once_on_a_stop(service: Service) -> N
         writer.close()
 
 
-async def test_a_client_that_reads_slowly_gets_all_of_a_backup(
-    client: Client, service: Service
-) -> None:
+async def test_a_slow_client_receives_the_whole_backup(client: Client, service: Service) -> None:
     await propose(service.replica, put(b"x" * 100_000))
     client.connection.pause_writing()
     client.send(request_bytes("GET", "/vard/backup"))
     client.connection.resume_writing()
-    (answer,) = await client.responses("GET")
-    assert len(answer.body) > 1000
+    (response,) = await client.responses("GET")
+    assert len(response.body) > 1000
 
 
-async def test_a_backup_is_for_root_of_v3_too(client: Client, service: Service) -> None:
-    access = service.replica.v3.store.auth
+async def test_a_backup_requires_v3_root_once_v3_has_users(
+    client: Client, service: Service
+) -> None:
+    auth_store = service.replica.v3.store.auth
     for name in ("root", "u"):
         password = (await service.authorizer.passwords.hash(b"secret")).decode()
-        access.execute(AuthUserAddRequest(name=name, hashedPassword=password))
-    access.execute(AuthUserGrantRoleRequest(user="root", role="root"))
+        auth_store.execute(AuthUserAddRequest(name=name, hashedPassword=password))
+    auth_store.execute(AuthUserGrantRoleRequest(user="root", role="root"))
     expected = {"root:secret": 200, "root:x": 401, "u:secret": 401, "x:": 401, "": 401}
     for credentials, status in expected.items():
         authorization = b"Basic " + b64encode(credentials.encode())
         headers = {"Authorization": authorization.decode()} if credentials else {}
         client.send(request_bytes("GET", "/vard/backup", headers))
-        (answer,) = await client.responses("GET")
-        assert answer.status == status, credentials
+        (response,) = await client.responses("GET")
+        assert response.status == status, credentials

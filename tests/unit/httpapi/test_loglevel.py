@@ -1,4 +1,4 @@
-"""PUT /config/local/log takes and refuses what etcd takes and refuses."""
+"""Tests that PUT /config/local/log accepts and rejects the same bodies as etcd."""
 
 from __future__ import annotations
 
@@ -6,23 +6,21 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.unit.httpapi.support import make_service, running_replica
 from vard_http.httpapi.diagnostics import config_log
 from vard_http.logs import Level, _threshold, set_level
 from vard_http.v2.api.request import Request
 
 
 @pytest.fixture(autouse=True)
-def as_before() -> Iterator[None]:
+def restore_level() -> Iterator[None]:
     yield
     set_level(Level.INFO)
 
 
 async def put(body: bytes) -> tuple[int, bytes]:
-    async with running_replica() as node:
-        request = Request(b"PUT", b"/config/local/log", b"", {}, body)
-        answer = await config_log(make_service(node), request)
-        return answer.status, bytes(answer.body)
+    request = Request(b"PUT", b"/config/local/log", b"", {}, body)
+    response = await config_log(None, request)  # The handler does not use the service.
+    return response.status, bytes(response.body)
 
 
 @pytest.mark.parametrize(
@@ -47,7 +45,7 @@ async def test_a_known_level_is_set(body: bytes, level: Level) -> None:
 
 
 @pytest.mark.parametrize(
-    ("body", "shown"),
+    ("body", "quoted"),
     [
         (b'{"Level":"warn"}', b"warn"),
         (b'{"Level":"FATAL"}', b"FATAL"),
@@ -61,13 +59,13 @@ async def test_a_known_level_is_set(body: bytes, level: Level) -> None:
         (b"null", b""),
     ],
 )
-async def test_an_unknown_level_is_named(body: bytes, shown: bytes) -> None:
-    assert await put(body) == (400, b'{"message":"Invalid log level %b"}' % shown)
+async def test_an_unknown_level_is_named_in_the_error(body: bytes, quoted: bytes) -> None:
+    assert await put(body) == (400, b'{"message":"Invalid log level %b"}' % quoted)
 
 
 @pytest.mark.parametrize(
     "body",
     [b"", b"x", b"[]", b'"DEBUG"', b"5", b'{"Level":1}', b'{"Level":', b"NaN", b'{"x":Infinity}'],
 )
-async def test_what_is_no_json_object_is_refused(body: bytes) -> None:
+async def test_a_body_that_is_not_a_valid_json_object_is_rejected(body: bytes) -> None:
     assert await put(body) == (400, b'{"message":"Invalid json body"}')

@@ -1,4 +1,4 @@
-"""Which path and method lead where (v2 contract 1.1 to 1.4)."""
+"""Tests the routing of methods and paths (v2 contract 1.1 to 1.4)."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from vard_http.v2.api.service import Mount, Service
 METHODS = (b"HEAD", b"GET", b"PUT", b"POST", b"DELETE")
 
 
-class Routed:
-    """What `route` wants of a Service."""
+class FakeService:
+    """Provides the parts of a Service that `route` uses."""
 
     def __init__(self, *, v2: bool = True, hosts: tuple[bytes, ...] = ()) -> None:
         self.v2 = v2
@@ -27,11 +27,9 @@ class Routed:
         return bool(self._hosts) and without_port(host) not in self._hosts
 
     def find_mount(self, path: bytes) -> Mount | None:
-        return (
-            Mount(mounted, 5, True)
-            if path == b"/mounted" or path.startswith(b"/mounted/")
-            else None
-        )
+        if path == b"/mounted" or path.startswith(b"/mounted/"):
+            return Mount(mounted, 5, True)
+        return None
 
 
 async def mounted(_: Service, __: Request) -> Response:
@@ -39,17 +37,18 @@ async def mounted(_: Service, __: Request) -> Response:
 
 
 def routed(
-    method: bytes, target: bytes, host: bytes | None = b"h", service: Routed | None = None
+    method: bytes, target: bytes, host: bytes | None = b"h", service: FakeService | None = None
 ) -> Route:
-    return route(cast(Service, service or Routed()), method, target, host)
+    return route(cast(Service, service or FakeService()), method, target, host)
 
 
-def answered(
-    method: bytes, target: bytes, host: bytes | None = b"h", service: Routed | None = None
+def direct_response(
+    method: bytes, target: bytes, host: bytes | None = b"h", service: FakeService | None = None
 ) -> Response:
-    answer = routed(method, target, host, service)
-    assert isinstance(answer, Response)
-    return answer
+    """Routes a request that must get a response without any handler."""
+    response = routed(method, target, host, service)
+    assert isinstance(response, Response)
+    return response
 
 
 @pytest.mark.parametrize("method", METHODS)
@@ -66,7 +65,9 @@ def answered(
         (b"http://other:9/v2/keys/a", b"/v2/keys/a", b""),
     ],
 )
-def test_keys(method: bytes, target: bytes, path: bytes, query: bytes) -> None:
+def test_key_targets_are_decoded_and_split(
+    method: bytes, target: bytes, path: bytes, query: bytes
+) -> None:
     assert routed(method, target) == KeysRoute(path, query)
 
 
@@ -83,16 +84,16 @@ def test_keys(method: bytes, target: bytes, path: bytes, query: bytes) -> None:
 )
 def test_paths_that_are_not_clean_are_redirected(target: bytes, location: bytes) -> None:
     for method in (*METHODS, b"FOO"):
-        answer = answered(method, target)
-        assert answer.status == 301
-        assert (b"Location", location) in answer.pairs
+        response = direct_response(method, target)
+        assert response.status == 301
+        assert (b"Location", location) in response.pairs
 
 
 @pytest.mark.parametrize(
     "target", [b"/", b"/v2", b"/v2/", b"/v2/keysfoo", b"/V2/keys", b"/v2/stats/self/", b"/members"]
 )
 def test_other_paths_are_not_found(target: bytes) -> None:
-    assert answered(b"GET", target).body == b"404 page not found\n"
+    assert direct_response(b"GET", target).body == b"404 page not found\n"
 
 
 @pytest.mark.parametrize(
@@ -105,32 +106,34 @@ def test_other_paths_are_not_found(target: bytes) -> None:
         (b"HEAD", b"/version", b"GET"),
     ],
 )
-def test_methods_that_are_refused(method: bytes, target: bytes, allowed: bytes) -> None:
-    answer = answered(method, target)
-    assert answer.status == 405
-    assert dict(answer.pairs)[b"Allow"] == allowed
+def test_unsupported_methods_get_a_405_with_allow(
+    method: bytes, target: bytes, allowed: bytes
+) -> None:
+    response = direct_response(method, target)
+    assert response.status == 405
+    assert dict(response.pairs)[b"Allow"] == allowed
 
 
 @pytest.mark.parametrize("target", [b"/nope", b"/v2//keys", b"/v2/keys/a", b"/v2/members"])
-def test_options_are_answered_anywhere(target: bytes) -> None:
-    assert answered(b"OPTIONS", target) == Response(200, ())
+def test_options_succeeds_on_any_path(target: bytes) -> None:
+    assert direct_response(b"OPTIONS", target) == Response(200, ())
 
 
 def test_the_asterisk_is_for_options_only() -> None:
-    assert answered(b"OPTIONS", b"*").status == 200
-    refused = answered(b"PUT", b"*")
-    assert (refused.status, refused.close) == (400, True)
+    assert direct_response(b"OPTIONS", b"*").status == 200
+    rejection = direct_response(b"PUT", b"*")
+    assert (rejection.status, rejection.close) == (400, True)
 
 
 def test_connect_to_a_host_is_not_found() -> None:
-    assert answered(b"CONNECT", b"h:1").status == 404
+    assert direct_response(b"CONNECT", b"h:1").status == 404
 
 
 @pytest.mark.parametrize("path", sorted(ENDPOINTS))
 def test_every_endpoint_is_found(path: bytes) -> None:
-    found = routed(b"GET", path)
-    if isinstance(found, EndpointRoute):
-        assert found.path == path
+    destination = routed(b"GET", path)
+    if isinstance(destination, EndpointRoute):
+        assert destination.path == path
     else:
         assert b"GET" not in ENDPOINTS[path].methods
     if path.endswith(b"/"):
@@ -139,10 +142,10 @@ def test_every_endpoint_is_found(path: bytes) -> None:
         assert routed(b"GET", path + b"x") == expected
 
 
-def test_without_v2_there_is_nothing_below_it() -> None:
-    service = Routed(v2=False)
+def test_without_v2_its_paths_are_not_found() -> None:
+    service = FakeService(v2=False)
     for target in (b"/v2/keys/a", b"/v2/members", b"/v2/auth/users"):
-        assert answered(b"GET", target, service=service).status == 404
+        assert direct_response(b"GET", target, service=service).status == 404
     assert isinstance(routed(b"GET", b"/version", service=service), EndpointRoute)
 
 
@@ -158,17 +161,17 @@ def test_without_v2_there_is_nothing_below_it() -> None:
         (b"", 421),
     ],
 )
-def test_hosts_outside_the_whitelist_are_told_so(host: bytes, status: int) -> None:
-    service = Routed(hosts=(b"good", b"::1"))
-    answer = answered(b"OPTIONS", b"/", host, service)
-    assert answer.status == status
+def test_hosts_outside_the_whitelist_get_a_421(host: bytes, status: int) -> None:
+    service = FakeService(hosts=(b"good", b"::1"))
+    response = direct_response(b"OPTIONS", b"/", host, service)
+    assert response.status == status
     if status == 421:
-        assert not answer.cors
-        assert answer.body.startswith(b"\netcd received your request, but the Host header was")
-        assert b'--host-whitelist "%b"\n' % without_port(host) in answer.body
-        assert answer.body.endswith(b"(CVE-2018-5702).\n\n")
-        assert (b"X-Content-Type-Options", b"nosniff") in answer.headers
-    assert answered(b"OPTIONS", b"/", None, service).status == 200
+        assert not response.cors
+        assert response.body.startswith(b"\netcd received your request, but the Host header was")
+        assert b'--host-whitelist "%b"\n' % without_port(host) in response.body
+        assert response.body.endswith(b"(CVE-2018-5702).\n\n")
+        assert (b"X-Content-Type-Options", b"nosniff") in response.headers
+    assert direct_response(b"OPTIONS", b"/", None, service).status == 200
 
 
 def outcome(method: bytes, target: bytes) -> Route | str:
@@ -190,19 +193,19 @@ SEGMENTS = st.sampled_from(
 )
 @example(b"GET", b"a/b/", b"/v2/keys/")
 @example(b"GET", b".a/..b", b"/v2/keys/")
-def test_the_shortcut_for_plain_keys_agrees_with_the_general_path(
+def test_the_fast_path_for_plain_keys_agrees_with_the_general_path(
     method: bytes, key: bytes, prefix: bytes
 ) -> None:
-    # An empty query changes nothing, but takes no shortcut.
+    # An empty query does not change the meaning, but bypasses the fast path.
     assert outcome(method, prefix + key) == outcome(method, prefix + key + b"?")
 
 
 @pytest.mark.parametrize("method", [*METHODS, b"OPTIONS", b"PATCH"])
 @pytest.mark.parametrize("path", [b"/mounted", b"/mounted/", b"/mounted/v2/keys/a"])
-def test_all_below_a_mounted_path_is_its_handlers(method: bytes, path: bytes) -> None:
+def test_a_mount_gets_all_methods_and_paths_below_it(method: bytes, path: bytes) -> None:
     assert routed(method, path + b"?q=1") == EndpointRoute(mounted, path, b"q=1", 5, direct=True)
 
 
 @pytest.mark.parametrize("target", [b"/mounted2", b"/mounted/../other", b"/mounted/%2e%2e/other"])
-def test_a_path_beside_a_mounted_one_is_not(target: bytes) -> None:
-    assert answered(b"GET", target).status in (301, 404)
+def test_a_mount_does_not_get_neighbouring_paths(target: bytes) -> None:
+    assert direct_response(b"GET", target).status in (301, 404)

@@ -1,4 +1,4 @@
-"""The metrics under names of our own say what the node knows."""
+"""Tests the metrics named vard_*, which etcd does not have."""
 
 from __future__ import annotations
 
@@ -9,21 +9,25 @@ from vard_http import __version__
 from vard_http.httpapi.metrics import vard_metrics
 
 
-async def test_they_say_what_the_node_knows() -> None:
-    async with running_replica() as node:
-        told = {sample.name: sample for one in vard_metrics(node) for sample in one.samples}
-        assert told["vard_build_info"].labels == {"version": __version__}
-        assert told["vard_raft_term"].value == node.term > 0
-        assert told["vard_nospace_alarm"].value == 0
-        assert told["vard_store_size_bytes"].value == node.store.size > 0
-        assert told["vard_disk_free_bytes"].value > 0
+async def test_the_metrics_match_the_replicas_state() -> None:
+    async with running_replica() as replica:
+        samples = {
+            sample.name: sample for family in vard_metrics(replica) for sample in family.samples
+        }
+        assert samples["vard_build_info"].labels == {"version": __version__}
+        assert samples["vard_raft_term"].value == replica.term > 0
+        assert samples["vard_nospace_alarm"].value == 0
+        assert samples["vard_store_size_bytes"].value == replica.store.size > 0
+        assert samples["vard_disk_free_bytes"].value > 0
 
 
-async def test_the_size_of_the_database_is_that_of_its_two_files() -> None:
-    async with running_replica() as node:
-        directory = Path(node.storage._database.path).parent
+async def test_the_database_size_is_the_sum_of_its_two_files() -> None:
+    async with running_replica() as replica:
+        directory = Path(replica.storage._database.path).parent
         files = [path for path in directory.iterdir() if path.name.startswith("vard.db")]
         assert len(files) == 2
-        told = {sample.name: sample for one in vard_metrics(node) for sample in one.samples}
+        samples = {
+            sample.name: sample for family in vard_metrics(replica) for sample in family.samples
+        }
         on_disk = sum(path.stat().st_size for path in files)
-        assert told["vard_database_size_bytes"].value == on_disk
+        assert samples["vard_database_size_bytes"].value == on_disk

@@ -1,4 +1,4 @@
-"""Watches in the fast lane: how they go out and how they end (contract 10)."""
+"""Tests how v2 watches are written to a connection, and how they end (v2 contract 10)."""
 
 from __future__ import annotations
 
@@ -33,22 +33,21 @@ async def write(service: Service, value: bytes = b"v") -> None:
 
 
 def watchers(service: Service) -> int:
-    found: int = orjson.loads(service.store.stats_json())["watchers"]
-    return found
+    return orjson.loads(service.store.stats_json())["watchers"]
 
 
 def values(data: bytes) -> list[bytes]:
-    """Those in the chunks of a stream, each of which is one event."""
-    found = []
+    """Returns the values of the events in a chunked stream, which has one event per chunk."""
+    event_values = []
     while data and data != LAST_CHUNK:
         size, _, rest = data.partition(b"\r\n")
         event = orjson.loads(rest[: int(size, 16)])
-        found.append(event["node"]["value"].encode())
+        event_values.append(event["node"]["value"].encode())
         data = rest[int(size, 16) + 2 :]
-    return found
+    return event_values
 
 
-async def test_the_head_goes_out_before_any_event(client: Client, service: Service) -> None:
+async def test_the_headers_are_sent_before_any_event(client: Client, service: Service) -> None:
     client.send(watch())
     head = client.transport.take()
     assert head.startswith(b"HTTP/1.1 200 OK\r\n")
@@ -58,7 +57,7 @@ async def test_the_head_goes_out_before_any_event(client: Client, service: Servi
 
 
 @pytest.mark.parametrize("stream", ["", "&stream=true"])
-async def test_a_watch_ends_without_an_event_if_some_are_not_known_any_more(
+async def test_a_watch_ends_without_an_event_if_a_snapshot_skips_its_events(
     client: Client, service: Service, stream: str
 ) -> None:
     client.send(watch(stream))
@@ -73,7 +72,7 @@ async def test_a_watch_ends_without_an_event_if_some_are_not_known_any_more(
     assert client.transport.take().startswith(b"HTTP/1.1 200 OK\r\n")
 
 
-async def test_a_one_shot_watch_ends_with_its_event_and_the_connection_goes_on(
+async def test_a_one_shot_watch_ends_with_its_event_and_keeps_the_connection(
     client: Client, service: Service
 ) -> None:
     client.send(watch() + request_bytes("GET", KEY))
@@ -92,9 +91,9 @@ async def test_a_one_shot_watch_ends_with_its_event_and_the_connection_goes_on(
         ({"Content-Length": "9", "Expect": "100-continue"}, b""),
         ({"Transfer-Encoding": "chunked"}, b"zz\r\n"),
     ],
-    ids=["too long", "not asked for", "broken"],
+    ids=["too long", "no 100 Continue", "broken"],
 )
-async def test_what_follows_a_body_that_was_not_read_is_no_request(
+async def test_bytes_after_an_unread_body_are_not_parsed_as_a_request(
     client: Client, service: Service, fields: dict[str, str], body: bytes
 ) -> None:
     client.send(request_bytes("GET", f"{KEY}?wait=true", fields) + body + request_bytes("GET", KEY))
@@ -114,7 +113,7 @@ async def test_a_stream_has_one_chunk_for_each_event(client: Client, service: Se
 
 
 @pytest.mark.parametrize("query", ["", "&stream=true"])
-async def test_what_happened_before_comes_at_once(
+async def test_a_past_event_is_sent_immediately(
     client: Client, service: Service, query: str
 ) -> None:
     await write(service, b"1")
@@ -134,7 +133,7 @@ async def test_a_one_shot_watch_of_http_1_0_is_ended_by_closing(
     assert client.transport.ended
 
 
-async def test_a_client_that_wants_to_close_is_left_after_its_event(
+async def test_connection_close_takes_effect_after_the_event(
     client: Client, service: Service
 ) -> None:
     client.send(watch(fields={"Connection": "close"}))
@@ -145,9 +144,7 @@ async def test_a_client_that_wants_to_close_is_left_after_its_event(
 
 
 @pytest.mark.parametrize("query", ["", "&stream=true"])
-async def test_a_client_that_says_no_more_ends_its_watch(
-    client: Client, service: Service, query: str
-) -> None:
+async def test_a_half_close_ends_the_watch(client: Client, service: Service, query: str) -> None:
     client.send(watch(query))
     client.transport.take()
     assert client.connection.eof_received() is False
@@ -167,17 +164,17 @@ async def test_a_lost_connection_ends_its_watch(
     assert client.transport.take() == b""
 
 
-async def test_a_watch_of_an_index_that_is_gone_is_refused_and_counts_no_watcher(
+async def test_a_watch_of_a_cleared_index_is_rejected_and_not_counted(
     client: Client, service: Service
 ) -> None:
     store = service.store
     for _ in range(1000):
         store.set(b"/1/other", b"", now=0)
     client.send(watch("&waitIndex=3") + request_bytes("GET", KEY))
-    refused, get = await client.responses("GET", "GET")
-    assert (refused.status, get.status) == (400, 404)
-    assert b'"errorCode":401' in refused.body
-    assert b"[4/3]" in refused.body
+    rejection, get = await client.responses("GET", "GET")
+    assert (rejection.status, get.status) == (400, 404)
+    assert b'"errorCode":401' in rejection.body
+    assert b"[4/3]" in rejection.body
     assert watchers(service) == 0
 
 
@@ -199,20 +196,21 @@ async def test_a_client_that_does_not_read_silently_gets_no_more_events(
     assert not client.transport.closed
 
 
-async def test_of_clients_that_do_not_read_the_first_goes_when_too_much_waits_for_them(
-    service: Service, site: ClientHandler
+async def test_a_slow_watcher_is_aborted_when_the_memory_budget_is_exceeded(
+    service: Service, handler: ClientHandler
 ) -> None:
-    crowd = ConnectionLimiter(memory=MemoryBudget(limit=5000))
-    slow, quick = [Client(site, crowd) for _ in range(3)], Client(site, crowd)
-    for each in (*slow, quick):
-        each.send(watch("&stream=true"))
-        each.transport.take()
-    for each in slow:
-        each.transport.unsent = 2000
-        each.connection.pause_writing()
+    limiter = ConnectionLimiter(memory=MemoryBudget(limit=5000))
+    slow = [Client(handler, limiter) for _ in range(3)]
+    fast = Client(handler, limiter)
+    for watcher in (*slow, fast):
+        watcher.send(watch("&stream=true"))
+        watcher.transport.take()
+    for watcher in slow:
+        watcher.transport.unsent = 2000
+        watcher.connection.pause_writing()
     await write(service, b"1")
-    assert [each.transport.aborted for each in slow] == [True, False, False]
-    assert values(quick.transport.take()) == [b"1"]
+    assert [watcher.transport.aborted for watcher in slow] == [True, False, False]
+    assert values(fast.transport.take()) == [b"1"]
 
 
 async def test_a_client_that_catches_up_in_time_misses_nothing(
@@ -232,7 +230,7 @@ async def test_a_client_that_catches_up_in_time_misses_nothing(
     ]
 
 
-async def test_requests_behind_a_stream_wait_and_do_not_pile_up(
+async def test_requests_pipelined_behind_a_stream_get_backpressure(
     client: Client, service: Service
 ) -> None:
     client.send(watch("&stream=true"))
@@ -243,7 +241,7 @@ async def test_requests_behind_a_stream_wait_and_do_not_pile_up(
     assert client.transport.take() == b""
 
 
-async def test_a_watcher_that_fails_is_logged_and_the_write_is_done(service: Service) -> None:
+async def test_a_failing_watcher_is_logged_and_does_not_fail_the_write(service: Service) -> None:
     def fail(_: Event) -> bool:
         raise OSError("gone")
 

@@ -1,4 +1,4 @@
-"""Bodies of requests: the same however their bytes arrive."""
+"""Tests that request bodies are read correctly, however their bytes are split."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from vard_http.net.body import MAX_CHUNK_LINE_BYTES, BodyReader
 
-NEXT = b"GET / HTTP/1.1\r\n"
+NEXT_REQUEST = b"GET / HTTP/1.1\r\n"
 LIMIT = 1000
 
 CHUNKED = [
@@ -19,8 +19,8 @@ CHUNKED = [
 ]
 
 
-def fed(body: BodyReader, *pieces: bytes) -> bytearray:
-    """Feed the pieces as they arrive; returns what was left behind the body."""
+def feed_pieces(body: BodyReader, *pieces: bytes) -> bytearray:
+    """Feeds the pieces one by one, and returns the bytes that follow the body."""
     buffer = bytearray()
     for piece in pieces:
         buffer += piece
@@ -31,26 +31,26 @@ def fed(body: BodyReader, *pieces: bytes) -> bytearray:
 
 @pytest.mark.parametrize(("text", "data"), CHUNKED)
 def test_a_chunked_body_is_the_same_wherever_it_is_split(text: bytes, data: bytes) -> None:
-    whole = text + NEXT
+    whole = text + NEXT_REQUEST
     for split in range(len(whole) + 1):
         body = BodyReader(None, LIMIT)
-        rest = fed(body, whole[:split], whole[split:])
+        rest = feed_pieces(body, whole[:split], whole[split:])
         assert (bytes(body.data), body.complete, body.error) == (data, True, None)
-        assert rest == NEXT
+        assert rest == NEXT_REQUEST
 
 
 @pytest.mark.parametrize(("text", "data"), CHUNKED)
 def test_a_chunked_body_may_arrive_byte_by_byte(text: bytes, data: bytes) -> None:
     body = BodyReader(None, LIMIT)
-    assert fed(body, *(bytes([byte]) for byte in text)) == b""
+    assert feed_pieces(body, *(bytes([byte]) for byte in text)) == b""
     assert (bytes(body.data), body.complete) == (data, True)
 
 
 def test_a_body_of_known_length_is_the_same_wherever_it_is_split() -> None:
-    whole = b"value=1" + NEXT
+    whole = b"value=1" + NEXT_REQUEST
     for split in range(len(whole) + 1):
         body = BodyReader(7, LIMIT)
-        assert fed(body, whole[:split], whole[split:]) == NEXT
+        assert feed_pieces(body, whole[:split], whole[split:]) == NEXT_REQUEST
         assert (bytes(body.data), body.complete) == (b"value=1", True)
 
 
@@ -66,17 +66,17 @@ def test_a_body_of_known_length_is_the_same_wherever_it_is_split() -> None:
         (b"0" * (MAX_CHUNK_LINE_BYTES + 1), "header line too long"),
     ],
 )
-def test_broken_chunks_are_told_as_go_tells_them(text: bytes, error: str) -> None:
+def test_malformed_chunks_give_gos_error_message(text: bytes, error: str) -> None:
     body = BodyReader(None, LIMIT)
-    fed(body, text)
+    feed_pieces(body, text)
     assert body.error == error
     assert not body.complete
 
 
 @pytest.mark.parametrize("length", [10, None])
-def test_a_body_that_is_cut_short(length: int | None) -> None:
+def test_a_truncated_body_gives_unexpected_eof(length: int | None) -> None:
     body = BodyReader(length, LIMIT)
-    fed(body, b"5\r\nv")
+    feed_pieces(body, b"5\r\nv")
     body.feed_eof()
     assert body.error == "unexpected EOF"
 
@@ -85,6 +85,6 @@ def test_a_body_that_is_cut_short(length: int | None) -> None:
     ("body", "text"),
     [(BodyReader(30, 10), b"x" * 30), (BodyReader(None, 10), b"1e\r\n" + b"x" * 30 + b"\r\n")],
 )
-def test_beyond_the_limit_bytes_are_counted_not_kept(body: BodyReader, text: bytes) -> None:
-    fed(body, text[:8], text[8:])
+def test_bytes_beyond_the_limit_are_counted_and_discarded(body: BodyReader, text: bytes) -> None:
+    feed_pieces(body, text[:8], text[8:])
     assert (bytes(body.data), body.overflow, body.full) == (b"x" * 10, 20, True)

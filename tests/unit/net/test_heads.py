@@ -1,4 +1,4 @@
-"""Heads of requests by the rules of Go's server."""
+"""Tests that request heads are parsed by the rules of Go's HTTP server."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def get(fields: bytes = HOST, version: bytes = b"HTTP/1.1") -> bytes:
 
 
 def parsed(text: bytes) -> Head:
-    """The head at the beginning of `text`, found as a connection would find it."""
+    """Finds and parses the head at the start of `text`, as a connection does."""
     end = find_head_end(bytearray(text), 0, first=True)
     return parse_head(text[:end])
 
@@ -43,7 +43,7 @@ def test_a_head_is_the_same_wherever_it_is_split(data: bytes) -> None:
         assert find_head_end(buffer, split, first=True) == whole
 
 
-def test_what_was_looked_at_before_is_not_looked_at_again() -> None:
+def test_the_search_for_the_end_of_a_head_resumes_at_start() -> None:
     buffer = bytearray(b"GET / HTTP/1.1\r\n\r\n" + b"x" * 100)
     assert find_head_end(buffer, 17, first=False) == 18
     assert find_head_end(buffer, 100, first=False) == 0
@@ -52,7 +52,7 @@ def test_what_was_looked_at_before_is_not_looked_at_again() -> None:
 @pytest.mark.parametrize(
     ("line_end", "end"), [(b"\r\n", b"\r\n"), (b"\n", b"\n"), (b"\r\n", b"\n"), (b"\n", b"\r\n")]
 )
-def test_lines_end_with_a_line_feed_with_or_without_a_return(line_end: bytes, end: bytes) -> None:
+def test_lines_may_end_with_lf_or_crlf(line_end: bytes, end: bytes) -> None:
     head = parsed(b"GET /k HTTP/1.1" + line_end + b"Host: h" + line_end + end)
     assert (head.method, head.target, head.minor) == (b"GET", b"/k", 1)
     assert head.fields.get(b"host") == b"h"
@@ -71,12 +71,12 @@ def test_lines_end_with_a_line_feed_with_or_without_a_return(line_end: bytes, en
         (b"Host:\r\n", {b"host": b""}),
     ],
 )
-def test_header_fields(lines: bytes, fields: dict[bytes, bytes]) -> None:
+def test_header_fields_are_parsed(lines: bytes, fields: dict[bytes, bytes]) -> None:
     assert parsed(get(lines)).fields.headers == fields
 
 
 @pytest.mark.parametrize(
-    ("fields", "refusal"),
+    ("fields", "status_line"),
     [
         (b"", "400 Bad Request: missing required Host header"),
         (b"Host: a b\r\n", "400 Bad Request: malformed Host header"),
@@ -102,14 +102,14 @@ def test_header_fields(lines: bytes, fields: dict[bytes, bytes]) -> None:
         (HOST + b"Transfer-Encoding: chunked\r\n" * 2, "501 Not Implemented"),
     ],
 )
-def test_fields_that_are_refused(fields: bytes, refusal: str) -> None:
-    with pytest.raises(BadRequest) as refused:
+def test_invalid_header_fields_are_rejected(fields: bytes, status_line: str) -> None:
+    with pytest.raises(BadRequest) as raised:
         parsed(get(fields))
-    assert str(refused.value) == refusal
+    assert str(raised.value) == status_line
 
 
 @pytest.mark.parametrize(
-    ("line", "refusal"),
+    ("line", "status_line"),
     [
         (b"GET /k", "400 Bad Request"),
         (b"G@T /k HTTP/1.1", "400 Bad Request"),
@@ -123,15 +123,17 @@ def test_fields_that_are_refused(fields: bytes, refusal: str) -> None:
         ),
     ],
 )
-def test_later_request_lines_that_are_refused(line: bytes, refusal: str) -> None:
+def test_invalid_request_lines_after_the_first_request_are_rejected(
+    line: bytes, status_line: str
+) -> None:
     text = line + b"\r\n" + HOST + b"\r\n"
     assert find_head_end(bytearray(text), 0, first=False) == len(text)
-    with pytest.raises(BadRequest) as refused:
+    with pytest.raises(BadRequest) as raised:
         parse_head(text)
-    assert str(refused.value) == refusal
+    assert str(raised.value) == status_line
 
 
-def test_a_refusal_is_written_as_go_writes_it() -> None:
+def test_a_parse_error_is_written_as_go_writes_it() -> None:
     assert BadRequest("501 Not Implemented", "Unsupported transfer encoding").to_bytes() == (
         b"HTTP/1.1 501 Not Implemented\r\nContent-Type: text/plain; charset=utf-8\r\n"
         b"Connection: close\r\n\r\nUnsupported transfer encoding"
@@ -152,12 +154,12 @@ def test_a_refusal_is_written_as_go_writes_it() -> None:
         b"",
     ],
 )
-def test_a_connection_that_begins_with_anything_else_is_closed_silently(line: bytes) -> None:
+def test_a_first_line_that_is_not_http_1_closes_the_connection_silently(line: bytes) -> None:
     with pytest.raises(Hangup):
         find_head_end(bytearray(line + b"\r\n"), 0, first=True)
 
 
-def test_the_first_line_of_a_connection_has_4096_bytes() -> None:
+def test_the_first_line_is_limited_to_4096_bytes() -> None:
     line = b"GET /%b HTTP/1.1\r\n"
     fits = line % (b"k" * (MAX_FIRST_LINE_BYTES - len(line) + 2))
     assert len(fits) == MAX_FIRST_LINE_BYTES
@@ -169,7 +171,7 @@ def test_the_first_line_of_a_connection_has_4096_bytes() -> None:
 
 
 @pytest.mark.parametrize("ended", [True, False])
-def test_a_head_has_about_a_mebibyte(ended: bool) -> None:
+def test_a_head_is_limited_to_about_one_mebibyte(ended: bool) -> None:
     start = b"GET / HTTP/1.1\r\nHost: h\r\nX: "
     fits = bytearray(start + b"y" * (MAX_HEAD_BYTES - len(start) - 4) + b"\r\n\r\n")
     assert find_head_end(fits, 0, first=True) == MAX_HEAD_BYTES
@@ -179,7 +181,7 @@ def test_a_head_has_about_a_mebibyte(ended: bool) -> None:
 
 
 @pytest.mark.parametrize(
-    ("version", "fields", "stays"),
+    ("version", "fields", "keep_alive"),
     [
         (b"HTTP/1.1", b"", True),
         (b"HTTP/1.1", b"Connection: Close\r\n", False),
@@ -189,8 +191,10 @@ def test_a_head_has_about_a_mebibyte(ended: bool) -> None:
         (b"HTTP/1.0", b"Connection: Keep-Alive\r\n", True),
     ],
 )
-def test_who_keeps_the_connection(version: bytes, fields: bytes, stays: bool) -> None:
-    assert parsed(get(HOST + fields, version)).fields.keep_alive is stays
+def test_keep_alive_follows_the_version_and_connection_header(
+    version: bytes, fields: bytes, keep_alive: bool
+) -> None:
+    assert parsed(get(HOST + fields, version)).fields.keep_alive is keep_alive
 
 
 @pytest.mark.parametrize(
@@ -205,7 +209,9 @@ def test_who_keeps_the_connection(version: bytes, fields: bytes, stays: bool) ->
         (b"HTTP/1.0", b"Content-Length: 3\r\nTransfer-Encoding: chunked\r\n", 3),
     ],
 )
-def test_how_long_the_body_is(version: bytes, fields: bytes, length: int | None) -> None:
+def test_the_body_length_follows_the_framing_headers(
+    version: bytes, fields: bytes, length: int | None
+) -> None:
     assert parsed(get(HOST + fields, version)).fields.length == length
 
 
@@ -216,10 +222,8 @@ def test_how_long_the_body_is(version: bytes, fields: bytes, length: int | None)
         (b"HTTP/1.0", b"Connection: keep-alive\r\nTransfer-Encoding: chunked\r\n"),
     ],
 )
-def test_nothing_is_read_behind_a_body_whose_end_others_may_see_elsewhere(
-    version: bytes, fields: bytes
-) -> None:
-    """RFC 9112 6.1."""
+def test_ambiguous_framing_disables_keep_alive(version: bytes, fields: bytes) -> None:
+    """RFC 9112 6.1 requires this, because a proxy might see another end of the body."""
     assert not parsed(get(HOST + fields, version)).fields.keep_alive
 
 
@@ -237,11 +241,13 @@ def test_http_1_0_needs_no_host() -> None:
         (b"HTTP/1.1", b"Content-Length: 1\r\n", False),
     ],
 )
-def test_who_waits_for_a_100(version: bytes, fields: bytes, expects: bool) -> None:
+def test_expects_continue_needs_http_1_1_and_a_body(
+    version: bytes, fields: bytes, expects: bool
+) -> None:
     assert parsed(get(HOST + fields, version)).expects_continue is expects
 
 
-def test_values_of_fields_are_not_shown() -> None:
+def test_repr_omits_header_values() -> None:
     fields = parsed(get(HOST + b"Authorization: Basic c2VjcmV0\r\n")).fields
     assert "c2VjcmV0" not in repr(fields)
     assert "authorization" in repr(fields)

@@ -1,4 +1,4 @@
-"""HPACK, against the hpack package."""
+"""Tests the HPACK codec against the hpack package."""
 
 from __future__ import annotations
 
@@ -13,24 +13,26 @@ from vard_http.net.hpack import Decoder, Encoder, HpackError, decode_huffman
 COMMON = ((b"content-type", b"application/grpc"), (b"grpc-status", b"0"), (b"grpc-message", b""))
 
 
-def test_blocks_of_another_encoder_are_read_whatever_its_table_does() -> None:
-    chance = random.Random(1)
-    encoder, decoder = hpack.Encoder(), Decoder(1 << 16)
+def test_blocks_from_another_encoder_are_decoded_as_its_table_changes() -> None:
+    rng = random.Random(1)
+    encoder = hpack.Encoder()
+    decoder = Decoder(1 << 16)
     for _ in range(3000):
         fields = [
-            (bytes(chance.choices(b"abc-x", k=chance.randint(1, 20))), chance.randbytes(9))
-            if chance.random() < 0.6
-            else chance.choice(hpack.table.HeaderTable.STATIC_TABLE)
-            for _ in range(chance.randint(1, 8))
+            (bytes(rng.choices(b"abc-x", k=rng.randint(1, 20))), rng.randbytes(9))
+            if rng.random() < 0.6
+            else rng.choice(hpack.table.HeaderTable.STATIC_TABLE)
+            for _ in range(rng.randint(1, 8))
         ]
-        if chance.random() < 0.02:
-            encoder.header_table_size = chance.choice((0, 100, 2000, 4096))
-        assert decoder.decode(encoder.encode(fields, huffman=chance.random() < 0.7)) == fields
+        if rng.random() < 0.02:
+            encoder.header_table_size = rng.choice((0, 100, 2000, 4096))
+        assert decoder.decode(encoder.encode(fields, huffman=rng.random() < 0.7)) == fields
 
 
 @pytest.mark.parametrize("limit_at", [None, 0, 5])
-def test_common_fields_are_short_the_second_time(limit_at: int | None) -> None:
-    encoder, decoder = Encoder(COMMON), hpack.Decoder()
+def test_common_fields_are_indexed_after_their_first_use(limit_at: int | None) -> None:
+    encoder = Encoder(COMMON)
+    decoder = hpack.Decoder()
     sizes = []
     for number in range(10):
         if number == limit_at:
@@ -45,28 +47,29 @@ def test_common_fields_are_short_the_second_time(limit_at: int | None) -> None:
 @pytest.mark.parametrize(
     "block",
     [
-        b"\x80",
-        b"\xff\xff\xff\xff\xff\xff",
-        b"\x40",
-        b"\x00\x05ab",
-        b"\x82\x20",
-        b"\x3f\xe2\x1f",
-        b"\xbe",
+        b"\x80",  # Index 0.
+        b"\xff\xff\xff\xff\xff\xff",  # An integer that is too large.
+        b"\x40",  # A literal without a name.
+        b"\x00\x05ab",  # A name that is shorter than announced.
+        b"\x82\x20",  # A table size update after a field.
+        b"\x3f\xe2\x1f",  # A table size of 4097.
+        b"\xbe",  # The first entry of the empty dynamic table.
     ],
 )
-def test_blocks_that_cannot_be_are_refused(block: bytes) -> None:
+def test_invalid_blocks_are_rejected(block: bytes) -> None:
     with pytest.raises(HpackError):
         Decoder(1 << 16).decode(block)
 
 
-def test_a_list_that_unfolds_beyond_its_limit_is_refused() -> None:
+def test_a_block_that_expands_beyond_the_limit_is_rejected() -> None:
     decoder = Decoder(10_000)
+    # Add a field with a value of 3072 bytes to the table, then refer to it four times.
     decoder.decode(b"\x40\x01a\x7f\x81\x17" + b"x" * 3072)
     with pytest.raises(HpackError, match="too many"):
         decoder.decode(b"\xbe" * 4)
 
 
 @pytest.mark.parametrize("data", [b"\xff\xff\xff\xff", b"\x00", b"\xff"])
-def test_strings_in_no_huffman_code_are_refused(data: bytes) -> None:
+def test_invalid_huffman_strings_are_rejected(data: bytes) -> None:
     with pytest.raises(HpackError):
         decode_huffman(data)

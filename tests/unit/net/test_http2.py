@@ -1,10 +1,9 @@
-"""HTTP/2: the same conversation as the h2 package has, and an end to those that misbehave."""
+"""Tests the HTTP/2 server against the h2 package, and against clients that break the rules."""
 
 from __future__ import annotations
 
 import functools
 import random
-import time
 from collections.abc import Callable
 
 import h2.config
@@ -46,7 +45,7 @@ from vard_http.net.http2_frames import (
 )
 
 HEAD = [(":method", "POST"), (":scheme", "http"), (":path", "/a"), (":authority", "b"), ("x", "y")]
-BLOCK = b"\x83\x86\x04\x02/a\x41\x01b"
+BLOCK = b"\x83\x86\x04\x02/a\x41\x01b"  # POST http://b/a in HPACK.
 REQUEST = frame(HEADERS, END_HEADERS, 1, BLOCK)
 
 
@@ -60,7 +59,7 @@ def h2_client(window: int = 65_535) -> h2.connection.H2Connection:
 
 
 class Echo:
-    """A server that answers every request with its own body."""
+    """Responds to every request with the request's own body."""
 
     def __init__(self) -> None:
         self.http2 = Connection()
@@ -84,39 +83,40 @@ class Echo:
 
 @pytest.mark.parametrize("seed", range(10))
 def test_bodies_of_any_size_pass_through_windows_of_any_size(seed: int) -> None:
-    chance = random.Random(seed)
-    client, server = h2_client(chance.choice((100, 65_535, 1 << 20))), Echo()
+    rng = random.Random(seed)
+    client = h2_client(rng.choice((100, 65_535, 1 << 20)))
+    server = Echo()
     bodies = {}
-    for number in range(1, 2 * chance.randint(1, 8), 2):
+    for number in range(1, 2 * rng.randint(1, 8), 2):
         client.send_headers(number, HEAD)
-        bodies[number] = chance.randbytes(chance.choice((0, 1, 5000, 16_384, 16_385, 70_000)))
+        bodies[number] = rng.randbytes(rng.choice((0, 1, 5000, 16_384, 16_385, 70_000)))
     unsent = dict(bodies)
-    answers = dict.fromkeys(bodies, b"")
+    responses = dict.fromkeys(bodies, b"")
     ended = set()
     for _ in range(100_000):
         for number, body in list(unsent.items()):
-            room = min(client.local_flow_control_window(number), client.max_outbound_frame_size)
-            client.send_data(number, body[:room], end_stream=room >= len(body))
-            unsent[number] = body[room:]
-            if room >= len(body):
+            sendable = min(client.local_flow_control_window(number), client.max_outbound_frame_size)
+            client.send_data(number, body[:sendable], end_stream=sendable >= len(body))
+            unsent[number] = body[sendable:]
+            if sendable >= len(body):
                 del unsent[number]
         sent = client.data_to_send()
-        cut = chance.randint(0, len(sent))
+        cut = rng.randint(0, len(sent))
         received = server.receive(sent[:cut]) + server.receive(sent[cut:])
         for event in client.receive_data(received):
             if isinstance(event, h2.events.DataReceived):
-                answers[event.stream_id] += event.data
+                responses[event.stream_id] += event.data
                 client.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
             elif isinstance(event, h2.events.StreamEnded):
                 ended.add(event.stream_id)
         if len(ended) == len(bodies):
             break
-    assert answers == bodies
+    assert responses == bodies
     assert not server.http2.output.streams
     assert not server.http2.output.unsent_bytes
 
 
-MISTAKES = {
+PROTOCOL_VIOLATIONS = {
     "no preface": (b"GET / HTTP/1.1\r\n\r\n", PROTOCOL_ERROR),
     "a large frame": (PREFACE + b"\x00\x40\x01" + bytes(6), FRAME_SIZE_ERROR),
     "data on an idle stream": (PREFACE + frame(DATA, 0, 1, b"x"), PROTOCOL_ERROR),
@@ -128,18 +128,18 @@ MISTAKES = {
     "a short ping": (PREFACE + frame(PING, 0, 0, b"x"), FRAME_SIZE_ERROR),
     "odd settings": (PREFACE + frame(SETTINGS, 0, 0, b"x"), FRAME_SIZE_ERROR),
     "a window update of 0": (PREFACE + frame(WINDOW_UPDATE, 0, 0, bytes(4)), PROTOCOL_ERROR),
-    "leave to push other than 0 or 1": (
+    "ENABLE_PUSH other than 0 or 1": (
         PREFACE + frame(SETTINGS, 0, 0, b"\0\x02\0\0\0\x02"),
         PROTOCOL_ERROR,
     ),
-    "frames smaller than all must take": (
+    "MAX_FRAME_SIZE below the minimum": (
         PREFACE + frame(SETTINGS, 0, 0, b"\0\x05\0\0\x3f\xff"),
         PROTOCOL_ERROR,
     ),
-    "a priority of no stream": (PREFACE + frame(PRIORITY, 0, 0, bytes(5)), PROTOCOL_ERROR),
+    "PRIORITY on stream 0": (PREFACE + frame(PRIORITY, 0, 0, bytes(5)), PROTOCOL_ERROR),
     "a short priority": (PREFACE + frame(PRIORITY, 0, 1, bytes(4)), PROTOCOL_ERROR),
-    "a stream's goodbye": (PREFACE + frame(GOAWAY, 0, 1, bytes(8)), PROTOCOL_ERROR),
-    "too large a window": (
+    "GOAWAY on a stream": (PREFACE + frame(GOAWAY, 0, 1, bytes(8)), PROTOCOL_ERROR),
+    "a window that is too large": (
         PREFACE + frame(WINDOW_UPDATE, 0, 0, b"\x7f\xff\xff\xff"),
         FLOW_CONTROL_ERROR,
     ),
@@ -147,7 +147,7 @@ MISTAKES = {
         PREFACE + frame(HEADERS, 0, 1, BLOCK) + frame(PING, 0, 0, bytes(8)),
         PROTOCOL_ERROR,
     ),
-    "a continuation of nothing": (PREFACE + frame(CONTINUATION, 4, 1, b""), PROTOCOL_ERROR),
+    "CONTINUATION without HEADERS": (PREFACE + frame(CONTINUATION, 4, 1, b""), PROTOCOL_ERROR),
     "an index beyond the table": (
         PREFACE + frame(HEADERS, END_HEADERS, 1, b"\xff\x7f"),
         COMPRESSION_ERROR,
@@ -156,14 +156,14 @@ MISTAKES = {
 
 
 def goaway(output: bytes) -> int:
-    """The error code of the GOAWAY that `output` ends with."""
+    """Returns the error code of the last GOAWAY frame in `output`."""
     at = output.rindex(bytes((GOAWAY, 0, 0, 0, 0, 0)))
     return int.from_bytes(output[at + 10 : at + 14], "big")
 
 
-@pytest.mark.parametrize("mistake", MISTAKES)
-def test_a_mistake_ends_the_connection_with_its_code(mistake: str) -> None:
-    data, code = MISTAKES[mistake]
+@pytest.mark.parametrize("violation", PROTOCOL_VIOLATIONS)
+def test_a_protocol_violation_ends_the_connection_with_its_error_code(violation: str) -> None:
+    data, code = PROTOCOL_VIOLATIONS[violation]
     connection = Connection()
     with pytest.raises(Http2Error):
         connection.receive(data)
@@ -171,6 +171,7 @@ def test_a_mistake_ends_the_connection_with_its_code(mistake: str) -> None:
 
 
 def resets(number: int) -> bytes:
+    """Returns the frames that open a stream and reset it."""
     stream = 2 * number + 1
     return frame(HEADERS, END_HEADERS, stream, BLOCK) + frame(RST_STREAM, 0, stream, bytes(4))
 
@@ -191,7 +192,7 @@ ATTACKS: dict[str, tuple[bytes, Callable[[int], bytes], int]] = {
 
 
 @pytest.mark.parametrize("attack", ATTACKS)
-def test_a_flood_is_sent_away(attack: str) -> None:
+def test_a_flood_ends_the_connection(attack: str) -> None:
     begin, more, code = ATTACKS[attack]
     connection = Connection()
     connection.receive(PREFACE + begin)
@@ -201,7 +202,7 @@ def test_a_flood_is_sent_away(attack: str) -> None:
     assert goaway(connection.output.take()) == code
 
 
-def test_more_streams_than_there_may_be_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_streams_beyond_the_limit_get_refused_stream(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http2, "MAX_STREAMS", 3)
     connection = Connection()
     blocks = b"".join(frame(HEADERS, END_HEADERS, number, BLOCK) for number in (1, 3, 5, 7, 9))
@@ -209,7 +210,7 @@ def test_more_streams_than_there_may_be_are_refused(monkeypatch: pytest.MonkeyPa
     assert connection.output.take().count(frame(RST_STREAM, 0, 7, b"\0\0\0\x07")) == 1
 
 
-def test_a_client_that_ended_its_stream_may_send_no_more_on_it() -> None:
+def test_data_after_end_stream_resets_the_stream() -> None:
     connection = Connection()
     data = frame(DATA, END_STREAM, 1, b"x")
     *_, last = connection.receive(PREFACE + REQUEST + data + data)
@@ -227,34 +228,35 @@ def test_a_client_that_ended_its_stream_may_send_no_more_on_it() -> None:
         [(b":path", b"/"), (b"", b"")],
     ],
 )
-def test_malformed_heads_are_found(fields: list[tuple[bytes, bytes]]) -> None:
+def test_malformed_heads_are_rejected(fields: list[tuple[bytes, bytes]]) -> None:
     assert http2_frames.read_head(fields) is None
 
 
-def test_a_value_that_differs_in_each_request_is_told_apart_from_a_head_they_share() -> None:
-    chance, encoder = random.Random(1), hpack.Encoder()
-    connection = Connection(((), ()), b"until", functools.cache(http2_frames.read_head))
+def test_requests_that_differ_only_in_the_varying_field_share_a_head() -> None:
+    rng = random.Random(1)
+    encoder = hpack.Encoder()
+    connection = Connection(((), ()), b"timeout", functools.cache(http2_frames.read_head))
     connection.receive(PREFACE)
     heads = set()
     for stream in range(1, 999, 2):
-        until = b"%d" % chance.randrange(1 << 40)
-        block = encoder.encode([*HEAD, (b"until", until), (b"token", b"secret")])
+        timeout = b"%d" % rng.randrange(1 << 40)
+        block = encoder.encode([*HEAD, (b"timeout", timeout), (b"token", b"secret")])
         (event,) = connection.receive(frame(HEADERS, END_HEADERS, stream, block))
         assert isinstance(event, RequestReceived)
-        assert event.varying_value == until
+        assert event.varying_value == timeout
         heads.add(event.head)
     (head,) = heads
-    assert head.fields == [(b"x", b"y"), (b"until", b""), (b"token", b"secret")]
+    assert head.fields == [(b"x", b"y"), (b"timeout", b""), (b"token", b"secret")]
 
 
-@pytest.mark.parametrize(("fields", "kept"), [(10, True), (500, False)])
-def test_a_short_block_that_expands_to_many_fields_is_not_cached(fields: int, kept: bool) -> None:
+@pytest.mark.parametrize(("fields", "cached"), [(10, True), (500, False)])
+def test_a_short_block_that_expands_to_many_fields_is_not_cached(fields: int, cached: bool) -> None:
     read = functools.cache(http2_frames.read_head)
     heads = http2_frames.HeadCache(http2.MAX_HEADER_BLOCK_BYTES, b"", read)
     head, _ = heads[b"\x83\x84" + b"\x90" * fields]  # POST /, then one byte for each field
     assert head is not None
     assert len(head.fields) == fields
-    assert len(heads) == read.cache_info().currsize == kept
+    assert len(heads) == read.cache_info().currsize == cached
 
 
 def test_settings_and_pings_are_acknowledged() -> None:
@@ -265,15 +267,16 @@ def test_settings_and_pings_are_acknowledged() -> None:
     assert connection.output.take(with_pongs=True) == frame(PING, ACK, 0, b"12345678")
 
 
-def test_any_bytes_end_in_an_error_or_in_nothing() -> None:
-    chance = random.Random(7)
+def test_random_frames_raise_nothing_but_http2_error() -> None:
+    rng = random.Random(7)
     for _ in range(3000):
         connection = Connection()
         data = PREFACE
-        for _ in range(chance.randint(1, 6)):
-            kind, flags = chance.randint(0, 10), chance.choice((0, 1, 4, 5, 8, 0x2D, 0xFF))
-            payload = chance.choice((BLOCK, bytes(4), bytes(8), chance.randbytes(12), b""))
-            data += frame(kind, flags, chance.choice((0, 1, 1, 3, 5)), payload)
+        for _ in range(rng.randint(1, 6)):
+            kind = rng.randint(0, 10)
+            flags = rng.choice((0, 1, 4, 5, 8, 0x2D, 0xFF))
+            payload = rng.choice((BLOCK, bytes(4), bytes(8), rng.randbytes(12), b""))
+            data += frame(kind, flags, rng.choice((0, 1, 1, 3, 5)), payload)
         try:
             for event in connection.receive(data):
                 if isinstance(event, StreamEnded):
@@ -282,7 +285,7 @@ def test_any_bytes_end_in_an_error_or_in_nothing() -> None:
             assert connection.output.take()
 
 
-def test_streams_that_the_client_has_the_server_reset_count_as_its_own_resets() -> None:
+def test_resets_that_the_client_provokes_count_towards_its_limit() -> None:
     connection = Connection()
     connection.receive(PREFACE)
     too_wide = frame(WINDOW_UPDATE, 0, 1, b"\x7f\xff\xff\xff")
@@ -297,16 +300,17 @@ def test_streams_that_the_client_has_the_server_reset_count_as_its_own_resets() 
         connection.receive(data)
 
 
-def test_an_answer_taken_bit_by_bit_is_not_copied_each_time() -> None:
+def test_a_response_read_in_small_steps_is_not_copied_each_time() -> None:
     connection = Connection()
     connection.receive(PREFACE)
     (opened, _) = connection.receive(frame(HEADERS, END_HEADERS | END_STREAM, 1, BLOCK))
-    size = 100 << 20
-    connection.output.send_data(opened.stream, bytes(size))
-    began = time.process_time()
+    size = 1 << 20
+    body = bytes(size)
+    connection.output.send_data(opened.stream, body)
     credit = (1).to_bytes(4, "big")
     for _ in range(2000):
         connection.receive(frame(WINDOW_UPDATE, 0, 0, credit) + frame(WINDOW_UPDATE, 0, 1, credit))
         connection.output.take()
-    assert time.process_time() - began < 2
+    (queued,) = opened.stream.queue
+    assert queued.data.obj is body  # The rest is still a view of the original bytes.
     assert size - 70_000 < connection.output.unsent_bytes < size

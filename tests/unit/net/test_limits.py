@@ -1,42 +1,31 @@
-"""How many connections there may be."""
+"""Tests the limit on the number of connections."""
 
 from __future__ import annotations
 
+from tests.unit.net.support import fake_connections
 from vard_http.net import ConnectionLimiter
 
 
-class Connection:
-    """Notes whether it was closed."""
-
-    def __init__(self) -> None:
-        self.aborted = False
-
-    def abort(self) -> None:
-        self.aborted = True
+def test_without_a_limit_all_connections_are_admitted() -> None:
+    limiter = ConnectionLimiter()
+    assert all(limiter.admit(connection) for connection in fake_connections(1000))
 
 
-def some(count: int) -> list[Connection]:
-    return [Connection() for _ in range(count)]
+def test_at_the_limit_connections_are_rejected_until_one_closes() -> None:
+    limiter = ConnectionLimiter(2)
+    (first, second, third, fourth) = fake_connections(4)
+    assert limiter.admit(first)
+    assert limiter.admit(second)
+    assert not limiter.admit(third)
+    limiter.remove(third)
+    assert not limiter.admit(fourth)
+    limiter.remove(first)
+    assert limiter.admit(fourth)
+    assert list(limiter) == [second, fourth]
 
 
-def test_without_a_limit_everybody_is_let_in() -> None:
-    everybody = ConnectionLimiter()
-    assert all(everybody.admit(one) for one in some(1000))
-
-
-def test_beyond_the_limit_nobody_is_let_in_until_somebody_leaves() -> None:
-    few, (first, second, third, fourth) = ConnectionLimiter(2), some(4)
-    assert few.admit(first)
-    assert few.admit(second)
-    assert not few.admit(third)
-    few.remove(third)
-    assert not few.admit(fourth)
-    few.remove(first)
-    assert few.admit(fourth)
-    assert list(few) == [second, fourth]
-
-
-def test_a_crowd_that_renews_itself_lets_the_oldest_go() -> None:
-    few, connections = ConnectionLimiter(2, evict_oldest=True), some(3)
-    assert all(few.admit(one) for one in connections)
-    assert [one.aborted for one in connections] == [True, False, False]
+def test_evict_oldest_aborts_the_oldest_connection() -> None:
+    limiter = ConnectionLimiter(2, evict_oldest=True)
+    connections = fake_connections(3)
+    assert all(limiter.admit(connection) for connection in connections)
+    assert [connection.aborted for connection in connections] == [True, False, False]

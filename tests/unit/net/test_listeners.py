@@ -1,4 +1,4 @@
-"""Listening sockets, and what is said of those that cannot be had."""
+"""Tests the error for an address that cannot be bound."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from vard_http.net.listeners import bind
 
 
-def test_an_address_without_an_ip_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unresolvable_address_is_named_in_the_error(monkeypatch: pytest.MonkeyPatch) -> None:
     def unknown(*_: object, **__: object) -> None:
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 

@@ -1,4 +1,4 @@
-"""Go's reading of a Content-Type (contract 4.1)."""
+"""Tests that Content-Type headers are parsed as Go parses them (v2 contract 4.1)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from vard_http.net.media_types import FORM_MEDIA_TYPE, check_media_type
         (b"multipart/form-data", b"multipart/form-data"),
     ],
 )
-def test_good_headers(header: bytes, media_type: bytes) -> None:
+def test_valid_headers_give_their_media_type(header: bytes, media_type: bytes) -> None:
     assert check_media_type(header) == (media_type, None)
 
 
@@ -37,7 +37,7 @@ def test_good_headers(header: bytes, media_type: bytes) -> None:
         (b"text / plain", "mime: expected slash after first token"),
     ],
 )
-def test_headers_without_a_type(header: bytes, error: str) -> None:
+def test_an_invalid_media_type_gives_gos_error(header: bytes, error: str) -> None:
     assert check_media_type(header) == (b"", error)
 
 
@@ -51,5 +51,7 @@ def test_headers_without_a_type(header: bytes, error: str) -> None:
         (b"; a=1; A=2", "mime: duplicate parameter name"),
     ],
 )
-def test_bad_parameters_leave_the_type_known(parameters: bytes, error: str) -> None:
+def test_an_invalid_parameter_gives_the_media_type_and_gos_error(
+    parameters: bytes, error: str
+) -> None:
     assert check_media_type(FORM_MEDIA_TYPE + parameters) == (FORM_MEDIA_TYPE, error)

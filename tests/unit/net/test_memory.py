@@ -1,10 +1,10 @@
-"""The bytes that wait for clients are bounded, and clients that keep up are not closed for it."""
+"""Tests that the memory budget is enforced, and that it spares clients that keep up."""
 
 import asyncio
 
 import pytest
 
-from tests.unit.net.test_limits import some
+from tests.unit.net.support import fake_connections
 from tests.unit.replica.support import until
 from vard_http.net import memory as memory_module
 from vard_http.net.memory import STALL_TIMEOUT_SECONDS, STARVATION_TIMEOUT_SECONDS, MemoryBudget
@@ -12,7 +12,7 @@ from vard_http.net.memory import STALL_TIMEOUT_SECONDS, STARVATION_TIMEOUT_SECON
 
 @pytest.fixture
 async def advance(monkeypatch):
-    """Return a function that lets seconds pass on the event loop's clock."""
+    """Returns a function that advances the event loop's clock and runs the timers that are due."""
     loop = asyncio.get_running_loop()
     now = [loop.time()]
     monkeypatch.setattr(loop, "time", lambda: now[0])
@@ -25,8 +25,9 @@ async def advance(monkeypatch):
     return advance
 
 
-async def test_beyond_the_limit_a_stalled_connection_goes_before_a_larger_one(advance):
-    memory, (idle, stalled, reading) = MemoryBudget(limit=100), some(3)
+async def test_over_budget_a_stalled_connection_is_closed_before_a_larger_one(advance):
+    memory = MemoryBudget(limit=100)
+    (idle, stalled, reading) = fake_connections(3)
     memory.reserve(idle, 10, None, server_bytes=10)
     memory.reserve(stalled, 20, None)
     memory.reserve(reading, 20, None)
@@ -35,8 +36,9 @@ async def test_beyond_the_limit_a_stalled_connection_goes_before_a_larger_one(ad
     assert [idle.aborted, stalled.aborted, reading.aborted] == [False, True, False]
 
 
-async def test_without_a_stalled_connection_the_largest_goes():
-    memory, (old, large) = MemoryBudget(limit=100), some(2)
+async def test_over_budget_the_largest_connection_is_closed_if_none_is_stalled():
+    memory = MemoryBudget(limit=100)
+    (old, large) = fake_connections(2)
     memory.reserve(old, 10, None)
     memory.reserve(large, 95, None)
     assert [old.aborted, large.aborted] == [False, True]
@@ -44,15 +46,18 @@ async def test_without_a_stalled_connection_the_largest_goes():
     assert memory.used_bytes == 10
 
 
-async def test_what_cannot_fit_closes_nobody():
-    memory, (other,) = MemoryBudget(limit=100), some(1)
+async def test_a_size_that_cannot_fit_closes_no_connection():
+    memory = MemoryBudget(limit=100)
+    (other,) = fake_connections(1)
     memory.reserve(other, 10, None)
     assert not memory.can_reserve(200)
     assert not other.aborted
 
 
-async def test_responses_wait_in_turn_until_there_is_room(advance):
-    memory, (holder, first), woken = MemoryBudget(limit=100), some(2), []
+async def test_waiters_are_woken_one_at_a_time_as_memory_is_released(advance):
+    memory = MemoryBudget(limit=100)
+    (holder, first) = fake_connections(2)
+    woken = []
     memory.reserve(holder, 30, None)
     assert memory.congested
     memory.when_uncongested(lambda: woken.append(memory.reserve(first, 30, None)))
@@ -66,7 +71,8 @@ async def test_responses_wait_in_turn_until_there_is_room(advance):
 
 
 async def test_a_stalled_connection_is_closed_only_when_others_wait(advance):
-    memory, (stalled,) = MemoryBudget(limit=100), some(1)
+    memory = MemoryBudget(limit=100)
+    (stalled,) = fake_connections(1)
     memory.reserve(stalled, 30, None)
     await advance(10 * STALL_TIMEOUT_SECONDS)
     assert not stalled.aborted
@@ -75,8 +81,9 @@ async def test_a_stalled_connection_is_closed_only_when_others_wait(advance):
     assert stalled.aborted
 
 
-async def test_a_busy_connection_cannot_make_others_wait_for_ever(advance):
-    memory, (busy, small) = MemoryBudget(limit=100), some(2)
+async def test_a_busy_connection_cannot_starve_waiters(advance):
+    memory = MemoryBudget(limit=100)
+    (busy, small) = fake_connections(2)
     memory.reserve(small, 1, None, server_bytes=1)
     memory.reserve(busy, 30, None)
     memory.when_uncongested(lambda: None)
@@ -86,9 +93,10 @@ async def test_a_busy_connection_cannot_make_others_wait_for_ever(advance):
     assert [busy.aborted, small.aborted] == [True, False]
 
 
-async def test_a_client_that_stops_in_the_middle_of_a_request_is_closed(monkeypatch):
+async def test_a_client_that_stops_in_the_middle_of_a_request_times_out(monkeypatch):
     monkeypatch.setattr(memory_module, "CHECK_INTERVAL_SECONDS", 0)
-    memory, (late, other) = MemoryBudget(), some(2)
+    memory = MemoryBudget()
+    (late, other) = fake_connections(2)
     memory.reserve(late, 1, 0.0)
     memory.reserve(other, 1, None)
     await until(lambda: late.aborted)

@@ -1,4 +1,4 @@
-"""Answers as bytes (contract 1.3, 1.5)."""
+"""Tests that responses are serialized as Go serializes them (v2 contract 1.3, 1.5)."""
 
 from __future__ import annotations
 
@@ -30,15 +30,15 @@ def head(method: bytes = b"GET", minor: int = 1, *, keep_alive: bool = True) -> 
 
 
 def rendered(
-    answer: Response, method: bytes = b"GET", minor: int = 1, *, keep_alive: bool = True
+    response: Response, method: bytes = b"GET", minor: int = 1, *, keep_alive: bool = True
 ) -> tuple[bytes, bool]:
-    parts, stays = render(answer, head(method, minor), CORS, DATE, keep_alive=keep_alive)
-    return b"".join(parts), stays
+    parts, stays_open = render(response, head(method, minor), CORS, DATE, keep_alive=keep_alive)
+    return b"".join(parts), stays_open
 
 
-def test_what_nearly_all_answers_look_like() -> None:
-    answer = Response(201, ((b"Content-Type", TEXT),), b"body")
-    assert rendered(answer) == (
+def test_a_typical_response() -> None:
+    response = Response(201, ((b"Content-Type", TEXT),), b"body")
+    assert rendered(response) == (
         b"HTTP/1.1 201 Created\r\nAccess-Control-Allow-Origin: *\r\n"
         b"Content-Type: text/plain; charset=utf-8\r\n"
         b"Date: Mon, 23 Nov 2026 18:00:00 GMT\r\nContent-Length: 4\r\n\r\nbody",
@@ -47,9 +47,9 @@ def test_what_nearly_all_answers_look_like() -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"100%", LONG[1:], LONG], ids=len)
-def test_a_success_is_rendered_as_any_answer(body: bytes) -> None:
-    answer = SuccessResponse(201, b"X-Etcd-Index: 4\r\n", body)
-    assert (render_success(answer, CORS, DATE), True) == rendered(answer)
+def test_render_success_agrees_with_render(body: bytes) -> None:
+    response = SuccessResponse(201, b"X-Etcd-Index: 4\r\n", body)
+    assert (render_success(response, CORS, DATE), True) == rendered(response)
 
 
 FRAMINGS = [
@@ -82,42 +82,47 @@ FRAMINGS = [
 ]
 
 
-@pytest.mark.parametrize(("method", "minor", "keep_alive", "body", "expected", "stays"), FRAMINGS)
-def test_how_the_end_of_a_body_is_told(
-    method: bytes, minor: int, keep_alive: bool, body: bytes, expected: bytes, stays: bool
+@pytest.mark.parametrize(
+    ("method", "minor", "keep_alive", "body", "expected", "stays_open"), FRAMINGS
+)
+def test_framing_depends_on_method_version_and_body_size(
+    method: bytes, minor: int, keep_alive: bool, body: bytes, expected: bytes, stays_open: bool
 ) -> None:
     start = b"HTTP/1.%d 200 OK\r\n" % minor + CORS + DATED
-    answer = Response(200, (), body)
-    assert rendered(answer, method, minor, keep_alive=keep_alive) == (start + expected, stays)
+    response = Response(200, (), body)
+    assert rendered(response, method, minor, keep_alive=keep_alive) == (
+        start + expected,
+        stays_open,
+    )
 
 
 def test_no_content_has_no_length() -> None:
     assert b"Content-Length" not in rendered(Response(204, ()), b"DELETE", keep_alive=False)[0]
 
 
-def test_a_length_among_the_headers_is_not_said_again() -> None:
-    answer = Response(200, ((b"Content-Length", b"0"),), cors=False)
+def test_a_content_length_in_the_headers_is_not_repeated() -> None:
+    response = Response(200, ((b"Content-Length", b"0"),), cors=False)
     expected = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n" + DATED + b"\r\n"
-    assert rendered(answer) == (expected, True)
+    assert rendered(response) == (expected, True)
 
 
 @pytest.mark.parametrize("keep_alive", [True, False])
-def test_a_guessed_type_stands_behind_the_length(keep_alive: bool) -> None:
-    answer = Response(200, (), b"a, b", sniffed_type=TEXT)
-    data, _ = rendered(answer, keep_alive=keep_alive)
+def test_a_sniffed_content_type_follows_content_length(keep_alive: bool) -> None:
+    response = Response(200, (), b"a, b", sniffed_type=TEXT)
+    data, _ = rendered(response, keep_alive=keep_alive)
     rest = b"" if keep_alive else b"Connection: close\r\n"
     framing = b"Content-Length: 4\r\nContent-Type: text/plain; charset=utf-8\r\n" + rest
     assert data.partition(DATED)[2] == framing + b"\r\na, b"
 
 
-def test_a_close_among_the_headers_is_not_said_again() -> None:
-    answer = Response(417, ((b"Connection", b"close"),), cors=False, close=True)
-    data, stays = rendered(answer)
+def test_a_connection_close_in_the_headers_is_not_repeated() -> None:
+    response = Response(417, ((b"Connection", b"close"),), cors=False, close=True)
+    data, stays_open = rendered(response)
     assert data.count(b"Connection: close\r\n") == 1
-    assert not stays
+    assert not stays_open
 
 
-ANSWERS = st.builds(
+RESPONSES = st.builds(
     Response,
     st.sampled_from(
         sorted({status for status in REASON_PHRASES if status >= 200} - {204, 205, 304})
@@ -131,15 +136,14 @@ ANSWERS = st.builds(
 )
 
 
-@given(ANSWERS)
-def test_the_branch_for_common_answers_agrees_with_the_general_one(answer: Response) -> None:
-    data, stays = rendered(answer)
-    assert stays
-    # HEAD, HTTP/1.0 and closing take the general branch.
-    assert data == rendered(answer, b"HEAD")[0] + answer.body
-    closing, _ = rendered(answer, keep_alive=False)
+@given(RESPONSES)
+def test_method_version_and_keep_alive_change_only_the_framing(response: Response) -> None:
+    data, stays_open = rendered(response)
+    assert stays_open
+    assert data == rendered(response, b"HEAD")[0] + response.body
+    closing, _ = rendered(response, keep_alive=False)
     assert data == closing.replace(b"Connection: close\r\n", b"", 1)
-    old, _ = rendered(answer, minor=0)
+    old, _ = rendered(response, minor=0)
     assert data == old.replace(b"/1.0", b"/1.1", 1).replace(b"Connection: keep-alive\r\n", b"", 1)
 
 
@@ -152,14 +156,14 @@ def test_the_branch_for_common_answers_agrees_with_the_general_one(answer: Respo
         (2, True, b"Transfer-Encoding: chunked\r\n"),
     ],
 )
-def test_the_head_of_a_stream(minor: int, keep_alive: bool, framing: bytes) -> None:
-    asked = head(b"GET", minor, keep_alive=keep_alive)
-    data = render_stream(asked, b"X: y\r\n", CORS, DATE, keep_alive=keep_alive)
+def test_the_head_of_a_streamed_response(minor: int, keep_alive: bool, framing: bytes) -> None:
+    request_head = head(b"GET", minor, keep_alive=keep_alive)
+    data = render_stream(request_head, b"X: y\r\n", CORS, DATE, keep_alive=keep_alive)
     start = b"HTTP/1.%d 200 OK\r\n" % min(minor, 1)
     assert data == start + CORS + b"X: y\r\n" + DATED + framing + b"\r\n"
 
 
-def test_a_chunk() -> None:
+def test_a_chunk_has_its_size_in_hex() -> None:
     assert chunk(b"x" * 26) == b"1a\r\n" + b"x" * 26 + b"\r\n"
 
 
@@ -196,14 +200,14 @@ def test_headers_are_pairs_or_a_block() -> None:
     assert Response(200, pairs).block == block
 
 
-def test_fixed_answers() -> None:
+def test_not_found_and_method_not_allowed_match_go() -> None:
     plain = ((b"Content-Type", TEXT), (b"X-Content-Type-Options", b"nosniff"))
     assert not_found() == Response(404, plain, b"404 page not found\n")
-    refused = method_not_allowed(b"GET")
-    assert refused == Response(405, ((b"Allow", b"GET"), *plain), b"Method Not Allowed\n")
+    rejection = method_not_allowed(b"GET")
+    assert rejection == Response(405, ((b"Allow", b"GET"), *plain), b"Method Not Allowed\n")
 
 
-def test_a_redirect_has_a_page_for_browsers_only() -> None:
+def test_a_redirect_has_a_body_only_for_get() -> None:
     html = (b"Content-Type", b"text/html; charset=utf-8")
     location = (b"Location", b"/a?b&c<\"'>")
     assert redirect(b"GET", b"/a", b"b&c<\"'>") == Response(

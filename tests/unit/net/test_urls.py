@@ -1,4 +1,4 @@
-"""Go's rules for targets, paths, queries and forms (contract 1.1, 4.1)."""
+"""Tests Go's rules for targets, paths, queries and forms (v2 contract 1.1, 4.1)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from vard_http.v2.api.form import Form
 
 
 @given(st.binary())
-def test_what_is_escaped_comes_back(raw: bytes) -> None:
+def test_unescape_reverses_escaping(raw: bytes) -> None:
     assert unescape(quote_from_bytes(raw, safe="").encode()) == raw
     assert unescape(escape_path(raw)) == raw
 
@@ -30,7 +30,7 @@ def test_what_is_escaped_comes_back(raw: bytes) -> None:
     st.binary().filter(lambda text: b"%" not in text)
     | st.binary().map(quote_from_bytes).map(str.encode)
 )
-def test_a_good_text_is_decoded_as_everybody_does(text: bytes) -> None:
+def test_unescape_agrees_with_urllib_on_valid_input(text: bytes) -> None:
     assert unescape(text) == unquote_to_bytes(text)
 
 
@@ -49,9 +49,9 @@ def test_a_good_text_is_decoded_as_everybody_does(text: bytes) -> None:
     ],
 )
 def test_a_bad_escape_is_quoted_with_at_most_two_bytes_after_it(text: bytes, quoted: str) -> None:
-    with pytest.raises(UrlError) as refused:
+    with pytest.raises(UrlError) as raised:
         unescape(text)
-    assert str(refused.value) == f"invalid URL escape {quoted}"
+    assert str(raised.value) == f"invalid URL escape {quoted}"
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_a_bad_escape_is_quoted_with_at_most_two_bytes_after_it(text: bytes, quo
         ("\U000e0001".encode(), '"\\U000e0001"'),
     ],
 )
-def test_go_quotes(text: bytes, quoted: str) -> None:
+def test_quote_escapes_like_go(text: bytes, quoted: str) -> None:
     assert quote(text.decode("utf-8", "surrogateescape")) == quoted
 
 
@@ -91,12 +91,12 @@ def test_go_quotes(text: bytes, quoted: str) -> None:
         (b"a", b"/a"),
     ],
 )
-def test_cleaning_paths(path: bytes, cleaned: bytes) -> None:
+def test_clean_path_resolves_dots_and_empty_segments(path: bytes, cleaned: bytes) -> None:
     assert clean_path(path) == cleaned
 
 
 @given(st.lists(st.sampled_from([b"/", b"/", b".", b"a"]), max_size=12).map(b"".join))
-def test_what_is_clean_stays_as_it_is(path: bytes) -> None:
+def test_clean_path_is_idempotent(path: bytes) -> None:
     assert clean_path(clean_path(path)) == clean_path(path)
 
 
@@ -114,21 +114,21 @@ def test_what_is_clean_stays_as_it_is(path: bytes) -> None:
         (b"/a?%zz", b"/a", b"%zz"),
     ],
 )
-def test_targets(target: bytes, path: bytes, query: bytes) -> None:
+def test_a_target_is_split_into_path_and_query(target: bytes, path: bytes, query: bytes) -> None:
     assert split_target(target) == (path, query)
 
 
 @pytest.mark.parametrize("target", [b"", b"a", b"/a%zz", b"/a\x00", b"/a?\x7f", b"/a\tb", b":x"])
-def test_what_is_no_target(target: bytes) -> None:
+def test_invalid_targets_are_rejected(target: bytes) -> None:
     with pytest.raises(UrlError):
         split_target(target)
 
 
-def test_escaping_bytes_that_are_not_ascii() -> None:
+def test_escape_non_ascii_leaves_ascii_unchanged() -> None:
     assert escape_non_ascii(b"/ \xc3\xbc%zz\x7f") == b"/ %c3%bc%zz\x7f"
 
 
-def test_the_first_of_a_name_wins_and_the_body_over_the_query() -> None:
+def test_the_first_value_wins_and_the_body_precedes_the_query() -> None:
     form = Form(b"a=1&a=2&b=3", b"a=4&c=5&c=6")
     assert form.values == {b"a": b"1", b"b": b"3", b"c": b"5"}
     assert form.error is None
@@ -143,7 +143,7 @@ def test_the_first_of_a_name_wins_and_the_body_over_the_query() -> None:
         (b"%76alue=a+b%2B", {b"value": b"a b+"}),
     ],
 )
-def test_forms(body: bytes, values: dict[bytes, bytes]) -> None:
+def test_forms_are_decoded(body: bytes, values: dict[bytes, bytes]) -> None:
     assert Form(body, b"").values == values
 
 
@@ -158,7 +158,7 @@ def test_forms(body: bytes, values: dict[bytes, bytes]) -> None:
         (b"a&" * 10_000, b"", "number of parameters exceeded limit"),
     ],
 )
-def test_the_first_error_of_a_form_is_told_the_body_first(
+def test_a_form_reports_its_first_error_starting_with_the_body(
     body: bytes, query: bytes, error: str | None
 ) -> None:
     assert Form(body, query).error == error

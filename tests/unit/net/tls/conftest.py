@@ -1,3 +1,5 @@
+"""Provides certificate authorities and a server certificate to the TLS tests."""
+
 from pathlib import Path
 
 import pytest
@@ -12,13 +14,14 @@ def ca() -> trustme.CA:
 
 
 @pytest.fixture(scope="session")
-def stranger() -> trustme.CA:
-    """An authority that nobody here trusts."""
-    return trustme.CA(organization_name="Strangers")
+def untrusted_ca() -> trustme.CA:
+    """Returns a CA that no server or client in these tests trusts."""
+    return trustme.CA(organization_name="Untrusted")
 
 
 @pytest.fixture
 def pair(ca: trustme.CA, tmp_path: Path) -> CertificateFiles:
+    """Returns the files of a server certificate that `ca` has issued."""
     return issue(ca, tmp_path, "server")
 
 

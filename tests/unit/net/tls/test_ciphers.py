@@ -1,4 +1,4 @@
-"""Go's names of cipher suites in OpenSSL's words."""
+"""Tests the translation of Go's cipher suite names to OpenSSL's."""
 
 from __future__ import annotations
 
@@ -21,6 +21,6 @@ from vard_http.net.tls.contexts import openssl_names
         ("TLS_AES_128_GCM_SHA256", []),
     ],
 )
-def test_names(go: str, openssl: list[str]) -> None:
+def test_go_names_translate_to_openssl_names(go: str, openssl: list[str]) -> None:
     assert go in CIPHERS
     assert openssl_names([go]) == openssl

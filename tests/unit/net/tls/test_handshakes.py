@@ -1,4 +1,4 @@
-"""Whom the contexts let in, and what they say to the others."""
+"""Tests which certificates the TLS contexts accept, and how they reject the others."""
 
 from __future__ import annotations
 
@@ -13,75 +13,76 @@ from vard_http.net.tls import TlsContexts, TlsError, TlsSettings
 from vard_http.net.tls.contexts import HandshakeFailed
 
 
-def plain_security(pair: CertificateFiles, **settings: object) -> TlsContexts:
+def contexts_for(pair: CertificateFiles, **settings: object) -> TlsContexts:
     return TlsContexts(TlsSettings(cert_file=pair.cert_file, key_file=pair.key_file, **settings))  # type: ignore[arg-type]
 
 
 def test_a_client_that_trusts_the_authority_connects(
     ca: trustme.CA, pair: CertificateFiles
 ) -> None:
-    called, caller = handshake(plain_security(pair).server_context(), trusting_context(ca))
-    assert caller.version() == "TLSv1.3"
-    assert called.getpeercert() is None
+    server_end, client_end = handshake(contexts_for(pair).server_context(), trusting_context(ca))
+    assert client_end.version() == "TLSv1.3"
+    assert server_end.getpeercert() is None
 
 
 @pytest.mark.parametrize(
     ("offered", "chosen"),
     [(["h2", "http/1.1"], "http/1.1"), (["h2"], "h2"), (["http/1.1"], "http/1.1")],
 )
-def test_http_2_is_for_who_speaks_nothing_else(
+def test_alpn_selects_http_2_only_if_http_1_is_not_offered(
     ca: trustme.CA, pair: CertificateFiles, offered: list[str], chosen: str
 ) -> None:
     client = trusting_context(ca)
     client.set_alpn_protocols(offered)
-    _, caller = handshake(plain_security(pair).server_context(), client)
-    assert caller.selected_alpn_protocol() == chosen
+    _, client_end = handshake(contexts_for(pair).server_context(), client)
+    assert client_end.selected_alpn_protocol() == chosen
 
 
-@pytest.mark.parametrize("demand", ["trusted CA alone", "client-cert-auth"])
-def test_a_certificate_of_the_trusted_ca_is_let_in(
-    demand: str, ca: trustme.CA, pair: CertificateFiles, ca_file: str, tmp_path: Path
+@pytest.mark.parametrize("mode", ["trusted CA alone", "client-cert-auth"])
+def test_a_certificate_from_the_trusted_ca_is_accepted(
+    mode: str, ca: trustme.CA, pair: CertificateFiles, ca_file: str, tmp_path: Path
 ) -> None:
-    server = plain_security(
-        pair, trusted_ca_file=ca_file, client_cert_auth=demand == "client-cert-auth"
+    server = contexts_for(
+        pair, trusted_ca_file=ca_file, client_cert_auth=mode == "client-cert-auth"
     )
     alice = issue(ca, tmp_path, "alice")
-    called, _ = handshake(server.server_context(), trusting_context(ca, alice))
-    assert called.getpeercert()
+    server_end, _ = handshake(server.server_context(), trusting_context(ca, alice))
+    assert server_end.getpeercert()
 
 
 @pytest.mark.parametrize(
     ("case", "reason"),
     [
         ("none", "no certificate was presented"),
-        ("stranger's", "certificate verify failed: unable to get local issuer certificate"),
+        ("untrusted", "certificate verify failed: unable to get local issuer certificate"),
         ("expired", "certificate verify failed: certificate has expired"),
     ],
 )
-def test_any_other_certificate_is_refused_with_an_alert(
+def test_any_other_certificate_is_rejected_with_an_alert(
     case: str,
     reason: str,
     ca: trustme.CA,
-    stranger: trustme.CA,
+    untrusted_ca: trustme.CA,
     pair: CertificateFiles,
     ca_file: str,
     tmp_path: Path,
 ) -> None:
-    shown = {
+    presented = {
         "none": None,
-        "stranger's": issue(stranger, tmp_path, "bob"),
+        "untrusted": issue(untrusted_ca, tmp_path, "bob"),
         "expired": issue(ca, tmp_path, "old", expired=True),
     }[case]
-    server = plain_security(pair, trusted_ca_file=ca_file)
+    server = contexts_for(pair, trusted_ca_file=ca_file)
     with pytest.raises(HandshakeFailed) as failed:
-        handshake(server.server_context(), trusting_context(ca, shown))
+        handshake(server.server_context(), trusting_context(ca, presented))
     assert str(failed.value) == reason
     assert failed.value.alert
 
 
 def test_plain_http_gets_no_alert(pair: CertificateFiles) -> None:
-    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-    session = plain_security(pair).server_context().wrap_bio(incoming, outgoing, server_side=True)
+    incoming = ssl.MemoryBIO()
+    outgoing = ssl.MemoryBIO()
+    session = contexts_for(pair).server_context().wrap_bio(incoming, outgoing, server_side=True)
     incoming.write(b"GET / HTTP/1.1\r\n\r\n")
     with pytest.raises(HandshakeFailed, match="plain HTTP on a TLS port") as failed:
         session.do_handshake()
@@ -89,13 +90,13 @@ def test_plain_http_gets_no_alert(pair: CertificateFiles) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-def test_tls_1_1_is_refused(ca: trustme.CA, pair: CertificateFiles) -> None:
+def test_tls_1_1_is_rejected(ca: trustme.CA, pair: CertificateFiles) -> None:
     client = trusting_context(ca)
     client.minimum_version = ssl.TLSVersion.TLSv1
     client.maximum_version = ssl.TLSVersion.TLSv1_1
     client.set_ciphers("DEFAULT@SECLEVEL=0")
     with pytest.raises(HandshakeFailed, match="unsupported protocol"):
-        handshake(plain_security(pair).server_context(), client)
+        handshake(contexts_for(pair).server_context(), client)
 
 
 @pytest.mark.parametrize(
@@ -111,7 +112,7 @@ def test_tls_1_1_is_refused(ca: trustme.CA, pair: CertificateFiles) -> None:
         ),
     ],
 )
-def test_only_the_allowed_name_is_let_in(
+def test_only_the_allowed_name_is_accepted(
     settings: dict[str, str],
     name: str,
     reason: str,
@@ -120,7 +121,7 @@ def test_only_the_allowed_name_is_let_in(
     ca_file: str,
     tmp_path: Path,
 ) -> None:
-    server = plain_security(pair, trusted_ca_file=ca_file, **settings).server_context()
+    server = contexts_for(pair, trusted_ca_file=ca_file, **settings).server_context()
     client = trusting_context(ca, issue(ca, tmp_path, name, f"{name}.test"))
     if not reason:
         handshake(server, client)
@@ -129,38 +130,38 @@ def test_only_the_allowed_name_is_let_in(
         handshake(server, client)
 
 
-def test_a_caller_too_wants_the_allowed_name(
+def test_the_client_side_also_requires_the_allowed_name(
     ca: trustme.CA, pair: CertificateFiles, ca_file: str, tmp_path: Path
 ) -> None:
-    caller = plain_security(pair, trusted_ca_file=ca_file, allowed_cn="peer")
-    other = plain_security(issue(ca, tmp_path, "other"))
+    client_end = contexts_for(pair, trusted_ca_file=ca_file, allowed_cn="peer")
+    other = contexts_for(issue(ca, tmp_path, "other"))
     with pytest.raises(HandshakeFailed, match='common name "other" is not allowed'):
-        handshake(other.server_context(), caller.client_context())
-    peer = plain_security(issue(ca, tmp_path, "peer"))
-    handshake(peer.server_context(), caller.client_context())
+        handshake(other.server_context(), client_end.client_context())
+    peer = contexts_for(issue(ca, tmp_path, "peer"))
+    handshake(peer.server_context(), client_end.client_context())
 
 
-def test_a_caller_wants_a_certificate_for_the_host_it_calls(
+def test_the_client_side_verifies_the_host_name(
     ca: trustme.CA, pair: CertificateFiles, ca_file: str
 ) -> None:
-    security = plain_security(pair, trusted_ca_file=ca_file)
+    security = contexts_for(pair, trusted_ca_file=ca_file)
     with pytest.raises(HandshakeFailed, match="Hostname mismatch"):
         handshake(security.server_context(), security.client_context(), "elsewhere.test")
 
 
-def test_with_certificates_of_their_own_making_nobody_is_verified(pair: CertificateFiles) -> None:
-    security = plain_security(pair, unverified=True)
+def test_auto_tls_verifies_no_certificate(pair: CertificateFiles) -> None:
+    security = contexts_for(pair, unverified=True)
     handshake(security.server_context(), security.client_context(), "elsewhere.test")
 
 
 def test_an_intermediate_authority_may_be_the_trusted_one(
     ca: trustme.CA, pair: CertificateFiles, tmp_path: Path
 ) -> None:
-    middle = ca.create_child_ca()
-    path = tmp_path / "middle.pem"
-    middle.cert_pem.write_to_path(path)
-    server = plain_security(pair, trusted_ca_file=str(path))
-    handshake(server.server_context(), trusting_context(ca, issue(middle, tmp_path, "alice")))
+    intermediate = ca.create_child_ca()
+    path = tmp_path / "intermediate.pem"
+    intermediate.cert_pem.write_to_path(path)
+    server = contexts_for(pair, trusted_ca_file=str(path))
+    handshake(server.server_context(), trusting_context(ca, issue(intermediate, tmp_path, "alice")))
     with pytest.raises(HandshakeFailed):
         handshake(server.server_context(), trusting_context(ca, issue(ca, tmp_path, "bob")))
 
@@ -173,27 +174,27 @@ def test_an_intermediate_authority_may_be_the_trusted_one(
         (("TLS_AES_128_GCM_SHA256",), "TLSv1_3", "TLS_AES_256_GCM_SHA384"),
     ],
 )
-def test_cipher_suites_are_chosen_below_tls_1_3(
+def test_cipher_suites_apply_only_below_tls_1_3(
     suites: tuple[str, ...], version: str, chosen: str, ca: trustme.CA, pair: CertificateFiles
 ) -> None:
     client = trusting_context(ca)
     client.maximum_version = ssl.TLSVersion[version]
-    server = plain_security(pair, cipher_suites=suites)
-    _, caller = handshake(server.server_context(), client)
-    assert (caller.cipher() or ("",))[0] == chosen
+    server = contexts_for(pair, cipher_suites=suites)
+    _, client_end = handshake(server.server_context(), client)
+    assert (client_end.cipher() or ("",))[0] == chosen
 
 
-def test_suites_of_tls_1_3_alone_leave_nothing_for_tls_1_2(
+def test_listing_only_tls_1_3_suites_disables_tls_1_2(
     ca: trustme.CA, pair: CertificateFiles
 ) -> None:
     client = trusting_context(ca)
     client.maximum_version = ssl.TLSVersion.TLSv1_2
-    server = plain_security(pair, cipher_suites=("TLS_AES_128_GCM_SHA256",))
+    server = contexts_for(pair, cipher_suites=("TLS_AES_128_GCM_SHA256",))
     with pytest.raises(HandshakeFailed):
         handshake(server.server_context(), client)
 
 
-def test_settings_that_cannot_be_used_are_explained(
+def test_unusable_settings_raise_an_error_with_the_reason(
     ca: trustme.CA, pair: CertificateFiles, ca_file: str, tmp_path: Path
 ) -> None:
     other = issue(ca, tmp_path, "other")
@@ -218,6 +219,6 @@ def test_settings_that_cannot_be_used_are_explained(
         ),
     }
     for text, settings in cases.items():
-        with pytest.raises(TlsError) as refused:
+        with pytest.raises(TlsError) as raised:
             TlsContexts(settings)
-        assert text in str(refused.value)
+        assert text in str(raised.value)

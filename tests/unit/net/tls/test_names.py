@@ -1,6 +1,8 @@
-"""Which names a certificate stands for."""
+"""Tests which host names and addresses a certificate is valid for."""
 
 from __future__ import annotations
+
+import socket
 
 import pytest
 
@@ -8,7 +10,7 @@ from vard_http.net.tls.names import certificate_matches_address, common_name, is
 
 
 def certificate(*names: str) -> dict[str, object]:
-    """As getpeercert() gives it; names with a leading `ip:` are addresses."""
+    """Returns a certificate as getpeercert() does. Names that start with `ip:` are addresses."""
     alternative = [
         ("IP Address", name[3:]) if name.startswith("ip:") else ("DNS", name) for name in names
     ]
@@ -32,7 +34,7 @@ def certificate(*names: str) -> dict[str, object]:
         ("ip:0:0:0:0:0:0:0:1\n", "::1", True),
     ],
 )
-def test_alternative_names(name: str, host: str, valid: bool) -> None:
+def test_a_host_is_matched_against_the_alternative_names(name: str, host: str, valid: bool) -> None:
     assert is_valid_for(certificate(name), host) is valid
 
 
@@ -49,17 +51,26 @@ def test_the_last_common_name_counts(subject: object, name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("names", "may"),
+    ("names", "allowed"),
     [
         ((), True),
         (("ip:127.0.0.1",), True),
         (("ip:127.0.0.2",), False),
         (("ip:127.0.0.2", "localhost"), True),
         (("localhost",), True),
+        (("reverse.test",), True),
         (("no-such-name.invalid",), False),
     ],
 )
-async def test_a_caller_has_to_be_where_its_certificate_says(
-    names: tuple[str, ...], may: bool
+async def test_a_peers_address_must_match_its_certificate(
+    names: tuple[str, ...], allowed: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert await certificate_matches_address(certificate(*names), "127.0.0.1") is may
+    def getaddrinfo(host, *_):
+        if host != "localhost":
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", 0))]
+
+    # Fake DNS: localhost resolves to the peer's address, which resolves back to reverse.test.
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    monkeypatch.setattr(socket, "getnameinfo", lambda *_: ("reverse.test", "0"))
+    assert await certificate_matches_address(certificate(*names), "127.0.0.1") is allowed

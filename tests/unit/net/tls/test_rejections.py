@@ -1,4 +1,4 @@
-"""One log line for each kind of rejected connection, few for a flood."""
+"""Tests that rejected TLS connections are logged without flooding the log."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ from vard_http.net.tls import server
 from vard_http.net.tls.server import MAX_REJECTIONS_PER_PERIOD, RejectionLog
 
 
-async def test_each_kind_is_logged_once_in_a_period(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_each_host_and_reason_is_logged_once_per_period(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     rejections = RejectionLog()
     loop = asyncio.get_running_loop()
     with capture_logs() as lines, monkeypatch.context() as patch:
@@ -28,7 +30,7 @@ async def test_each_kind_is_logged_once_in_a_period(monkeypatch: pytest.MonkeyPa
     ]
 
 
-async def test_a_flood_from_everywhere_does_not_flood_the_log() -> None:
+async def test_the_number_of_log_lines_per_period_is_limited() -> None:
     rejections = RejectionLog()
     with capture_logs() as lines:
         for number in range(10 * MAX_REJECTIONS_PER_PERIOD):
@@ -36,7 +38,7 @@ async def test_a_flood_from_everywhere_does_not_flood_the_log() -> None:
     assert len(lines) == MAX_REJECTIONS_PER_PERIOD
 
 
-async def test_a_reason_cannot_begin_a_line_of_its_own() -> None:
+async def test_a_newline_in_the_reason_is_escaped() -> None:
     with capture_logs() as lines:
         RejectionLog().record(("10.0.0.1", 1), 'name "x\ny"')
     assert lines[0]["event"].endswith(r'(error "name \"x\ny\"")')

@@ -1,4 +1,4 @@
-"""Certificates that are replaced while they are in use."""
+"""Tests replacing a certificate while the server is running."""
 
 from __future__ import annotations
 
@@ -19,41 +19,41 @@ def security(pair: CertificateFiles) -> TlsContexts:
     return TlsContexts(TlsSettings(cert_file=pair.cert_file, key_file=pair.key_file))
 
 
-def shown_name(security: TlsContexts, ca: trustme.CA) -> str:
-    _, caller = handshake(security.server_context(), trusting_context(ca))
-    return common_name(caller.getpeercert() or {})
+def presented_name(security: TlsContexts, ca: trustme.CA) -> str:
+    _, client_end = handshake(security.server_context(), trusting_context(ca))
+    return common_name(client_end.getpeercert() or {})
 
 
-def test_a_renewed_pair_is_shown_to_those_who_connect_then(
+def test_a_renewed_certificate_is_used_once_both_files_are_written(
     security: TlsContexts, pair: CertificateFiles, ca: trustme.CA, tmp_path: Path
 ) -> None:
-    assert shown_name(security, ca) == "server"
+    assert presented_name(security, ca) == "server"
     new = issue(ca, tmp_path, "renewed")
     shutil.copy(new.cert_file, pair.cert_file)
     with capture_logs() as lines:
-        assert shown_name(security, ca) == "server"
-        assert shown_name(security, ca) == "server"
+        assert presented_name(security, ca) == "server"
+        assert presented_name(security, ca) == "server"
     assert len(lines) == 1
     assert "the private key does not belong to the certificate" in lines[0]["event"]
     shutil.copy(new.key_file, pair.key_file)
     with capture_logs() as lines:
-        assert shown_name(security, ca) == "renewed"
-        assert shown_name(security, ca) == "renewed"
+        assert presented_name(security, ca) == "renewed"
+        assert presented_name(security, ca) == "renewed"
     assert [line["event"] for line in lines] == ["certificate renewed"]
 
 
-def test_a_pair_that_has_gone_stays_in_use(
+def test_the_current_certificate_stays_in_use_if_its_key_is_deleted(
     security: TlsContexts, pair: CertificateFiles, ca: trustme.CA
 ) -> None:
     Path(pair.key_file).unlink()
     with capture_logs() as lines:
-        assert shown_name(security, ca) == "server"
-        assert shown_name(security, ca) == "server"
+        assert presented_name(security, ca) == "server"
+        assert presented_name(security, ca) == "server"
     assert [line["event"] for line in lines] == [
         f"keeping the current certificate: open {pair.key_file}: no such file or directory"
     ]
 
 
-def test_the_same_context_serves_as_long_as_nothing_changes(security: TlsContexts) -> None:
+def test_the_contexts_are_reused_while_the_files_are_unchanged(security: TlsContexts) -> None:
     assert security.server_context() is security.server_context()
     assert security.client_context() is security.client_context()

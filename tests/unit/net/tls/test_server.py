@@ -1,4 +1,4 @@
-"""What becomes of connections to a TLS port."""
+"""Tests how a TLS port accepts and rejects connections, on real sockets."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from vard_http.net.tls import TlsContexts, TlsServer, TlsSettings, server
 
 
 class Echo(asyncio.Protocol):
-    """Gives back what it gets, in the hands of a second protocol after the first piece."""
+    """Echoes the data it receives, and then hands the transport to a new protocol."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -33,7 +33,7 @@ class Echo(asyncio.Protocol):
 
 @contextlib.asynccontextmanager
 async def serving(security: TlsContexts, *, plain: bool = False) -> AsyncIterator[int]:
-    """The port of a server that echoes."""
+    """Runs an echo server and yields its port."""
     listening = socket.create_server(("127.0.0.1", 0))
     listening.setblocking(False)
     port: int = listening.getsockname()[1]
@@ -45,13 +45,14 @@ async def serving(security: TlsContexts, *, plain: bool = False) -> AsyncIterato
 
 
 async def exchange(port: int, context: ssl.SSLContext | None, *pieces: bytes) -> bytes:
+    """Sends each piece, reads its echo, and returns all that was received."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
-    answer = b""
+    received = b""
     try:
         for piece in pieces:
             writer.write(piece)
-            answer += await reader.read(100)
-        return answer
+            received += await reader.read(100)
+        return received
     finally:
         writer.transport.abort()
 
@@ -61,14 +62,14 @@ def settings(pair: CertificateFiles) -> TlsSettings:
     return TlsSettings(cert_file=pair.cert_file, key_file=pair.key_file)
 
 
-async def test_bytes_reach_the_protocol_and_the_one_it_hands_over_to(
+async def test_bytes_reach_the_protocol_and_its_successor(
     settings: TlsSettings, ca: trustme.CA
 ) -> None:
     async with serving(TlsContexts(settings)) as port:
         assert await exchange(port, trusting_context(ca), b"one", b"two") == b"onetwo"
 
 
-async def test_plain_http_is_closed_without_a_byte_and_with_one_line(settings: TlsSettings) -> None:
+async def test_plain_http_is_closed_silently_and_logged_once(settings: TlsSettings) -> None:
     with capture_logs() as lines:
         async with serving(TlsContexts(settings)) as port:
             assert await exchange(port, None, b"GET / HTTP/1.1\r\n\r\n") == b""
@@ -76,13 +77,15 @@ async def test_plain_http_is_closed_without_a_byte_and_with_one_line(settings: T
     assert lines[0]["event"].endswith('(error "plain HTTP on a TLS port")')
 
 
-async def test_a_port_for_both_takes_both(settings: TlsSettings, ca: trustme.CA) -> None:
+async def test_a_shared_port_accepts_plain_and_tls_connections(
+    settings: TlsSettings, ca: trustme.CA
+) -> None:
     async with serving(TlsContexts(settings), plain=True) as port:
         assert await exchange(port, None, b"plain", b"!") == b"plain!"
         assert await exchange(port, trusting_context(ca), b"secret", b"!") == b"secret!"
 
 
-async def test_a_client_is_told_why_it_was_refused(
+async def test_a_rejected_client_receives_the_alert(
     pair: CertificateFiles, ca: trustme.CA, ca_file: str
 ) -> None:
     settings = TlsSettings(
@@ -96,7 +99,7 @@ async def test_a_client_is_told_why_it_was_refused(
     assert lines[0]["event"].endswith('(error "no certificate was presented")')
 
 
-async def test_a_silent_client_is_given_up(
+async def test_a_silent_client_times_out(
     settings: TlsSettings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(server, "HANDSHAKE_TIMEOUT_SECONDS", 0.05)
@@ -109,7 +112,7 @@ async def test_a_silent_client_is_given_up(
     assert lines[0]["event"].endswith('(error "no handshake within 0.05 s")')
 
 
-async def test_a_client_that_leaves_within_the_handshake_costs_one_line(
+async def test_a_disconnect_during_the_handshake_is_logged_once(
     settings: TlsSettings,
 ) -> None:
     with capture_logs() as lines:
@@ -124,7 +127,7 @@ async def test_a_client_that_leaves_within_the_handshake_costs_one_line(
 
 
 @pytest.mark.parametrize(("host", "allowed"), [("127.0.0.1", True), ("127.0.0.9", False)])
-async def test_a_peer_has_to_call_from_where_its_certificate_says(
+async def test_a_peer_must_connect_from_an_address_in_its_certificate(
     host: str, allowed: bool, pair: CertificateFiles, ca: trustme.CA, ca_file: str, tmp_path: Path
 ) -> None:
     settings = TlsSettings(
@@ -136,8 +139,8 @@ async def test_a_peer_has_to_call_from_where_its_certificate_says(
     client = trusting_context(ca, issue(ca, tmp_path, "peer", host))
     with capture_logs() as lines:
         async with serving(TlsContexts(settings)) as port:
-            answer = b""
+            received = b""
             with contextlib.suppress(OSError):
-                answer = await exchange(port, client, b"hello")
-    assert answer == (b"hello" if allowed else b"")
+                received = await exchange(port, client, b"hello")
+    assert received == (b"hello" if allowed else b"")
     assert len(lines) == (0 if allowed else 1)

@@ -1,0 +1,1 @@
+"""Tests vard_http.v2.api."""

@@ -1,4 +1,4 @@
-"""The Authorization header (contract 14.1)."""
+"""Tests the parsing of the Authorization header (v2 contract 14.1)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from vard_http.v2.api.basic_auth import parse_basic_auth
 
 
 @pytest.mark.parametrize(
-    ("header", "found"),
+    ("header", "expected"),
     [
         (b"Basic dTpw", (b"u", b"p")),
         (b"basic dTpw", (b"u", b"p")),
@@ -32,5 +32,5 @@ from vard_http.v2.api.basic_auth import parse_basic_auth
         (b"", None),
     ],
 )
-def test_the_header_is_read(header: bytes, found: tuple[bytes, bytes] | None) -> None:
-    assert parse_basic_auth(header) == found
+def test_basic_auth_is_parsed_like_go(header: bytes, expected: tuple[bytes, bytes] | None) -> None:
+    assert parse_basic_auth(header) == expected

@@ -1,4 +1,4 @@
-"""From parameters to operations (contract 4.2, 4.3, 5.1)."""
+"""Tests the translation of request parameters to operations (v2 contract 4.2, 4.3, 5.1)."""
 
 from __future__ import annotations
 
@@ -39,10 +39,11 @@ def operation(method: bytes, query: bytes = b"", body: bytes | BrokenBody = b"")
     return parse_operation(parse_keys_head(method, TARGET, query, FORM_MEDIA_TYPE), body, NOW)
 
 
-def refusal(method: bytes, query: bytes, body: bytes | BrokenBody = b"") -> tuple[int, bytes, int]:
-    with pytest.raises(StoreError) as refused:
+def error_of(method: bytes, query: bytes, body: bytes | BrokenBody = b"") -> tuple[int, bytes, int]:
+    """Returns the code, cause and index of the error that the request raises."""
+    with pytest.raises(StoreError) as raised:
         operation(method, query, body)
-    return refused.value.code, refused.value.cause, refused.value.index
+    return raised.value.code, raised.value.cause, raised.value.index
 
 
 RULES = [
@@ -64,16 +65,16 @@ RULES = [
     (b"refresh=true&value=v", 211, b"A value was provided on a refresh"),
     (b"refresh=true", 212, b"No TTL value set"),
 ]
-"""Contract 4.3, in its order."""
+"""Lists the rules of v2 contract 4.3 in order: a query that breaks one, its code, its cause."""
 
 
 @pytest.mark.parametrize("rule", range(len(RULES)))
 @pytest.mark.parametrize("method", [b"PUT", b"POST", b"DELETE", b"HEAD"])
-def test_the_first_rule_that_is_broken_is_told(rule: int, method: bytes) -> None:
+def test_the_first_broken_rule_is_reported(rule: int, method: bytes) -> None:
     broken = b"&".join(text for text, _, _ in reversed(RULES[rule:]))
-    # The same name twice: the first counts, so the rule in question has to come first.
+    # The first value of a repeated name wins, so the rule under test must come first.
     query = RULES[rule][0] + b"&" + broken
-    assert refusal(method, query) == (*RULES[rule][1:], 0)
+    assert error_of(method, query) == (*RULES[rule][1:], 0)
 
 
 @pytest.mark.parametrize("method", METHODS)
@@ -81,40 +82,40 @@ def test_the_first_rule_that_is_broken_is_told(rule: int, method: bytes) -> None
 def test_every_method_checks_every_parameter(
     method: bytes, query: bytes, code: int, cause: bytes
 ) -> None:
-    assert refusal(method, query) == (code, cause, 0)
+    assert error_of(method, query) == (code, cause, 0)
 
 
 @pytest.mark.parametrize("text", [text for text in BAD_BOOLS if text != b"\xff"])
-def test_what_is_no_bool(text: bytes) -> None:
-    assert refusal(b"GET", b"dir=" + text.replace(b" ", b"+"))[0] == 209
+def test_invalid_booleans_are_rejected(text: bytes) -> None:
+    assert error_of(b"GET", b"dir=" + text.replace(b" ", b"+"))[0] == 209
 
 
 @pytest.mark.parametrize("text", [b"1", b"t", b"T", b"true", b"TRUE", b"True"])
-def test_what_is_true(text: bytes) -> None:
+def test_gos_spellings_of_true_are_accepted(text: bytes) -> None:
     assert operation(b"GET", b"recursive=" + text) == Get(PATH, True, False, False)
 
 
 @pytest.mark.parametrize("text", [b"0", b"f", b"F", b"false", b"FALSE", b"False"])
-def test_what_is_false(text: bytes) -> None:
+def test_gos_spellings_of_false_are_accepted(text: bytes) -> None:
     assert operation(b"GET", b"recursive=" + text) == Get(PATH, False, False, False)
 
 
 @pytest.mark.parametrize(
     "text", [text.replace(b" ", b"+").replace(b"+1", b"%2b1") for text in BAD_INDEXES]
 )
-def test_what_is_no_index(text: bytes) -> None:
-    assert refusal(b"GET", b"waitIndex=" + text)[0] == 203
+def test_invalid_indexes_are_rejected(text: bytes) -> None:
+    assert error_of(b"GET", b"waitIndex=" + text)[0] == 203
 
 
 @pytest.mark.parametrize(
     "text", [text.replace(b" ", b"+").replace(b"+1", b"%2b1") for text in BAD_TTLS]
 )
-def test_what_is_no_ttl(text: bytes) -> None:
-    assert refusal(b"PUT", b"ttl=" + text)[0] == 202
+def test_invalid_ttls_are_rejected(text: bytes) -> None:
+    assert error_of(b"PUT", b"ttl=" + text)[0] == 202
 
 
-def test_an_absurdly_long_number_is_refused_without_reading_it() -> None:
-    assert refusal(b"GET", b"waitIndex=" + b"9" * 4_000_000)[0] == 203
+def test_a_huge_number_is_rejected_but_leading_zeros_are_accepted() -> None:
+    assert error_of(b"GET", b"waitIndex=" + b"9" * 4_000_000)[0] == 203
     assert operation(b"GET", b"wait=1&waitIndex=" + b"0" * 100 + b"7") == Watch(
         PATH, False, False, 7
     )
@@ -124,7 +125,7 @@ def test_the_largest_index_is_64_bits() -> None:
     assert operation(b"GET", b"wait=1&waitIndex=18446744073709551615") == Watch(
         PATH, False, False, 2**64 - 1
     )
-    assert refusal(b"GET", b"waitIndex=18446744073709551616")[0] == 203
+    assert error_of(b"GET", b"waitIndex=18446744073709551616")[0] == 203
 
 
 PUTS = [
@@ -143,7 +144,7 @@ PUTS = [
 
 
 @pytest.mark.parametrize(("query", "command"), PUTS)
-def test_what_a_put_comes_to(query: bytes, command: object) -> None:
+def test_put_parameters_select_the_command(query: bytes, command: object) -> None:
     assert operation(b"PUT", query) == Write(command, brief=False)  # type: ignore[arg-type]
     assert operation(b"PUT", b"", query) == operation(b"PUT", query)
 
@@ -171,11 +172,13 @@ def test_what_a_put_comes_to(query: bytes, command: object) -> None:
         (b"GET", b"stream=1&waitIndex=9", Get(PATH, False, False, False)),
     ],
 )
-def test_what_other_requests_come_to(method: bytes, query: bytes, expected: Operation) -> None:
+def test_other_requests_select_their_operation(
+    method: bytes, query: bytes, expected: Operation
+) -> None:
     assert operation(method, query) == expected
 
 
-def test_a_ttl_counts_from_now_and_an_empty_one_is_none() -> None:
+def test_a_ttl_counts_from_now_and_an_empty_one_is_ignored() -> None:
     assert operation(b"PUT", b"ttl=5") == Write(
         Set(NOW, PATH, b"", expires=NOW + 5_000_000_000), brief=False
     )
@@ -213,28 +216,28 @@ def test_bodies_of_other_types_are_ignored(content_type: bytes) -> None:
     [(b"; x", b"mime: no media type"), (b"anything; a", b"mime: invalid media parameter")],
 )
 def test_a_malformed_content_type_is_an_error(content_type: bytes, cause: bytes) -> None:
-    with pytest.raises(StoreError) as refused:
+    with pytest.raises(StoreError) as raised:
         parse_operation(parse_keys_head(b"PUT", TARGET, b"", content_type), b"", NOW)
-    assert (refused.value.code, refused.value.cause) == (210, cause)
+    assert (raised.value.code, raised.value.cause) == (210, cause)
     assert parse_operation(
         parse_keys_head(b"DELETE", TARGET, b"", content_type), b"", NOW
     ) == operation(b"DELETE")
 
 
-def test_the_largest_form() -> None:
+def test_the_size_of_a_form_is_limited() -> None:
     fits = b"value=".ljust(MAX_FORM_BYTES, b"x")
     written = operation(b"PUT", b"", fits)
     assert isinstance(written, Write)
     assert written.command == Set(NOW, PATH, fits[6:])
-    assert refusal(b"PUT", b"", fits + b"x") == (210, b"http: POST too large", 0)
+    assert error_of(b"PUT", b"", fits + b"x") == (210, b"http: POST too large", 0)
     assert parse_operation(
         parse_keys_head(b"PUT", TARGET, b"", b""), fits + b"x", NOW
     ) == operation(b"PUT")
 
 
-def test_a_body_that_could_not_be_read_is_an_error_where_it_counts() -> None:
+def test_a_broken_body_is_an_error_only_if_the_body_is_needed() -> None:
     broken = BrokenBody("unexpected EOF")
-    assert refusal(b"PUT", b"", broken) == (210, b"unexpected EOF", 0)
+    assert error_of(b"PUT", b"", broken) == (210, b"unexpected EOF", 0)
     assert operation(b"GET", b"", broken) == operation(b"GET")
 
 
@@ -248,7 +251,7 @@ def test_a_body_that_could_not_be_read_is_an_error_where_it_counts() -> None:
         (b"/v2/keys/\x00\xff", b"/1/\x00\xff"),
     ],
 )
-def test_where_a_key_is_in_the_store(path: bytes, key: bytes) -> None:
+def test_a_path_maps_to_a_key_below_the_stores_prefix(path: bytes, key: bytes) -> None:
     assert parse_keys_head(b"GET", path, b"", b"").key == key
 
 
@@ -262,7 +265,9 @@ def test_where_a_key_is_in_the_store(path: bytes, key: bytes) -> None:
         (b"GET", FORM_MEDIA_TYPE, False),
     ],
 )
-def test_whose_body_counts(method: bytes, content_type: bytes, wanted: bool) -> None:
+def test_only_put_and_post_with_a_form_need_their_body(
+    method: bytes, content_type: bytes, wanted: bool
+) -> None:
     assert wants_form(method, content_type) is wanted
 
 
@@ -292,8 +297,8 @@ FORMS = st.lists(
 @example(b"PUT", FORM_MEDIA_TYPE, b"value=")
 @example(b"PUT", FORM_MEDIA_TYPE, b"value=a+b=c")
 @example(b"PUT", FORM_MEDIA_TYPE, b"value=a\n")
-def test_the_shortcut_for_common_requests_agrees_with_the_general_path(
+def test_the_fast_path_agrees_with_the_general_path(
     method: bytes, content_type: bytes, body: bytes
 ) -> None:
-    # A query without parameters, but not empty, takes no shortcut.
+    # The query "&" has no parameters, but bypasses the fast path.
     assert outcome(method, b"", content_type, body) == outcome(method, b"&", content_type, body)

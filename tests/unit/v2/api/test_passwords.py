@@ -1,4 +1,4 @@
-"""Passwords are checked seldom, off the loop, and remembered no longer than they are right."""
+"""Tests the cache and the fair queue of password checks."""
 
 from __future__ import annotations
 
@@ -18,38 +18,38 @@ from vard_http.v2.store import StoreError
 from vard_http.v2.store.auth_model import User
 
 ETCD_HASH = b"$2a$10$tP7UYABcQrgMbmWfELewZuo/3olepPtLI8PaJ42aIIYMCOdZltquC"
-"""What etcd 3.4.23 stored for the password `rp`."""
+"""etcd 3.4.23 stored this hash for the password `rp`."""
 
 
-class Bcrypt:
-    """The real one at its lowest cost, with a count and a gate."""
+class CountingBcrypt:
+    """Wraps bcrypt.checkpw to record its calls, and blocks them while `gate` is clear."""
 
     def __init__(self) -> None:
         self._checkpw = bcrypt.checkpw
         self.checks = 0
-        self.begun: list[bytes] = []
+        self.started: list[bytes] = []
         self.gate = threading.Event()
         self.gate.set()
 
     def checkpw(self, password: bytes, stored: bytes) -> bool:
         self.checks += 1
-        self.begun.append(password)
+        self.started.append(password)
         self.gate.wait(PATIENCE)
         return self._checkpw(password, stored)
 
 
 @pytest.fixture
-def work(monkeypatch: pytest.MonkeyPatch) -> Bcrypt:
-    counted = Bcrypt()
+def counting(monkeypatch: pytest.MonkeyPatch) -> CountingBcrypt:
+    counted = CountingBcrypt()
     monkeypatch.setattr(bcrypt, "checkpw", counted.checkpw)
     return counted
 
 
 @pytest.fixture
 def passwords() -> Iterator[PasswordChecker]:
-    made = PasswordChecker()
-    yield made
-    made.close()
+    checker = PasswordChecker()
+    yield checker
+    checker.close()
 
 
 def _user(password: bytes, name: bytes = b"u") -> User:
@@ -59,76 +59,79 @@ def _user(password: bytes, name: bytes = b"u") -> User:
 async def _check(
     passwords: PasswordChecker, user: User, password: bytes, address: str = "10.0.0.1"
 ) -> bool:
-    told: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-    passwords.check(user, password, told.set_result, address)
-    return await told
+    result: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+    passwords.check(user, password, result.set_result, address)
+    return await result
 
 
 def _flood(passwords: PasswordChecker, users: Iterable[User], address: str) -> int:
-    """Guess until no more is taken; returns how many guesses wait."""
-    taken = 0
+    """Submits wrong passwords until one is rejected, and returns how many were queued."""
+    queued = 0
     with contextlib.suppress(StoreError):
         for user in users:
-            passwords.check(user, b"%d" % taken, lambda _: None, address)
-            taken += 1
-    assert taken < MAX_QUEUED_CHECKS
-    return taken
+            passwords.check(user, b"%d" % queued, lambda _: None, address)
+            queued += 1
+    assert queued < MAX_QUEUED_CHECKS
+    return queued
 
 
-async def test_a_right_password_is_told_at_once_from_the_second_time_on(
-    passwords: PasswordChecker, work: Bcrypt
+async def test_a_correct_password_is_accepted_from_the_cache(
+    passwords: PasswordChecker, counting: CountingBcrypt
 ) -> None:
     user = _user(b"right")
     assert await _check(passwords, user, b"right")
-    told: list[bool] = []
-    passwords.check(user, b"right", told.append)
-    assert told == [True]
-    assert work.checks == 1
+    results: list[bool] = []
+    passwords.check(user, b"right", results.append)
+    assert results == [True]
+    assert counting.checks == 1
 
 
-async def test_a_wrong_password_is_refused_and_costs_no_work_the_second_time(
-    passwords: PasswordChecker, work: Bcrypt
+async def test_a_repeated_wrong_password_is_rejected_without_bcrypt(
+    passwords: PasswordChecker, counting: CountingBcrypt
 ) -> None:
     user = _user(b"right")
     assert not await _check(passwords, user, b"wrong")
     assert not await _check(passwords, user, b"wrong")
-    assert work.checks == 1
+    assert counting.checks == 1
     assert await _check(passwords, user, b"right")
 
 
-async def test_a_wrong_password_is_never_refused_at_once(passwords: PasswordChecker) -> None:
+async def test_a_cached_rejection_is_still_delayed(passwords: PasswordChecker) -> None:
     user = _user(b"right")
     await _check(passwords, user, b"wrong")
-    told: list[bool] = []
-    passwords.check(user, b"wrong", told.append)
-    assert told == []
+    results: list[bool] = []
+    passwords.check(user, b"wrong", results.append)
+    assert results == []
 
 
-async def test_a_changed_hash_ends_what_was_known(passwords: PasswordChecker, work: Bcrypt) -> None:
+async def test_a_changed_hash_invalidates_the_cache(
+    passwords: PasswordChecker, counting: CountingBcrypt
+) -> None:
     assert await _check(passwords, _user(b"old"), b"old")
     changed = _user(b"new")
     assert not await _check(passwords, changed, b"old")
     assert await _check(passwords, changed, b"new")
-    assert work.checks == 3
+    assert counting.checks == 3
 
 
-async def test_the_proof_of_one_user_does_not_help_another(passwords: PasswordChecker) -> None:
-    mine, other = _user(b"mine"), _user(b"other", b"v")
+async def test_a_cached_password_is_not_valid_for_another_user(passwords: PasswordChecker) -> None:
+    mine = _user(b"mine")
+    other = _user(b"other", b"v")
     assert await _check(passwords, mine, b"mine")
     assert not await _check(passwords, other, b"mine")
 
 
-async def test_the_same_question_at_the_same_time_is_asked_once(
-    passwords: PasswordChecker, work: Bcrypt
+async def test_concurrent_identical_checks_run_bcrypt_once(
+    passwords: PasswordChecker, counting: CountingBcrypt
 ) -> None:
     user = _user(b"right")
-    answers = await asyncio.gather(*(_check(passwords, user, b"right") for _ in range(50)))
-    assert answers == [True] * 50
-    assert work.checks == 1
+    results = await asyncio.gather(*(_check(passwords, user, b"right") for _ in range(50)))
+    assert results == [True] * 50
+    assert counting.checks == 1
 
 
 @pytest.mark.parametrize(
-    ("name", "address", "turns"),
+    ("name", "address", "rounds"),
     [
         (b"other", "10.0.0.1", 2),
         (b"u", "10.0.0.2", 2),
@@ -136,55 +139,55 @@ async def test_the_same_question_at_the_same_time_is_asked_once(
     ],
     ids=["another user", "another address", "IPv6"],
 )
-async def test_a_right_password_gets_in_while_somebody_guesses(
-    passwords: PasswordChecker, work: Bcrypt, name: bytes, address: str, turns: int
+async def test_a_correct_password_is_not_starved_by_guessing(
+    passwords: PasswordChecker, counting: CountingBcrypt, name: bytes, address: str, rounds: int
 ) -> None:
-    work.gate.clear()
+    counting.gate.clear()
     assert _flood(passwords, repeat(_user(b"right")), "10.0.0.1") > 100
     late = asyncio.ensure_future(_check(passwords, _user(b"late", name), b"late", address))
     await asyncio.sleep(0)
-    work.gate.set()
+    counting.gate.set()
     assert await late
-    assert work.begun.index(b"late") < BCRYPT_THREADS + turns + BCRYPT_THREADS
+    assert counting.started.index(b"late") < BCRYPT_THREADS + rounds + BCRYPT_THREADS
 
 
-async def test_many_addresses_of_one_ipv6_network_have_one_share(
-    passwords: PasswordChecker, work: Bcrypt
+async def test_addresses_of_one_ipv6_network_share_a_quota(
+    passwords: PasswordChecker, counting: CountingBcrypt
 ) -> None:
-    work.gate.clear()
+    counting.gate.clear()
     user = _user(b"right")
     waiting = _flood(passwords, repeat(user), "2001:db8::1")
-    with pytest.raises(StoreError) as refused:
+    with pytest.raises(StoreError) as raised:
         passwords.check(user, b"right", lambda _: None, "2001:db8::2")
-    assert refused.value.code == 300
+    assert raised.value.code == 300
     assert waiting < MAX_QUEUED_CHECKS // 2
-    work.gate.set()
+    counting.gate.set()
 
 
-async def test_who_guesses_with_many_names_leaves_room_for_another_address(
-    passwords: PasswordChecker, work: Bcrypt
+async def test_guessing_with_many_names_leaves_space_for_another_address(
+    passwords: PasswordChecker, counting: CountingBcrypt
 ) -> None:
-    work.gate.clear()
+    counting.gate.clear()
     _flood(passwords, (User(b"u%d" % number, NO_HASH) for number in count()), "10.0.0.1")
     late = asyncio.ensure_future(_check(passwords, _user(b"right"), b"right", "10.0.0.2"))
     await asyncio.sleep(0)
-    work.gate.set()
+    counting.gate.set()
     assert await late
 
 
-async def test_what_is_remembered_is_bounded(
+async def test_the_cache_is_bounded(
     passwords: PasswordChecker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "VERIFIED_CACHE_ENTRIES", 2)
     users = [_user(b"p", b"u%d" % number) for number in range(3)]
     for user in users:
         assert await _check(passwords, user, b"p")
-    told: list[bool] = []
+    results: list[bool] = []
     for user in users[1:]:
-        passwords.check(user, b"p", told.append)
-    assert told == [True, True]
-    passwords.check(users[0], b"p", told.append)
-    assert told == [True, True]
+        passwords.check(user, b"p", results.append)
+    assert results == [True, True]
+    passwords.check(users[0], b"p", results.append)
+    assert results == [True, True]
 
 
 @pytest.mark.parametrize(
@@ -198,23 +201,25 @@ async def test_what_is_remembered_is_bounded(
         (b"\xff\xfe", b"\xff\xfe", True),
     ],
 )
-async def test_any_bytes_may_be_a_password_and_72_of_them_count(
+async def test_a_password_may_have_any_bytes_and_only_72_count(
     passwords: PasswordChecker, password: bytes, presented: bytes, right: bool
 ) -> None:
     assert await _check(passwords, _user(password), presented) == right
 
 
 @pytest.mark.parametrize("stored", [b"", b"x", b"$2a$10$short", b"$1$md5$abc", b"\xff" * 60])
-async def test_what_is_no_hash_fits_no_password(passwords: PasswordChecker, stored: bytes) -> None:
+async def test_a_malformed_hash_matches_no_password(
+    passwords: PasswordChecker, stored: bytes
+) -> None:
     assert not await _check(passwords, User(b"u", stored), b"x")
 
 
-async def test_a_hash_is_of_etcd_s_form_and_fits(passwords: PasswordChecker) -> None:
+async def test_a_new_hash_has_etcds_format_and_matches(passwords: PasswordChecker) -> None:
     stored = await passwords.hash(b"y" * 80)
     assert stored.startswith(b"$2a$10$")
     assert await _check(passwords, User(b"u", stored), b"y" * 80)
 
 
-async def test_a_hash_made_by_etcd_fits(passwords: PasswordChecker) -> None:
+async def test_a_hash_made_by_etcd_matches(passwords: PasswordChecker) -> None:
     assert await _check(passwords, User(b"root", ETCD_HASH), b"rp")
     assert not await _check(passwords, User(b"root", ETCD_HASH), b"rq")

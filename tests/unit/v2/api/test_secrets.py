@@ -1,4 +1,4 @@
-"""Nothing that is printed shows a password or its hash."""
+"""Tests that printing an object never reveals a password or its hash."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ HOLDERS = [
 
 
 @pytest.mark.parametrize("holder", HOLDERS, ids=lambda holder: type(holder).__name__)
-def test_no_secret_is_shown(holder: object) -> None:
-    shown = io.StringIO()
+def test_no_secret_is_printed(holder: object) -> None:
+    printed = io.StringIO()
     rich = getattr(holder, "__rich_repr__", list)
-    print(holder, repr(holder), f"{holder}", list(rich()), file=shown)
+    print(holder, repr(holder), f"{holder}", list(rich()), file=printed)
     for secret in (PASSWORD, HASH, BASIC[6:]):
-        assert secret.decode() not in shown.getvalue()
+        assert secret.decode() not in printed.getvalue()
 
 
-def test_a_user_is_shown_but_for_the_password() -> None:
+def test_the_repr_of_a_user_omits_only_the_password() -> None:
     assert repr(HOLDERS[0]) == "User(name=b'u', roles=(b'r',))"

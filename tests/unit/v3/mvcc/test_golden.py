@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.v3golden import Step, expand, load, types_of
+from tests.conformance.v3client import expand, types_of
+from tests.conformance.v3golden import Step, load
 from tests.unit.v3.mvcc.outcomes import finished
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.v3.mvcc import validation
