@@ -173,7 +173,7 @@ def test_without_a_quorum_no_backup_is_given(tmp_path: Path) -> None:
         two.servers[1].kill()
         url = two.servers[0].endpoint.client_url
         said = run("backup", "--endpoint", url, tmp_path / "backup", status=1)
-        assert "answers 503: etcdserver: request timed out" in said
+        assert "responded 503: etcdserver: request timed out" in said
 
 
 def test_with_auth_on_only_root_gets_a_backup_and_passwords_live_on_in_it(
@@ -183,7 +183,7 @@ def test_with_auth_on_only_root_gets_a_backup_and_passwords_live_on_in_it(
     backup = ("backup", "--endpoint", server.endpoint.client_url, tmp_path / "backup")
     for user in ((), ("--user", "ann:ann"), ("--user", "root:wrong")):
         said = run(*backup, *user, status=1)
-        assert "answers 401: Insufficient credentials; it holds users' passwords" in said
+        assert "responded 401: Insufficient credentials; it holds users' passwords" in said
     assert not list(tmp_path.iterdir())
     run(*backup, "--user", "root:secret")
     with begun_by(1, "restore", tmp_path / "backup") as new, only(new).connect() as connection:

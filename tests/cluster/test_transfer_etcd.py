@@ -235,13 +235,13 @@ def test_who_needs_a_new_password_is_told(tmp_path: Path) -> None:
         etcd.start()
         put(etcd, "k", "1")
         ask(etcd, "auth/user/add", name="u", password="u")
-        assert "u: the password did not come" in import_keys(etcd, vard)
+        assert "u: the password was not copied" in import_keys(etcd, vard)
         assert "the password" not in import_keys(etcd, vard)
-        assert "u: the password did not come" in import_keys(etcd, vard, "--overwrite")
+        assert "u: the password was not copied" in import_keys(etcd, vard, "--overwrite")
         etcd.kill()
         made = ("--into", tmp_path / "new")
         said = run("import", "--data-dir", etcd.directory / "data", *made)
-        assert "u: the password did not come" in said
+        assert "u: the password was not copied" in said
 
 
 def test_who_may_do_more_in_the_target_is_left_alone_unless_that_is_wanted() -> None:

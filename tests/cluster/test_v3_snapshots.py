@@ -13,7 +13,7 @@ import pytest
 from tests.cluster.transfers import begun_by, import_keys, only
 from tests.harness.processes import Server, etcd_release, start_server
 from tests.harness.v3 import add_users, ask, encoded, get, log_in, put
-from tests.unit.backup.test_missing_leases import write_file
+from tests.unit.backup.etcd_files import write_file
 
 pytestmark = pytest.mark.etcd
 

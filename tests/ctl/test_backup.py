@@ -12,8 +12,9 @@ from tests.ctl.in_process import run, run_with_environment
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server, start_server
 from tests.unit.backup.support import tree_json, unpack
-from vard_http.backup.archive import read_backup, read_member
+from vard_http.backup.archive import read_backup
 from vard_http.backup.etcd import read_data_directory
+from vard_http.backup.stopped_member import read_member
 
 
 @pytest.fixture(scope="module")

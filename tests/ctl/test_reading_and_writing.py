@@ -11,7 +11,8 @@ import pytest
 
 from tests.harness.stores import dump
 from vard_http.backup.archive import Header, write_archive
-from vard_http.backup.plan import WORKER_THREADS, Step, execute_phases
+from vard_http.backup.execution import WORKER_THREADS, execute_phases
+from vard_http.backup.plan import Step
 from vard_http.backup.tree import TreeEntry, possibly_mangled_paths, tree_of
 from vard_http.client import (
     ApiError,

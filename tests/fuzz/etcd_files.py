@@ -15,9 +15,8 @@ from hypothesis import strategies as st
 from tests.fuzz.mutations import Edit, edited, edits, mutated
 from tests.fuzz.target import Target
 from tests.harness.stores import digest
+from tests.unit.backup.etcd_files import Writer, message, put
 from tests.unit.backup.support import unpack
-from tests.unit.backup.test_requests import put
-from tests.unit.backup.test_wal import Writer, message
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.backup import TransferError
 from vard_http.backup.etcd.directory import read_data_directory

@@ -10,7 +10,8 @@ from sqlite3 import Connection
 
 import pytest
 
-from vard_http.backup.archive import Content, read_member
+from vard_http.backup.archive import Content
+from vard_http.backup.stopped_member import read_member
 from vard_http.storage.database import Database
 from vard_http.v2.store import Store
 

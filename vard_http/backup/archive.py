@@ -1,49 +1,46 @@
-"""The backup file: a head, the chunks of a dump, and a checksum over all of it.
+"""This module writes, reads and downloads the backup files of `vard-http backup`.
 
-    MAGIC  length Head  length chunk  length chunk ...  0  SHA-256 of everything before it
+    MAGIC  length header  length chunk  length chunk ...  0  SHA-256 of everything before it
 
-Lengths are 4 bytes, big-endian; the head is MessagePack. It is made and read as a stream, so a
-backup of any size takes little memory, and one that was cut short anywhere is known as such.
+Lengths are 4 bytes, big-endian. The header is MessagePack, and the chunks are those of a state
+machine snapshot. The file is written and read as a stream, so a backup of any size needs little
+memory, and truncation at any point is detected.
 """
 
 import io
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing
 from hashlib import sha256
 from http import HTTPStatus
 from itertools import chain
 from pathlib import Path
 from typing import BinaryIO, Final
 
-import bcrypt
 import msgspec
 
 from vard_http.backup.errors import TransferError
 from vard_http.client import ApiError, Client, ClientError
 from vard_http.client.requests import get_request
 from vard_http.files import atomic_write
-from vard_http.statemachine import ServerMachine, UnknownCommand, replay
+from vard_http.gocompat.encoding import KEYS_PREFIX
+from vard_http.statemachine import ServerMachine
 from vard_http.statemachine.appliers import chunk_kind, decode_chunk
-from vard_http.statemachine.key_history import HistoryApplier
-from vard_http.storage import open_storage
 from vard_http.v2.store import Directory, Node, Store, StoreSnapshotError, encode_store_snapshot
-from vard_http.v2.store.auth_json import encode_user
-from vard_http.v2.store.auth_model import ROOT, User
-from vard_http.v2.store.auth_store import USERS_PATH
 from vard_http.v3.mvcc.apply import V3Applier, snapshot_applied_index
 
 MAGIC: Final = b"vard-http backup\n"
 VERSIONS: Final = (1, 2)
-"""The second one is for clusters that use v3, and has its state, too (statemachine/appliers.py)."""
+"""Version 2 also holds the state of the appliers, such as the v3 store (statemachine/appliers.py).
+"""
 
 _MAX_FRAME_BYTES: Final = 1 << 28
 _LENGTH_BYTES: Final = 4
 
 
 class Header(msgspec.Struct, frozen=True):
-    """Where a backup comes from: the cluster, and the moment by Raft's position and etcd's index.
+    """A Header identifies the cluster and the position (Raft's and etcd's) at which a backup was
+    taken.
 
-    `version` is that of the file's format.
+    `version` is the version of the file format.
     """
 
     version: int
@@ -53,34 +50,35 @@ class Header(msgspec.Struct, frozen=True):
     etcd_index: int
 
 
-def write_archive(head: Header, chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """The bytes of a backup file, in parts."""
-    running = sha256()
-    beginning = MAGIC + _frame(msgspec.msgpack.encode(head))
-    for part in chain([beginning], map(_frame, chunks), [bytes(_LENGTH_BYTES)]):
-        running.update(part)
+def write_archive(header: Header, chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Yields the bytes of a backup file in parts."""
+    checksum = sha256()
+    beginning = MAGIC + _frame(msgspec.msgpack.encode(header))
+    terminator = _frame(b"")
+    for part in chain([beginning], map(_frame, chunks), [terminator]):
+        checksum.update(part)
         yield part
-    yield running.digest()
+    yield checksum.digest()
 
 
 class ArchiveReader:
-    """Reads a backup file from its beginning to its end, once.
+    """An ArchiveReader reads a backup file once, from start to end.
 
-    `checksum`, the SHA-256 in hex of the file's content, is there after the last chunk.
+    After the last chunk, `checksum` holds the SHA-256 of the content in hex.
     """
 
     def __init__(self, file: BinaryIO, name: str) -> None:
-        """Reads the head. Raises TransferError if the file is no backup of a known version."""
+        """Reads the header. Raises TransferError unless the file is a backup of a known version."""
         self._file = file
         self._name = name
-        self._running = sha256()
+        self._sha256 = sha256()
         self.checksum = ""
         if self._read_exactly(len(MAGIC)) != MAGIC:
             raise TransferError(f"{name} is not a backup made by `vard-http backup`")
         try:
             self.header = msgspec.msgpack.decode(self._read_frame(), type=Header)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise self._damaged(f"its head is unreadable ({error})") from error
+            raise self._damaged(f"its header is unreadable ({error})") from error
         if self.header.version not in VERSIONS:
             raise TransferError(
                 f"{name} is of version {self.header.version}, this program knows up to"
@@ -88,11 +86,10 @@ class ArchiveReader:
             )
 
     def chunks(self) -> Iterator[bytes]:
-        """The chunks of the dump. Raises TransferError, at the latest after the last one, unless
-        the file is whole."""
+        """Yields the chunks. Raises TransferError for a damaged file, at the latest at its end."""
         while part := self._read_frame():
             yield part
-        expected = self._running.digest()
+        expected = self._sha256.digest()
         if self._read_exactly(len(expected)) != expected:
             raise self._damaged("its checksum does not match")
         if self._file.read(1):
@@ -100,7 +97,7 @@ class ArchiveReader:
         self.checksum = expected.hex()
 
     def check(self) -> None:
-        """Read the rest. Raises TransferError unless the file is whole."""
+        """Reads the rest of the file. Raises TransferError if it is damaged."""
         for _ in self.chunks():
             pass
 
@@ -114,7 +111,7 @@ class ArchiveReader:
         data = self._file.read(length)
         if len(data) < length:
             raise self._damaged("it ends too early")
-        self._running.update(data)
+        self._sha256.update(data)
         return data
 
     def _damaged(self, what: str) -> TransferError:
@@ -126,11 +123,12 @@ def _frame(data: bytes) -> bytes:
 
 
 class Content(msgspec.Struct, frozen=True):
-    """The state of a cluster, its id, and Raft's position and term there.
+    """Content holds a cluster's state at one Raft index and term, whichever source it was read
+    from.
 
-    `machine` has the state of the v2 API, `later` the chunks of all else, such as the v3 API's.
-    `seed` is the same for the same content, and goes into the id of a cluster that is made of it.
-    `notes` are for the operator.
+    `machine` has the v2 state, and `applier_chunks` the snapshot chunks of everything else, such as
+    the v3 store. `seed` is equal for equal content, and goes into the ID of a cluster that is
+    restored from it. `notes` are messages for the operator.
     """
 
     machine: ServerMachine
@@ -143,128 +141,96 @@ class Content(msgspec.Struct, frozen=True):
 
     @property
     def store(self) -> Store:
-        """v2's tree."""
+        """Returns the v2 store."""
         return self.machine.store
 
     @property
     def v3_index(self) -> int:
-        """The last log entry that the v3 data cover; 0 without any.
+        """Returns the last log index that the v3 data reflects, or 0 if there is no v3 data.
 
-        It is beyond `index` if they come from a member that stopped while it installed a snapshot.
+        It exceeds `index` if the member stopped while it was installing a snapshot.
         """
-        first = next(
-            (chunk for chunk in self.applier_chunks if chunk_kind(chunk) == V3Applier.kinds[0]),
-            None,
-        )
-        return 0 if first is None else snapshot_applied_index(decode_chunk(first))
+        for chunk in self.applier_chunks:
+            if chunk_kind(chunk) == V3Applier.kinds[0]:
+                return snapshot_applied_index(decode_chunk(chunk))
+        return 0
 
     def chunks(self) -> Iterator[bytes]:
-        """All of it, as in a snapshot."""
+        """Yields the whole state as snapshot chunks."""
         return chain(encode_store_snapshot(self.machine.image()), self.applier_chunks)
 
     @property
     def header(self) -> Header:
-        version = VERSIONS[bool(self.applier_chunks)]
+        version = VERSIONS[1] if self.applier_chunks else VERSIONS[0]
         return Header(version, self.cluster_id, self.index, self.term, self.store.index)
 
 
 def read_backup(path: Path) -> Content:
-    """The content of a backup file, which is read to its end. Raises TransferError, OSError."""
+    """Reads and verifies a whole backup file. Raises TransferError and OSError."""
     with path.open("rb") as file:
         return _read(file, str(path))
 
 
 def _read(file: BinaryIO, name: str) -> Content:
-    reader, machine = ArchiveReader(file, name), ServerMachine()
-    later: list[bytes] = []
+    reader = ArchiveReader(file, name)
+    machine = ServerMachine()
+    applier_chunks: list[bytes] = []
 
-    def own(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    def v2_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
+        """Yields the chunks of the v2 store, and sets the others aside."""
         for chunk in chunks:
             if chunk_kind(chunk):
-                later.append(chunk)
+                applier_chunks.append(chunk)
             else:
                 yield chunk
 
     try:
-        machine.restore(own(reader.chunks()))
+        machine.restore(v2_chunks(reader.chunks()))
     except StoreSnapshotError as error:
         raise TransferError(f"{name} is damaged: {error}; use another backup") from error
-    head = reader.header
-    if machine.store.index != head.etcd_index:
-        raise TransferError(f"{name} is damaged: its head belongs to another dump")
+    header = reader.header
+    if machine.store.index != header.etcd_index:
+        raise TransferError(f"{name} is damaged: its header belongs to another snapshot")
     seed = reader.checksum[:8]
-    return Content(machine, head.cluster_id, head.raft_index, head.raft_term, seed, later)
+    return Content(
+        machine, header.cluster_id, header.raft_index, header.raft_term, seed, applier_chunks
+    )
 
 
 def read_nodes(backup: bytes, name: str, top: bytes) -> tuple[Header, list[tuple[bytes, Node]]]:
-    """The head of a backup, and what is at `top` and below it with its paths.
+    """Returns a backup's header, and the v2 nodes at and below `top` with their paths.
 
-    `top` is a clean path such as b"/app", or b"/" for all; the root itself is not among the nodes.
-    If nothing is at `top` there are none. `name` is what errors call the backup.
-    Raises TransferError if it is damaged.
+    `top` is a clean path such as b"/app", or b"/" for all nodes except the root itself. The list is
+    empty if `top` does not exist. Raises TransferError, which calls the backup `name`, if it is
+    damaged.
     """
     content = _read(io.BytesIO(backup), name)
     top = top.rstrip(b"/")
-    waiting = [(top, content.store.peek(b"/1" + top))]
-    found = []
-    while waiting:
-        path, entry = waiting.pop()
+    stack = [(top, content.store.peek(KEYS_PREFIX + top))]
+    nodes = []
+    while stack:
+        path, entry = stack.pop()
         if isinstance(entry, Directory):
-            waiting += [(b"%b/%b" % (path, name), child) for name, child in entry.children.items()]
+            stack += [(b"%b/%b" % (path, name), child) for name, child in entry.children.items()]
             entry = entry.node
         if path and entry is not None:
-            found.append((path, entry))
-    return content.header, found
-
-
-def read_member(data_dir: Path, root_password: bytes = b"") -> Content:
-    """The content of a stopped member, its whole log applied, with a new password of root if given.
-
-    Entries at the log's end that are not known to be committed count too: each may have been
-    acknowledged. Raises StorageError, TransferError, and DumpError or CommandError for content that
-    this program did not write.
-    """
-    with closing(open_storage(data_dir, None)) as storage:
-        recovered = storage.recover()
-        v3 = V3Applier(storage.revisions)
-        machine, index, term = ServerMachine((v3, HistoryApplier(storage.history))), 0, 0
-        try:
-            if recovered.snapshot is not None:
-                index, term = recovered.snapshot.index, recovered.snapshot.term
-                machine.restore(storage.read_snapshot(recovered.snapshot))
-            for entry in recovered.entries:
-                if entry.index > index:
-                    replay(machine, entry)
-                    index, term = entry.index, entry.term
-        except UnknownCommand as error:
-            raise TransferError(str(error)) from error
-        if index == 0:
-            raise TransferError(
-                f"{data_dir} holds nothing yet: its member has never heard anything"
-            )
-        if root_password:
-            hashed = bcrypt.hashpw(root_password[:72], bcrypt.gensalt(10, prefix=b"2a"))
-            root = encode_user(User(ROOT, hashed, (ROOT,)))
-            machine.store.set(b"%b/%b" % (USERS_PATH, ROOT), root, now=0)
-            v3.store.auth.reset_root(hashed)
-        later = list(machine.freeze_appliers())
-        return Content(machine, storage.identity.cluster_id, index, term, f"{index:x}", later)
+            nodes.append((path, entry))
+    return content.header, nodes
 
 
 Progress = Callable[[int], None]
-"""Told how many bytes there are so far."""
+"""A Progress callback receives the number of bytes written so far."""
 
 
 def back_up_member(client: Client, path: Path, progress: Progress) -> Header:
-    """Have the first node that can send all it holds. Raises TransferError, OSError."""
+    """Downloads a backup from the first working endpoint. Raises TransferError, OSError."""
     reasons = []
     for endpoint in client.endpoints:
         try:
-            return save_verified(
-                path, client.stream(get_request("/vard/backup"), endpoint), progress
-            )
+            parts = client.stream(get_request("/vard/backup"), endpoint)
+            return save_verified(path, parts, progress)
         except ApiError as error:
-            reasons.append(f"{endpoint} answers {error.status}: {error.message}{_advice(error)}")
+            reasons.append(f"{endpoint} responded {error.status}: {error.message}{_advice(error)}")
         except ClientError as error:
             reasons.append(str(error))
     raise TransferError("; ".join(reasons))
@@ -277,9 +243,9 @@ def _advice(error: ApiError) -> str:
 
 
 def save_verified(path: Path, parts: Iterable[bytes], progress: Progress) -> Header:
-    """Put a backup file in place once it is whole and durable; returns its head.
+    """Writes a backup file, verifies it, and only then moves it to `path`. Returns its header.
 
-    Nobody but its owner may read it. Raises TransferError if `parts` are not a whole one.
+    Only the file's owner may read it. Raises TransferError if `parts` are not a complete backup.
     """
     with atomic_write(path) as file:
         for part in parts:

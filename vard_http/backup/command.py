@@ -14,6 +14,7 @@ from vard_http.backup.new_cluster import make_data_directory, plan_cluster, requ
 from vard_http.backup.online import import_online
 from vard_http.backup.options import ConnectionOptions
 from vard_http.backup.status import print_status
+from vard_http.backup.stopped_member import read_member
 from vard_http.client import Client, ClientError
 from vard_http.config.identity import format_id
 from vard_http.storage import StorageError
@@ -93,7 +94,7 @@ def backup(
         print_status(f"{size >> 20} MiB", transient=True)
 
     if data_dir is not None:
-        content = archive.read_member(data_dir, password.encode())
+        content = read_member(data_dir, password.encode())
         parts = archive.write_archive(content.header, content.chunks())
         header = archive.save_verified(file, parts, show_progress)
     else:

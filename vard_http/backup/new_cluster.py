@@ -1,7 +1,7 @@
-"""The first data directory of a member of a new cluster that begins with what another one had.
+"""This module creates the data directory for a member of a new cluster from restored content.
 
-Every member gets the same snapshot, at the same position of the log, so that they agree from the
-start; the cluster's own bookkeeping in it is made anew.
+Every member gets the same snapshot at the same log position, so all agree from the start. The
+membership records in that snapshot are replaced with those of the new cluster.
 """
 
 import os
@@ -17,9 +17,10 @@ from typing import Final
 
 import msgspec
 
-from vard_http.backup.archive import Content, read_member
+from vard_http.backup.archive import Content
 from vard_http.backup.errors import TransferError
 from vard_http.backup.etcd import read_data_directory
+from vard_http.backup.stopped_member import read_member
 from vard_http.config import Config, ConfigError, check_bootstrap, load
 from vard_http.config.identity import cluster_id, format_id, member_id
 from vard_http.files import fsync_directory
@@ -38,21 +39,21 @@ from vard_http.v2.store import (
 )
 
 _DEFAULT_PEER_URL: Final = "http://localhost:2380"
-"""The peer URL of a member that is alone."""
+"""A single-member cluster gets this peer URL."""
 
 
 class ClusterPlan(msgspec.Struct, frozen=True):
-    """A new cluster, seen by one of its members: peer URLs by id, and who this one is."""
+    """A ClusterPlan holds one new member's identity, and the peer URLs of all members by ID."""
 
     identity: Identity
     members: Mapping[int, Sequence[str]]
 
 
 def plan_cluster(name: str, initial_cluster: str, token: str, content: Content) -> ClusterPlan:
-    """A cluster of the members in `initial_cluster` (`n1=url,n2=url`), none of them seen before.
+    """Derives new IDs for the members in `initial_cluster` (`n1=url,n2=url`) and their cluster.
 
-    Without a `token` one is derived from the content, the same for every member. Raises
-    TransferError for settings that make no cluster, or the very one the content comes from.
+    An empty `token` is derived from the content, so it is the same for every member. Raises
+    TransferError if the settings are invalid, or would reproduce the old cluster's ID.
     """
     token = token or f"restored-{format_id(content.cluster_id)}-{content.seed}"
     config = _config(name, initial_cluster or f"{name}={_DEFAULT_PEER_URL}", token)
@@ -63,12 +64,12 @@ def plan_cluster(name: str, initial_cluster: str, token: str, content: Content) 
             f"with --initial-cluster-token {token} the new cluster would have the id of the old"
             f" one, {format_id(cluster)}, and members of both could meet; give another token"
         )
-    me = member_id(config.initial_cluster[name], token)
-    return ClusterPlan(Identity(cluster, me, name), members)
+    own_id = member_id(config.initial_cluster[name], token)
+    return ClusterPlan(Identity(cluster, own_id, name), members)
 
 
 def _config(name: str, initial_cluster: str, token: str) -> Config:
-    """The settings, checked by the rules that hold for a start."""
+    """Validates the settings with the rules that apply when a member starts."""
     argv = ["--name", name, "--initial-cluster", initial_cluster, "--initial-cluster-token", token]
     try:
         config = load(argv, {})
@@ -81,26 +82,27 @@ def _config(name: str, initial_cluster: str, token: str) -> Config:
 
 
 def with_new_members(image: StoreSnapshot, members: Mapping[int, Sequence[str]]) -> StoreSnapshot:
-    """`image` with the bookkeeping below /0 of a cluster of `members`, none of which has started.
+    """Returns `image` with the membership records below /0 replaced by unstarted `members`.
 
-    Index, history, the cache of vard's clients and all other nodes stay as they are.
+    The index, the event history, the sessions of vard clients and all other nodes are unchanged.
     """
     index = image.index
-    listed: dict[bytes, Node | Directory] = {}
+    member_directories: dict[bytes, Node | Directory] = {}
     for member, urls in sorted(members.items()):
         attributes = Node(raft_attributes(urls), index, index, 0)
-        own = Directory(Node(None, index, index, 0), {b"raftAttributes": attributes}, 0)
-        listed[format_id(member).encode()] = own
-    everyone = Directory(Node(None, index, index, 0), listed, 0)
-    bookkeeping = Directory(Node(None, 0, 0, 0), {b"members": everyone}, 0)
-    root = Directory(image.root.node, {**image.root.children, b"0": bookkeeping}, 0)
+        directory = Directory(Node(None, index, index, 0), {b"raftAttributes": attributes}, 0)
+        member_directories[format_id(member).encode()] = directory
+    members_directory = Directory(Node(None, index, index, 0), member_directories, 0)
+    system_directory = Directory(Node(None, 0, 0, 0), {b"members": members_directory}, 0)
+    root = Directory(image.root.node, {**image.root.children, b"0": system_directory}, 0)
     return StoreSnapshot(index, image.stats, image.history, root, image.clients)
 
 
 def make_data_directory(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
-    """Make `data_dir`, which must not exist, for the member of `plan`.
+    """Creates `data_dir`, which must not exist, for the member in `plan`.
 
-    It gets its name only when all in it is durable. Raises TransferError, StorageError, OSError.
+    The directory is renamed into place only when its content is durable. Raises TransferError,
+    StorageError and OSError.
     """
     require_absent(data_dir)
     data_dir.parent.mkdir(parents=True, exist_ok=True)
@@ -118,11 +120,11 @@ def make_data_directory(data_dir: Path, plan: ClusterPlan, content: Content) -> 
 
 
 def _chown_to_parent_owner(directory: Path) -> None:
-    """If we are root, give `directory` to its parent's owner, as whom the service will run."""
+    """When run as root, gives `directory` to its parent's owner, as which the service will run."""
     if os.geteuid() != 0:
         return
     owner = directory.parent.stat()
-    # By descriptor: whoever owns the place could put a link where the directory was.
+    # Use a descriptor, because the parent's owner could replace the directory with a symlink.
     opened = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
         for name in os.listdir(opened):
@@ -135,12 +137,15 @@ def _chown_to_parent_owner(directory: Path) -> None:
 def require_absent(data_dir: Path) -> None:
     """Raises TransferError if there is anything at `data_dir`."""
     if data_dir.exists() or data_dir.is_symlink():
-        raise TransferError(f"{data_dir} exists; give the path of a directory that is to be made")
+        raise TransferError(
+            f"{data_dir} exists; give the path of a directory that is to be created"
+        )
 
 
 def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
+    """Installs the content as the member's first Raft snapshot."""
     configuration = Configuration(tuple(sorted(plan.members)))
-    # The v3 store skips the entries that its rows cover, so the new log must begin behind them.
+    # The v3 store skips the entries that it has applied, so the new log must start after them.
     index = max(content.index, content.v3_index)
     meta = SnapshotMeta(index, content.term, configuration)
     with closing(open_storage(data_dir, plan.identity)) as storage:
@@ -148,15 +153,17 @@ def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
         for number, chunk in enumerate(chain(encode_store_snapshot(image), content.applier_chunks)):
             storage.receive_chunk(meta, number, chunk)
         storage.install_snapshot(meta, HardState(content.term, 0, index))
+        # Read the snapshot back, so that an unusable one fails now and not at the first start.
         chunks = storage.read_snapshot(meta)
         Store().restore(chunk for chunk in chunks if not chunk_kind(chunk))
 
 
 def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence[str]:
-    """Make `target`, which begins a cluster of one member with all that `source` holds.
+    """Creates `target` as the data directory of a new single-member cluster with the data of
+    `source`.
 
-    Its ids are new every time. `source` is a data directory of ours or of etcd, whose write-ahead
-    log may be in `wal_dir`. Returns what the operator should know. Raises TransferError, OSError.
+    The new IDs are random. `source` is a data directory of vard_http or of etcd, whose WAL may be
+    in `wal_dir`. Returns notes for the operator. Raises TransferError and OSError.
     """
     try:
         is_etcd = (source / "member").is_dir() or wal_dir is not None

@@ -5,12 +5,15 @@ It finds out which of the v2 and v3 APIs each server has, and runs copy_v2.py an
 
 from collections.abc import Sequence
 
-from vard_http.backup.copy_v2 import BulkWriter, V2Copier, V2Missing, follow_changes
-from vard_http.backup.copy_v3 import V3Server, copy_accounts, copy_v3
+from vard_http.backup.copy_accounts import copy_accounts
+from vard_http.backup.copy_v2 import BulkWriter, V2Copier, V2Missing
+from vard_http.backup.copy_v3 import copy_v3
 from vard_http.backup.errors import TransferError
+from vard_http.backup.follow import follow_changes
 from vard_http.backup.options import ConnectionOptions
 from vard_http.backup.status import print_status
 from vard_http.backup.tree import path_of
+from vard_http.backup.v3_server import V3Server
 from vard_http.client import Client, v3
 from vard_http.client.v3.messages import PERMISSION_DENIED, Refused, V3Missing
 

@@ -1,26 +1,25 @@
-"""What has to be written so that a cluster holds a given subtree, and writing it."""
+"""This module computes the writes that make a v2 subtree in a cluster match a desired tree.
 
-import contextlib
-import threading
+It does no I/O; execution.py performs the writes. `vardctl load` and the v2 import both use it.
+"""
+
 from collections.abc import Collection, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import Final, Literal
 
 import msgspec
 
-from vard_http.backup.tree import Tree, TreeEntry, parents, text_of
-from vard_http.client import Client, ClientError, ClusterUnavailable, KeyNotFound, RaftInternal
+from vard_http.backup.tree import Tree, TreeEntry, parents
 
 Mode = Literal["create", "overwrite", "replace"]
 
 TTL_TOLERANCE_SECONDS: Final = 3
-"""Seconds by which TTLs may differ and count as the same: a file is some time on its way."""
+"""TTLs this close count as equal, because the two trees were read at different times."""
 
 
 class Step(msgspec.Struct, frozen=True):
-    """A change of the node at `path` into `entry`, or its removal.
+    """A Step creates or changes the node at `path` so that it equals `entry`, or removes it.
 
-    `there` is what is to be changed or removed: the change is not made if that changed meanwhile.
+    `existing` is the node to be changed or removed. The step fails if that node has changed since.
     """
 
     action: Literal["create", "change", "remove"]
@@ -30,16 +29,17 @@ class Step(msgspec.Struct, frozen=True):
 
 
 class PathConflict(msgspec.Struct, frozen=True):
-    """A node that is in the way, and that the mode does not allow to touch."""
+    """A PathConflict names a node that differs, and that the mode does not allow to be changed."""
 
     path: bytes
     reason: str
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """Steps by phases: each phase waits for the one before it; steps within one do not matter.
+    """A Plan groups steps into phases. Phases run in order, the steps of one phase in any order.
 
-    `unchanged` nodes are there already; `extra` ones are only in the cluster, and stay.
+    `unchanged` lists the nodes that already match. `extra` counts the nodes that exist only in the
+    cluster and stay there.
     """
 
     phases: Sequence[Sequence[Step]]
@@ -53,101 +53,124 @@ class Plan(msgspec.Struct, frozen=True):
 
 
 CopyState = dict[bytes, tuple[int | bytes, ...]]
-"""What was equal in two clusters when it was last copied or compared, with its modified indexes in
-the first and in the second.
+"""A CopyState records the nodes that were equal in source and target when last copied or compared.
 
-They are 0 for a directory that came by itself. Of a write whose outcome is not known there is the
-value in place of the second one, and then the index that stays if it has failed."""
+Each path maps to (modifiedIndex in the source, modifiedIndex in the target). Both are 0 for a
+directory that was created implicitly. After a write with an unknown outcome, the second item is the
+value that was sent, followed by the target's previous index if the key existed."""
 
 
 def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: CopyState | None = None) -> Plan:
-    """How `found`, the subtree in the cluster, comes to hold `wanted`.
+    """Returns the plan that makes `found`, the subtree in the cluster, contain `wanted`.
 
-    `create` adds and changes nothing, `overwrite` changes values and TTLs too, `replace` also
-    removes what `wanted` does not have.
+    The mode `create` only adds nodes, `overwrite` also changes values and TTLs, and `replace` also
+    removes the nodes that are not in `wanted`.
 
-    `copied` is for copying from a cluster that changes meanwhile. What nobody else has changed
-    since is changed and removed in all modes, what somebody else has removed since is made again
-    only if it has changed in the first cluster, too, and all TTLs are compared.
+    `copied` is given when the source is a live cluster. Then, in every mode, a copied node that no
+    other client has touched is changed or removed to follow the source. A copied node that another
+    client has removed is recreated only if it has also changed in the source. TTLs are always
+    compared.
     """
 
     def is_ours(path: bytes) -> bool:
+        """Returns whether the cluster's node is still as this copy left it."""
         if copied is None or path not in copied:
             return False
-        there = found[path]
-        is_same = there.modified in copied[path][1:] or there.value == copied[path][1]
-        return is_same or (there.is_directory and there.ttl is None)
+        existing = found[path]
+        record = copied[path]
+        is_untouched = existing.modified in record[1:] or existing.value == record[1]
+        return is_untouched or (existing.is_directory and existing.ttl is None)
+
+    def was_removed_by_others(path: bytes) -> bool:
+        """Returns whether a missing node was certainly copied, and is unchanged in the source."""
+        if copied is None or path not in copied:
+            return False
+        record = copied[path]
+        was_written = isinstance(record[1], int)  # a value here means that the outcome is unknown
+        return was_written and record[0] in (0, wanted[path].modified)
 
     creations: list[Step] = []
     changes: list[Step] = []
     conflicts: list[PathConflict] = []
-    blocking: set[bytes] = set()
     unchanged: list[bytes] = []
-    full = _ancestors(wanted)
+    wrong_kind: set[bytes] = set()  # keys where a directory is wanted, and the reverse
+    wanted_parents = _ancestors(wanted)
     for path, entry in wanted.items():
-        there = found.get(path)
-        if there is None or there.is_directory != entry.is_directory:
-            if there is not None:
-                blocking.add(path)
-            elif copied and _was_there(copied.get(path)) and copied[path][0] in (0, entry.modified):
+        existing = found.get(path)
+        if existing is None or existing.is_directory != entry.is_directory:
+            if existing is not None:
+                wrong_kind.add(path)
+            elif was_removed_by_others(path):
                 conflicts.append(PathConflict(path, "was removed"))
                 continue
-            # A directory without a TTL comes by itself, with what is put into it.
-            if not (entry.is_directory and entry.ttl is None and path in full):
+            # Writing a key implicitly creates its parent directories, without a TTL.
+            if not (entry.is_directory and entry.ttl is None and path in wanted_parents):
                 creations.append(Step("create", path, entry))
-        elif _same(entry, there, any_ttl=mode == "create" and copied is None):
+        elif _is_equal(entry, existing, any_ttl=mode == "create" and copied is None):
             unchanged.append(path)
         elif mode == "create" and not is_ours(path):
-            conflicts.append(PathConflict(path, _difference(entry, there)))
+            conflicts.append(PathConflict(path, _describe_difference(entry, existing)))
         else:
-            changes.append(Step("change", path, entry, there))
-    blocking.update(p for p in full - wanted.keys() if p in found and not found[p].is_directory)
+            changes.append(Step("change", path, entry, existing))
+    for path in wanted_parents - wanted.keys():
+        if path in found and not found[path].is_directory:
+            wrong_kind.add(path)
 
-    staying = set() if mode == "replace" else {path for path in found if not is_ours(path)}
-    staying |= _ancestors(staying)
-    stuck = blocking & staying
-    for path in sorted(stuck):
-        kind, other = ("directory", "key") if found[path].is_directory else ("key", "directory")
-        conflicts.append(PathConflict(path, f"is a {kind}, where the file has a {other}"))
-    if stuck:
-        creations = [step for step in creations if not stuck & {step.path, *parents(step.path)}]
-    yielding = blocking - stuck
-    first = {path for path in found if yielding and yielding & {path, *parents(path)}}
-    extra = found.keys() - wanted.keys() - full - blocking - first
-    later = [path for path in extra if path not in staying]
-    phases = [*_removals(first, found), *_additions(creations, changes), *_removals(later, found)]
-    return Plan(phases, conflicts, unchanged, len(extra) - len(later))
+    # A node of the wrong kind must be removed first. If it or a descendant is protected, that is a
+    # conflict, and nothing can be created at or below its path.
+    protected = set() if mode == "replace" else {path for path in found if not is_ours(path)}
+    protected |= _ancestors(protected)
+    blocked = wrong_kind & protected
+    for path in sorted(blocked):
+        if found[path].is_directory:
+            conflicts.append(PathConflict(path, "is a directory, where the file has a key"))
+        else:
+            conflicts.append(PathConflict(path, "is a key, where the file has a directory"))
+    creations = [step for step in creations if not _is_under(step.path, blocked)]
+    replaced = wrong_kind - blocked
+    remove_first = {path for path in found if _is_under(path, replaced)}
+
+    extra = found.keys() - wanted.keys() - wanted_parents - wrong_kind - remove_first
+    remove_last = [path for path in extra if path not in protected]
+    phases = [
+        *_removal_phases(remove_first, found),
+        *_write_phases(creations, changes),
+        *_removal_phases(remove_last, found),
+    ]
+    return Plan(phases, conflicts, unchanged, len(extra) - len(remove_last))
 
 
 def _ancestors(paths: Collection[bytes]) -> set[bytes]:
-    nearest = {path[: path.rfind(b"/") + 1] for path in paths}
-    return {above for directory in nearest for above in parents(directory)}
+    """Returns all directories above `paths`, except the root."""
+    # Most paths share their directory, so deduplicate those before walking up.
+    directories = {path[: path.rfind(b"/") + 1] for path in paths}
+    return {ancestor for directory in directories for ancestor in parents(directory)}
 
 
-def _same(wanted: TreeEntry, there: TreeEntry, *, any_ttl: bool) -> bool:
-    if wanted.value != there.value:
+def _is_under(path: bytes, roots: set[bytes]) -> bool:
+    """Returns whether `path` or one of its ancestors is in `roots`."""
+    return bool(roots) and not roots.isdisjoint((path, *parents(path)))
+
+
+def _is_equal(wanted: TreeEntry, existing: TreeEntry, *, any_ttl: bool) -> bool:
+    if wanted.value != existing.value:
         return False
-    if wanted.ttl is None or there.ttl is None:
-        return wanted.ttl is there.ttl
-    # The TTL of what an earlier, interrupted run created has gone on running down.
-    return any_ttl or abs(wanted.ttl - there.ttl) <= TTL_TOLERANCE_SECONDS
+    if wanted.ttl is None or existing.ttl is None:
+        return wanted.ttl is existing.ttl
+    # `any_ttl` accepts a key from an earlier, interrupted run, whose TTL has been counting down.
+    return any_ttl or abs(wanted.ttl - existing.ttl) <= TTL_TOLERANCE_SECONDS
 
 
-def _difference(wanted: TreeEntry, there: TreeEntry) -> str:
-    if wanted.value != there.value:
+def _describe_difference(wanted: TreeEntry, existing: TreeEntry) -> str:
+    if wanted.value != existing.value:
         return "has another value"
-    return "has no TTL" if there.ttl is None else f"has a TTL of {there.ttl} s"
+    return "has no TTL" if existing.ttl is None else f"has a TTL of {existing.ttl} s"
 
 
-def _was_there(copy: tuple[int | bytes, ...] | None) -> bool:
-    """Whether a node was written for certain: the value is kept of a write that may have failed."""
-    return copy is not None and isinstance(copy[1], int)
+def _write_phases(creations: list[Step], changes: list[Step]) -> Iterator[list[Step]]:
+    """Yields one phase for each level of new directories, then one for all other writes.
 
-
-def _additions(creations: list[Step], changes: list[Step]) -> Iterator[list[Step]]:
-    """Directories level by level, then all keys at once.
-
-    A directory with a TTL must be there before what is in it, which would make one without.
+    A directory with a TTL must exist before its children, which would create it without one.
     """
     directories = [step for step in creations if step.entry.is_directory]
     for depth in sorted({step.path.count(b"/") for step in directories}):
@@ -155,70 +178,13 @@ def _additions(creations: list[Step], changes: list[Step]) -> Iterator[list[Step
     yield [step for step in creations if not step.entry.is_directory] + changes
 
 
-def _removals(paths: Collection[bytes], found: Tree) -> Iterator[list[Step]]:
-    """Keys, then directories from the bottom: what comes to be in one meanwhile keeps it."""
+def _removal_phases(paths: Collection[bytes], found: Tree) -> Iterator[list[Step]]:
+    """Yields one phase for the keys, then one for each level of directories, deepest first.
+
+    No removal is recursive, so a directory survives if another client concurrently writes into it.
+    """
     steps = [Step("remove", path, found[path], found[path]) for path in paths]
     yield [step for step in steps if not step.entry.is_directory]
     directories = [step for step in steps if step.entry.is_directory]
     for depth in sorted({step.path.count(b"/") for step in directories}, reverse=True):
         yield [step for step in directories if step.path.count(b"/") == depth]
-
-
-WORKER_THREADS: Final = 16
-
-_FATAL_ERRORS: Final = (ClusterUnavailable, RaftInternal)
-"""After one of these the next write would fail in the same way, and take its time for it."""
-
-
-class StepResult(msgspec.Struct, frozen=True):
-    """A step, and why it was not made, or why nobody knows; `error` is None if it was made.
-
-    `modified` is then the node's modifiedIndex, 0 if it was removed.
-    """
-
-    step: Step
-    error: ClientError | None
-    modified: int = 0
-
-
-def execute_phases(client: Client, phases: Sequence[Sequence[Step]]) -> Iterator[StepResult]:
-    """Make the steps, phase by phase; yields each that was tried.
-
-    A step that fails does not keep the others from being made, unless the cluster itself is gone
-    or refuses all: then the rest is not tried.
-    """
-    hopeless = threading.Event()
-
-    def attempt(step: Step) -> StepResult | None:
-        if hopeless.is_set():
-            return None
-        try:
-            return StepResult(step, None, _execute_step(client, step))
-        except ClientError as error:
-            if isinstance(error, _FATAL_ERRORS):
-                hopeless.set()
-            return StepResult(step, error)
-
-    with ThreadPoolExecutor(WORKER_THREADS) as pool:
-        for phase in phases:
-            yield from filter(None, pool.map(attempt, phase))
-
-
-def _execute_step(client: Client, step: Step) -> int:
-    """Returns the node's modifiedIndex, 0 if it is gone. Raises ClientError."""
-    path, entry, there = text_of(step.path), step.entry, step.existing
-    if step.action == "remove":
-        with contextlib.suppress(KeyNotFound):  # it expired, or somebody else removed it
-            if entry.is_directory:
-                client.delete(path, dir=True)
-            else:
-                client.delete(path, prev_index=entry.modified)
-        return 0
-    if entry.value is None:
-        made = client.make_directory(path, ttl=entry.ttl, prev_exist=there is not None)
-        # The server tells another index of a directory that was there, and does not keep it.
-        return made.node.modified_index if there is None else there.modified
-    value = text_of(entry.value)
-    if there is None:
-        return client.set(path, value, ttl=entry.ttl, prev_exist=False).node.modified_index
-    return client.set(path, value, ttl=entry.ttl, prev_index=there.modified).node.modified_index

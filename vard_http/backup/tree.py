@@ -1,4 +1,4 @@
-"""The nodes of a subtree by their paths."""
+"""This module represents a v2 subtree as a flat dict of paths, and has helpers for those paths."""
 
 import posixpath
 from collections.abc import Iterable, Iterator, Sequence
@@ -11,11 +11,14 @@ from vard_http.client import Client, KeyNotFound, Node
 
 REPLACEMENT_CHARACTER: Final = "\ufffd".encode()
 
+_MAX_PATHS_IN_SUMMARY: Final = 10
+
 
 class TreeEntry(msgspec.Struct, frozen=True):
-    """A key with its value, or a directory, whose `value` is None.
+    """A TreeEntry is a key with its value, or a directory, whose `value` is None.
 
-    `ttl` is in seconds, None without one; `modified` is the modifiedIndex, 0 if not from a cluster.
+    `ttl` is in seconds, or None. `modified` is the modifiedIndex, or 0 if the entry comes from a
+    file.
     """
 
     value: bytes | None
@@ -28,14 +31,14 @@ class TreeEntry(msgspec.Struct, frozen=True):
 
 
 Tree = dict[bytes, TreeEntry]
-"""Entries by their paths, such as b"/app/port". The root, which is always there, is not in it."""
+"""A Tree maps paths such as b"/app/port" to entries. The root always exists and is omitted."""
 
 
 def read_listing(client: Client, key: bytes, hidden: Iterable[bytes]) -> tuple[Tree, int]:
-    """What the server lists at `key` and below it, and its etcd index (quorum reads).
+    """Returns the subtree at `key` and the etcd index, using quorum reads. Raises ClientError.
 
-    It does not list hidden nodes: those of `hidden` are asked for one by one, and passed over if
-    they are not there. Raises what the client raises.
+    Servers do not list hidden nodes, so each path in `hidden` is read separately, and is skipped if
+    it does not exist.
     """
     result = client.get(text_of(key), recursive=True, quorum=True)
     tree = tree_of(result.node)
@@ -46,22 +49,22 @@ def read_listing(client: Client, key: bytes, hidden: Iterable[bytes]) -> tuple[T
 
 
 def tree_of(top: Node) -> Tree:
-    """The tree that an answer shows, without what is due to expire."""
+    """Flattens the nodes of a response into a Tree, omitting those whose TTL has run out."""
     tree: Tree = {}
-    waiting = [top]
-    while waiting:
-        node = waiting.pop()
+    stack = [top]
+    while stack:
+        node = stack.pop()
         if node.expiration is not None and (node.ttl or 0) <= 0:
             continue
         if node.key != "/":
             value = None if node.dir else (node.value or "").encode()
             tree[node.key.encode()] = TreeEntry(value, node.ttl, node.modified_index)
-        waiting.extend(node.nodes)
+        stack.extend(node.nodes)
     return tree
 
 
 def possibly_mangled_paths(tree: Tree) -> list[bytes]:
-    """The paths of a listing that may hold other bytes: U+FFFD is shown for what is not UTF-8."""
+    """Returns the paths whose name or value has U+FFFD, which etcd shows for invalid UTF-8."""
     return [
         path
         for path, entry in tree.items()
@@ -70,57 +73,60 @@ def possibly_mangled_paths(tree: Tree) -> list[bytes]:
 
 
 def clean_path(path: bytes) -> bytes:
-    """The path as a server understands it: with a leading slash and without a trailing one."""
+    """Normalizes a path as the server does, with a leading slash and no trailing one."""
     return posixpath.normpath(b"/" + path.lstrip(b"/"))
 
 
 def path_of(key: str) -> bytes:
-    """The path of a key as users write it; bytes that are not UTF-8 are surrogates in it."""
+    """Converts a key from the command line to a clean path. Surrogates become their bytes."""
     return clean_path(key.encode(errors="surrogateescape"))
 
 
 def text_of(path: bytes) -> str:
-    """The other way round: a path, or a value, as the client takes it."""
+    """Converts a path or value to the string that the client takes, with surrogates if needed."""
     return path.decode(errors="surrogateescape")
 
 
 def is_within(path: bytes, top: bytes) -> bool:
-    """Whether `path` is `top` or below it."""
+    """Returns whether `path` is `top` or below it."""
     return path == top or path.startswith(top.rstrip(b"/") + b"/")
 
 
 def parents(path: bytes) -> Iterator[bytes]:
-    """The directories above a path, the nearest first, without the root."""
+    """Yields the directories above a path, nearest first, without the root."""
     while path := path.rpartition(b"/")[0]:
         yield path
 
 
 def move_subtree(tree: Tree, top: bytes, to: bytes) -> Tree:
-    """The tree with `to` in the place of `top` in each path.
+    """Returns the tree with the prefix `top` replaced by `to` in every path.
 
-    Where `to` is the root there is no place for the node at `top`: it is left out.
+    If `to` is the root, the node at `top` itself is omitted.
     """
-    prefix, cut = to.rstrip(b"/"), len(top.rstrip(b"/"))
+    prefix = to.rstrip(b"/")
+    cut = len(top.rstrip(b"/"))
     paths = ((prefix + path[cut:], entry) for path, entry in tree.items())
     return {path: entry for path, entry in paths if path}
 
 
 def hidden_roots(tree: Tree) -> list[bytes]:
-    """The hidden nodes of a tree, and what is hidden within them: what no listing shows unasked."""
+    """Returns the nodes whose name begins with "_", which a listing of their parent would omit."""
     paths = {each for path in tree for each in (path, *parents(path))}
     return sorted(path for path in paths if posixpath.basename(path).startswith(b"_"))
 
 
 def printable_path(path: bytes) -> str:
-    """A path for messages: on one line, whatever bytes it holds."""
+    """Formats a path for a message, on one line whatever bytes it contains."""
     text = path.decode(errors="backslashreplace")
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
 
 
 def summarize_paths(paths: Sequence[bytes]) -> str:
-    """The first of them, for messages."""
-    return ", ".join(map(printable_path, paths[:10])) + (", ..." if len(paths) > 10 else "")
+    """Formats the first few paths for a message."""
+    summary = ", ".join(map(printable_path, paths[:_MAX_PATHS_IN_SUMMARY]))
+    return summary + ", ..." if len(paths) > _MAX_PATHS_IN_SUMMARY else summary
 
 
 def pluralize(number: int, one: str, many: str) -> str:
+    """Returns the number followed by the singular or the plural."""
     return f"{number} {one if number == 1 else many}"

@@ -12,7 +12,8 @@ import click
 import msgspec
 
 from vard_http.backup import tree as trees
-from vard_http.backup.plan import Mode, Plan, Step, StepResult, execute_phases, make_plan
+from vard_http.backup.execution import StepResult, execute_phases
+from vard_http.backup.plan import Mode, Plan, Step, make_plan
 from vard_http.backup.tree import Tree, TreeEntry, path_of, pluralize, printable_path, text_of
 from vard_http.client import ApiError, Client, InvalidAnswer, KeyNotFound, Response
 from vard_http.client.requests import Call, Request

@@ -10,9 +10,10 @@ from functools import partial
 from tempfile import TemporaryDirectory
 from typing import Final
 
+from vard_http.backup.execution import StepResult
 from vard_http.backup.online import import_v2
 from vard_http.backup.options import REQUEST_TIMEOUT_SECONDS
-from vard_http.backup.plan import Plan, Step, StepResult
+from vard_http.backup.plan import Plan, Step
 from vard_http.backup.tree import parents
 from vard_http.client import Client, ClientError, OutcomeUnknown, v3
 from vard_http.client.sync import wait_for

@@ -1,4 +1,4 @@
-"""What the tests of backup, restore and import share."""
+"""This module provides recorded etcd directories and sample data for the backup tests."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from vard_http.v2.store import Store, StoreError
 
 
 def unpack(name: str, directory: Path) -> Path:
-    """A recorded data directory of etcd, in `directory`."""
+    """Extracts a recorded data directory of etcd into `directory`."""
     with tarfile.open(RECORDED / f"{name}.tar.xz") as archive:
         # Debian 12's Python, 3.11.2, has no filters yet; newer ones warn without.
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
@@ -25,17 +25,17 @@ def unpack(name: str, directory: Path) -> Path:
 
 
 def recorded(name: str) -> Observed:
-    """What that etcd said before it was killed."""
+    """Returns the responses that the recorded etcd gave before it was killed."""
     return msgspec.json.decode((RECORDED / f"{name}.json").read_bytes(), type=Observed)
 
 
 def tree_json(store: Store, path: bytes = b"/1") -> str:
-    """The body of a recursive GET."""
+    """Returns the body of a recursive GET."""
     return store.get(path, recursive=True, sorted=True, now=NOW).to_json().decode()
 
 
 def first_event(store: Store, since: int) -> str:
-    """What a recursive watch of all keys gets at once; empty if it would have to wait."""
+    """Returns the immediate response to a recursive watch of all keys, or "" if it would wait."""
     bodies: list[str] = []
 
     def deliver(event: object) -> bool:
@@ -50,7 +50,7 @@ def first_event(store: Store, since: int) -> str:
 
 
 def sample_content() -> Content:
-    """A small store: keys, TTLs, a hidden key, history, a vard client, one member's bookkeeping."""
+    """Returns a small store with keys, a TTL, a hidden key, a user, a vard session and a member."""
     machine = ServerMachine()
     store = machine.store
     store.create(b"/0/members/abc/raftAttributes", b'{"peerURLs":["http://old:1"]}', now=NOW)
@@ -66,7 +66,7 @@ def sample_content() -> Content:
 
 
 def files(directory: Path) -> dict[str, bytes]:
-    """Every file below `directory` with its content."""
+    """Returns the content of every file below `directory`, by relative path."""
     return {
         str(path.relative_to(directory)): path.read_bytes()
         for path in sorted(directory.rglob("*"))

@@ -1,4 +1,4 @@
-"""A backup file is read back as it was written, or refused."""
+"""These tests check that a backup file is read back as written, and that any damage is detected."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from vard_http.backup.archive import (
     write_archive,
 )
 
-HEAD = Header(1, 2, 3, 4, 5)
+HEADER = Header(1, 2, 3, 4, 5)
 
 
-def archive(*chunks: bytes, head: Header = HEAD) -> bytes:
+def archive(*chunks: bytes, head: Header = HEADER) -> bytes:
     return b"".join(write_archive(head, chunks))
 
 
@@ -30,20 +30,20 @@ def check(data: bytes) -> None:
     ArchiveReader(BytesIO(data), "file").check()
 
 
-def test_head_and_chunks_come_back() -> None:
+def test_the_header_and_chunks_round_trip() -> None:
     reader = ArchiveReader(BytesIO(archive(b"one", b"two")), "file")
-    assert reader.header == HEAD
+    assert reader.header == HEADER
     assert list(reader.chunks()) == [b"one", b"two"]
 
 
-def test_a_file_cut_short_anywhere_is_refused() -> None:
+def test_a_file_truncated_anywhere_is_rejected() -> None:
     data = archive(b"one", b"two")
     for length in range(len(data)):
         with pytest.raises(TransferError):
             check(data[:length])
 
 
-def test_a_file_with_any_byte_altered_is_refused() -> None:
+def test_a_file_with_any_byte_altered_is_rejected() -> None:
     data = archive(b"one", b"two")
     for position in range(len(data)):
         altered = bytearray(data)
@@ -62,12 +62,12 @@ def test_a_file_with_any_byte_altered_is_refused() -> None:
         (archive(head=Header(9, 2, 3, 4, 5)), "is of version 9"),
     ],
 )
-def test_the_reason_is_told(data: bytes, reason: str) -> None:
+def test_the_error_names_the_damage(data: bytes, reason: str) -> None:
     with pytest.raises(TransferError, match=reason):
         check(data)
 
 
-def test_a_store_comes_back_from_its_backup(tmp_path: Path) -> None:
+def test_a_store_round_trips_through_a_backup(tmp_path: Path) -> None:
     content = sample_content()
     path = tmp_path / "backup"
     head = save_verified(path, write_archive(content.header, content.chunks()), lambda _: None)
@@ -82,7 +82,7 @@ def test_only_its_owner_may_read_a_backup(tmp_path: Path) -> None:
     assert (tmp_path / "backup").stat().st_mode & 0o777 == 0o600
 
 
-def test_what_is_not_whole_leaves_the_file_before_and_nothing_else(tmp_path: Path) -> None:
+def test_an_incomplete_backup_leaves_only_the_previous_file(tmp_path: Path) -> None:
     path = tmp_path / "backup"
     save_verified(path, [archive(b"old")], lambda _: None)
     with pytest.raises(TransferError):
@@ -91,14 +91,14 @@ def test_what_is_not_whole_leaves_the_file_before_and_nothing_else(tmp_path: Pat
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_a_dump_under_the_head_of_another_is_refused(tmp_path: Path) -> None:
+def test_a_snapshot_with_a_mismatched_header_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "backup"
-    path.write_bytes(b"".join(write_archive(HEAD, dump(sample_content().store))))
-    with pytest.raises(TransferError, match="its head belongs to another dump"):
+    path.write_bytes(b"".join(write_archive(HEADER, dump(sample_content().store))))
+    with pytest.raises(TransferError, match="its header belongs to another snapshot"):
         read_backup(path)
 
 
-def test_chunks_that_are_no_dump_are_refused(tmp_path: Path) -> None:
+def test_chunks_that_are_not_a_snapshot_are_rejected(tmp_path: Path) -> None:
     path = tmp_path / "backup"
     path.write_bytes(archive(b"one"))
     with pytest.raises(TransferError, match="is damaged: chunk 0"):

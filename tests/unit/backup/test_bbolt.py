@@ -1,4 +1,4 @@
-"""The pages of etcd's database file."""
+"""These tests write and read bbolt files, the format of etcd's v3 database."""
 
 from __future__ import annotations
 
@@ -6,10 +6,9 @@ import io
 
 import pytest
 
+from tests.unit.backup.etcd_files import written
 from vard_http.backup import TransferError
-from vard_http.backup.etcd.bbolt import PAGE_BYTES, DatabaseReader, DatabaseWriter
-
-Pairs = list[tuple[bytes, bytes]]
+from vard_http.backup.etcd.bbolt import PAGE_BYTES, DatabaseReader
 
 BUCKETS = {
     "nothing": [],
@@ -20,22 +19,8 @@ BUCKETS = {
 }
 
 
-def written(buckets: dict[bytes, Pairs]) -> bytes:
-    pages: list[bytes] = []
-    layout, writer = DatabaseWriter(), DatabaseWriter(pages.append)
-    for each in (layout, writer):
-        for name, pairs in buckets.items():
-            each.put(pairs)
-            each.end_bucket(name)
-    meta_pages = layout.finish()
-    assert writer.finish() == meta_pages
-    data = meta_pages + b"".join(pages)
-    assert len(data) == layout.size
-    return data
-
-
 @pytest.mark.parametrize("name", BUCKETS)
-def test_what_was_written_is_read(name: str) -> None:
+def test_buckets_round_trip(name: str) -> None:
     data = written({b"b": BUCKETS[name], b"a": [(b"other", b"")]})
     reader = DatabaseReader(io.BytesIO(data), "file")
     assert tuple(reader.buckets) == (b"a", b"b")
@@ -52,16 +37,16 @@ def damaged(at: int) -> DatabaseReader:
 
 
 @pytest.mark.parametrize("at", [16, PAGE_BYTES + 16])
-def test_one_of_the_meta_pages_may_be_lost_as_by_a_power_cut(at: int) -> None:
+def test_either_meta_page_may_be_damaged(at: int) -> None:
     assert list(damaged(at).bucket(b"b")) == BUCKETS["some leaves"]
 
 
 @pytest.mark.parametrize("at", [2 * PAGE_BYTES, 2 * PAGE_BYTES + 20, 4 * PAGE_BYTES + 8])
-def test_damage_is_told(at: int) -> None:
+def test_a_damaged_page_is_detected(at: int) -> None:
     with pytest.raises(TransferError, match="file is damaged"):
         list(damaged(at).bucket(b"b"))
 
 
-def test_what_is_no_database_is_refused() -> None:
+def test_a_file_that_is_not_a_database_is_rejected() -> None:
     with pytest.raises(TransferError, match="not a database"):
         DatabaseReader(io.BytesIO(bytes(3 * PAGE_BYTES)), "file")

@@ -1,4 +1,4 @@
-"""The commands' arguments and exit statuses."""
+"""These tests cover the arguments and exit statuses of `backup`, `restore` and `import`."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_each_command_has_its_help(command: str, capsys: pytest.CaptureFixture[s
         (["import", "--data-dir", "d"], IMPORT_NEEDS),
     ],
 )
-def test_wrong_arguments_end_with_2(
+def test_invalid_arguments_exit_with_2(
     arguments: list[str], reason: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(arguments) == 2
@@ -71,7 +71,7 @@ def test_wrong_arguments_end_with_2(
         (["import", "--data-dir", "/nowhere", "--into", "d"], "not a data directory of etcd"),
     ],
 )
-def test_what_cannot_be_done_ends_with_1_and_one_line(
+def test_a_failure_exits_with_1_and_prints_one_line(
     arguments: list[str],
     reason: str,
     capsys: pytest.CaptureFixture[str],
@@ -116,7 +116,7 @@ def test_a_directory_of_etcd_is_imported(
     assert files(etcd) == before
 
 
-def test_members_made_of_one_directory_of_etcd_are_the_same_to_the_byte(tmp_path: Path) -> None:
+def test_members_imported_from_one_etcd_directory_have_identical_backups(tmp_path: Path) -> None:
     etcd = unpack("log-only", tmp_path / "etcd")
     urls = ["--initial-cluster", "n1=http://a:1,n2=http://b:1"]
     backups = []
@@ -129,7 +129,7 @@ def test_members_made_of_one_directory_of_etcd_are_the_same_to_the_byte(tmp_path
     assert backups[0] == backups[1]
 
 
-def test_who_has_the_disk_gives_root_a_new_password(
+def test_reset_root_stores_a_new_root_password_in_the_backup(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     v3 = V3Applier(MemoryRows())

@@ -1,4 +1,4 @@
-"""Members of a new cluster begin with the same content, and with bookkeeping of their own."""
+"""These tests check that restored members have the same data, new IDs and new membership."""
 
 from __future__ import annotations
 
@@ -12,8 +12,9 @@ from tests.harness.stores import digest
 from tests.unit.backup.support import sample_content, tree_json
 from tests.unit.v2.store.support import NOW
 from vard_http.backup import TransferError
-from vard_http.backup.archive import Content, read_member
+from vard_http.backup.archive import Content
 from vard_http.backup.new_cluster import make_data_directory, plan_cluster
+from vard_http.backup.stopped_member import read_member
 from vard_http.raft import Configuration
 from vard_http.statemachine.members import read_cluster
 from vard_http.storage import open_storage
@@ -33,7 +34,7 @@ def restored(data_dir: Path) -> Store:
     return read_member(data_dir).store
 
 
-def test_all_members_hold_the_same_and_know_each_other(tmp_path: Path) -> None:
+def test_all_members_have_the_same_data_and_membership(tmp_path: Path) -> None:
     content = sample_content()
     directories = [make(tmp_path, content, name) for name in NAMES]
     assert len({digest(restored(directory)) for directory in directories}) == 1
@@ -52,7 +53,7 @@ def test_all_members_hold_the_same_and_know_each_other(tmp_path: Path) -> None:
         assert recovered.snapshot.configuration == Configuration(tuple(sorted(members)))
 
 
-def test_what_root_makes_belongs_to_the_owner_of_the_place(tmp_path: Path) -> None:
+def test_the_directory_belongs_to_the_owner_of_its_parent(tmp_path: Path) -> None:
     owner = os.geteuid() or 65534
     os.chown(tmp_path, owner, -1)
     data_dir = make(tmp_path, sample_content())
@@ -69,13 +70,13 @@ def test_keys_index_history_and_accounts_are_kept(tmp_path: Path) -> None:
     assert list(after.history.since(0)) == list(before.history.since(0))
 
 
-def test_ttls_run_on(tmp_path: Path) -> None:
+def test_keys_keep_their_expiry(tmp_path: Path) -> None:
     after = restored(make(tmp_path, sample_content()))
     assert not after.delete_expired(NOW + 999_000_000_000)
     assert [event.path for event in after.delete_expired(NOW + 1_000_000_000_000)] == [b"/1/mortal"]
 
 
-def test_the_old_clusters_bookkeeping_is_gone(tmp_path: Path) -> None:
+def test_the_old_membership_records_are_removed(tmp_path: Path) -> None:
     cluster = read_cluster(restored(make(tmp_path, sample_content())))
     assert len(cluster.members) == 3
     assert not cluster.removed
@@ -83,7 +84,7 @@ def test_the_old_clusters_bookkeeping_is_gone(tmp_path: Path) -> None:
     assert not any(member.name for member in cluster.members.values())
 
 
-def test_raft_goes_on_from_where_it_stood(tmp_path: Path) -> None:
+def test_the_raft_index_and_term_are_preserved(tmp_path: Path) -> None:
     content = read_member(make(tmp_path, sample_content()))
     assert (content.index, content.term) == (70, 5)
 
@@ -100,7 +101,7 @@ def test_ids_differ_from_those_of_other_contents_and_tokens() -> None:
     assert len({plan.identity.node_id for plan in plans}) == 3
 
 
-def test_the_old_cluster_itself_is_refused() -> None:
+def test_a_token_that_reproduces_the_old_cluster_id_is_rejected() -> None:
     content = sample_content()
     same = plan_cluster("n1", CLUSTER, "token", content).identity.cluster_id
     with pytest.raises(TransferError, match="give another token"):
@@ -115,13 +116,13 @@ def test_the_old_cluster_itself_is_refused() -> None:
         ("n1", "n1=nonsense", "error setting up initial cluster"),
     ],
 )
-def test_settings_that_make_no_cluster_are_refused(name: str, cluster: str, reason: str) -> None:
+def test_invalid_cluster_settings_are_rejected(name: str, cluster: str, reason: str) -> None:
     with pytest.raises(TransferError, match=reason):
         plan_cluster(name, cluster, "", sample_content())
 
 
 @pytest.mark.parametrize("occupy", [Path.mkdir, Path.touch], ids=["directory", "file"])
-def test_what_exists_is_refused(tmp_path: Path, occupy: object) -> None:
+def test_an_existing_path_is_rejected(tmp_path: Path, occupy: object) -> None:
     assert callable(occupy)
     occupy(tmp_path / "n1")
     with pytest.raises(TransferError, match="exists"):
@@ -139,7 +140,7 @@ def test_a_failure_halfway_leaves_nothing(tmp_path: Path, monkeypatch: pytest.Mo
     assert not list(tmp_path.iterdir())
 
 
-def test_a_member_that_has_heard_nothing_cannot_be_backed_up(tmp_path: Path) -> None:
+def test_a_member_with_an_empty_log_cannot_be_backed_up(tmp_path: Path) -> None:
     content = sample_content()
     open_storage(tmp_path / "new", plan_cluster("n1", CLUSTER, "", content).identity).close()
     with pytest.raises(TransferError, match="holds nothing yet"):

@@ -1,4 +1,4 @@
-"""Reading keys out of a backup."""
+"""These tests cover `read_nodes`, which extracts v2 keys from a backup."""
 
 from __future__ import annotations
 
@@ -43,21 +43,21 @@ def test_a_backup_has_the_nodes_at_a_path_and_below(top: bytes, paths: list[byte
 
 
 def test_nodes_have_their_bytes_and_expiry() -> None:
-    head, nodes = read_nodes(_backup(_store()), "it", b"/a")
+    header, nodes = read_nodes(_backup(_store()), "it", b"/a")
     found = dict(nodes)
 
-    assert head.etcd_index == 4
+    assert header.etcd_index == 4
     assert (found[b"/a/b"].value, found[b"/a/b"].modified) == (b"\xff", 1)
     assert found[b"/a/_h/c"].expires == NOW + 5
     assert found[b"/a/empty"].value is None
 
 
-def test_bookkeeping_and_users_are_not_among_the_keys() -> None:
+def test_membership_records_and_users_are_not_among_the_keys() -> None:
     _, nodes = read_nodes(_backup(sample_content().store), "it", b"/")
 
     assert {path.split(b"/")[1] for path, _ in nodes} == {b"keys", b"mortal", b"_hidden"}
 
 
-def test_a_damaged_backup_is_refused() -> None:
+def test_a_damaged_backup_is_rejected() -> None:
     with pytest.raises(TransferError, match="it is damaged"):
         read_nodes(_backup(_store())[:-1], "it", b"/")

@@ -1,4 +1,4 @@
-"""What `vardctl load` decides to write, in each of its modes."""
+"""These tests check which steps `make_plan` chooses in each mode, for `vardctl load` and import."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from vard_http.backup.tree import Tree, TreeEntry, hidden_roots, move_subtree
 
 
 def _tree(**nodes: object) -> Tree:
-    """`a_b="1"` is the key /a/b, `a=None` a directory, `a=("1", 30)` has a TTL."""
+    """Here `a_b="1"` is the key /a/b, `a=None` a directory, and `a=("1", 30)` has a TTL."""
     return {
         b"/" + name.replace("_", "/").encode(): _entry(
             *(node if isinstance(node, tuple) else (node,))
@@ -22,18 +22,18 @@ def _entry(value: str | None, ttl: int | None = None) -> TreeEntry:
     return TreeEntry(None if value is None else value.encode(), ttl)
 
 
-def _shown(plan: Plan) -> list[str]:
+def _describe(plan: Plan) -> list[str]:
     phases = [sorted(f"{s.action} {s.path.decode()}" for s in phase) for phase in plan.phases]
     return [", ".join(phase) for phase in phases if phase]
 
 
 @pytest.mark.parametrize("mode", ["create", "overwrite", "replace"])
-def test_into_nothing_directories_go_before_what_is_in_them(mode: Mode) -> None:
+def test_directories_are_created_before_their_children(mode: Mode) -> None:
     wanted = _tree(a=(None, 60), a_b=(None, 30), a_b_c="1", empty=None, plain=None, plain_x="2")
 
     plan = make_plan(wanted, {}, mode)
 
-    assert _shown(plan) == [
+    assert _describe(plan) == [
         "create /a, create /empty",
         "create /a/b",
         "create /a/b/c, create /plain/x",
@@ -41,7 +41,7 @@ def test_into_nothing_directories_go_before_what_is_in_them(mode: Mode) -> None:
 
 
 @pytest.mark.parametrize("mode", ["create", "overwrite", "replace"])
-def test_what_is_there_already_needs_no_step(mode: Mode) -> None:
+def test_equal_nodes_need_no_step(mode: Mode) -> None:
     tree = _tree(d=None, d_k="1", t=("2", 100))
     later = _tree(d=None, d_k="1", t=("2", 98))
 
@@ -50,7 +50,7 @@ def test_what_is_there_already_needs_no_step(mode: Mode) -> None:
     assert (list(plan.steps), plan.conflicts, len(plan.unchanged)) == ([], [], 3)
 
 
-def test_create_reports_what_is_different_and_changes_nothing() -> None:
+def test_create_reports_conflicts_and_changes_nothing() -> None:
     found = _tree(a="other", b=("1", 5), c="1", d="1", e=None, mine="x")
     wanted = _tree(a="1", b="1", c=("1", 5), d_k="1", e="1", new="1")
 
@@ -66,7 +66,7 @@ def test_create_reports_what_is_different_and_changes_nothing() -> None:
     assert plan.extra == 1
 
 
-def test_create_takes_a_ttl_that_ran_down_for_the_same() -> None:
+def test_create_accepts_a_ttl_that_has_counted_down() -> None:
     assert not make_plan(_tree(k=("1", 100)), _tree(k=("1", 7)), "create").conflicts
 
 
@@ -76,11 +76,11 @@ def test_overwrite_changes_values_and_ttls_and_removes_nothing() -> None:
 
     plan = make_plan(wanted, found, "overwrite")
 
-    assert _shown(plan) == ["change /a, change /b, change /c, change /d"]
+    assert _describe(plan) == ["change /a, change /b, change /c, change /d"]
     assert (plan.conflicts, plan.extra) == ([], 1)
 
 
-def test_a_change_knows_what_it_changes() -> None:
+def test_a_change_records_the_existing_node() -> None:
     there = TreeEntry(b"old", modified=7)
 
     (step,) = make_plan({b"/a": TreeEntry(b"new")}, {b"/a": there}, "overwrite").steps
@@ -88,18 +88,18 @@ def test_a_change_knows_what_it_changes() -> None:
     assert step.existing == there
 
 
-def test_overwrite_does_not_turn_keys_into_directories_or_back() -> None:
+def test_overwrite_does_not_replace_keys_with_directories_or_the_reverse() -> None:
     plan = make_plan(_tree(a_b="1", c="1"), _tree(a="1", c=None, c_d="1"), "overwrite")
 
     assert [conflict.path for conflict in plan.conflicts] == [b"/a", b"/c"]
 
 
-def test_replace_removes_the_rest_last_and_from_the_bottom() -> None:
+def test_replace_removes_extra_nodes_last_and_deepest_first() -> None:
     found = _tree(keep=None, keep_old="1", gone=None, gone_d=None, gone_d_k="1", gone_k="1")
 
     plan = make_plan(_tree(keep_new="1"), found, "replace")
 
-    assert _shown(plan) == [
+    assert _describe(plan) == [
         "create /keep/new",
         "remove /gone/d/k, remove /gone/k, remove /keep/old",
         "remove /gone/d",
@@ -107,12 +107,12 @@ def test_replace_removes_the_rest_last_and_from_the_bottom() -> None:
     ]
 
 
-def test_replace_first_removes_what_is_in_the_way() -> None:
+def test_replace_first_removes_nodes_of_the_wrong_kind() -> None:
     found = _tree(a="1", c=None, c_d=None, c_d_e="1", e="1", other="1")
 
     plan = make_plan(_tree(a_b="1", c="1", e=None), found, "replace")
 
-    assert _shown(plan) == [
+    assert _describe(plan) == [
         "remove /a, remove /c/d/e, remove /e",
         "remove /c/d",
         "remove /c",
@@ -136,7 +136,7 @@ def test_a_tree_moves_to_another_key() -> None:
     }
 
 
-def test_hidden_tops_are_all_nodes_that_no_listing_shows() -> None:
+def test_hidden_roots_returns_every_node_that_listings_omit() -> None:
     tree: Tree = dict.fromkeys([b"/a/_b/c/_d/e", b"/a/_b", b"/a_b/c", b"/_x"], TreeEntry(b""))
 
     assert hidden_roots(tree) == [b"/_x", b"/a/_b", b"/a/_b/c/_d"]
@@ -164,26 +164,26 @@ def test_hidden_tops_are_all_nodes_that_no_listing_shows() -> None:
         ),
     ],
 )
-def test_what_was_copied_follows_the_source_unless_somebody_changed_it_since(
+def test_a_copied_key_follows_the_source_unless_changed_in_the_target(
     wanted: TreeEntry | None, there: TreeEntry | None, steps: list[str], conflicts: int
 ) -> None:
     source, target = ({} if entry is None else {b"/k": entry} for entry in (wanted, there))
     plan = make_plan(source, target, "create", {b"/k": (3, 5)})
-    assert (_shown(plan), len(plan.conflicts)) == (steps, conflicts)
+    assert (_describe(plan), len(plan.conflicts)) == (steps, conflicts)
 
 
-def test_a_write_of_which_nobody_knows_the_outcome_is_known_by_its_value() -> None:
+def test_a_write_with_an_unknown_outcome_is_recognized_by_its_value() -> None:
     wanted, there = {b"/k": TreeEntry(b"new")}, {b"/k": TreeEntry(b"sent", modified=9)}
     for sent, steps in ((b"sent", ["change /k"]), (b"other", [])):
-        assert _shown(make_plan(wanted, there, "create", {b"/k": (3, sent)})) == steps
+        assert _describe(make_plan(wanted, there, "create", {b"/k": (3, sent)})) == steps
 
 
-def test_a_write_that_may_have_failed_is_made_again_if_nothing_is_there() -> None:
+def test_a_write_with_an_unknown_outcome_is_repeated_if_the_key_is_absent() -> None:
     plan = make_plan({b"/k": TreeEntry(b"sent", modified=3)}, {}, "create", {b"/k": (3, b"sent")})
-    assert (_shown(plan), plan.conflicts) == (["create /k"], [])
+    assert (_describe(plan), plan.conflicts) == (["create /k"], [])
 
 
-def test_what_others_have_in_a_directory_keeps_it() -> None:
+def test_a_directory_with_keys_of_other_clients_is_not_removed() -> None:
     found = _tree(d=None, d_ours="1", d_theirs="1")
     plan = make_plan(_tree(d="a key now"), found, "create", {b"/d": (1, 0), b"/d/ours": (1, 0)})
-    assert (_shown(plan), len(plan.conflicts)) == (["remove /d/ours"], 1)
+    assert (_describe(plan), len(plan.conflicts)) == (["remove /d/ours"], 1)

@@ -1,4 +1,6 @@
-"""Plans of `vardctl load`, carried out on the server's own store: it then holds what was wanted."""
+"""These property tests apply random plans to a v2 store, and check that it then has the wanted
+tree.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,7 @@ _ENTRIES = st.builds(
 
 
 def _possible(tree: Tree) -> Tree:
-    """Without what is below keys."""
+    """Removes the nodes whose ancestor is a key."""
     return {
         path: entry
         for path, entry in tree.items()
@@ -36,7 +38,7 @@ _TREES = st.dictionaries(_PATHS, _ENTRIES, max_size=8).map(_possible)
 
 
 def _write(store: Store, step: Step) -> None:
-    """As the server does it, its refusals included (StoreError)."""
+    """Applies a step as the server would. Raises StoreError where the server would reject it."""
     path, entry, there = b"/1" + step.path, step.entry, step.existing
     expires = 0 if entry.ttl is None else NOW + entry.ttl * SECOND
     if step.action == "create":
@@ -78,10 +80,8 @@ def _filled(tree: Tree) -> Store:
     return store
 
 
-def _carried_out(
-    wanted: Tree, there: Tree, mode: Mode, data: st.DataObject
-) -> tuple[Tree, Tree, bool]:
-    """What was there, what is there then, and whether the plan had no conflicts."""
+def _execute(wanted: Tree, there: Tree, mode: Mode, data: st.DataObject) -> tuple[Tree, Tree, bool]:
+    """Returns the tree before and after executing the plan, and whether it had no conflicts."""
     store = _filled(there)
     before = _content(store)
     plan = make_plan(wanted, before, mode)
@@ -93,12 +93,12 @@ def _carried_out(
     return before, _content(store), not plan.conflicts
 
 
-def _whole(tree: Tree) -> set[bytes]:
+def _with_parents(tree: Tree) -> set[bytes]:
     return {*tree, *(above for path in tree for above in parents(path))}
 
 
 def _holds(content: Tree, wanted: Tree) -> bool:
-    """Whether all that was wanted is there, with TTLs as near as counts as the same."""
+    """Returns whether `content` contains `wanted`, with TTLs within the tolerance."""
     return all(
         path in content
         and content[path].value == entry.value
@@ -110,26 +110,26 @@ def _holds(content: Tree, wanted: Tree) -> bool:
 
 @settings(deadline=None, max_examples=100)
 @given(wanted=_TREES, there=_TREES, data=st.data())
-def test_after_replace_there_is_what_was_wanted_and_nothing_else(
+def test_replace_leaves_exactly_the_wanted_tree(
     wanted: Tree, there: Tree, data: st.DataObject
 ) -> None:
-    _, after, carried_out = _carried_out(wanted, there, "replace", data)
+    _, after, executed = _execute(wanted, there, "replace", data)
 
-    assert carried_out
+    assert executed
     assert _holds(after, wanted)
-    assert after.keys() == _whole(wanted)
+    assert after.keys() == _with_parents(wanted)
 
 
 @settings(deadline=None, max_examples=100)
 @given(wanted=_TREES, there=_TREES, data=st.data())
-def test_after_overwrite_there_is_what_was_wanted_beside_what_was_there(
+def test_overwrite_writes_the_wanted_tree_and_keeps_other_nodes(
     wanted: Tree, there: Tree, data: st.DataObject
 ) -> None:
-    before, after, carried_out = _carried_out(wanted, there, "overwrite", data)
+    before, after, executed = _execute(wanted, there, "overwrite", data)
 
-    if carried_out:
+    if executed:
         assert _holds(after, wanted)
-        assert after.keys() == _whole(wanted) | before.keys()
+        assert after.keys() == _with_parents(wanted) | before.keys()
         assert all(after[path] == before[path] for path in before.keys() - wanted.keys())
     else:
         assert after == before
@@ -137,12 +137,10 @@ def test_after_overwrite_there_is_what_was_wanted_beside_what_was_there(
 
 @settings(deadline=None, max_examples=100)
 @given(wanted=_TREES, there=_TREES, data=st.data())
-def test_create_changes_nothing_that_was_there(
-    wanted: Tree, there: Tree, data: st.DataObject
-) -> None:
-    before, after, carried_out = _carried_out(wanted, there, "create", data)
+def test_create_changes_no_existing_node(wanted: Tree, there: Tree, data: st.DataObject) -> None:
+    before, after, executed = _execute(wanted, there, "create", data)
 
     assert all(after[path] == before[path] for path in before)
-    if carried_out:
-        assert after.keys() == _whole(wanted) | before.keys()
+    if executed:
+        assert after.keys() == _with_parents(wanted) | before.keys()
         assert all(after[path].value == entry.value for path, entry in wanted.items())

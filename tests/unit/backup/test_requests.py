@@ -1,4 +1,4 @@
-"""Entries of etcd's log do to our store what they did to etcd's."""
+"""These tests check that replaying etcd's log entries changes our stores as it changed etcd's."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from base64 import b64encode
 
 import pytest
 
-from tests.unit.backup.test_wal import message
+from tests.unit.backup.etcd_files import K, message, put
 from tests.unit.v2.store.support import NOW
 from tests.unit.v3.mvcc.rows import MemoryRows
 from vard_http.backup import TransferError
@@ -30,13 +30,6 @@ from vard_http.v3.mvcc.apply import V3Applier
 from vard_http.v3.pb.administration import AuthUserAddRequest
 from vard_http.v3.pb.protobuf import decode, encode
 
-K = b"/1/k"
-
-
-def put(**fields: int | bytes) -> bytes:
-    usual: dict[str, int | bytes] = {"f1": 9, "f2": b"PUT", "f3": K, "f4": b"v"}
-    return message(**usual | fields)
-
 
 @pytest.mark.parametrize(
     ("request_data", "command"),
@@ -58,28 +51,28 @@ def put(**fields: int | bytes) -> bytes:
         (put(f9=(1 << 64) - 5), Set(NOW, K, b"v", False, -5, False)),
     ],
 )
-def test_a_request_becomes_the_command_etcd_would_carry_out(
+def test_a_request_becomes_the_command_that_etcd_would_apply(
     request_data: bytes, command: Command
 ) -> None:
     assert command_of(decode(EtcdRequest, request_data), NOW) == command
 
 
-def test_an_unknown_method_is_refused() -> None:
+def test_an_unknown_method_is_rejected() -> None:
     with pytest.raises(TransferError, match="unknown method b'PATCH'"):
         command_of(EtcdRequest(method=b"PATCH"), NOW)
 
 
 def replayed(*entries: tuple[int, bytes]) -> tuple[Store, V3Applier]:
-    store, part = Store(), V3Applier(MemoryRows())
+    store, applier = Store(), V3Applier(MemoryRows())
     replay_log(
         store,
-        part,
+        applier,
         [
             EtcdEntry(index=i, term=1, kind=kind, data=data)
             for i, (kind, data) in enumerate(entries, 1)
         ],
     )
-    return store, part
+    return store, applier
 
 
 def value(store: Store, path: bytes) -> bytes | None:
@@ -88,21 +81,21 @@ def value(store: Store, path: bytes) -> bytes | None:
 
 
 def test_requests_are_found_plain_and_wrapped() -> None:
-    store, part = replayed(
+    store, applier = replayed(
         (NORMAL, b""),
         (NORMAL, put()),
         (NORMAL, message(f1=4, f2=put(f3=b"/1/wrapped"), f100=b"")),
     )
     assert value(store, K) == value(store, b"/1/wrapped") == b"v"
-    assert part.store.applied == 0
+    assert applier.store.applied == 0
 
 
-def test_writes_of_the_v3_api_go_to_its_store_in_which_some_are_already() -> None:
+def test_v3_writes_are_applied_unless_the_store_already_has_them() -> None:
     puts = [(NORMAL, message(f1=4, f4=message(f1=b"k", f2=b"%d" % number))) for number in range(3)]
-    store, part = replayed(*puts)
-    assert (store.index, part.store.applied, part.store.revisions.revision) == (0, 3, 4)
-    replay_log(store, part, [EtcdEntry(index=3, term=1, data=puts[0][1])])
-    assert part.store.revisions.revision == 4
+    store, applier = replayed(*puts)
+    assert (store.index, applier.store.applied, applier.store.revisions.revision) == (0, 3, 4)
+    replay_log(store, applier, [EtcdEntry(index=3, term=1, data=puts[0][1])])
+    assert applier.store.revisions.revision == 4
 
 
 def add(member: int, url: str) -> tuple[int, bytes]:
@@ -110,7 +103,7 @@ def add(member: int, url: str) -> tuple[int, bytes]:
     return CONFIGURATION, message(f1=1, f2=0, f3=member, f4=context)
 
 
-def test_changes_of_members_cost_what_they_cost_etcd() -> None:
+def test_membership_changes_advance_the_index_as_in_etcd() -> None:
     move = message(f1=1, f2=2, f3=0xB, f4=b'{"id":11,"peerURLs":["http://c:1"]}')
     remove = message(f1=1, f2=1, f3=0xA)
     store, _ = replayed(add(0xA, "http://a:1"), add(0xB, "http://b:1"), (CONFIGURATION, move))
@@ -139,12 +132,12 @@ def test_changes_of_members_cost_what_they_cost_etcd() -> None:
     ],
     ids=["known", "same url", "remove unknown", "move unknown"],
 )
-def test_changes_that_etcd_refused_cost_nothing(change: tuple[int, bytes]) -> None:
+def test_rejected_membership_changes_do_not_advance_the_index(change: tuple[int, bytes]) -> None:
     store, _ = replayed(add(0xA, "http://a:1"), change)
     assert store.index == 1
 
 
-def test_attributes_of_a_removed_member_are_passed_over() -> None:
+def test_attributes_of_a_removed_member_are_ignored() -> None:
     attributes = put(f3=b"/0/members/a/attributes", f4=b'{"name":"n"}')
     store, _ = replayed((NORMAL, attributes))
     assert store.index == 0
@@ -152,7 +145,7 @@ def test_attributes_of_a_removed_member_are_passed_over() -> None:
     assert read_cluster(store).members[0xA].name == "n"
 
 
-def test_etcd_3_5_publishes_attributes_and_version_by_requests_of_their_own() -> None:
+def test_the_attribute_and_version_requests_of_etcd_3_5_are_applied() -> None:
     published = message(f1=0xA, f2=message(f1=b"n", f2=b"http://a:2"))
     store, _ = replayed(
         add(0xA, "http://a:1"),
@@ -190,7 +183,7 @@ def test_a_ttl_that_no_sync_dates_is_not_shown() -> None:
         (CONFIGURATION, message(f2=0, f3=1, f4=b'{"peerURLs":{"a":1}}')),
     ],
 )
-def test_entries_that_no_etcd_writes_are_refused(kind: int, data: bytes) -> None:
+def test_invalid_entries_are_rejected(kind: int, data: bytes) -> None:
     with pytest.raises(TransferError, match="entry 1 of etcd's log cannot be understood"):
         replayed((kind, data))
 
@@ -198,6 +191,6 @@ def test_entries_that_no_etcd_writes_are_refused(kind: int, data: bytes) -> None
 def test_a_password_in_the_log_of_etcd_3_5_is_stored_as_its_bare_hash() -> None:
     hashed = b"$2a$10$" + b"x" * 53
     added = AuthUserAddRequest(name="u", hashedPassword=b64encode(hashed).decode())
-    part = V3Applier(MemoryRows())
-    replay_log(Store(), part, [EtcdEntry(index=1, data=encode(InternalRequest(user_add=added)))])
-    assert part.store.auth.users["u"].password == hashed
+    applier = V3Applier(MemoryRows())
+    replay_log(Store(), applier, [EtcdEntry(index=1, data=encode(InternalRequest(user_add=added)))])
+    assert applier.store.auth.users["u"].password == hashed

@@ -1,4 +1,4 @@
-"""The JSON that etcd's store writes of itself, piece by piece."""
+"""These tests cover the parsing of the JSON in etcd's v2 snapshots."""
 
 from __future__ import annotations
 
@@ -40,8 +40,8 @@ def store(index: int, events: list[Any], front: int = 0, size: int | None = None
 
 
 def event(index: int, action: str = "set", **more: Any) -> dict[str, Any]:
-    shown = {"key": "/1/k", "value": "v", "modifiedIndex": index, "createdIndex": 1}
-    return {"action": action, "node": shown | more.pop("node", {}), **more}
+    fields = {"key": "/1/k", "value": "v", "modifiedIndex": index, "createdIndex": 1}
+    return {"action": action, "node": fields | more.pop("node", {}), **more}
 
 
 def indexes(image: StoreSnapshot) -> list[int]:
@@ -64,14 +64,13 @@ def test_times_are_read_to_the_nanosecond(text: str, nanoseconds: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "yesterday", "1970-01-01", "1970-13-01T00:00:00Z", FAR])
-def test_what_is_no_time_is_refused(text: str) -> None:
+def test_an_invalid_time_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"."):
         read_time(text)
 
 
-def test_files_and_empty_directories_are_told_apart() -> None:
-    (users,) = (read_store(store(0, [])).root.children[name] for name in (b"1",))
-    children = getattr(users, "children", {})
+def test_files_and_empty_directories_are_distinguished() -> None:
+    children = read_store(store(0, [])).root.children[b"1"].children
     assert children[b"k"].value == b"v"
     assert children[b"d"].children == {}
 
@@ -88,24 +87,24 @@ def test_history_from_before_a_gap_is_dropped() -> None:
 
 
 @pytest.mark.parametrize("action", ["delete", "expire", "compareAndDelete"])
-def test_removals_show_what_was_before(action: str) -> None:
+def test_a_removal_event_has_the_previous_node(action: str) -> None:
     before = {"key": "/1/d", "dir": True, "modifiedIndex": 1, "createdIndex": 1}
-    told = event(1, action, prevNode=before, node={"key": "/1/d", "dir": True})
-    (read,) = read_store(store(1, [told])).history
+    removal = event(1, action, prevNode=before, node={"key": "/1/d", "dir": True})
+    (read,) = read_store(store(1, [removal])).history
     assert read.node is None
     assert read.removes_directory
 
 
 def test_the_ttl_that_an_event_shows_is_kept() -> None:
-    shown = {"expiration": "1970-01-01T00:01:40.5Z", "ttl": 7}
+    fields = {"expiration": "1970-01-01T00:01:40.5Z", "ttl": 7}
     before = {"key": "/1/k", "value": "", "expiration": "1970-01-01T00:01:38.7Z", "ttl": 5}
-    (read,) = read_store(store(1, [event(1, node=shown, prevNode=before)])).history
+    (read,) = read_store(store(1, [event(1, node=fields, prevNode=before)])).history
     body = read.to_json()
     assert b'"expiration":"1970-01-01T00:01:40.5Z","ttl":7' in body
     assert b'"expiration":"1970-01-01T00:01:38.7Z","ttl":5' in body
 
 
-def test_refreshes_stay_silent() -> None:
+def test_the_refresh_flag_is_kept() -> None:
     assert read_store(store(1, [event(1, refresh=True)])).history[0].refresh
 
 

@@ -1,4 +1,4 @@
-"""What a server refuses over the v3 API, in the words of each gateway that etcd has had."""
+"""These tests check that errors are parsed from the JSON gateway of each etcd version."""
 
 from __future__ import annotations
 
@@ -6,25 +6,25 @@ from typing import cast
 
 import pytest
 
-from vard_http.backup.copy_v3 import V3Server
+from vard_http.backup.v3_server import V3Server
 from vard_http.client.model import Response
 from vard_http.client.requests import Call
 from vard_http.client.v3 import Client
 from vard_http.client.v3.messages import Refused, V3Missing
 
-WELCOME = Response(200, {}, b'{"header":{"revision":"1"}}')
+PROBE_RESPONSE = Response(200, {}, b'{"header":{"revision":"1"}}')
 
 
-class Answering:
-    """A client that has these answers."""
+class FakeClient:
+    """A FakeClient returns the given responses in order."""
 
     endpoints = ("http://etcd",)
 
-    def __init__(self, *answers: Response) -> None:
-        self._answers = list(answers)
+    def __init__(self, *responses: Response) -> None:
+        self._responses = list(responses)
 
     def call(self, call: Call[Response]) -> Response:
-        return call.read(self._answers.pop(0))
+        return call.read(self._responses.pop(0))
 
 
 @pytest.mark.parametrize(
@@ -35,13 +35,13 @@ class Answering:
         pytest.param(404, b'{"code":5, "message":"x is there", "details":[]}', id="not found"),
     ],
 )
-def test_a_refusal_has_text_and_code(status: int, body: bytes) -> None:
-    side = V3Server(cast("Client", Answering(WELCOME, Response(status, {}, body))))
+def test_an_error_has_its_message_and_code(status: int, body: bytes) -> None:
+    server = V3Server(cast("Client", FakeClient(PROBE_RESPONSE, Response(status, {}, body))))
     with pytest.raises(Refused, match="http://etcd: x is there") as caught:
-        side.rpc("lease/grant", ID=7)
+        server.rpc("lease/grant", ID=7)
     assert caught.value.code in (5, 9)
 
 
-def test_a_server_without_the_api_is_told_apart() -> None:
+def test_a_server_without_the_v3_api_raises_v3_missing() -> None:
     with pytest.raises(V3Missing):
-        V3Server(cast("Client", Answering(Response(404, {}, b"404 page not found\n"))))
+        V3Server(cast("Client", FakeClient(Response(404, {}, b"404 page not found\n"))))

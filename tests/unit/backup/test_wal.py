@@ -1,68 +1,15 @@
-"""etcd's log is read to where it was last written whole, and no damage goes unnoticed."""
+"""These tests check that etcd's WAL is read to its last complete record, and is verified."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 import pytest
-from google_crc32c import extend
 
+from tests.unit.backup.etcd_files import ENTRY, METADATA, SNAPSHOT, STATE, Writer, message
 from vard_http.backup import TransferError
 from vard_http.backup.etcd.messages import EtcdEntry, Position
 from vard_http.backup.etcd.wal import entries_after, read_wal, wal_files
-
-METADATA, ENTRY, STATE, CRC, SNAPSHOT = range(1, 6)
-
-
-def varint(number: int) -> bytes:
-    encoded = bytearray()
-    while number > 0x7F:
-        encoded.append(number & 0x7F | 0x80)
-        number >>= 7
-    return bytes([*encoded, number])
-
-
-def message(**fields: int | bytes) -> bytes:
-    """A message of fields named `f1`, `f2`, …"""
-    encoded = b""
-    for name, value in fields.items():
-        number = int(name[1:])
-        if isinstance(value, int):
-            encoded += varint(number << 3) + varint(value)
-        else:
-            encoded += varint(number << 3 | 2) + varint(len(value)) + value
-    return encoded
-
-
-class Writer:
-    """Writes logs as etcd does."""
-
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.crc = 0
-        self.path = directory
-        self.cut(0, 0)
-        self.write(METADATA, message(f1=7, f2=8))
-        self.write(SNAPSHOT, b"")
-
-    def cut(self, sequence: int, index: int) -> None:
-        """Begin the next file."""
-        self.path = self.directory / f"{sequence:016x}-{index:016x}.wal"
-        self.path.touch()
-        self._frame(message(f1=CRC, f2=self.crc))
-
-    def write(self, kind: int, data: bytes) -> None:
-        self.crc = extend(self.crc, data)
-        self._frame(message(f1=kind, f2=self.crc, f3=data))
-
-    def entry(self, index: int, term: int = 1, data: bytes = b"x") -> None:
-        self.write(ENTRY, message(f1=0, f2=term, f3=index, f4=data))
-
-    def _frame(self, record: bytes) -> None:
-        padding = -len(record) % 8
-        length = len(record) | ((0x80 | padding) << 56 if padding else 0)
-        with self.path.open("ab") as file:
-            file.write(length.to_bytes(8, "little") + record + bytes(padding))
 
 
 @pytest.fixture
@@ -97,7 +44,7 @@ def test_reserved_space_ends_the_log(writer: Writer) -> None:
     assert indexes(writer.directory) == [1]
 
 
-def test_a_last_record_cut_short_is_left_out(writer: Writer) -> None:
+def test_a_truncated_last_record_is_left_out(writer: Writer) -> None:
     writer.entry(1)
     whole = writer.path.read_bytes()
     writer.entry(2)
@@ -118,7 +65,7 @@ def test_a_last_record_with_an_unwritten_sector_is_left_out(writer: Writer) -> N
     assert indexes(writer.directory) == [1]
 
 
-def test_an_altered_record_is_refused(writer: Writer) -> None:
+def test_an_altered_record_is_rejected(writer: Writer) -> None:
     writer.entry(1, data=b"y" * 20)
     content = writer.path.read_bytes()
     writer.path.write_bytes(content.replace(b"yyyy", b"yyzy", 1))
@@ -142,7 +89,7 @@ def test_a_file_must_continue_the_one_before_it(writer: Writer) -> None:
         read_wal(wal_files(writer.directory))
 
 
-def test_a_missing_file_is_refused(writer: Writer) -> None:
+def test_a_missing_file_is_rejected(writer: Writer) -> None:
     writer.cut(2, 2)
     with pytest.raises(TransferError, match=r"lacks a \.wal file"):
         wal_files(writer.directory)
@@ -156,9 +103,7 @@ def test_a_missing_file_is_refused(writer: Writer) -> None:
         (ENTRY, b"\xff", "unexpected EOF"),
     ],
 )
-def test_records_that_no_etcd_writes_are_refused(
-    writer: Writer, kind: int, data: bytes, reason: str
-) -> None:
+def test_invalid_records_are_rejected(writer: Writer, kind: int, data: bytes, reason: str) -> None:
     writer.write(kind, data)
     with pytest.raises(TransferError, match=reason):
         read_wal(wal_files(writer.directory))
@@ -184,6 +129,6 @@ def test_a_later_entry_replaces_all_from_its_index_on(
     assert entries_after(written, start) == expected
 
 
-def test_a_gap_in_the_log_is_refused() -> None:
+def test_a_gap_in_the_log_is_rejected() -> None:
     with pytest.raises(TransferError, match="lacks entry 2"):
         entries_after(log((1, 1), (3, 1)), 0)

@@ -16,8 +16,9 @@ from tests.unit.replica.support import (
 )
 from tests.unit.v3.mvcc.rows import MemoryRows
 from tests.unit.v3.replicas import command_of, keys_of, put, stored_replica
-from vard_http.backup.archive import read_backup, read_member, write_archive
+from vard_http.backup.archive import read_backup, write_archive
 from vard_http.backup.new_cluster import make_data_directory, plan_cluster
+from vard_http.backup.stopped_member import read_member
 from vard_http.raft import Configuration, HardState, SnapshotMeta
 from vard_http.replica.log_gap import close_log_gap
 from vard_http.replica.start import bootstrap_entries, force_new_cluster

@@ -1,4 +1,4 @@
-"""The messages in etcd's files, as far as they are read.
+"""This module declares the protobuf messages in etcd's files, with the fields that an import needs.
 
 (Source: etcd, wal/walpb/record.proto, snap/snappb/snap.proto, raft/raftpb/raft.proto,
 etcdserver/etcdserverpb/etcdserver.proto and raft_internal.proto, membershippb/membership.proto.)
@@ -13,7 +13,7 @@ from vard_http.v3.pb.protobuf import UINT32, UINT64, Message
 
 
 class Record(Message):
-    """walpb.Record."""
+    """Mirrors walpb.Record, one record of the write-ahead log."""
 
     kind: Annotated[int, 1] = 0
     crc: Annotated[int, 2, UINT32] = 0
@@ -21,28 +21,28 @@ class Record(Message):
 
 
 class WalMetadata(Message):
-    """walpb.Metadata: whose log it is."""
+    """Mirrors walpb.Metadata, which identifies the member that wrote the log."""
 
     node: Annotated[int, 1, UINT64] = 0
     cluster: Annotated[int, 2, UINT64] = 0
 
 
 class Position(Message, frozen=True, order=True):  # type: ignore[misc]  # msgspec allows it
-    """walpb.Snapshot: where a snapshot stands in the log."""
+    """Mirrors walpb.Snapshot, the log position of a snapshot."""
 
     index: Annotated[int, 1, UINT64] = 0
     term: Annotated[int, 2, UINT64] = 0
 
 
 class EtcdHardState(Message):
-    """raftpb.HardState."""
+    """Mirrors raftpb.HardState."""
 
     term: Annotated[int, 1, UINT64] = 0
     commit: Annotated[int, 3, UINT64] = 0
 
 
 class EtcdEntry(Message):
-    """raftpb.Entry."""
+    """Mirrors raftpb.Entry."""
 
     kind: Annotated[int, 1] = 0
     term: Annotated[int, 2, UINT64] = 0
@@ -51,28 +51,28 @@ class EtcdEntry(Message):
 
 
 class SnapshotFile(Message):
-    """snappb.Snapshot: a raftpb.Snapshot and its CRC-32C."""
+    """Mirrors snappb.Snapshot, which holds a raftpb.Snapshot and its CRC-32C."""
 
     crc: Annotated[int, 1, UINT32] = 0
     data: Annotated[bytes, 2] = b""
 
 
 class SnapshotMetadata(Message):
-    """raftpb.SnapshotMetadata."""
+    """Mirrors raftpb.SnapshotMetadata."""
 
     index: Annotated[int, 2, UINT64] = 0
     term: Annotated[int, 3, UINT64] = 0
 
 
 class EtcdSnapshot(Message):
-    """raftpb.Snapshot."""
+    """Mirrors raftpb.Snapshot."""
 
     data: Annotated[bytes, 1] = b""
     metadata: Annotated[bytes, 2] = b""
 
 
 class EtcdRequest(Message):
-    """etcdserverpb.Request: one of the v2 API; `time` is that of a SYNC."""
+    """Mirrors etcdserverpb.Request, a v2 request. Only a SYNC has a `time`."""
 
     method: Annotated[bytes, 2] = b""
     path: Annotated[bytes, 3] = b""
@@ -89,33 +89,33 @@ class EtcdRequest(Message):
 
 
 class VersionSet(Message):
-    """membershippb.ClusterVersionSetRequest."""
+    """Mirrors membershippb.ClusterVersionSetRequest."""
 
     version: Annotated[bytes, 1] = b""
 
 
 class Attributes(Message):
-    """membershippb.Attributes."""
+    """Mirrors membershippb.Attributes."""
 
     name: Annotated[bytes, 1] = b""
     client_urls: Annotated[Sequence[bytes], 2] = ()
 
 
 class AttributesSet(Message):
-    """membershippb.ClusterMemberAttrSetRequest."""
+    """Mirrors membershippb.ClusterMemberAttrSetRequest."""
 
     member: Annotated[int, 1, UINT64] = 0
     attributes: Annotated[bytes, 2] = b""
 
 
 class Header(Message):
-    """etcdserverpb.RequestHeader: who asked."""
+    """Mirrors etcdserverpb.RequestHeader, which names the user that sent the request."""
 
     username: Annotated[str, 2] = ""
 
 
 class InternalRequest(Message):
-    """etcdserverpb.InternalRaftRequest, without what changes nothing."""
+    """Mirrors etcdserverpb.InternalRaftRequest, without the read-only requests."""
 
     v2: Annotated[EtcdRequest | None, 2] = None
     put: Annotated[v3.PutRequest | None, 4] = None
@@ -140,7 +140,7 @@ class InternalRequest(Message):
     attributes_set: Annotated[AttributesSet | None, 1301] = None
 
     def write(self) -> Message | None:
-        """The request that changes the v3 API's store, if it is one."""
+        """Returns the contained request if it changes the v3 store, and otherwise None."""
         found = (getattr(self, name) for name in self.__struct_fields__ if name not in _NO_WRITES)
         return next((request for request in found if request is not None), None)
 
@@ -149,7 +149,7 @@ _NO_WRITES: Final = ("v2", "header", "version_set", "attributes_set")
 
 
 class ConfChange(Message):
-    """raftpb.ConfChange; the context is JSON."""
+    """Mirrors raftpb.ConfChange. The context is JSON."""
 
     kind: Annotated[int, 2] = 0
     member: Annotated[int, 3, UINT64] = 0

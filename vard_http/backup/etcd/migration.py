@@ -1,4 +1,7 @@
-"""Reads what etcd 0.4 serves at /v2/migration/snapshot: its store as JSON, keys at the root."""
+"""This module reads the JSON that etcd 0.4 serves at /v2/migration/snapshot.
+
+It has the format of a v2 snapshot, except that the keys are directly below the root.
+"""
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -14,7 +17,7 @@ _NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 
 
 class MigratedKey(NamedTuple):
-    """`ttl` is the number of seconds that the key has left, or None if it does not expire."""
+    """A MigratedKey is a key of etcd 0.4. `ttl` is its remaining seconds, or None without a TTL."""
 
     path: str
     value: str
@@ -22,42 +25,42 @@ class MigratedKey(NamedTuple):
 
 
 def read_migration(file: Path, hidden: Sequence[str], now: int) -> list[MigratedKey]:
-    """Return all keys that are not hidden, then those at and below the paths in `hidden`.
+    """Returns all keys that are not hidden, then those at and below the paths in `hidden`.
 
-    `now` is in nanoseconds since 1970; what has expired by then is left out. Raises TransferError
-    and OSError.
+    `now` is in nanoseconds since 1970, and keys that have expired by then are omitted. Raises
+    TransferError and OSError.
     """
     try:
         root = read_root(file.read_bytes())
     except (msgspec.DecodeError, RecursionError, ValueError) as error:
         raise TransferError(f"{file} is not a snapshot of etcd 0.4: {error}") from error
-    found = list(_keys("", root, now, hidden=False))
+    keys = list(_keys("", root, now, hidden=False))
     for top in hidden:
-        found += _keys("/" + top.strip("/"), _find_node(root, top, file), now, hidden=True)
-    return found
+        keys += _keys("/" + top.strip("/"), _find_node(root, top, file), now, hidden=True)
+    return keys
 
 
 def _find_node(root: Directory, path: str, file: Path) -> Node | Directory:
-    here: Node | Directory | None = root
+    current: Node | Directory | None = root
     for name in path.strip("/").split("/"):
         child = name.encode(errors="surrogateescape")
-        here = here.children.get(child) if isinstance(here, Directory) else None
-    if here is None:
+        current = current.children.get(child) if isinstance(current, Directory) else None
+    if current is None:
         raise TransferError(f"{file} has no {path}")
-    return here
+    return current
 
 
 def _keys(path: str, top: Node | Directory, now: int, *, hidden: bool) -> Iterator[MigratedKey]:
-    waiting = [(path, top)]
-    while waiting:
-        path, here = waiting.pop()
-        node = here.node if isinstance(here, Directory) else here
+    stack = [(path, top)]
+    while stack:
+        path, current = stack.pop()
+        node = current.node if isinstance(current, Directory) else current
         if node.expires and node.expires <= now:
             continue
-        if isinstance(here, Directory):
-            waiting.extend(
+        if isinstance(current, Directory):
+            stack.extend(
                 (f"{path}/{name.decode()}", child)
-                for name, child in reversed(here.children.items())
+                for name, child in reversed(current.children.items())
                 if hidden or not name.startswith(b"_")
             )
         else:

@@ -1,8 +1,8 @@
-"""Entries of etcd's log as our own commands.
+"""This module replays the entries of etcd's Raft log by translating them into our own commands.
 
-The data of a normal entry is a Request in etcd 2.x, and where 3.x serves the v2 API; other data is
-an InternalRequest, which may hold one. (Source: etcd, etcdserver/server.go: applyEntryNormal;
-apply_v2.go; membership/cluster.go.)
+A normal entry holds a Request if it was written by etcd 2.x, or by 3.x for the v2 API. Otherwise it
+holds an InternalRaftRequest, which may wrap a Request. (Source: etcd, etcdserver/server.go:
+applyEntryNormal; apply_v2.go; membership/cluster.go.)
 """
 
 import contextlib
@@ -27,24 +27,31 @@ from vard_http.v3.mvcc.commands import KIND_ACCESS, encode_command, encode_user_
 from vard_http.v3.pb.administration import AuthUserAddRequest, AuthUserChangePasswordRequest
 from vard_http.v3.pb.protobuf import DecodeError, decode
 
-NORMAL, CONFIGURATION = range(2)
-"""Kinds of entries."""
+# These are the values of raftpb.EntryType.
+NORMAL: Final = 0
+CONFIGURATION: Final = 1
 
 _METHODS: Final = frozenset({b"PUT", b"POST", b"DELETE", b"QGET", b"SYNC"})
 _ATTRIBUTES: Final = re.compile(rb"/0/members/[0-9a-f]{1,16}/attributes")
 
-_ADD, _REMOVE, _UPDATE, _LEARN = range(4)
-"""Kinds of ConfChange."""
+# These are the values of raftpb.ConfChangeType.
+_ADD: Final = 0
+_REMOVE: Final = 1
+_UPDATE: Final = 2
+_ADD_LEARNER: Final = 3
+
+_BCRYPT_COST: Final = 10
 
 
-def replay_log(store: Store, part: V3Applier, entries: Sequence[pb.EtcdEntry]) -> None:
-    """Apply the entries to both stores as etcd did. Raises TransferError for what none writes.
+def replay_log(store: Store, applier: V3Applier, entries: Sequence[pb.EtcdEntry]) -> None:
+    """Applies the entries to the v2 and v3 stores as etcd did. Raises TransferError for invalid
+    ones.
 
-    The log tells the time of an event only by its next SYNC, at most 0.5 s later while something
-    has a TTL. That time is used only for the TTLs that watchers see in the history.
+    The log has no timestamps except in SYNC requests, which etcd writes every 0.5 s while any key
+    has a TTL. The estimated times affect only the TTLs that watchers see in the event history.
     """
-    read = [_decode_entry(entry) for entry in entries]
-    for entry, request, now in zip(entries, read, _estimate_times(read), strict=True):
+    requests = [_decode_entry(entry) for entry in entries]
+    for entry, request, now in zip(entries, requests, _estimate_times(requests), strict=True):
         try:
             match request:
                 case pb.ConfChange():
@@ -54,12 +61,12 @@ def replay_log(store: Store, part: V3Applier, entries: Sequence[pb.EtcdEntry]) -
                 case pb.InternalRequest(version_set=pb.VersionSet(version=version)):
                     store.set(members.VERSION, version, now=now)
                 case pb.InternalRequest(attributes_set=pb.AttributesSet() as published):
-                    told = decode(pb.Attributes, published.attributes)
-                    urls = [url.decode() for url in told.client_urls]
-                    value = members.attributes(told.name.decode(), urls)
+                    attributes = decode(pb.Attributes, published.attributes)
+                    urls = [url.decode() for url in attributes.client_urls]
+                    value = members.attributes(attributes.name.decode(), urls)
                     _apply(store, v2.Set(now, members.attributes_path(published.member), value))
                 case pb.InternalRequest():
-                    _apply_v3(part, entry.index, request)
+                    _apply_v3(applier, entry.index, request)
         except ValueError as error:
             raise _invalid_entry(entry, str(error)) from error
 
@@ -67,7 +74,7 @@ def replay_log(store: Store, part: V3Applier, entries: Sequence[pb.EtcdEntry]) -
 def _decode_entry(
     entry: pb.EtcdEntry,
 ) -> pb.ConfChange | pb.EtcdRequest | pb.InternalRequest | None:
-    """What an entry asks for; None for an empty one. Raises TransferError."""
+    """Returns the request in an entry, or None for an empty entry. Raises TransferError."""
     try:
         if entry.kind == CONFIGURATION:
             return decode(pb.ConfChange, entry.data)
@@ -75,8 +82,10 @@ def _decode_entry(
             raise _invalid_entry(entry, f"its type is {entry.kind}")
         if not entry.data:
             return None
+        # Nothing marks the message type, so try the older one first.
         with contextlib.suppress(DecodeError):
-            if (request := decode(pb.EtcdRequest, entry.data)).method in _METHODS:
+            request = decode(pb.EtcdRequest, entry.data)
+            if request.method in _METHODS:
                 return request
         internal = decode(pb.InternalRequest, entry.data)
         return internal.v2 or internal
@@ -84,13 +93,16 @@ def _decode_entry(
         raise _invalid_entry(entry, str(error)) from error
 
 
-def _estimate_times(read: Sequence[object]) -> list[int]:
-    """When each of the requests was applied, roughly: the time of the next SYNC.
+def _estimate_times(decoded: Sequence[object]) -> list[int]:
+    """Estimates when each request was applied, as the time of the next SYNC.
 
-    Behind the last one it is a request's own expiry, for which no TTL is shown, or that SYNC's.
+    After the last SYNC it uses the request's own expiry, so that no TTL is shown, or else the time
+    of that SYNC.
     """
-    requests = [one if isinstance(one, pb.EtcdRequest) else pb.EtcdRequest() for one in read]
-    following, times, latest = 0, [], max((one.time for one in requests), default=0)
+    requests = [each if isinstance(each, pb.EtcdRequest) else pb.EtcdRequest() for each in decoded]
+    latest = max((request.time for request in requests), default=0)
+    following = 0
+    times = []
     for request in reversed(requests):
         following = request.time or following
         times.append(following or request.expires or latest)
@@ -103,36 +115,41 @@ def _apply(store: Store, command: v2.Command) -> None:
         and _ATTRIBUTES.fullmatch(command.path)
         and store.peek(command.path.rpartition(b"/")[0]) is None
     ):
-        return  # of a member that has been removed
-    with contextlib.suppress(StoreError):  # its client was told
+        return  # these are the attributes of a member that has been removed
+    with contextlib.suppress(
+        StoreError
+    ):  # the request failed in etcd too, and its client got the error
         v2.apply(store, command)
 
 
-def _apply_v3(part: V3Applier, index: int, request: pb.InternalRequest) -> None:
-    """Carry out an entry of the log that concerns the v3 API, unless the file has it already.
+def _apply_v3(applier: V3Applier, index: int, request: pb.InternalRequest) -> None:
+    """Applies a v3 entry, unless the database file already reflects it.
 
-    Raises ValueError for a request that no etcd proposes.
+    Raises ValueError for a request that etcd would not have proposed.
     """
     write = request.write()
-    if write is None or index <= part.store.applied:
+    if write is None or index <= applier.store.applied:
         return
     if isinstance(write, AuthUserAddRequest | AuthUserChangePasswordRequest):
         # etcd 3.4 has the password itself in its log; later versions have the base64 of its hash.
         hashed = b64decode(write.hashedPassword, validate=True)
-        hashed = hashed or bcrypt.hashpw(write.password.encode(), bcrypt.gensalt(10))
+        hashed = hashed or bcrypt.hashpw(write.password.encode(), bcrypt.gensalt(_BCRYPT_COST))
         write.hashedPassword = hashed.decode()
         write.password = ""
     user = request.header.username if request.header is not None else ""
     body = encode_user_command(user, encode_command(write, 0, user))
-    part.check(KIND_ACCESS, body)
-    while part.apply(index, KIND_ACCESS, body) is None:
-        pass
+    applier.check(KIND_ACCESS, body)
+    while applier.apply(index, KIND_ACCESS, body) is None:
+        pass  # a large command is applied in slices
 
 
 def command_of(request: pb.EtcdRequest, now: int) -> v2.Command:
-    """The command of a request. Raises TransferError for an unknown method."""
-    path, value, expires = clean_path(request.path), request.value, request.expires
-    prev_value, prev_index = request.prev_value, request.prev_index
+    """Translates a v2 request into a command. Raises TransferError for an unknown method."""
+    path = clean_path(request.path)
+    value = request.value
+    expires = request.expires
+    prev_value = request.prev_value
+    prev_index = request.prev_index
     match request.method:
         case b"POST":
             return v2.Create(now, path, value, request.directory, True, expires)
@@ -159,26 +176,34 @@ def command_of(request: pb.EtcdRequest, now: int) -> v2.Command:
 
 
 def _apply_conf_change(store: Store, change: pb.ConfChange) -> None:
-    """Carry out a change of members, unless etcd refused it. Raises ValueError."""
-    kind, member = change.kind, change.member
-    told = orjson.loads(change.context) if kind != _REMOVE else {}
-    urls = (told.get("peerURLs") or []) if isinstance(told, dict) else None
+    """Applies a membership change, unless etcd would have rejected it. Raises ValueError."""
+    kind = change.kind
+    member = change.member
+    context = orjson.loads(change.context) if kind != _REMOVE else {}
+    urls = None
+    if isinstance(context, dict):
+        urls = context.get("peerURLs") or []
     if not isinstance(urls, list) or not all(isinstance(url, str) for url in urls):
-        raise ValueError("its peer URLs are none")
+        raise ValueError("its peer URLs are invalid")
     cluster = members.read_cluster(store)
-    known = cluster.members.get(member)
-    others = [one for one in cluster.members.values() if one.id != member]
-    if kind in (_ADD, _LEARN) and told.get("isPromote"):
-        refused, urls = known is None, list(known.peer_urls) if known else []
-    else:
-        refused = (known is None) == (kind in (_REMOVE, _UPDATE)) or any(
-            url in one.peer_urls for one in others for url in urls
-        )
-    if member in cluster.removed or refused or kind not in (_ADD, _REMOVE, _UPDATE, _LEARN):
+    if member in cluster.removed or kind not in (_ADD, _REMOVE, _UPDATE, _ADD_LEARNER):
         return
-    reason = encode_change_context(ChangeContext(tuple(urls)))
-    made = Change("remove" if kind == _REMOVE else "update", member, reason)
-    members.apply_change(store, made)
+    existing = cluster.members.get(member)
+    is_addition = kind in (_ADD, _ADD_LEARNER)
+    if is_addition and context.get("isPromote"):
+        # etcd logs the promotion of a learner as an addition. The member keeps its URLs.
+        if existing is None:
+            return
+        urls = list(existing.peer_urls)
+    else:
+        # An addition needs a new ID, and an update or removal an existing one.
+        if is_addition != (existing is None):
+            return
+        others = [other for other in cluster.members.values() if other.id != member]
+        if any(url in other.peer_urls for other in others for url in urls):
+            return
+    encoded = encode_change_context(ChangeContext(tuple(urls)))
+    members.apply_change(store, Change("remove" if kind == _REMOVE else "update", member, encoded))
 
 
 def _invalid_entry(entry: pb.EtcdEntry, why: str) -> TransferError:

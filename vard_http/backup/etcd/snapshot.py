@@ -1,7 +1,8 @@
-"""etcd's snapshot files, `member/snap/<term>-<index>.snap`, and the v2 store's JSON in them.
+"""This module reads the v2 store from etcd's snapshot files, `member/snap/<term>-<index>.snap`.
 
-A file is a snappb.Snapshot: the CRC-32C of a raftpb.Snapshot, and that, whose data is what the
-store wrote of itself. (Source: etcd, snap/snapshotter.go, store/store.go: Save and Recovery.)
+A file is a snappb.Snapshot, which holds a raftpb.Snapshot and its CRC-32C. The data of that
+snapshot is the v2 store as JSON. (Source: etcd, snap/snapshotter.go, store/store.go: Save and
+Recovery.)
 """
 
 import re
@@ -30,7 +31,8 @@ _TIME: Final = re.compile(
     r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d)", re.ASCII
 )
 _NEVER: Final = "0001-01-01T00:00:00Z"
-_NANOSECONDS: Final = 1_000_000_000
+"""Go's zero time marks a node that does not expire."""
+_NANOSECONDS_PER_SECOND: Final = 1_000_000_000
 _REMOVALS: Final = frozenset({"delete", "expire", "compareAndDelete"})
 
 
@@ -43,7 +45,7 @@ class _Node(msgspec.Struct, rename="pascal"):
 
 
 class _EventNode(msgspec.Struct, rename="camel"):
-    """A node in an event."""
+    """An _EventNode is a node as it appears in an event."""
 
     key: str = "/"
     value: str | None = None
@@ -62,7 +64,7 @@ class _Event(msgspec.Struct, rename="camel"):
 
 
 class _Queue(msgspec.Struct, rename="pascal"):
-    """A ring: `size` events from `front` on."""
+    """A _Queue is a ring buffer that holds `size` events, starting at `front`."""
 
     events: list[_Event | None]
     size: int
@@ -89,7 +91,7 @@ class _Store(msgspec.Struct, rename="pascal"):
 
 
 def restore_snapshot(store: Store, path: Path, position: Position) -> None:
-    """Fill `store` from a snapshot file. Raises TransferError."""
+    """Loads a snapshot file, which must be at `position`, into `store`. Raises TransferError."""
     try:
         file = decode(SnapshotFile, path.read_bytes())
         if not file.data or extend(0, file.data) != file.crc:
@@ -113,32 +115,32 @@ def restore_snapshot(store: Store, path: Path, position: Position) -> None:
 
 
 def read_store(text: bytes) -> StoreSnapshot:
-    """The v2 store in etcd's JSON. Raises msgspec.DecodeError, ValueError."""
+    """Parses etcd's JSON for a v2 store. Raises msgspec.DecodeError and ValueError."""
     stored = msgspec.json.decode(text, type=_Store)
     queue = stored.watcher_hub.event_history.queue
     ring = queue.events
-    places = range(queue.front, queue.front + queue.size)
-    events = [event for place in places if (event := ring[place % len(ring)]) is not None]
+    offsets = range(queue.front, queue.front + queue.size)
+    events = [event for offset in offsets if (event := ring[offset % len(ring)]) is not None]
     root = _directory(stored.root)
-    for name in (b"0", b"1"):
+    for name in (b"0", b"1"):  # the store needs /0 for the members and /1 for the keys
         root.children.setdefault(name, Directory(Node(None, 0, 0, 0), {}, 0))
     history = _contiguous_suffix([_read_event(event) for event in events], stored.current_index)
     return StoreSnapshot(stored.current_index, stored.stats, history, root)
 
 
 def read_root(text: bytes) -> Directory:
-    """Only the nodes of a store in etcd's JSON. Raises msgspec.DecodeError, ValueError."""
+    """Parses only the tree of a v2 store's JSON. Raises msgspec.DecodeError and ValueError."""
     return _directory(msgspec.json.decode(text, type=_RootOnly).root)
 
 
 def read_time(text: str) -> int:
-    """Nanoseconds since 1970 of a time as Go writes it. Raises ValueError."""
+    """Converts a time in Go's format to nanoseconds since 1970. Raises ValueError."""
     match = _TIME.fullmatch(text)
     if match is None:
         raise ValueError(f"{text!r} is not a time")
     seconds, fraction, zone = match.groups()
     whole = int(datetime.fromisoformat(seconds + zone).timestamp())
-    nanoseconds = whole * _NANOSECONDS + int((fraction or "0").ljust(9, "0"))
+    nanoseconds = whole * _NANOSECONDS_PER_SECOND + int((fraction or "0").ljust(9, "0"))
     if not -(1 << 63) <= nanoseconds < 1 << 63:
         raise ValueError(f"{text!r} is further from 1970 than etcd can count")
     return nanoseconds
@@ -149,18 +151,19 @@ def _expires(text: str | None) -> int:
 
 
 def _directory(top: _Node) -> Directory:
-    """`top` with all below it; directories may be nested deeper than Python recurses."""
+    """Converts a subtree iteratively, since it may be deeper than Python's recursion limit."""
     root = Directory(_node_without_children(top), {}, 0)
-    waiting = [(top, root)]
-    while waiting:
-        stored, directory = waiting.pop()
+    stack = [(top, root)]
+    while stack:
+        stored, directory = stack.pop()
         for name, child in (stored.children or {}).items():
             node = _node_without_children(child)
             if child.children is None:
                 directory.children[name.encode()] = node
             else:
-                below = directory.children[name.encode()] = Directory(node, {}, 0)
-                waiting.append((child, below))
+                below = Directory(node, {}, 0)
+                directory.children[name.encode()] = below
+                stack.append((child, below))
     return root
 
 
@@ -170,30 +173,33 @@ def _node_without_children(stored: _Node) -> Node:
 
 
 def _read_event(event: _Event) -> Event:
-    shown, before = event.node, event.prev_node
+    event_node = event.node
+    previous = event.prev_node
     removed = event.action in _REMOVALS
-    if removed and before is None:
-        before = _EventNode(shown.key, None if shown.dir else "", shown.dir)
+    if removed and previous is None:
+        previous = _EventNode(event_node.key, None if event_node.dir else "", event_node.dir)
     return Event(
         action=event.action,
-        path=shown.key.encode(),
-        index=shown.modified_index,
-        node=None if removed else _as_node(shown),
-        prev=None if before is None else _as_node(before),
-        now=_time_of(shown, before),
+        path=event_node.key.encode(),
+        index=event_node.modified_index,
+        node=None if removed else _as_node(event_node),
+        prev=None if previous is None else _as_node(previous),
+        now=_time_of(event_node, previous),
         refresh=event.refresh,
     )
 
 
-def _as_node(shown: _EventNode) -> Node:
-    value = None if shown.dir else (shown.value or "").encode()
-    return Node(value, shown.modified_index, shown.created_index, _expires(shown.expiration))
+def _as_node(event_node: _EventNode) -> Node:
+    value = None if event_node.dir else (event_node.value or "").encode()
+    return Node(
+        value, event_node.modified_index, event_node.created_index, _expires(event_node.expiration)
+    )
 
 
 def _time_of(*nodes: _EventNode | None) -> int:
-    """The earliest time at which the expirations were just the TTLs away that the event shows."""
+    """Returns the earliest time at which the nodes' expirations match the TTLs in the event."""
     times = [
-        _expires(node.expiration) - node.ttl * _NANOSECONDS
+        _expires(node.expiration) - node.ttl * _NANOSECONDS_PER_SECOND
         for node in nodes
         if node is not None and node.expiration is not None
     ]
@@ -201,8 +207,8 @@ def _time_of(*nodes: _EventNode | None) -> int:
 
 
 def _contiguous_suffix(events: list[Event], index: int) -> list[Event]:
-    """The latest events without a gap up to `index`, which are all in a sound store."""
-    for place, event in enumerate(reversed(events)):
-        if event.index != index - place:
-            return events[len(events) - place :]
+    """Returns the latest events that lead up to `index` without a gap; normally that is all."""
+    for offset, event in enumerate(reversed(events)):
+        if event.index != index - offset:
+            return events[len(events) - offset :]
     return events

@@ -1,10 +1,12 @@
-"""etcd's write-ahead log: `member/wal/<sequence>-<index>.wal`.
+"""This module reads etcd's write-ahead log, `member/wal/<sequence>-<index>.wal`.
 
-A file is a row of frames: a length of 8 bytes (little-endian; the record's size in the lower 56
-bits, and if the topmost bit is set the padding in the three lowest of the upper byte), a
-walpb.Record, the padding. Every record has the CRC-32C of all data up to and including its own;
-that runs on from file to file, each of which begins with a record that repeats it. A length of 0
-is the space that was reserved behind the last record. (Source: etcd, wal/decoder.go, wal/wal.go.)
+A file is a sequence of frames: an 8-byte little-endian length field, a walpb.Record, and padding.
+The lower 56 bits of the field are the record's size. If its top bit is set, the lowest three bits
+of the top byte are the padding's size. A field of 0 marks the preallocated space at the end.
+
+Every record has the CRC-32C of all data up to and including its own. That checksum continues across
+files, each of which starts with a record that repeats it. (Source: etcd, wal/decoder.go,
+wal/wal.go.)
 """
 
 import re
@@ -22,14 +24,18 @@ from vard_http.v3.pb.protobuf import DecodeError, decode
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 _FRAME_HEADER_BYTES: Final = 8
+_SIZE_BITS: Final = 56
+_SIZE_MASK: Final = (1 << _SIZE_BITS) - 1
+_PADDING_MASK: Final = 0b111
+_HAS_PADDING: Final = 1 << 63
 _SECTOR_BYTES: Final = 512
 _MAX_RECORD_BYTES: Final = 1 << 26
 
 
 class Wal(msgspec.Struct, frozen=True):
-    """All that is in the files, in the order in which it was written.
+    """A Wal holds the content of the log files, in the order in which it was written.
 
-    `entries` may repeat indexes: a later one replaces all from its index on.
+    `entries` may repeat an index, in which case the later entry replaces all from that index on.
     """
 
     member: pb.WalMetadata
@@ -47,12 +53,11 @@ class _Kind(IntEnum):
 
 
 class _TornWrite(Exception):
-    """The last record was not written to its end."""
+    """A crash interrupted the write of the last record."""
 
 
 def wal_files(directory: Path) -> list[Path]:
-    """The files of a log in their order. Raises TransferError if there are none, or one is
-    missing between them."""
+    """Returns the log's files in order. Raises TransferError if any or all are missing."""
     names = sorted(path for path in directory.iterdir() if _NAME.fullmatch(path.name))
     if not names:
         raise TransferError(f"{directory} holds no .wal file; give --wal-dir if it is elsewhere")
@@ -63,9 +68,9 @@ def wal_files(directory: Path) -> list[Path]:
 
 
 def read_wal(files: Sequence[Path]) -> Wal:
-    """What is in `files`, but for a last record that a crash cut short.
+    """Reads all records in `files`, except a last one that was torn by a crash.
 
-    Raises TransferError if anything fails its checksum or is no record.
+    Raises TransferError for a wrong checksum or a malformed record.
     """
     identities: set[bytes] = set()
     state = pb.EtcdHardState()
@@ -92,29 +97,31 @@ def read_wal(files: Sequence[Path]) -> Wal:
 
 
 def entries_after(entries: Sequence[pb.EtcdEntry], start: int) -> list[pb.EtcdEntry]:
-    """The log behind index `start`, without what was replaced. Raises TransferError for a gap."""
+    """Returns the log after index `start`, without replaced entries. Raises TransferError for a
+    gap.
+    """
     log: list[pb.EtcdEntry] = []
     for entry in entries:
-        place = entry.index - start - 1
-        if place < 0:
+        offset = entry.index - start - 1
+        if offset < 0:
             continue
-        if place > len(log):
+        if offset > len(log):
             raise TransferError(
                 f"the log of etcd lacks entry {start + len(log) + 1}; use another member's data"
                 " directory"
             )
-        del log[place:]
+        del log[offset:]
         log.append(entry)
     return log
 
 
 def damaged(path: Path, what: str) -> TransferError:
-    """The error for a file of etcd's that cannot be trusted."""
+    """Returns the error for a corrupt file in etcd's data directory."""
     return TransferError(f"{path} is damaged: {what}; use another member's data directory")
 
 
 def _records(files: Sequence[Path]) -> Iterator[tuple[Path, pb.Record]]:
-    """Every record but the checksums that begin a file, which are verified."""
+    """Verifies the running checksum, and yields every record except the checksum records."""
     crc = 0
     for path in files:
         try:
@@ -126,27 +133,30 @@ def _records(files: Sequence[Path]) -> Iterator[tuple[Path, pb.Record]]:
                     continue
                 crc = extend(crc, record.data)
                 if crc != record.crc:
-                    raise _TornWrite if not intact else damaged(path, "a checksum is wrong")
+                    if not intact:
+                        raise _TornWrite
+                    raise damaged(path, "a checksum is wrong")
                 yield path, record
         except _TornWrite:
-            if path != files[-1]:
+            if path != files[-1]:  # a crash can tear only the end of the last file
                 raise damaged(path, "it ends within a record") from None
 
 
 def _frames(path: Path, content: bytes) -> Iterator[tuple[pb.Record, bool]]:
-    """Each record, and whether it looks as if it was written to its end, as etcd tells that.
+    """Yields each record, and whether it appears completely written by etcd's own test.
 
-    Raises _Torn, TransferError.
+    Raises _TornWrite and TransferError.
     """
-    position, end = 0, len(content)
+    position = 0
+    end = len(content)
     while position < end:
         if end - position < _FRAME_HEADER_BYTES:
             raise _TornWrite
         length = int.from_bytes(content[position : position + _FRAME_HEADER_BYTES], "little")
         if not length:
             return
-        size = length & ((1 << 56) - 1)
-        padding = length >> 56 & 7 if length >> 63 else 0
+        size = length & _SIZE_MASK
+        padding = (length >> _SIZE_BITS) & _PADDING_MASK if length & _HAS_PADDING else 0
         if size > _MAX_RECORD_BYTES:
             raise damaged(path, f"a record of {size} bytes is announced at {position}")
         start = position + _FRAME_HEADER_BYTES
@@ -157,13 +167,13 @@ def _frames(path: Path, content: bytes) -> Iterator[tuple[pb.Record, bool]]:
         try:
             yield decode(pb.Record, content[start : start + size]), intact
         except DecodeError as error:
-            raise (
-                damaged(path, f"the record at {start}: {error}") if intact else _TornWrite
-            ) from error
+            if not intact:
+                raise _TornWrite from error
+            raise damaged(path, f"the record at {start}: {error}") from error
 
 
 def _has_unwritten_sector(content: bytes, start: int, end: int) -> bool:
-    """Whether the part of some disk sector between both is all zeros, and so was never written."""
+    """Returns whether the range's part of some disk sector is all zeros, and so unwritten."""
     while start < end:
         sector_end = min(end, start - start % _SECTOR_BYTES + _SECTOR_BYTES)
         if not content[start:sector_end].strip(b"\0"):

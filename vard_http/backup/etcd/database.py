@@ -1,0 +1,143 @@
+"""This module loads etcd's v3 database (keys, leases, users and roles) into an MVCC store."""
+
+from collections.abc import Iterable, Mapping
+from itertools import count, islice
+from pathlib import Path
+from typing import Final
+
+from vard_http.backup.errors import TransferError
+from vard_http.backup.etcd.bbolt import DatabaseReader
+from vard_http.backup.tree import pluralize, summarize_paths
+from vard_http.v2.store.auth_model import ACCEPTED_BCRYPT_HASH
+from vard_http.v3.mvcc.apply import V3Applier
+from vard_http.v3.mvcc.etcd_rows import read_revision_key
+from vard_http.v3.mvcc.keyvalue import encode_deletion, parse_index_fields
+from vard_http.v3.mvcc.rows import Row
+from vard_http.v3.mvcc.store import MvccStore
+from vard_http.v3.pb import administration as pb
+from vard_http.v3.pb.messages import KeyValue
+from vard_http.v3.pb.protobuf import DecodeError, decode, encode
+
+_ROWS_PER_BATCH: Final = 500
+
+MISSING_LEASE_SECONDS: Final = 3600
+"""A lease that keys refer to but the source lacks gets this TTL, so that its holder can return."""
+
+_MAX_LEASES_IN_NOTE: Final = 5
+
+
+def read_database(path: Path, applier: V3Applier) -> list[str]:
+    """Loads a database file into `applier`. Returns notes for the operator.
+
+    Raises TransferError and OSError.
+    """
+    with path.open("rb") as file:
+        try:
+            return _fill(applier, DatabaseReader(file, str(path)))
+        except (DecodeError, ValueError) as error:
+            raise TransferError(f"{path} is damaged: {error}") from error
+
+
+def _fill(applier: V3Applier, database: DatabaseReader) -> list[str]:
+    """Copies the buckets of etcd's database into the store, and returns notes for the operator."""
+    store = applier.store
+    rows = store.revisions.rows
+    meta = dict(database.bucket(b"meta"))
+    changes = map(_row, count(1), database.bucket(b"key"))
+    last = None
+    lease_of: dict[bytes, int] = {}
+    while batch := list(islice(changes, _ROWS_PER_BATCH)):
+        for row in batch:
+            key, _, _, lease_id = parse_index_fields(row.kv, row.revision)
+            if lease_id:
+                lease_of[key] = lease_id
+            else:
+                lease_of.pop(key, None)
+        rows.add(batch)
+        rows.flush_excess()
+        last = batch[-1]
+    revisions = store.revisions
+    for name in (b"finishedCompactRev", b"scheduledCompactRev"):
+        if name in meta:
+            revisions.compacted = max(revisions.compacted, read_revision_key(meta[name])[0])
+    revisions.revision = max(revisions.revision, revisions.compacted, last.revision if last else 0)
+    revisions.next_number = last.number + 1 if last else 1
+    store.applied = int.from_bytes(meta.get(b"consistent_index", b""), "big")
+    for _, value in database.bucket(b"lease"):
+        lease = decode(pb.StoredLease, value)
+        store.leases.grant(lease.ID, lease.TTL)
+    orphans = {key: id for key, id in lease_of.items() if store.leases.get(id) is None}
+    for id in sorted(set(orphans.values())):
+        store.leases.grant(id, MISSING_LEASE_SECONDS)
+    auth = dict(database.bucket(b"auth"))
+    # etcd stores the flag as one byte. The revision is big-endian and starts at 1.
+    store.auth.enabled = auth.get(b"authEnabled") == b"\1"
+    store.auth.revision = int.from_bytes(auth.get(b"authRevision", b"\1"), "big")
+    for _, value in database.bucket(b"authUsers"):
+        user = decode(pb.User, value)
+        store.auth.users[user.name] = user
+    for _, value in database.bucket(b"authRoles"):
+        role = decode(pb.Role, value)
+        store.auth.roles[role.name] = role
+    for field, value in store.metadata().items():
+        rows.set_metadata(field, value)
+    applier.store = MvccStore(rows)  # a new store builds its indexes from the rows
+    return [missing_leases_note(orphans)] if orphans else []
+
+
+def missing_leases_note(orphans: Mapping[bytes, int]) -> str:
+    """Returns the note about keys whose lease was missing. `orphans` maps them to the lease's ID.
+
+    Snapshots of vard_http up to 0.5 lack the leases that were granted while they were written. etcd
+    would keep such a key forever, with a lease that can be neither renewed nor revoked.
+    """
+    ids = sorted(set(orphans.values()))
+    named = ", ".join(f"{id:016x}" for id in ids[:_MAX_LEASES_IN_NOTE])
+    if len(ids) > _MAX_LEASES_IN_NOTE:
+        named += ", ..."
+    return (
+        f"{pluralize(len(orphans), 'key has', 'keys have')} a lease that the source lacks:"
+        f" {summarize_paths(sorted(orphans))}. The keys are kept, and each such lease ({named})"
+        f" is granted for {MISSING_LEASE_SECONDS} s: its keys expire then unless it is renewed."
+        " `etcdctl lease revoke ID` deletes them sooner; a key that is put again without a lease"
+        " stays"
+    )
+
+
+def _row(number: int, pair: tuple[bytes, bytes]) -> Row:
+    """Converts an entry of the "key" bucket into the encoding that the store relies on."""
+    revision, position, deleted = read_revision_key(pair[0])
+    kv = decode(KeyValue, pair[1])
+    encoded = encode_deletion(kv.key) if deleted else encode(kv)
+    return Row(number, revision, position, deleted, encoded)
+
+
+def is_importable_hash(password: bytes) -> bool:
+    """Returns whether a hash can be imported. With too high a bcrypt cost, logins take seconds."""
+    return ACCEPTED_BCRYPT_HASH.fullmatch(password.decode("latin-1")) is not None
+
+
+def skipped_passwords_note(names: Iterable[str]) -> str:
+    """Returns the note about users whose password hash was not imported."""
+    return (
+        f"{', '.join(sorted(names))}: the password was not copied, as its bcrypt cost is above 14:"
+        " `etcdctl user passwd` sets a new one"
+    )
+
+
+def remove_costly_hashes(applier: V3Applier) -> list[str]:
+    """Clears the v3 password hashes that cannot be imported. Returns notes for the operator.
+
+    The hashes of v2 users need no check, because their cost is fixed.
+    """
+    names = set()
+    for user in applier.store.auth.users.values():
+        if user.password and not is_importable_hash(user.password):
+            user.password = b""
+            names.add(user.name)
+    if not names:
+        return []
+    note = skipped_passwords_note(names)
+    if "root" in names:
+        note += "; for root `vard-http backup --data-dir DIR --reset-root FILE` does"
+    return [note]
