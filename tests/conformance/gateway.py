@@ -77,7 +77,7 @@ def replay_through_gateway(scenario: Scenario, kind: Kind) -> list[Mismatch]:
     with (
         start_server(kind, ["--enable-v2=false", "--bcrypt-cost=4"]) as etcd,
         Gateway([etcd.endpoint.client_url]) as gateway,
-        patch.multiple(upstream, CATCH_UP_TIMEOUT_SECONDS=PATIENCE, PROBE_INTERVAL_SECONDS=0.2),
+        patch.multiple(upstream, SYNC_PUT_DELAY_SECONDS=PATIENCE, PROBE_INTERVAL_SECONDS=0.2),
         patch.object(users, "IDENTITY_CACHE_SECONDS", 0),
     ):
         for _ in range(2):
