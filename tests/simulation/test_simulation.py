@@ -27,7 +27,7 @@ MEMBER_EVENTS = {
     "log compacted",
     "snapshot installed",
     "snapshot taken",
-    "vard request answered",
+    "vard request completed",
     "vard request repeated",
     "watched event",
     "write",
@@ -35,20 +35,20 @@ MEMBER_EVENTS = {
 V3_EVENTS = {"lease holds lock", "lease renewed", "v3 read", "watched revision"}
 WITHOUT_V3 = [name for name, profile in node_profiles.PROFILES.items() if not profile.v3]
 EVENTS_BY_FAULT = {
-    "change": {"member added", "member removed", "member updated", "change refused"},
+    "change": {"member added", "member removed", "member updated", "change rejected"},
     "crash_within": {
         "crash before a write",
         "crash during a write",
         "crash after a write",
         "crash while sending",
-        "crash before an answer",
+        "crash before a response",
     },
     "isolate_leader": {"blocked"},
-    "power_cut_within": {"power cut", "kept without sync", "lost without sync"},
+    "power_cut_within": {"power cut", "survived without sync", "lost without sync"},
     "slow_disk": {"slow write", "write in a thread"},
     "kill": {"kill", "boot without a date"},
     "small_buffer": {"buffer full"},
-    "small_quota": {"write refused for want of room"},
+    "small_quota": {"write rejected by quota"},
     "stop": {"stop"},
     "wall_clock_jump": {"clock set back", "clock set forward"},
     "write_error": {"write error"},

@@ -1,8 +1,13 @@
-"""Deterministic simulation of whole nodes: vard_http/replica with its store, in virtual time.
+"""This package simulates whole members (vard_http/replica and the stores) in virtual time.
 
-`loop` is an event loop without sockets whose time the scheduler keeps, `disk` and `storage` keep
-what is durable, `wire` stands for the transport, `host` is one member's machine and the process on
-it. `clients`, `locks`, `watchers` and `nemesis` act on the nodes, `oracle` knows what must come of
-it, `world` holds them together and `run` plays one seed. Times are microseconds, unless said
-otherwise.
+A run is deterministic and depends only on its seed. Times are in microseconds unless stated.
+
+| modules | role |
+| --- | --- |
+| `loop`, `disk`, `storage`, `transport` | replace the event loop, the disk and the network |
+| `host` | one member's machine, and the process that runs on it |
+| `clients`, `locks`, `watchers`, `vard_clients`, `v3`, `lease_holders` | send and check requests |
+| `nemesis`, `profiles` | inject faults |
+| `oracle`, `register` | compute the expected results |
+| `world`, `run`, `watched` | assemble a cluster and run one seed |
 """

@@ -1,4 +1,4 @@
-"""Clients: each request goes to some host, and what is known of it becomes a history."""
+"""This module simulates v2 clients, and records their operations for the linearizability check."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ QUEUE: Final = b"/1/queue"
 MILLISECOND: Final = 1_000_000
 LARGE_VALUE_BYTES: Final = 70_000
 SEARCH_LIMIT: Final = 20_000
-NO_SPACE: Final = StoreError(errors.RAFT_INTERNAL, b"no room", 0)
-"""The answer to a write that was not even proposed."""
+NO_SPACE: Final = StoreError(errors.RAFT_INTERNAL, b"no space", 0)
+"""This is the response to a write that the quota rejected before it was proposed."""
 
 Response = Event | StoreError | ReplicaError | None
 Callback = Callable[[Response], None]
 
 
 class Request(msgspec.Struct, eq=False):
-    """One on its way; `lost` is called if its connection breaks."""
+    """A Request waits for its response. `on_lost` is called if its connection breaks."""
 
     process: Process
     description: str
@@ -39,7 +39,7 @@ class Request(msgspec.Struct, eq=False):
 
 
 class Clients:
-    """`open` are the requests that have no answer yet."""
+    """Clients sends requests to random hosts. `open` lists the requests without a response yet."""
 
     def __init__(self, world: World) -> None:
         self.open: list[Request] = []
@@ -49,43 +49,43 @@ class Clients:
         self._world = world
         self._known: dict[bytes, bytes] = {}
         self._large_fraction = world.stream("sizes").choice((0.01, 0.01, 0.2))
-        """The share of large values."""
+        """This fraction of the written values is large."""
 
-    def act(self, number: int, chance: Random) -> None:
-        """One request at a host that is up."""
-        host = self._world.random_host(chance)
+    def act(self, number: int, rng: Random) -> None:
+        """Sends one random request to a running host."""
+        host = self._world.random_host(rng)
         if host is None:
             return
-        roll = chance.random()
+        roll = rng.random()
         if roll < 0.8:
-            self._random_register_operation(number, chance, host)
+            self._random_register_operation(number, rng, host)
         else:
-            self._background_write(number, chance, host, roll)
+            self._background_write(number, rng, host, roll)
 
-    def _random_register_operation(self, number: int, chance: Random, host: Host) -> None:
-        path = chance.choice(KEYS)
-        kind = chance.choices(KINDS, (4, 1, 3, 1, 1, 5))[0]
+    def _random_register_operation(self, number: int, rng: Random, host: Host) -> None:
+        path = rng.choice(KEYS)
+        kind = rng.choices(KINDS, (4, 1, 3, 1, 1, 5))[0]
         value = b"v%d" % number
-        if chance.random() < self._large_fraction:
+        if rng.random() < self._large_fraction:
             value += b" " * LARGE_VALUE_BYTES
         self.use_register(host, path, Input(kind, value, self._known.get(path, b"v1")))
 
-    def _background_write(self, number: int, chance: Random, host: Host, roll: float) -> None:
-        """Writes that no history is kept of: keys in order, keys that expire, whole directories."""
+    def _background_write(self, number: int, rng: Random, host: Host, roll: float) -> None:
+        """Sends an unrecorded write: a key with a TTL, an in-order key or a recursive delete."""
         process = host.process
         assert process is not None
         now = process.loop.time_ns()
         command: Set | Create | Delete
         if roll < 0.9:
-            ttl = chance.randrange(300, 2500) * MILLISECOND
+            ttl = rng.randrange(300, 2500) * MILLISECOND
             path = b"/1/ttl/%d" % (number % 4)
             command = Set(now, path, b"t%d" % number, expires=now + ttl)
         elif roll < 0.98:
             command = Create(now, QUEUE, b"q%d" % number, in_order=True)
         else:
             command = Delete(now, QUEUE, recursive=True)
-        what = f"is asked for {type(command).__name__} {command.path.decode()}"
-        self.send(host, what, lambda process, done: _propose(process, command, done))
+        description = f"receives {type(command).__name__} {command.path.decode()}"
+        self.send(host, description, lambda process, done: _propose(process, command, done))
 
     def use_register(
         self,
@@ -94,30 +94,30 @@ class Clients:
         input: Input,
         on_output: Callable[[Output | None], None] = lambda _: None,
     ) -> None:
-        """Use a register; `on_output` gets the answer, None if it leaves open what happened."""
+        """Reads or writes the key `path`. `on_output` gets the output, or None if there is none."""
         invoked = self._world.scheduler.now
 
-        def done(answer: Response) -> None:
+        def done(response: Response) -> None:
             process = request.process
-            if isinstance(answer, ReplicaError):
-                unknown()
+            if isinstance(response, ReplicaError):
+                record_unknown()
                 return
-            require(answer is not None, "output_correct", f"no answer to {path!r}")
-            assert answer is not None
-            if answer is NO_SPACE:
+            require(response is not None, "output_correct", f"no response for {path!r}")
+            assert response is not None
+            if response is NO_SPACE:
                 on_output(None)
                 return
-            output = _read_output(answer) if input.kind == "read" else output_of(answer)
-            if isinstance(answer, Event) and input.kind != "read":
+            output = _read_output(response) if input.kind == "read" else output_of(response)
+            if isinstance(response, Event) and input.kind != "read":
                 process.observe()
-                self._world.reference.check_response(answer)
+                self._world.reference.check_response(response)
             if output[0] == "done":
-                self._known[path] = output[1] or b"" if input.kind == "read" else input.value
+                self._known[path] = (output[1] or b"") if input.kind == "read" else input.value
             self.history.append(Operation(path, invoked, process.loop.now, input, output))
             self.reads += input.kind == "read"
             on_output(output)
 
-        def unknown() -> None:
+        def record_unknown() -> None:
             if input.kind != "read":
                 self.history.append(Operation(path, invoked, None, input, None))
             on_output(None)
@@ -128,108 +128,110 @@ class Clients:
             else:
                 _propose(process, input.command(path, process.loop.time_ns()), done)
 
-        what = f"is asked to {input.kind} {path.decode()} ({input.value[:9]!r})"
-        request = self.send(host, what, start, done, unknown)
+        description = f"receives {input.kind} {path.decode()} ({input.value[:9]!r})"
+        request = self.send(host, description, start, done, record_unknown)
 
     def send(
         self,
         host: Host,
-        what: str,
+        description: str,
         start: Callable[[Process, Callback], None],
         done: Callback = lambda _: None,
-        lost: Callable[[], None] = lambda: None,
+        on_lost: Callable[[], None] = lambda: None,
     ) -> Request:
-        """A request to the process on `host`, to which `start` gives it."""
+        """Tracks a request, and calls `start` in the process on `host` to execute it."""
         process = host.process
         assert process is not None
-        request = Request(process, what, lost)
+        request = Request(process, description, on_lost)
         self.open.append(request)
-        self._world.trace(host.name, what)
+        self._world.trace(host.name, description)
 
-        def answered(answer: Response) -> None:
+        def on_response(response: Response) -> None:
             try:
-                self._on_response(request, answer, done)
+                self._on_response(request, response, done)
             except Exception as error:
                 self._world.violated(error)
 
-        process.loop.run_now(self._start, process, start, answered)
+        process.loop.run_now(self._start, process, start, on_response)
         return request
 
     def _start(
         self, process: Process, start: Callable[[Process, Callback], None], done: Callback
     ) -> None:
-        if process.node is not None:
+        if process.replica is not None:
             start(process, done)
 
-    def _on_response(self, request: Request, answer: Response, done: Callback) -> None:
+    def _on_response(self, request: Request, response: Response, done: Callback) -> None:
         process = request.process
-        # Who is refused for want of room is refused before anything is written.
-        final = not process.failed or answer is NO_SPACE
-        require(final, "write_errors_are_final", f"an answer after one: {answer}")
+        # The quota rejects a request before anything is written, so that may follow a failure.
+        final = not process.failed or response is NO_SPACE
+        require(final, "write_errors_are_final", f"a response after a write error: {response}")
         if process.loop.dead:
             return
-        process.crash_if_at("before an answer")
+        process.crash_if_at("before a response")
         require(request in self.open, "answered_once", request.description)
         self.open.remove(request)
         self.completed += 1
         if self._world.is_tracing:
             self._world.trace(
-                process.host.name, f"answers {_describe(answer)}", f"it {request.description}"
+                process.host.name,
+                f"responds with {_describe(response)}",
+                f"it {request.description}",
             )
-        done(answer)
+        done(response)
 
     def on_process_ended(self, process: Process) -> None:
-        """All connections to a process are broken."""
-        mine = [request for request in self.open if request.process is process]
+        """Breaks the connections of all requests to `process`."""
+        broken = [request for request in self.open if request.process is process]
         self.open = [request for request in self.open if request.process is not process]
-        for request in mine:
+        for request in broken:
             request.on_lost()
 
     def check(self) -> None:
-        """EndToEndLinearizability of all that was asked of each register."""
+        """Checks that the history of each key is linearizable (Verdi's EndToEndLinearizability)."""
         try:
-            wrong = check(self.history, None, step, limit=SEARCH_LIMIT)
+            violation = check(self.history, None, step, limit=SEARCH_LIMIT)
         except Undecided:
             self._world.schedule.count("undecided history")
             return
-        require(wrong is None, "linearizable", wrong)
+        require(violation is None, "linearizable", violation)
 
 
-def _read_output(answer: Event | StoreError) -> Output:
-    if isinstance(answer, Event) and answer.node is not None:
-        return "done", answer.node.value
-    return output_of(answer)
+def _read_output(response: Event | StoreError) -> Output:
+    if isinstance(response, Event) and response.node is not None:
+        return "done", response.node.value
+    return output_of(response)
 
 
-def _describe(answer: Response) -> str:
-    if not isinstance(answer, Event):
-        return str(answer)
-    value = b"nothing" if answer.node is None else answer.node.value
-    return f"{answer.action} at index {answer.index}: {value!r:.20}"
+def _describe(response: Response) -> str:
+    if not isinstance(response, Event):
+        return str(response)
+    value = b"nothing" if response.node is None else response.node.value
+    return f"{response.action} at index {response.index}: {value!r:.20}"
 
 
 def _propose(process: Process, command: Command, done: Callback) -> None:
-    """As api.backend does: only what there is room for."""
-    assert process.node is not None
-    if not process.node.quota.rejects(added_bytes(command)):
-        process.node.propose(command, done)
+    """Proposes `command` unless the quota rejects it, as the v2 API does."""
+    assert process.replica is not None
+    if not process.replica.quota.rejects(added_bytes(command)):
+        process.replica.propose(command, done)
     else:
-        process.world.schedule.count("write refused for want of room")
+        process.world.schedule.count("write rejected by quota")
         process.loop.call_soon(done, NO_SPACE)
 
 
 def _read(process: Process, path: bytes, done: Callback) -> None:
-    """As api.service does: wait for the confirmation, then look."""
-    node = process.node
-    assert node is not None
+    """Reads `path` after the leader's confirmation, as the v2 API does for a quorum read."""
+    replica = process.replica
+    assert replica is not None
 
     def confirmed(error: ReplicaError | None) -> None:
         if error is not None:
             done(error)
             return
         try:
-            done(node.store.get(path, now=process.loop.time_ns()))
-        except StoreError as refusal:
-            done(refusal)
+            done(replica.store.get(path, now=process.loop.time_ns()))
+        except StoreError as rejection:
+            done(rejection)
 
-    node.read(confirmed)
+    replica.read(confirmed)

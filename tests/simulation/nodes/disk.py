@@ -1,4 +1,4 @@
-"""A machine's disk: what is on it, and what the kernel has taken but not written there yet."""
+"""This module simulates a disk with a page cache, whose unsynced writes a power cut may lose."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from vard_http.storage import Durable
 
 
 class StoredSnapshot(msgspec.Struct):
-    """`whole` once its last chunk is there and it counts."""
+    """A StoredSnapshot becomes `complete` when it has all its chunks and is made current."""
 
     meta: SnapshotMeta
     chunks: list[bytes]
@@ -20,7 +20,7 @@ class StoredSnapshot(msgspec.Struct):
 
 
 class Image:
-    """The content of a data directory; `base` is the index before the first entry."""
+    """An Image is the content of a data directory. `base` is the index before the first entry."""
 
     def __init__(self) -> None:
         self.hard_state = HardState()
@@ -30,7 +30,7 @@ class Image:
         self.current: StoredSnapshot | None = None
         self.received_chunks = 0
         self.v3_database: bytes | None = None
-        """The tables of the v3 store, as SQLite serializes them."""
+        """This holds the tables of the v3 store, as a serialized SQLite database."""
 
     @property
     def snapshot_index(self) -> int:
@@ -41,12 +41,12 @@ class Image:
         return max(self.snapshot_index, self.base + len(self.entries))
 
     def term_at(self, index: int) -> int | None:
-        """The term of a stored entry; None for one that is not here."""
+        """Returns the term of the entry at `index`, or None if it is not stored."""
         position = index - self.base - 1
         return self.entries[position].term if 0 <= position < len(self.entries) else None
 
     def holds(self, index: int, term: int) -> bool:
-        """Whether the entry of this position is here, or a snapshot that covers it."""
+        """Returns whether this entry is stored, or is covered by the snapshot."""
         return index <= self.snapshot_index or self.term_at(index) == term
 
     def recovered(self) -> Durable:
@@ -87,17 +87,18 @@ class Image:
         if self.term_at(meta.index) == meta.term:
             self.drop(meta.index)
         else:
-            self.entries, self.base = [], meta.index
+            self.entries = []
+            self.base = meta.index
         if hard_state is not None:
             self.hard_state = hard_state
 
 
 Change = Callable[[Image], None]
-"""One transaction: it is on the disk whole or not at all."""
+"""A Change is one transaction. It reaches the disk completely or not at all."""
 
 
 class Disk:
-    """`write` leaves a transaction with the kernel, `sync` puts all of them on the disk."""
+    """A Disk caches each transaction in `write`, and makes all of them durable in `sync`."""
 
     def __init__(self) -> None:
         self.image = Image()
@@ -107,15 +108,19 @@ class Disk:
         self.cached.append(change)
 
     def sync(self) -> None:
-        """All that was written is durable from here on; a process that dies does no more."""
-        cached, self.cached = self.cached, []
+        """Makes all cached transactions durable. The kernel also does this after a process dies."""
+        cached = self.cached
+        self.cached = []
         for change in cached:
             change(self.image)
 
-    def cut_power(self, chance: Random) -> tuple[int, int]:
-        """Lose what was not synced, but for the first so many; returns how many stay and go."""
-        cached, self.cached = self.cached, []
-        kept = chance.randrange(len(cached) + 1)
-        for change in cached[:kept]:
+    def cut_power(self, rng: Random) -> tuple[int, int]:
+        """Loses a random suffix of the unsynced transactions. Returns how many survive and are
+        lost.
+        """
+        cached = self.cached
+        self.cached = []
+        survivors = rng.randrange(len(cached) + 1)
+        for change in cached[:survivors]:
             change(self.image)
-        return kept, len(cached) - kept
+        return survivors, len(cached) - survivors

@@ -1,4 +1,7 @@
-"""A member's machine, and the process on it: a real node, and the ways in which it can end."""
+"""This module simulates one member's machine, and the process on it that runs a real replica.
+
+The process can be stopped, killed, or lose power at any of the CRASH_POINTS.
+"""
 
 from __future__ import annotations
 
@@ -40,20 +43,20 @@ CRASH_POINTS: Final = (
     "during a write",
     "after a write",
     "while sending",
-    "before an answer",
+    "before a response",
 )
 BOOT_DATE: Final = 1_700_000_000 * 10**9
 SLOW_WRITE_MICROSECONDS: Final = 3_000
 FORWARD_DELAY_MICROSECONDS: Final = 1_000
-"""Microseconds that a question about leases, or its answer, travels between members."""
+"""A forwarded lease request, or its response, takes this long between two members."""
 
 
 class Crashed(BaseException):
-    """The process ends here and now."""
+    """Raising this ends the simulated process immediately."""
 
 
 class Host:
-    """What outlasts a process: disk and clock. `member` is the id that the cluster gave it."""
+    """A Host has the disk and the clock that outlive a process. `member` is its member id."""
 
     def __init__(self, world: World, number: int, member: int, clock: LocalClock) -> None:
         self.world = world
@@ -68,7 +71,7 @@ class Host:
         self.removed = False
         self.write_times: tuple[int, ...] = (150, 250, 400)
         self.byte_time = 0
-        """Microseconds that a byte takes to leave for another machine."""
+        """Sending one byte to another host takes this many microseconds."""
         self.disk_fails = False
         self.has_rtc = True
         self._writes = 0
@@ -78,9 +81,9 @@ class Host:
         return self.identity.node_id
 
     @property
-    def node(self) -> ServerReplica | None:
-        """The node at work, if there is one."""
-        return None if self.process is None else self.process.node
+    def replica(self) -> ServerReplica | None:
+        """Returns the running replica, or None."""
+        return None if self.process is None else self.process.replica
 
     def start(self) -> None:
         if self.process is None and not self.removed:
@@ -95,7 +98,7 @@ class Host:
             self.process.loop.run_now(self.process.begin)
 
     def _reset_date(self) -> None:
-        """A machine without a clock of its own begins each time with the same date."""
+        """Resets the wall clock, as on a host without a real-time clock at every boot."""
         now = self.world.scheduler.now
         self.clock.date += BOOT_DATE - self.clock.time_ns(now)
         if self.starts > 1:
@@ -105,15 +108,15 @@ class Host:
         self.end("power cut" if power else "kill", where)
 
     def end(self, how: str, where: str) -> None:
-        """The process is gone; after a power cut all that was not synced may be, too."""
+        """Ends the process. After a power cut or a disk failure, unsynced writes may be lost."""
         process, world = self.process, self.world
         if process is None:
             return
         process.loop.die()
         self.process = None
         if how == "power cut" or process.failed:
-            kept, lost = self.disk.cut_power(self.rng("power"))
-            world.schedule.counts["kept without sync"] += kept
+            survivors, lost = self.disk.cut_power(self.rng("power"))
+            world.schedule.counts["survived without sync"] += survivors
             world.schedule.counts["lost without sync"] += lost
         else:
             self.disk.sync()
@@ -127,12 +130,12 @@ class Host:
         return self.write_times[roll % len(self.write_times)]
 
     def rng(self, name: str) -> Random:
-        """Chance of this life of it."""
+        """Returns a random generator that is specific to `name` and to this start of the host."""
         return Random(f"{self.world.seed} {self.name} {self.starts} {name}")
 
 
 class Process:
-    """One life of a member. It is the node's hardware too, and sees what the node does to it."""
+    """A Process is one run of a member. It also acts as the hardware, so it observes all I/O."""
 
     def __init__(self, host: Host, world: World) -> None:
         self.host = host
@@ -141,7 +144,7 @@ class Process:
         self.loop = VirtualLoop(world.scheduler, host.clock, self)  # type: ignore[abstract]
         self.transport = SimulatedTransport(self, CLUSTER, host.member)
         self.storage = SimulatedStorage(host.disk, host.identity, self, self, world.row)
-        self.node: ServerReplica | None = None
+        self.replica: ServerReplica | None = None
         self.crash_point = ""
         self.power_cut = False
         self.failed = False
@@ -152,14 +155,14 @@ class Process:
         self.configuration = Configuration(())
         self._stopping: asyncio.Task[None] | None = None
 
-    # Its life
+    # Starting and stopping
 
     def begin(self) -> None:
         host, world = self.host, self.world
         if self.storage.recover().hard_state.term == 0:
             entries = bootstrap_entries(host.founders) if host.founders else []
             self.storage.append(entries, HardState(term=1, vote=0, commit=len(entries)))
-        node = resume(
+        replica = resume(
             ReplicaSettings(
                 name=host.name,
                 client_urls=(f"http://{host.name}:2379",),
@@ -175,25 +178,25 @@ class Process:
             host.rng("raft"),
             self.loop,
         )
-        self.configuration = node.raft.configuration
-        self._applied = node.applied
-        self.node = node
-        self.requests = RequestProposer(node)
+        self.configuration = replica.raft.configuration
+        self._applied = replica.applied
+        self.replica = replica
+        self.requests = RequestProposer(replica)
         if world.profile.v3:
-            self.v3 = MemberHost(node, 1 << 20, 1 << 30, MemoryBudget())
-            self.lessor = Lessor(node, None)
-            self.relay = LeaseForwarder(node, self.lessor, self._forward_lease_requests)
-        world.started(self, node)
-        node.finished.add_done_callback(self._finished)
-        node.start()
+            self.v3 = MemberHost(replica, 1 << 20, 1 << 30, MemoryBudget())
+            self.lessor = Lessor(replica, None)
+            self.relay = LeaseForwarder(replica, self.lessor, self._forward_lease_requests)
+        world.started(self, replica)
+        replica.finished.add_done_callback(self._finished)
+        replica.start()
 
     def stop(self) -> None:
-        """As on SIGTERM."""
-        if self.node is not None and self._stopping is None and not self.loop.dead:
-            self._stopping = self.loop.create_task(self.node.stop())
+        """Stops the replica gracefully, as on SIGTERM."""
+        if self.replica is not None and self._stopping is None and not self.loop.dead:
+            self._stopping = self.loop.create_task(self.replica.stop())
 
     def _finished(self, finished: asyncio.Future[None]) -> None:
-        """As server.run does when the node says that it is at its end."""
+        """Handles a replica that has stopped by itself, as the real server does."""
         error = finished.exception()
         if error is None:
             self.host.removed = True
@@ -204,7 +207,7 @@ class Process:
     def stall(self, microseconds: int) -> None:
         self.loop.block(microseconds)
 
-    # What the loop asks and tells (loop.Owner)
+    # loop.Owner
 
     def thread_time(self) -> int:
         self.world.schedule.count("write in a thread")
@@ -218,26 +221,26 @@ class Process:
             self.world.violated(error)
 
     def after_callback(self) -> None:
-        """A callback has come to its end."""
-        node = self.node
+        """Checks the replica's state after each callback, and completes a graceful stop."""
+        replica = self.replica
         if self._stopping is not None and self._stopping.done():
             self._stopping.result()
-            self.host.end("stop", "in good order")
+            self.host.end("stop", "gracefully")
             return
-        if node is None or self.failed:
+        if replica is None or self.failed:
             return
         self.observe()
-        if node.applied != self._applied:
-            self._applied = node.applied
-            self.world.reached(self.host.member, node)
+        if replica.applied != self._applied:
+            self._applied = replica.applied
+            self.world.reached(self.host.member, replica)
 
     def observe(self) -> None:
-        if self.node is not None:
-            self.world.observe(self, self.node)
-            self.configuration = self.node.raft.configuration
+        if self.replica is not None:
+            self.world.observe(self, self.replica)
+            self.configuration = self.replica.raft.configuration
 
     def crash_if_at(self, point: str) -> None:
-        """Crash if it was to be here."""
+        """Crashes the process if the nemesis has chosen this crash point."""
         if self.crash_point == point:
             self.world.schedule.count(f"crash {point}")
             raise Crashed(point)
@@ -271,33 +274,37 @@ class Process:
         self.crash_if_at("after a write")
 
     def _check_stored_rows(self) -> None:
-        """A crash may come after any transaction: what a start would find must be right."""
+        """Checks the v3 rows on disk, because a restart could follow any transaction."""
         stored = self.host.disk.image.v3_database
-        if self.world.profile.v3 and stored is not self._checked_database and self.node is not None:
+        if (
+            self.world.profile.v3
+            and stored is not self._checked_database
+            and self.replica is not None
+        ):
             self._checked_database = stored
             self.observe()
-            part = V3Applier(SqliteRevisions(MemoryDatabase(stored), 0, Worker()))
-            expected = self.world.reference.v3.digests[part.store.applied]
-            require("".join(part.digest()) == expected, "v3_crash_consistency", self.host.name)
+            applier = V3Applier(SqliteRevisions(MemoryDatabase(stored), 0, Worker()))
+            expected = self.world.reference.v3.digests[applier.store.applied]
+            require("".join(applier.digest()) == expected, "v3_crash_consistency", self.host.name)
 
-    # storage.Watching
+    # storage.AppendObserver
 
     def appending(self, entries: Sequence[Entry], hard_state: HardState | None) -> None:
-        if self.node is not None:
+        if self.replica is not None:
             self.observe()
             if entries:
                 member, end = self.host.member, self.host.disk.image.last_index
-                self.world.checker.appending(member, self.node.raft, entries, end)
+                self.world.checker.appending(member, self.replica.raft, entries, end)
 
     def appended(self, entries: Sequence[Entry], hard_state: HardState | None) -> None:
         if self.world.is_tracing:
-            self.world.trace(self.host.name, f"has durably {describe_write(hard_state, entries)}")
+            self.world.trace(self.host.name, f"has persisted {describe_write(hard_state, entries)}")
         self.world.written(self, hard_state)
 
     # The network
 
     def connected_since(self, target: int) -> float | None:
-        """In seconds of this process's clock; None if it knows that it cannot reach `target`."""
+        """Returns since when, in local seconds, `target` seems connected, or else None."""
         since = self.world.connected_since(self.host.member, target)
         return None if since is None else self.host.clock.monotonic(max(since, self.started_at))
 
@@ -311,41 +318,41 @@ class Process:
         self.crash_if_at("while sending")
 
     async def _forward_lease_requests(
-        self, target: int, questions: Sequence[LeaseQuery]
+        self, target: int, queries: Sequence[LeaseQuery]
     ) -> list[int] | None:
-        """See relay.AskMember. Partitions drop the request or the response."""
-        world, me, answered = self.world, self.host.member, self.loop.create_future()
+        """Forwards lease queries to `target`. A partition drops the request or the response."""
+        world, me, future = self.world, self.host.member, self.loop.create_future()
         host = world.hosts.get(target)
-        if host is None or (other := host.process) is None or other.node is None:
+        if host is None or (other := host.process) is None or other.replica is None:
             return None
 
-        def deliver(answers: list[int] | None) -> None:
-            if not answered.done():
-                answered.set_result(answers)
+        def deliver(results: list[int] | None) -> None:
+            if not future.done():
+                future.set_result(results)
 
-        def respond(answers: list[int] | None) -> None:
+        def respond(results: list[int] | None) -> None:
             if world.network.blocked_since(target, me) is None:
                 world.scheduler.after(
-                    FORWARD_DELAY_MICROSECONDS, self.loop.run_now, deliver, answers
+                    FORWARD_DELAY_MICROSECONDS, self.loop.run_now, deliver, results
                 )
 
         if world.network.blocked_since(me, target) is None:
-            ask = other.lessor.resolve
+            resolve = other.lessor.resolve
             world.scheduler.after(
-                FORWARD_DELAY_MICROSECONDS, other.loop.run_now, ask, questions, respond
+                FORWARD_DELAY_MICROSECONDS, other.loop.run_now, resolve, queries, respond
             )
-        return await answered
+        return await future
 
     def arrive(self, source: int, frame: Frame) -> None:
-        node = self.node
-        if node is None:
+        replica = self.replica
+        if replica is None:
             return
         try:
-            node.accept_peer(frame.handshake, self.transport.connection_from(source))
+            replica.accept_peer(frame.handshake, self.transport.connection_from(source))
         except HandshakeRejected as error:
             if error.status == GONE:
                 self.world.notify_removed(source)
             return
-        node.transport.count_received(source, len(frame.data))
+        replica.transport.count_received(source, len(frame.data))
         for message in frame.messages:
-            node.receive(source, message)
+            replica.receive(source, message)

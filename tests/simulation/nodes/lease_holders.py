@@ -1,4 +1,7 @@
-"""Clients that hold a lock with a lease, and check every answer about it against the log."""
+"""This module simulates clients that hold a lock with a v3 lease.
+
+They check every response about their lease against the committed log.
+"""
 
 from __future__ import annotations
 
@@ -28,20 +31,20 @@ if TYPE_CHECKING:
     from tests.simulation.nodes.world import World
 
 LOCK: Final = b"~lock"
-"""Beyond what others delete."""
+"""This key sorts after the ranges that other clients delete."""
 TTL_SECONDS: Final = 1
-"""Seconds."""
+"""Leases are short, so that many of them expire within a run."""
 
 
 class LeasedLock(msgspec.Struct, eq=False):
-    """The lock is `holder`'s until its lease may have ended by the fastest of clocks."""
+    """The lock belongs to `holder` until its lease could have expired on the fastest clock."""
 
     holder: str = ""
     until: float = 0
 
 
 class LeaseHolder:
-    """Takes a lock with a lease, and has that renewed, revokes it or lets it end."""
+    """A LeaseHolder takes the lock with a lease, then renews it, revokes it or lets it expire."""
 
     def __init__(self, name: str, lock: LeasedLock, clients: V3Clients, world: World) -> None:
         self.name = name
@@ -52,89 +55,92 @@ class LeaseHolder:
         self._lease = 0
         self._renewed_at = 0
         self._renew_probability = 0.0
-        """The probability of each further keepalive; some holds must outlast a fault."""
+        """Each further keepalive has this probability. Some holds must outlast a fault."""
         self._pinned: Host | None = None
-        """The only member that this hold uses, if any: such a client misses a new leader."""
+        """If set, this hold uses only this member, like a client that does not notice a new leader.
+        """
 
-    def act(self, number: int, chance: Random) -> None:
-        """Go on from where it stands."""
+    def act(self, number: int, rng: Random) -> None:
+        """Sends the next request for the current state."""
         if self._state == "holding" and self._is_guaranteed():
             require(self._in_log(self._lease), "lease_lives", f"{self._lease} is revoked early")
-        leaders = [host for host in self._world.up() if host.node and host.node.is_leader]
-        host = chance.choice(leaders) if leaders else None
+        leaders = [host for host in self._world.up() if host.replica and host.replica.is_leader]
+        host = rng.choice(leaders) if leaders else None
         if host is None or self._state == "busy":
             return
         state, self._state = self._state, "busy"
         now = self._world.scheduler.now
         if state == "idle":
             self._lease, self._renewed_at = number << 8 | int(self.name), now
-            self._renew_probability = chance.choice((0.8, 0.99))
-            self._pinned = chance.choice((host, None))
+            self._renew_probability = rng.choice((0.8, 0.99))
+            self._pinned = rng.choice((host, None))
             self._clients.write(host, LeaseGrantRequest(TTL_SECONDS, self._lease), self._on_granted)
         elif state == "granted":
             free = Compare(target=CompareTarget.CREATE, key=LOCK, create_revision=0)
             put = RequestOp(request_put=PutRequest(LOCK, self.name.encode(), self._lease))
             self._clients.write(host, TxnRequest([free], [put]), self._on_lock_response)
-        elif chance.random() < self._renew_probability:
+        elif rng.random() < self._renew_probability:
             up = self._world.up()
-            through = self._pinned if self._pinned in up else chance.choice(up)
-            self._send_lease_request(through, renew=chance.random() < 0.9)
+            target = self._pinned if self._pinned in up else rng.choice(up)
+            self._send_lease_request(target, renew=rng.random() < 0.9)
         else:
             self._release()
-            if chance.random() < 0.5:
+            if rng.random() < 0.5:
                 self._clients.write(host, LeaseRevokeRequest(self._lease))
 
-    def _on_granted(self, answer: Any) -> None:
-        self._state = "granted" if isinstance(answer, Message) else "idle"
+    def _on_granted(self, response: Any) -> None:
+        self._state = "granted" if isinstance(response, Message) else "idle"
 
-    def _on_lock_response(self, answer: Any) -> None:
+    def _on_lock_response(self, response: Any) -> None:
         self._state = "idle"
-        if isinstance(answer, Message) and answer.succeeded:  # type: ignore[attr-defined]
+        if isinstance(response, Message) and response.succeeded:  # type: ignore[attr-defined]
             self._state = "holding"
             self._record_hold()
             self._world.schedule.count("lease holds lock")
 
     def _send_lease_request(self, host: Host, *, renew: bool) -> None:
-        """Send a keepalive or ask for the TTL, whether or not the last request was answered."""
+        """Sends a keepalive or a TTL query, even if the previous one has had no response."""
         self._state, lease = "holding", self._lease
-        asked, lived = self._world.scheduler.now, self._in_log(lease)
+        sent_at, existed = self._world.scheduler.now, self._in_log(lease)
 
         def start(process: Process, done: ResponseCallback) -> None:
-            def told(seconds: int | StatusError) -> None:
-                if not process.failed:  # otherwise it is about to exit, which ends the request
+            def on_result(seconds: int | StatusError) -> None:
+                if not process.failed:  # A failed process exits, which ends the request.
                     done(seconds)
 
-            process.relay.submit(LeaseQuery(lease, renew, b""), told)
+            process.relay.submit(LeaseQuery(lease, renew, b""), on_result)
 
         def done(_: Process, seconds: int | StatusError) -> None:
             if isinstance(seconds, StatusError):
                 return
-            lives = seconds > 0 if renew else seconds >= 0
-            if lives:
-                require(lived, "revoked_lease_stays_revoked", f"{lease} has {seconds} s")
+            exists = seconds > 0 if renew else seconds >= 0
+            if exists:
+                require(existed, "revoked_lease_stays_revoked", f"{lease} has {seconds} s")
             else:
                 require(not self._in_log(lease), "lease_lives", f"{lease} is not found")
             if self._state != "holding" or self._lease != lease:
                 return
-            if not lives:
+            if not exists:
                 self._release()
             elif renew:
-                self._renewed_at = max(self._renewed_at, asked)
+                self._renewed_at = max(self._renewed_at, sent_at)
                 self._record_hold()
                 self._world.schedule.count("lease renewed")
 
-        what = f"is asked to renew {lease}" if renew else f"is asked for the TTL of {lease}"
-        self._clients.send(host, what, start, done)
+        description = (
+            f"receives a keepalive for {lease}" if renew else f"receives a TTL query for {lease}"
+        )
+        self._clients.send(host, description, start, done)
 
     def _in_log(self, lease: int) -> bool:
-        """Whether the committed log has the lease."""
+        """Returns whether the lease exists according to the committed log."""
         return self._world.reference.v3.store.leases.get(lease) is not None
 
     def _until(self) -> float:
         return self._renewed_at + TTL_SECONDS * SECOND / (1 + self._world.profile.skew)
 
     def _is_guaranteed(self) -> bool:
-        """Whether the lease must still live. Clocks that leap may end leases too soon."""
+        """Returns whether the lease must still exist. A clock jump may end it early."""
         world = self._world
         return self._until() > world.scheduler.now and not world.schedule.counts["monotonic_jump"]
 
@@ -142,7 +148,7 @@ class LeaseHolder:
         if self._is_guaranteed():
             lock = self._lock
             free = lock.holder in ("", self.name) or lock.until <= self._world.scheduler.now
-            require(free, "lock_held_once", f"{self.name} has it, and {lock.holder}")
+            require(free, "lock_held_once", f"both {self.name} and {lock.holder} hold the lock")
             lock.holder, lock.until = self.name, self._until()
 
     def _release(self) -> None:

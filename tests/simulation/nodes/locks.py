@@ -1,5 +1,8 @@
-"""A lock as etcd's users make it: create the key with a token of one's own, swap nothing, compare
-and delete it. Nobody may hold it twice."""
+"""This module simulates the common v2 lock recipe, and checks that the lock never has two holders.
+
+A client acquires the lock by creating the key with its own token, and releases it with
+compare-and-delete.
+"""
 
 from __future__ import annotations
 
@@ -15,17 +18,17 @@ if TYPE_CHECKING:
 
 LOCK: Final = b"/1/lock"
 
-State = Literal["idle", "busy", "unsure", "holding"]
+State = Literal["idle", "busy", "unknown", "holding"]
 
 
 class Lock:
-    """Who knows to hold it: from the answer that says so until the release is asked for."""
+    """A Lock tracks its holder, from the successful response until the release request is sent."""
 
     def __init__(self) -> None:
         self.holder = b""
 
     def acquire(self, token: bytes) -> None:
-        require(not self.holder, "lock_held_once", f"{token!r} has it, and {self.holder!r}")
+        require(not self.holder, "lock_held_once", f"{token!r} and {self.holder!r} hold it")
         self.holder = token
 
     def release(self, token: bytes) -> None:
@@ -34,7 +37,7 @@ class Lock:
 
 
 class Contender:
-    """Takes the lock and gives it back, again and again; each time with a new token."""
+    """A Contender repeatedly acquires and releases the lock, each time with a new token."""
 
     def __init__(self, name: str, lock: Lock, clients: Clients, world: World) -> None:
         self._name = name
@@ -45,31 +48,33 @@ class Contender:
         self._token = b""
         self._releasing = False
 
-    def act(self, number: int, chance: Random) -> None:
-        """Go on from where it stands, at any host."""
-        host = self._world.random_host(chance)
+    def act(self, number: int, rng: Random) -> None:
+        """Sends the next request for the current state to a random host."""
+        host = self._world.random_host(rng)
         if host is None or self._state == "busy":
             return
         match self._state:
             case "idle":
                 self._token = f"{self._name}-{number}".encode()
                 self._releasing = False
-                asked = Input("create", self._token)
+                operation = Input("create", self._token)
             case "holding":
                 self._lock.release(self._token)
                 self._releasing = True
-                asked = Input("compare and delete", expected=self._token)
+                operation = Input("compare and delete", expected=self._token)
             case _:
-                asked = Input("read")
+                operation = Input("read")
         self._state = "busy"
-        self._clients.use_register(host, LOCK, asked, lambda output: self._on_output(asked, output))
+        self._clients.use_register(
+            host, LOCK, operation, lambda output: self._on_output(operation, output)
+        )
 
-    def _on_output(self, asked: Input, output: Output | None) -> None:
+    def _on_output(self, operation: Input, output: Output | None) -> None:
         if output is None:
-            self._state = "unsure"
-        elif asked.kind == "create":
+            self._state = "unknown"
+        elif operation.kind == "create":
             self._decide(output[0] == "done")
-        elif asked.kind == "compare and delete":
+        elif operation.kind == "compare and delete":
             self._state = "idle"
         else:
             self._decide(output == ("done", self._token))

@@ -1,4 +1,4 @@
-"""An event loop in virtual time, for one simulated process."""
+"""This module implements an asyncio event loop in virtual time, for one simulated process."""
 
 from __future__ import annotations
 
@@ -17,9 +17,10 @@ SECOND = 1_000_000
 
 
 class LocalClock:
-    """A machine's two clocks: one runs at `rate` and may leap, the other also tells the date.
+    """A LocalClock has a host's monotonic and wall clocks, which run at `rate` and can jump.
 
-    `offset` is in microseconds, `date` the nanoseconds since 1970 when the first one stood at 0.
+    `offset` is in microseconds. `date` is the wall-clock time, in nanoseconds since 1970, at which
+    the monotonic clock showed 0.
     """
 
     def __init__(self, rate: float, offset: int, date: int) -> None:
@@ -35,23 +36,23 @@ class LocalClock:
 
 
 class Owner(Protocol):
-    """The process whose loop it is."""
+    """An Owner is the process that a VirtualLoop belongs to."""
 
     def after_callback(self) -> None:
-        """A callback has come to its end."""
+        """Runs after each callback that returned normally."""
 
     def on_error(self, error: BaseException) -> None:
-        """A callback, or what a thread did, raised this."""
+        """Receives the exception that a callback or a thread's job raised."""
 
     def thread_time(self) -> int:
-        """How long the next work of a thread takes."""
+        """Returns how long the next job in a thread takes."""
 
 
 class VirtualLoop(asyncio.AbstractEventLoop):
-    """What asyncio and a node need of a loop; also the node's clock (vard_http.replica.Clock).
+    """A VirtualLoop implements the asyncio methods that a replica needs, and serves as its clock.
 
-    `busy_until` is when the callback that runs will have come to its end: later ones wait for it.
-    Once it is `dead`, nothing runs any more.
+    `busy_until` is the time at which the running callback ends; later callbacks wait until then.
+    Once the loop is `dead`, nothing runs on it.
     """
 
     def __init__(
@@ -70,15 +71,15 @@ class VirtualLoop(asyncio.AbstractEventLoop):
 
     @property
     def now(self) -> int:
-        """The scheduler's time, as far as the process has come."""
+        """Returns the scheduler's time, plus the time that the running callback has blocked."""
         return max(self._scheduler.now, self.busy_until)
 
     def block(self, microseconds: int) -> None:
-        """The process does nothing else for so long."""
+        """Blocks the process for this long."""
         self.busy_until = self.now + microseconds
 
     def die(self) -> None:
-        """Whatever was to run does not."""
+        """Kills the loop, so that no pending callback or task runs."""
         self.dead = True
         for coro in self._tasks:
             if getcoroutinestate(coro) == CORO_CREATED:
@@ -94,7 +95,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         return self.monotonic()
 
     def run_now(self, callback: Callable[..., object], *args: Any) -> None:
-        """Run a callback from outside now, or as soon as the process is free."""
+        """Runs a callback from outside the process, now or as soon as it is not blocked."""
         self._run(asyncio.Handle(callback, args, self))
 
     def call_soon(  # type: ignore[override]
@@ -131,7 +132,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         return self.call_later(when - self.time(), callback, *args, context=context)
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """It stays with the scheduler, and does nothing when its time comes."""
+        """Does nothing: the handle stays in the scheduler, and `_run` skips it."""
 
     def _run(self, handle: asyncio.Handle) -> None:
         if self.dead or handle.cancelled():
@@ -164,7 +165,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def run_in_executor(  # type: ignore[override]
         self, executor: Executor | None, func: Callable[..., Result], *args: Any
     ) -> asyncio.Future[Result]:
-        """What a thread does takes its time, and then has happened at once."""
+        """Simulates a thread: `func` runs atomically once its simulated duration has passed."""
         future: asyncio.Future[Result] = self.create_future()
         wait = self.now - self._scheduler.now + self._owner.thread_time()
         self._scheduler.after(wait, self._run_in_thread, future, func, args)
@@ -195,4 +196,4 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         return self.dead
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Of what nobody awaits: a process that was killed leaves such things behind."""
+        """Ignores reports about abandoned tasks and futures, which every killed process causes."""

@@ -1,4 +1,4 @@
-"""Trouble for nodes: disks, machines, clocks, network, and the operator's own changes."""
+"""This module injects faults into processes, disks, clocks and the network, and changes members."""
 
 from __future__ import annotations
 
@@ -21,36 +21,37 @@ SLOW_WRITE_TIMES: Final = (2_000, 8_000, 30_000)
 STUCK_WRITE_TIMES: Final = (300, 900_000)
 
 FAULT_EFFECTS: Final = {
-    "kill": "what it had in memory is gone, what it promised must hold",
-    "kill_leader": "the others must elect one who has all that was acknowledged",
-    "kill_all": "only what is on the disks is left",
-    "stop": "a leader hands over first",
-    "crash_within": "a turn is left half done",
-    "power_cut_within": "a turn is left half done, and what was not synced may be lost",
-    "power_cut_all": "only what was synced is sure to be left",
-    "write_error": "what is on the disk is unknown: it must not say another word",
-    "slow_disk": "writes move to a thread, and others overtake them",
+    "kill": "its memory is lost, but its acknowledgements must hold",
+    "kill_leader": "the others must elect a leader that has every acknowledged entry",
+    "kill_all": "only the data on disk survives",
+    "stop": "a leader transfers its leadership first",
+    "crash_within": "a Ready cycle is interrupted",
+    "power_cut_within": "a Ready cycle is interrupted, and unsynced writes may be lost",
+    "power_cut_all": "only synced writes are certain to survive",
+    "write_error": "the disk's content is unknown, so the member must send nothing more",
+    "slow_disk": "other events overtake the member's writes",
     "stuck_disk": "a leader that cannot write must lose its leadership",
-    "small_quota": "writes are refused before they are proposed, and taken again afterwards",
-    "stall": "timers of others run out meanwhile",
-    "stall_leader": "it wakes up and believes to lead still",
-    "pause_leader": "it wakes up with deadlines of leases that were renewed elsewhere",
+    "small_quota": "writes are rejected before they are proposed, and accepted again later",
+    "stall": "the timers of other members expire meanwhile",
+    "stall_leader": "it resumes and still considers itself the leader",
+    "pause_leader": "it resumes with stale deadlines for leases that were renewed elsewhere",
     "hang_leader_disk": "it still serves clients, and must not confirm their keepalives",
-    "split": "only one side may go on",
-    "isolate": "it must not depose the leader when it is back",
-    "isolate_leader": "it must not answer reads any more",
-    "one_way": "it hears of others but is not heard, or the other way",
-    "heal": "who fell behind catches up",
-    "small_buffer": "what it sends is lost until a large message has left",
-    "weather": "messages overtake one another",
-    "wall_clock_jump": "dates must not matter but to what expires",
-    "monotonic_jump": "as after a suspend: leases are over at once",
-    "change": "quorums change while all this goes on",
+    "split": "at most one side may make progress",
+    "isolate": "it must not depose the leader when it returns",
+    "isolate_leader": "it must stop serving linearizable reads",
+    "one_way": "messages pass in only one direction",
+    "heal": "members that lag catch up",
+    "small_buffer": "its messages are dropped until a large one has been sent",
+    "weather": "loss and delay change, and messages are reordered",
+    "wall_clock_jump": "the date must affect only expiry",
+    "monotonic_jump": "leases end immediately, as after a suspend",
+    "change": "the quorum changes during other faults",
 }
+"""The trace shows these explanations. Each key is the name of a method of Nemesis."""
 
 
 class Nemesis:
-    """Does one of the profile's faults at a time."""
+    """A Nemesis injects one of the profile's faults, chosen at random, each time it acts."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -59,9 +60,9 @@ class Nemesis:
         self._names = list(faults)
         self._weights = list(faults.values())
 
-    def act(self, number: int, chance: Random) -> None:
-        self._rng = chance
-        name = chance.choices(self._names, self._weights)[0]
+    def act(self, number: int, rng: Random) -> None:
+        self._rng = rng
+        name = rng.choices(self._names, self._weights)[0]
         self._world.schedule.count(name)
         self._world.trace("nemesis", name.replace("_", " "), FAULT_EFFECTS[name])
         getattr(self, name)()
@@ -71,10 +72,10 @@ class Nemesis:
 
     def _leaders(self) -> list[Host]:
         up = self._world.up()
-        return [host for host in up if host.node is not None and host.node.is_leader]
+        return [host for host in up if host.replica is not None and host.replica.is_leader]
 
     def _sole_leader(self) -> list[Host]:
-        """Nobody while an old leader is still stalled: its successor must get to expire leases."""
+        """Returns no host while an old leader is stalled, so its successor can expire leases."""
         leaders = self._leaders()
         return leaders if len(leaders) == 1 else []
 
@@ -119,7 +120,7 @@ class Nemesis:
                 host.process.stall(self._rng.randrange(300, 1200) * MILLISECOND)
 
     def pause_leader(self) -> None:
-        """Stall the leader for longer than a lease."""
+        """Stalls the leader for longer than a lease's TTL."""
         for host in self._sole_leader():
             if host.process is not None:
                 host.process.stall(self._rng.randrange(1000, 3000) * MILLISECOND)
@@ -127,7 +128,7 @@ class Nemesis:
     # Disks
 
     def hang_leader_disk(self) -> None:
-        """The leader's next write outlasts an election and a lease."""
+        """Makes the leader's next write take longer than an election and a lease's TTL."""
         for host in self._sole_leader():
             host.write_times = (self._rng.randrange(2500, 5000) * MILLISECOND,)
             self._world.scheduler.after(
@@ -145,23 +146,23 @@ class Nemesis:
         self._set_write_times(STUCK_WRITE_TIMES)
 
     def _set_write_times(self, times: tuple[int, ...]) -> None:
-        """For a while writes take one of these times."""
+        """Makes each write of a random host take one of `times`, for a while."""
         if (host := self._random_host()) is not None:
             host.write_times = times
             until = self._rng.randrange(200, 2000) * MILLISECOND
             self._world.scheduler.after(until, setattr, host, "write_times", FAST_WRITE_TIMES)
 
     def small_quota(self) -> None:
-        """For a while a member has room for no write of its clients."""
-        if (host := self._random_host()) is not None and host.node is not None:
-            quota = host.node.quota
+        """Makes a member's quota reject all client writes for a while."""
+        if (host := self._random_host()) is not None and host.replica is not None:
+            quota = host.replica.quota
             quota.limit = 1
             quota.refresh()
 
             def lift() -> None:
                 quota.limit = 0
                 quota.refresh()
-                require(not quota.alarm, "room_again", f"{host.name} goes on refusing")
+                require(not quota.alarm, "room_again", f"{host.name} still rejects writes")
 
             until = self._rng.randrange(200, 2000) * MILLISECOND
             self._world.scheduler.after(until, lift)
@@ -169,14 +170,14 @@ class Nemesis:
     # Clocks
 
     def wall_clock_jump(self) -> None:
-        """Forward or backward, by up to ten seconds."""
+        """Moves a wall clock forward or backward by up to ten seconds."""
         if (host := self._random_host()) is not None:
             jump = self._rng.randrange(-10 * SECOND, 10 * SECOND) * 1000
             host.clock.date += jump
             self._world.schedule.count("clock set back" if jump < 0 else "clock set forward")
 
     def monotonic_jump(self) -> None:
-        """Both clocks go forward, as when a suspended machine goes on."""
+        """Moves both clocks of a host forward, as when a suspended machine resumes."""
         if (host := self._random_host()) is not None:
             host.clock.offset += self._rng.randrange(2 * SECOND)
 
@@ -206,25 +207,26 @@ class Nemesis:
 
     def one_way(self) -> None:
         members = list(self._world.hosts)
-        one, other = self._rng.choice(members), self._rng.choice(members)
-        self._world.network.block([one], members if self._rng.random() < 0.5 else [other])
+        source, target = self._rng.choice(members), self._rng.choice(members)
+        self._world.network.block([source], members if self._rng.random() < 0.5 else [target])
 
     def heal(self) -> None:
         self._world.network.heal()
 
     def _mostly_heal(self) -> None:
-        """Now and then partitions add up."""
+        """Heals the network most of the time, so that partitions accumulate only occasionally."""
         if self._rng.random() < 0.7:
             self.heal()
 
     def small_buffer(self) -> None:
-        """For a while a member's connections take nothing more until they have sent all."""
+        """For a while, makes a member drop messages until its previous ones are sent."""
         if (host := self._random_host()) is not None:
             host.byte_time = self._rng.choice((2, 20, 200))
             until = self._rng.randrange(200, 2000) * MILLISECOND
             self._world.scheduler.after(until, setattr, host, "byte_time", 0)
 
     def weather(self) -> None:
+        """Changes the network's rates of loss and duplication, and its delay."""
         base, roll = self._world.profile.conditions, self._rng.random()
         self._world.network.conditions = Conditions(
             base.loss * 2 * roll,
@@ -237,28 +239,28 @@ class Nemesis:
     # The operator
 
     def change(self) -> None:
-        """Have a member added, removed or updated, as an operator would at any host."""
+        """Adds, removes or updates a member through a random host, as an operator would."""
         host = self._random_host()
         if host is None or host.process is None:
             return
         loop = host.process.loop
         loop.run_now(lambda: loop.create_task(self._change(host, self._rng)))
 
-    async def _change(self, host: Host, chance: Random) -> None:
-        node, world = host.node, self._world
-        if node is None:
+    async def _change(self, host: Host, rng: Random) -> None:
+        replica, world = host.replica, self._world
+        if replica is None:
             return
-        roll, victim = chance.random(), chance.choice(list(world.hosts))
+        roll, victim = rng.random(), rng.choice(list(world.hosts))
         try:
             if roll < 0.5 and len(world.hosts) < MAX_HOSTS:
-                await node.reconfiguration.add(world.new_urls())
+                await replica.reconfiguration.add(world.new_urls())
                 world.schedule.count("member added")
             elif roll < 0.85:
-                await node.reconfiguration.remove(victim)
+                await replica.reconfiguration.remove(victim)
                 world.schedule.count("member removed")
             else:
                 urls = world.hosts[victim].urls
-                await node.reconfiguration.update(victim, (*urls, "http://again:2380"))
+                await replica.reconfiguration.update(victim, (*urls, "http://again:2380"))
                 world.schedule.count("member updated")
         except MembershipError:
-            world.schedule.count("change refused")
+            world.schedule.count("change rejected")

@@ -1,4 +1,4 @@
-"""What must come of the committed log: the state, the events and the answers."""
+"""This module computes the expected state, events and responses from the committed log."""
 
 from __future__ import annotations
 
@@ -30,19 +30,20 @@ EXPIRE = "expire"
 
 
 def visible_fields(event: Event) -> tuple[object, ...]:
-    """What a client sees of an event."""
+    """Returns the fields of an event that a client can see."""
     return (event.action, event.path, event.index, event.node, event.prev)
 
 
 def digest_of_v2(machine: ServerMachine) -> str:
-    """Of v3 a member that starts may have applied more than of the log."""
+    """Returns the digest of the v2 state only: after a restart, v3 may be ahead of the log."""
     return "".join(digest_in_slices(machine.image()))
 
 
 class V3Reference(V3Applier):
-    """What the v3 API's store makes of the log.
+    """A V3Reference applies the committed log to a v3 store, and records the expected results.
 
-    `answers` are by who asked, `keys` and `events` by revision, `digests` by index of the log.
+    `responses` is keyed by the request's author, `keys` and `events` by revision, and `digests` by
+    log index.
     """
 
     def __init__(self) -> None:
@@ -58,30 +59,30 @@ class V3Reference(V3Applier):
 
     def apply(self, index: int, kind: str, body: bytes) -> Outcome:
         before = self.revision
-        while (answer := super().apply(index, kind, body)) is None:
-            """A long one takes several slices."""
-        revisions, answer = self.store.revisions, finished(answer)
-        if isinstance(answer, Message | StatusError):
-            self.responses[revisions.by] = encode_outcome(answer)
+        while (response := super().apply(index, kind, body)) is None:
+            pass  # A long command takes several slices.
+        revisions, response = self.store.revisions, finished(response)
+        if isinstance(response, Message | StatusError):
+            self.responses[revisions.by] = encode_outcome(response)
         else:
             _, puts, *swaps = msgspec.msgpack.decode(body)
-            for place, ((by, _, _), one) in enumerate(zip(puts, answer, strict=True)):
+            for position, ((by, _, _), result) in enumerate(zip(puts, response, strict=True)):
                 self.responses[by] = encode(
-                    batch_response(one, swap=bool(swaps) and place in swaps[0])
+                    batch_response(result, swap=bool(swaps) and position in swaps[0])
                 )
         self.digests[index] = "".join(self.digest())
         for revision in range(before + 1, self.revision + 1):
             rows = [row for row in revisions.since(revision) if row.revision == revision]
             self.events[revision] = [encode_event(row, None) for row in rows]
             self.keys[revision] = finished(self.store.range(_all_at(revision))).kvs
-        return answer
+        return response
 
 
-def batch_response(one: int | TxnResponse, *, swap: bool) -> Message:
-    """To one of the Puts and swaps that shared an entry."""
-    if not isinstance(one, int):
-        return one
-    put = PutResponse(header=ResponseHeader(revision=one))
+def batch_response(result: int | TxnResponse, *, swap: bool) -> Message:
+    """Returns the response to one Put, or compare-and-swap Txn, of a batched entry."""
+    if not isinstance(result, int):
+        return result
+    put = PutResponse(header=ResponseHeader(revision=result))
     txn = TxnResponse(header=put.header, succeeded=True, responses=[ResponseOp(response_put=put)])
     return txn if swap else put
 
@@ -90,15 +91,15 @@ def _all_at(revision: int) -> RangeRequest:
     return RangeRequest(b"\0", b"\0", revision=revision)
 
 
-def encode_outcome(answer: Message | StatusError) -> bytes:
-    """What a client can see of an answer."""
-    return answer.text.encode() if isinstance(answer, StatusError) else encode(answer)
+def encode_outcome(response: Message | StatusError) -> bytes:
+    """Returns the bytes of a response or error that a client can see."""
+    return response.text.encode() if isinstance(response, StatusError) else encode(response)
 
 
 class Reference:
-    """A store that applies each committed entry once, in order (checker.Replica).
+    """A Reference applies each committed entry once, in order, for the simulation's checker.
 
-    `events` are those that watchers of all user keys are to be told, oldest first.
+    `events` lists the events that a watcher of all user keys must receive, oldest first.
     """
 
     def __init__(self) -> None:
@@ -128,10 +129,10 @@ class Reference:
                 require(due, "nothing_expires_early", event)
 
     def check_response(self, event: Event) -> None:
-        """OutputCorrect: a client was told this of its write."""
+        """Checks the response to a write against the log (Verdi's OutputCorrect)."""
         expected = self._events_by_index.get(event.index)
         require(
             expected is not None and visible_fields(expected) == visible_fields(event),
             "output_correct",
-            f"a client is told {event}, the log has {expected}",
+            f"a client received {event}, the log has {expected}",
         )

@@ -1,4 +1,4 @@
-"""What kind of trouble a run of nodes has."""
+"""This module defines the profiles, which select the cluster sizes, clients and faults of a run."""
 
 from __future__ import annotations
 
@@ -9,11 +9,12 @@ from tests.simulation.network import RELIABLE, Conditions
 
 @dataclass(frozen=True)
 class Profile:
-    """`faults` weighs what the nemesis does, every `pause` milliseconds on average.
+    """A Profile describes one kind of run.
 
-    `skew` bounds how much faster or slower than 1 a machine's clock runs; `forgetful` is the share
-    of machines that begin with the same date whenever they start. `rows` has the numbers of entries
-    in a row of the log, one of them for each run: compaction drops a row at a time.
+    `faults` maps the nemesis's faults to their weights. It injects one every `pause` milliseconds
+    on average. `skew` bounds how far a clock's rate differs from 1. `no_rtc_fraction` is the
+    fraction of hosts that boot with the same date every time. Each run picks one of `rows` as the
+    number of entries per database row, which is the unit of log compaction.
     """
 
     sizes: tuple[int, ...] = (3, 3, 3, 5)
@@ -23,9 +24,9 @@ class Profile:
     no_rtc_fraction: float = 0.2
     rows: tuple[int, ...] = (500,)
     v3: bool = False
-    """Whether there are clients of the v3 API, too."""
+    """If this is true, the run also has v3 clients."""
     v3_pause: int = 60
-    """Milliseconds between their requests, on average."""
+    """This is the average time between v3 requests, in milliseconds."""
     faults: dict[str, int] = field(default_factory=dict)
 
 

@@ -1,4 +1,4 @@
-"""The key that linearizability is checked for: a register with etcd's conditions."""
+"""This module models one v2 key as a register, for the linearizability checker."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ Kind = Literal["set", "create", "swap", "compare and delete", "delete", "read"]
 KINDS: tuple[Kind, ...] = ("set", "create", "swap", "compare and delete", "delete", "read")
 
 Output = tuple[str, bytes | None]
-"""A word for the outcome, and the value that was there before, or that was read."""
+"""An Output names the outcome, and holds the value that was read or was there before the write."""
 
 _ERROR_NAMES = {100: "missing", 101: "differs", 105: "exists"}
 
 
 class Input(msgspec.Struct, frozen=True):
-    """`expected` is what a condition asks for."""
+    """An Input is one operation. A conditional operation compares the value with `expected`."""
 
     kind: Kind
     value: bytes = b""
     expected: bytes = b""
 
     def command(self, path: bytes, now: int) -> Command:
-        """What is proposed for it; not for reads."""
+        """Returns the command for this write. A read has none."""
         match self.kind:
             case "set":
                 return Set(now, path, self.value)
@@ -51,14 +51,14 @@ class Input(msgspec.Struct, frozen=True):
 
 
 def output_of(outcome: Event | StoreError) -> Output:
-    """What a client learns from an answer."""
+    """Converts the outcome of a write to an Output."""
     if isinstance(outcome, StoreError):
         return _ERROR_NAMES[outcome.code], None
     return "done", None if outcome.prev is None else outcome.prev.value
 
 
 def step(state: bytes | None, input: Input, output: Output | None) -> tuple[bool, bytes | None]:
-    """linearizability.Step: a state is the value, None if there is no such key."""
+    """Returns whether `output` is possible, and the next state: the value, or None if absent."""
     expected, after = _outcome(state, input)
     return output in (None, expected), after
 
@@ -67,8 +67,10 @@ def _outcome(state: bytes | None, input: Input) -> tuple[Output, bytes | None]:
     match input.kind:
         case "set":
             return ("done", state), input.value
+        case "create" if state is None:
+            return ("done", None), input.value
         case "create":
-            return (("done", None), input.value) if state is None else (("exists", None), state)
+            return ("exists", None), state
         case "read":
             return (("missing", None) if state is None else ("done", state)), state
     if state is None:

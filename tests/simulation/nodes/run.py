@@ -1,4 +1,4 @@
-"""One seed of nodes, played from start to end: trouble, peace, and what must then be."""
+"""This module runs one seed: a period with faults, a period of recovery, and the final checks."""
 
 from __future__ import annotations
 
@@ -32,8 +32,10 @@ def run_replicas(
     full_trace: bool = False,
     make: type[World] = World,
 ) -> RunResult:
-    """`milliseconds` of trouble, then peace. Raises SimulationFailed, with the full trace or
-    the end of it."""
+    """Simulates `milliseconds` with faults, then lets the cluster recover.
+
+    Raises SimulationFailed with the end of the trace, or with all of it if `full_trace` is true.
+    """
     world = make(seed, PROFILES[profile], schedule, None if full_trace else TRACE_LENGTH)
     random.seed(seed)
     with _suppress_logs(), pytest.MonkeyPatch.context() as patch:
@@ -62,11 +64,11 @@ def run_replicas(
 
 
 def settle(world: World) -> None:
-    """One leader, one state, every request ended and every watcher served, in bounded time."""
+    """Requires that the members converge and serve all requests and watchers in bounded time."""
     timeout = world.settings.raft.election_timeout * MILLISECOND
-    bound = world.scheduler.now + SETTLE_TIMEOUTS * timeout
+    deadline = world.scheduler.now + SETTLE_TIMEOUTS * timeout
     while not (world.has_converged() and not world.clients.open and _watchers_are_complete(world)):
-        require(world.scheduler.now < bound, "liveness", _describe_progress(world))
+        require(world.scheduler.now < deadline, "liveness", _describe_progress(world))
         world.run_until(world.scheduler.now + timeout // 4)
 
 
@@ -77,7 +79,7 @@ def _watchers_are_complete(world: World) -> bool:
 def _describe_progress(world: World) -> str:
     seen = [watcher.seen for watcher in world.watchers]
     return (
-        f"after {SETTLE_TIMEOUTS} election timeouts: settled {world.has_converged()}, requests"
+        f"after {SETTLE_TIMEOUTS} election timeouts: converged {world.has_converged()}, requests"
         f" {[request.description for request in world.clients.open]}, watchers have seen {seen} of"
         f" {len(world.reference.events)} events"
     )
@@ -85,10 +87,10 @@ def _describe_progress(world: World) -> str:
 
 @contextmanager
 def _suppress_logs() -> Iterator[None]:
-    """Nodes log; nobody reads that here."""
-    kept = structlog.get_config()
+    """Suppresses the log output of the simulated members."""
+    previous = structlog.get_config()
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
     try:
         yield
     finally:
-        structlog.configure(**kept)
+        structlog.configure(**previous)

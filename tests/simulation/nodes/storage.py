@@ -1,7 +1,7 @@
-"""vard_http.storage.Storage on a simulated disk.
+"""This module implements `vard_http.storage.Storage` on a simulated disk.
 
-test_storage.py holds it against the real one: same answers, same refusals, same content.
-The rows of the v3 store are kept by the real code, in SQLite.
+test_storage.py checks that it has the same results, errors and content as the real one. The rows of
+the v3 store use the real code, on an in-memory SQLite database.
 """
 
 from __future__ import annotations
@@ -26,34 +26,34 @@ CACHE_BYTES = 2000
 
 
 class Hardware(Protocol):
-    """What lies between a process and its disk."""
+    """Hardware lets a process delay, fail or crash each stage of a disk transaction."""
 
     def writing(self) -> bool:
-        """A transaction begins, and takes its time; whether the disk takes it."""
+        """Lets the duration of a transaction pass, and returns whether the disk accepts it."""
 
     def written(self) -> None:
-        """It has left for the disk."""
+        """Runs when the transaction has been written but not synced."""
 
     def synced(self) -> None:
-        """It is durable."""
+        """Runs when the transaction is durable."""
 
     def count_event(self, what: str) -> None:
-        """Something that runs are played for has come about."""
+        """Counts an event, so that tests can check that the runs cover it."""
 
     @property
     def write_seconds(self) -> float:
-        """How long the last transaction took."""
+        """Returns the duration of the last transaction."""
 
 
 class AppendObserver(Protocol):
-    """Who sees what is to be appended, and that it was."""
+    """An AppendObserver is notified before and after each append to the log."""
 
     def appending(self, entries: Sequence[Entry], hard_state: HardState | None) -> None: ...
     def appended(self, entries: Sequence[Entry], hard_state: HardState | None) -> None: ...
 
 
 class SimulatedWorker(Worker):
-    """Its thread is the virtual loop's."""
+    """A SimulatedWorker runs its jobs in the simulated thread of the virtual loop."""
 
     def run(self, job: Job, callback: JobCallback) -> None:
         done = asyncio.get_running_loop().run_in_executor(None, job)
@@ -61,7 +61,7 @@ class SimulatedWorker(Worker):
 
 
 class RowsDatabase(MemoryDatabase):
-    """Holds the real tables of the v3 store; each transaction leaves a copy on the disk."""
+    """A RowsDatabase holds the real v3 tables, and copies them to the disk in each transaction."""
 
     def __init__(self, image: Image, transact: Callable[[Change], None]) -> None:
         super().__init__(image.v3_database)
@@ -72,7 +72,7 @@ class RowsDatabase(MemoryDatabase):
 
     @contextmanager
     def transaction_with(self, other: Change) -> Iterator[Connection]:
-        """Commit rows and the `other` change at once."""
+        """Commits the rows and the `other` change atomically."""
         with super().transaction() as connection:
             yield connection
         copy = self.image()
@@ -85,26 +85,26 @@ class RowsDatabase(MemoryDatabase):
 
 
 class NoHistory(SqliteKeyHistory):
-    """Of what keys were before nothing is kept."""
+    """NoHistory is a key history that stores nothing."""
 
     is_enabled = due = needs_own_write = has_pending = should_unpack = False
     size = latest = 0
 
     def __init__(self) -> None:
-        """There is no file."""
+        """Skips the real constructor, because there is no database."""
 
     def spans(self) -> Sequence[Span]:
         return ()
 
     def write(self, connection: Connection) -> None:
-        """Nothing waits."""
+        """Does nothing, because no changes are buffered."""
 
     def insert(self, connection: Connection, changes: object) -> None:
-        """Nothing is kept."""
+        """Discards the changes."""
 
 
 class SimulatedWriter(SnapshotWriter):
-    """A snapshot of the node's own state in the making."""
+    """A SimulatedWriter writes a snapshot of the member's own state."""
 
     def __init__(self, storage: SimulatedStorage, meta: SnapshotMeta) -> None:
         self._owner = storage
@@ -121,7 +121,7 @@ class SimulatedWriter(SnapshotWriter):
 
 
 class SimulatedStorage(Storage):
-    """The storage of one process; `disk` is what it leaves behind."""
+    """A SimulatedStorage is the storage of one process. Its `disk` outlives the process."""
 
     def __init__(
         self,
@@ -131,7 +131,7 @@ class SimulatedStorage(Storage):
         observer: AppendObserver,
         row: int = 500,
     ) -> None:
-        """Compaction drops `row` entries at a time, as if they were one row."""
+        """Compaction deletes `row` entries at a time, as if they were stored in one row."""
         self.identity = identity
         self.commit_seconds = 0.0
         self.appended_bytes = 0
@@ -186,7 +186,7 @@ class SimulatedStorage(Storage):
         if entries:
             first, last = entries[0].index, entries[-1].index
             if not image.hard_state.commit < first <= image.last_index + 1:
-                raise ValueError("entries that do not follow on the log")
+                raise ValueError("the entries do not continue the log")
             if last - first + 1 != len(entries):
                 raise ValueError("entries with gaps")
         if hard_state is not None and hard_state.commit > last:
@@ -218,7 +218,7 @@ class SimulatedStorage(Storage):
         return SimulatedWriter(self, meta)
 
     def stage(self, meta: SnapshotMeta) -> int:
-        """Begin a snapshot; returns its id."""
+        """Starts a snapshot and returns its id."""
         number = self._next
         self._next += 1
         self._transact(lambda image: image.stage(number, meta))
@@ -226,12 +226,12 @@ class SimulatedStorage(Storage):
         return number
 
     def add_chunk(self, number: int, data: bytes) -> None:
-        """Store the next chunk of a snapshot in the making."""
+        """Stores the next chunk of an unfinished snapshot."""
         self._require_staged(number)
         self._transact(lambda image: image.snapshots[number].chunks.append(data))
 
     def make_current(self, number: int) -> None:
-        """Let a snapshot of the node's own state count."""
+        """Commits a snapshot of the member's own state."""
         self._check_newer(number)
         while self._revisions.needs_own_write or self._revisions.due:
             self._revisions.write_slice()
@@ -251,10 +251,10 @@ class SimulatedStorage(Storage):
 
     def _require_staged(self, number: int) -> None:
         if number not in self._staged:
-            raise ValueError("the snapshot was finished or given up")
+            raise ValueError("the snapshot was finished or abandoned")
 
     def discard(self, number: int) -> None:
-        """Leave an unfinished snapshot to `release_snapshots`."""
+        """Abandons an unfinished snapshot, which `release_snapshots` will delete."""
         self._staged.discard(number)
 
     def discard_received(self, up_to_index: int) -> None:
@@ -284,11 +284,11 @@ class SimulatedStorage(Storage):
         for index, snapshot in list(self._complete.items()):
             if snapshot is not image.current and index not in keep:
                 del self._complete[index]
-        kept = {id(snapshot) for snapshot in self._complete.values()}
+        retained = {id(snapshot) for snapshot in self._complete.values()}
         garbage = [
             number
             for number, snapshot in image.snapshots.items()
-            if id(snapshot) not in kept and number not in self._staged
+            if id(snapshot) not in retained and number not in self._staged
         ]
         if not garbage:
             return False
@@ -333,7 +333,7 @@ class SimulatedStorage(Storage):
         self._revisions.write_slice()
 
     def defragment(self) -> None:
-        """There is no file that could be smaller."""
+        """Does nothing, because there is no file to shrink."""
 
     @property
     def checkpoint_due(self) -> bool:
@@ -345,12 +345,12 @@ class SimulatedStorage(Storage):
 
     @property
     def file_bytes(self) -> int:
-        """What the entries of the log take; snapshots and the file's own pages are left out."""
+        """Returns the size of the log's entries, without snapshots or page overhead."""
         return sum(len(entry.data) for entry in self._disk.image.entries)
 
     def space(self) -> FreeSpace:
         return FreeSpace(0, 0)
 
     def close(self) -> bool:
-        """Nothing is left to do: all was synced."""
+        """Returns True, because every transaction has already been synced."""
         return True

@@ -1,4 +1,6 @@
-"""Faults in the node, above the core: the simulation of whole nodes finds each of them."""
+"""These tests plant bugs in the layers above the Raft core, and check that the simulation finds
+them.
+"""
 
 from __future__ import annotations
 
@@ -29,10 +31,10 @@ from vard_http.vard.requests import PendingRequest, RequestProposer
 SEEDS = 250
 MILLISECONDS = 600
 
-Break = Callable[[pytest.MonkeyPatch], None]
+PlantBug = Callable[[pytest.MonkeyPatch], None]
 
 
-def answer_before_the_thread_has_written(patch: pytest.MonkeyPatch) -> None:
+def respond_before_the_write(patch: pytest.MonkeyPatch) -> None:
     original = StorageWriter.write
 
     def write(writer: StorageWriter, ready: Ready, written: WrittenCallback) -> bool:
@@ -44,12 +46,12 @@ def answer_before_the_thread_has_written(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(StorageWriter, "write", write)
 
 
-def go_on_after_a_failed_write(patch: pytest.MonkeyPatch) -> None:
+def continue_after_a_failed_write(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RaftLoop, "_fail", lambda loop, error: None)
 
 
-def read_what_is_here(patch: pytest.MonkeyPatch) -> None:
-    def read(node: ServerReplica, done: ReadCallback) -> None:
+def read_without_confirmation(patch: pytest.MonkeyPatch) -> None:
+    def read(replica: ServerReplica, done: ReadCallback) -> None:
         asyncio.get_running_loop().call_soon(done, None)
 
     patch.setattr(ServerReplica, "read", read)
@@ -71,11 +73,11 @@ def snapshot_later_than_its_index(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Snapshotter, "_snapshot", snapshot)
 
 
-def keep_watchers_ignorant_of_a_snapshot(patch: pytest.MonkeyPatch) -> None:
+def skip_v2_watchers_after_a_snapshot(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(WatcherHub, "notify_missed", lambda hub, event: None)
 
 
-def keep_watchers_of_v3_ignorant_of_a_snapshot(patch: pytest.MonkeyPatch) -> None:
+def skip_v3_watchers_after_a_snapshot(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         WatchHub, "switch_store", lambda hub, revisions: setattr(hub, "revisions", revisions)
     )
@@ -86,24 +88,24 @@ def expire_a_second_early(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(TTLIndex, "pop_due", lambda index, cutoff: original(index, cutoff + 10**9))
 
 
-def expire_by_who_one_is(patch: pytest.MonkeyPatch) -> None:
+def expire_depending_on_member_id(patch: pytest.MonkeyPatch) -> None:
     original = ReplicaReadyHandler.apply
     expire = Store.delete_expired
 
-    def apply(execution: ReplicaReadyHandler, entries: Sequence[Entry]) -> None:
-        late = 10**9 * (execution._raft.state.me % 2)
+    def apply(handler: ReplicaReadyHandler, entries: Sequence[Entry]) -> None:
+        late = 10**9 * (handler._raft.state.me % 2)
         patch.setattr(Store, "delete_expired", lambda store, cutoff: expire(store, cutoff - late))
-        original(execution, entries)
+        original(handler, entries)
         patch.setattr(Store, "delete_expired", expire)
 
     patch.setattr(ReplicaReadyHandler, "apply", apply)
 
 
-def answer_again(patch: pytest.MonkeyPatch) -> None:
+def respond_twice(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(PendingProposals, "pop", dict.get)
 
 
-def wait_for_ever(patch: pytest.MonkeyPatch) -> None:
+def never_time_out(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RaftLoop, "_expire_requests", lambda loop, now: None)
 
 
@@ -117,59 +119,59 @@ def number_requests_by_the_date(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Proposals, "__init__", initialize)
 
 
-def carry_out_what_was_answered(patch: pytest.MonkeyPatch) -> None:
+def apply_repeated_vard_requests(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ClientCache, "last", lambda cache, client: None)
-    patch.setattr(RequestProposer, "_finish_from_cache", _answer_the_latest)
+    patch.setattr(RequestProposer, "_finish_from_cache", _respond_with_last_output)
 
 
-def _answer_the_latest(requests: RequestProposer, waiting: PendingRequest) -> None:
-    last = requests._replica.machine.clients._last[waiting.client]
-    requests._finish(waiting, encode_response(last.number, last.output))
+def _respond_with_last_output(requests: RequestProposer, request: PendingRequest) -> None:
+    last = requests._replica.machine.clients._last[request.client]
+    requests._finish(request, encode_response(last.number, last.output))
 
 
-def restore_without_the_clients(patch: pytest.MonkeyPatch) -> None:
+def restore_without_the_client_cache(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ClientCache, "restored", lambda entries: ClientCache())
 
 
-def deny_what_may_come_about(patch: pytest.MonkeyPatch) -> None:
+def report_not_leader_for_undecided_requests(patch: pytest.MonkeyPatch) -> None:
     def leader_changed(requests: RequestProposer) -> None:
-        for waiting in list(requests._pending):
-            requests._finish(waiting, encode_not_leader(waiting.number))
+        for request in list(requests._pending):
+            requests._finish(request, encode_not_leader(request.number))
 
     patch.setattr(RequestProposer, "_leader_changed", leader_changed)
 
 
-FAULTS: tuple[tuple[Break, str, set[str]], ...] = (
-    (answer_before_the_thread_has_written, "nodes", {"durability_order"}),
-    (go_on_after_a_failed_write, "nodes-disk", {"liveness", "write_errors_are_final"}),
-    (read_what_is_here, "nodes-network", {"linearizable"}),
+FAULTS: tuple[tuple[PlantBug, str, set[str]], ...] = (
+    (respond_before_the_write, "nodes", {"durability_order"}),
+    (continue_after_a_failed_write, "nodes-disk", {"liveness", "write_errors_are_final"}),
+    (read_without_confirmation, "nodes-network", {"linearizable"}),
     (snapshot_later_than_its_index, "nodes-disk", {"state_machine_safety"}),
-    (keep_watchers_ignorant_of_a_snapshot, "nodes-network", {"watch_complete", "liveness"}),
+    (skip_v2_watchers_after_a_snapshot, "nodes-network", {"watch_complete", "liveness"}),
     (
-        keep_watchers_of_v3_ignorant_of_a_snapshot,
+        skip_v3_watchers_after_a_snapshot,
         "nodes-network-v3",
         {"watch_complete", "liveness"},
     ),
     (discard_unwritten_rows_immediately, "nodes-compaction-v3", {"v3_crash_consistency"}),
     (expire_a_second_early, "nodes", {"nothing_expires_early"}),
-    (expire_by_who_one_is, "nodes", {"state_machine_safety"}),
-    (answer_again, "nodes", {"answered_once"}),
-    (wait_for_ever, "nodes-network", {"liveness"}),
+    (expire_depending_on_member_id, "nodes", {"state_machine_safety"}),
+    (respond_twice, "nodes", {"answered_once"}),
+    (never_time_out, "nodes-network", {"liveness"}),
     (number_requests_by_the_date, "nodes", {"state_machine_safety", "output_correct"}),
-    (carry_out_what_was_answered, "nodes", {"vard_once"}),
-    (restore_without_the_clients, "nodes", {"state_machine_safety", "vard_once"}),
-    (deny_what_may_come_about, "nodes", {"vard_once"}),
+    (apply_repeated_vard_requests, "nodes", {"vard_once"}),
+    (restore_without_the_client_cache, "nodes", {"state_machine_safety", "vard_once"}),
+    (report_not_leader_for_undecided_requests, "nodes", {"vard_once"}),
 )
 
 
 @pytest.mark.parametrize(
-    ("broken", "profile", "names"), FAULTS, ids=[broken.__name__ for broken, *_ in FAULTS]
+    ("broken", "profile", "names"), FAULTS, ids=[plant_bug.__name__ for plant_bug, *_ in FAULTS]
 )
-def test_a_fault_of_the_node_is_found(
-    broken: Break, profile: str, names: set[str], monkeypatch: pytest.MonkeyPatch
+def test_the_simulation_finds_a_planted_bug(
+    plant_bug: PlantBug, profile: str, properties: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    broken(monkeypatch)
-    assert first_failure(profile) in names
+    plant_bug(monkeypatch)
+    assert first_failure(profile) in properties
 
 
 def first_failure(profile: str) -> str | None:

@@ -1,4 +1,4 @@
-"""The simulated storage answers and refuses as the real one does, and leaves the same behind."""
+"""These tests check that the simulated storage behaves like the real one, even after restarts."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ VOTERS = Configuration((1, 2, 3))
 STEPS = 120
 
 
-class Quiet:
-    """Hardware and watcher that let everything pass, unless the disk no longer `works`."""
+class FakeHardware:
+    """This hardware and observer does nothing, except that it fails writes if `works` is false."""
 
     write_seconds = 0.0
     works = True
@@ -43,13 +43,13 @@ class Quiet:
     def appended(self, entries: Sequence[Entry], hard_state: HardState | None) -> None: ...
 
 
-def simulated(disk: Disk, hardware: Quiet | None = None) -> SimulatedStorage:
-    hardware = hardware or Quiet()
+def simulated(disk: Disk, hardware: FakeHardware | None = None) -> SimulatedStorage:
+    hardware = hardware or FakeHardware()
     return SimulatedStorage(disk, IDENTITY, hardware, hardware)
 
 
-class Pair:
-    """Does to both storages what it is told to, and compares."""
+class StoragePair:
+    """A Pair performs each operation on the real and the simulated storage, and compares them."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -71,32 +71,32 @@ class Pair:
         self.open()
 
     def do(self, act: Callable[[Storage], object]) -> object:
-        """The outcome, which must be the same: a value, or the refusal."""
-        real, made = [outcome(partial(act, one)) for one in self.both]
-        assert real == made
+        """Runs `act` on both storages, and returns their common result, or ValueError."""
+        real, fake = [outcome(partial(act, storage)) for storage in self.both]
+        assert real == fake
         return real
 
     def begin(self, meta: SnapshotMeta) -> None:
-        begun = [outcome(partial(one.begin_snapshot, meta)) for one in self.both]
-        writers = tuple(one for one in begun if isinstance(one, SnapshotWriter))
+        results = [outcome(partial(storage.begin_snapshot, meta)) for storage in self.both]
+        writers = tuple(storage for storage in results if isinstance(storage, SnapshotWriter))
         assert len(writers) in (0, 2)
         self.writers = writers if len(writers) == 2 else self.writers
 
     def write(self, act: Callable[[SnapshotWriter], object]) -> None:
         if self.writers is not None:
-            real, made = [outcome(partial(act, one)) for one in self.writers]
-            assert real == made
+            real, fake = [outcome(partial(act, storage)) for storage in self.writers]
+            assert real == fake
 
     def compare(self) -> Durable:
-        real, made = (storage.recover() for storage in self.both)
-        assert real.hard_state == made.hard_state
-        assert real.snapshot == made.snapshot
+        real, fake = (storage.recover() for storage in self.both)
+        assert real.hard_state == fake.hard_state
+        assert real.snapshot == fake.snapshot
         # The real log drops whole batches, and may keep more of what a snapshot covers.
-        assert real.entries[len(real.entries) - len(made.entries) :] == made.entries
+        assert real.entries[len(real.entries) - len(fake.entries) :] == fake.entries
         covered = 0 if real.snapshot is None else real.snapshot.index
-        extra = real.entries[: len(real.entries) - len(made.entries)]
+        extra = real.entries[: len(real.entries) - len(fake.entries)]
         assert all(entry.index <= covered for entry in extra)
-        return made
+        return fake
 
 
 def outcome(act: Callable[[], object]) -> object:
@@ -111,50 +111,51 @@ def entries(first: int, count: int, term: int) -> list[Entry]:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_any_sequence_of_operations_comes_to_the_same(
+def test_random_operations_have_the_same_results(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log, "BATCH_BYTES", (1, 30, log.BATCH_BYTES)[seed % 3])
-    chance, pair = Random(seed), Pair(tmp_path / "data")
-    refused = 0
+    rng, pair = Random(seed), StoragePair(tmp_path / "data")
+    rejected = 0
     for _ in range(STEPS):
-        refused += operate(chance, pair) is ValueError
+        rejected += operate(rng, pair) is ValueError
     pair.restart()
-    assert refused < STEPS / 2
+    assert rejected < STEPS / 2
     for storage in pair.both:
         storage.close()
 
 
-def operate(chance: Random, pair: Pair) -> object:
-    """One operation, mostly one that makes sense."""
-    now = pair.compare()
-    last = now.entries[-1].index if now.entries else now.snapshot.index if now.snapshot else 0
-    term, covered = now.hard_state.term, 0 if now.snapshot is None else now.snapshot.index
-    name = chance.choice(["append"] * 5 + ["snapshot", "chunk", "receive", "drop", "restart"])
+def operate(rng: Random, pair: StoragePair) -> object:
+    """Performs one random operation, which is valid most of the time."""
+    durable = pair.compare()
+    term = durable.hard_state.term
+    covered = 0 if durable.snapshot is None else durable.snapshot.index
+    last = durable.entries[-1].index if durable.entries else covered
+    name = rng.choice(["append"] * 5 + ["snapshot", "chunk", "receive", "drop", "restart"])
     if name == "append":
-        first = max(1, last + 1 - chance.choice((0, 0, 0, 2, -1)))
-        new = entries(first, chance.randrange(4), term + chance.randrange(2))
-        commit = min(last, now.hard_state.commit + chance.randrange(3))
-        state = HardState(term + chance.randrange(2), chance.randrange(3), commit)
-        return pair.do(lambda one: one.append(new, chance_of(state, seed=first + commit)))
+        first = max(1, last + 1 - rng.choice((0, 0, 0, 2, -1)))
+        new = entries(first, rng.randrange(4), term + rng.randrange(2))
+        commit = min(last, durable.hard_state.commit + rng.randrange(3))
+        state = HardState(term + rng.randrange(2), rng.randrange(3), commit)
+        return pair.do(lambda storage: storage.append(new, sometimes(state, seed=first + commit)))
     if name == "snapshot":
-        pair.begin(SnapshotMeta(covered + chance.randrange(4), term, VOTERS))
+        pair.begin(SnapshotMeta(covered + rng.randrange(4), term, VOTERS))
     elif name == "chunk":
-        data = chance.randbytes(10)
+        data = rng.randbytes(10)
         pair.write(lambda writer: writer.write(data))
-        if chance.random() < 0.5:
+        if rng.random() < 0.5:
             pair.write(lambda writer: writer.commit())
             pair.writers = None
     elif name == "receive":
-        meta = SnapshotMeta(last + chance.randrange(-1, 3), term, VOTERS)
-        pair.do(lambda one: one.receive_chunk(meta, 0, b"first"))
-        number = chance.choice((1, 1, 2))
-        pair.do(lambda one: one.receive_chunk(meta, number, b"second"))
+        meta = SnapshotMeta(last + rng.randrange(-1, 3), term, VOTERS)
+        pair.do(lambda storage: storage.receive_chunk(meta, 0, b"first"))
+        number = rng.choice((1, 1, 2))
+        pair.do(lambda storage: storage.receive_chunk(meta, number, b"second"))
         state = HardState(term, 0, max(meta.index, 0))
-        return pair.do(lambda one: one.install_snapshot(meta, state))
+        return pair.do(lambda storage: storage.install_snapshot(meta, state))
     elif name == "drop":
-        pair.do(lambda one: one.snapshot_chunk_count(covered))
-        pair.do(lambda one: one.snapshot_chunk(covered, 0))
+        pair.do(lambda storage: storage.snapshot_chunk_count(covered))
+        pair.do(lambda storage: storage.snapshot_chunk(covered, 0))
         for storage in pair.both:
             while outcome(partial(storage.compact, covered - 2)) is True:
                 pass
@@ -165,17 +166,17 @@ def operate(chance: Random, pair: Pair) -> object:
     return None
 
 
-def chance_of(state: HardState, seed: int) -> HardState | None:
+def sometimes(state: HardState, seed: int) -> HardState | None:
     return state if seed % 3 else None
 
 
-def test_it_has_all_that_the_real_one_has() -> None:
+def test_every_public_method_is_simulated() -> None:
     public = {name for name in vars(Storage) if not name.startswith("_")}
     assert public <= vars(SimulatedStorage).keys()
 
 
-def test_a_failed_write_is_the_last(tmp_path: Path) -> None:
-    hardware, disk = Quiet(), Disk()
+def test_every_write_after_a_failed_one_fails_too(tmp_path: Path) -> None:
+    hardware, disk = FakeHardware(), Disk()
     storage = simulated(disk, hardware)
     hardware.works = False
     with pytest.raises(StorageFailed):
@@ -190,14 +191,14 @@ def test_a_power_cut_keeps_what_was_synced_and_a_prefix_of_the_rest() -> None:
     def adding(name: str) -> Callable[[Image], None]:
         return lambda image: image.entries.append(Entry(0, 0, NORMAL, name.encode()))
 
-    left = set()
+    outcomes = set()
     for seed in range(20):
         disk = Disk()
         disk.write(adding("synced"))
         disk.sync()
         for name in ("a", "b"):
             disk.write(adding(name))
-        kept, lost = disk.cut_power(Random(seed))
-        assert kept + lost == 2
-        left.add(tuple(entry.data for entry in disk.image.entries))
-    assert left == {(b"synced",), (b"synced", b"a"), (b"synced", b"a", b"b")}
+        survivors, lost = disk.cut_power(Random(seed))
+        assert survivors + lost == 2
+        outcomes.add(tuple(entry.data for entry in disk.image.entries))
+    assert outcomes == {(b"synced",), (b"synced", b"a"), (b"synced", b"a", b"b")}

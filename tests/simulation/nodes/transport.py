@@ -1,4 +1,4 @@
-"""Messages between simulated processes: the real Transport on connections without sockets."""
+"""This module runs the real peer Transport over simulated connections instead of sockets."""
 
 from __future__ import annotations
 
@@ -19,42 +19,44 @@ if TYPE_CHECKING:
 
 
 class Frame(msgspec.Struct, frozen=True):
-    """What one process sends to another at once, and what it said of itself when it called."""
+    """A Frame holds the messages of one write, and the handshake of its connection."""
 
     handshake: Handshake
     data: bytes
     messages: tuple[AnyMessage, ...]
 
     def repeated(self) -> Frame:
-        """What may come again: Raft's own messages, of which it must bear repetition.
+        """Returns a duplicate of the frame, which Raft must tolerate, without its proposals.
 
-        Proposals do not come twice, for that would be two proposals; TCP sees to that.
+        A duplicated proposal would be applied twice. In production, TCP rules that out.
         """
-        messages = tuple(m for m in self.messages if not isinstance(m, Propose))
+        messages = tuple(message for message in self.messages if not isinstance(message, Propose))
         return Frame(self.handshake, encode_frame(messages), messages)
 
 
 class Buffer:
-    """What of a connection is used by those who write to it. What is written at once travels so."""
+    """A Buffer is the write side of a connection. Each flush sends one Frame."""
 
-    def __init__(self, process: Process, node: int) -> None:
+    def __init__(self, process: Process, member: int) -> None:
         self._process = process
-        self._node = node
+        self._member = member
         self._unsent = b""
         self._empty_at = 0
 
     def write(self, data: bytes) -> None:
         longest = self._process.world.max_frame
-        require(len(data) <= longest, "frames_fit", f"{len(data)} bytes, where {longest} may be")
+        require(
+            len(data) <= longest, "frames_fit", f"{len(data)} bytes exceed the limit of {longest}"
+        )
         self._unsent += data
 
     def flush(self) -> None:
-        """Have all leave that was written."""
+        """Passes everything that was written to the simulated network."""
         data, self._unsent = self._unsent, b""
         if data:
             process = self._process
             self._empty_at = process.loop.now + len(data) * process.host.byte_time
-            process.send(self._node, tuple(FrameDecoder().feed(data)), data)
+            process.send(self._member, tuple(FrameDecoder().feed(data)), data)
 
     def is_closing(self) -> bool:
         return False
@@ -68,14 +70,14 @@ class Buffer:
 
 
 class SimulatedPeer(Peer):
-    """One process's way to another."""
+    """A SimulatedPeer is one process's pair of outbound connections to another."""
 
-    def __init__(self, process: Process, node: int, urls: Sequence[str]) -> None:
-        self.member_id = node
+    def __init__(self, process: Process, member: int, urls: Sequence[str]) -> None:
+        self.member_id = member
         self.urls = tuple(urls)
         self.sent_bytes = self.lost_messages = 0
         self._process = process
-        self._buffers = Buffer(process, node), Buffer(process, node)
+        self._buffers = Buffer(process, member), Buffer(process, member)
 
     @property
     def _transports(self) -> tuple[asyncio.Transport, asyncio.Transport] | None:  # type: ignore[override]
@@ -96,19 +98,19 @@ class SimulatedPeer(Peer):
         return size
 
     async def close(self) -> None:
-        """There is nothing to hang up."""
+        """Does nothing, because there are no sockets."""
 
 
 class SimulatedTransport(Transport):
-    """One process's transport."""
+    """A SimulatedTransport is the transport of one simulated process."""
 
     def __init__(self, process: Process, cluster_id: int, me: int) -> None:
         super().__init__(cluster_id, me)
         self._process = process
         self._inbound: dict[int, Buffer] = {}
 
-    def connection_from(self, caller: int) -> Buffer:
-        return self._inbound.setdefault(caller, Buffer(self._process, caller))
+    def connection_from(self, source: int) -> Buffer:
+        return self._inbound.setdefault(source, Buffer(self._process, source))
 
     def report_removal(self) -> None:
         self._on_removed()
@@ -116,10 +118,10 @@ class SimulatedTransport(Transport):
     def handshake_for(self, target: int) -> Handshake:
         return self._handshake_for(target)
 
-    def _send_replies(self, line: Any, messages: Sequence[AnyMessage]) -> int:
-        size = super()._send_replies(line, messages)
-        line.flush()
+    def _send_replies(self, connection: Any, messages: Sequence[AnyMessage]) -> int:
+        size = super()._send_replies(connection, messages)
+        connection.flush()
         return size
 
-    def _create_peer(self, node: int, urls: Sequence[str]) -> Peer:
-        return SimulatedPeer(self._process, node, urls)
+    def _create_peer(self, member: int, urls: Sequence[str]) -> Peer:
+        return SimulatedPeer(self._process, member, urls)

@@ -1,6 +1,8 @@
-"""Clients of the v3 API. Revisions put all that they see into one order, which the log decides: so
-an answer is right if the log has it, and a client sees no revision older than any that was told
-before it asked.
+"""This module simulates v3 clients and watchers.
+
+Revisions put all v3 operations into the order of the log, so no search is needed to check
+linearizability. A response is correct if it matches the log, and if its revision is not older than
+any revision that a client had received before the request was sent.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from tests.simulation.durability import require
 from tests.simulation.nodes.host import Host, Process
 from tests.simulation.nodes.oracle import encode_outcome
-from tests.simulation.nodes.watchers import ROUND_TRIP, WatchingClient
+from tests.simulation.nodes.watchers import ROUND_TRIP_MICROSECONDS, WatchingClient
 from tests.unit.v3.mvcc.outcomes import finished
 from vard_http.replica import ServerReplica
 from vard_http.v3.mvcc.errors import UNAVAILABLE, UNKNOWN, StatusError
@@ -43,68 +45,73 @@ ResponseCallback = Callable[[Any], None]
 
 
 class V3Clients:
-    """`told` is the highest revision that any client has been told of."""
+    """V3Clients sends v3 requests. `max_revision` is the highest revision received so far."""
 
     def __init__(self, world: World) -> None:
         self.max_revision = 1
         self._world = world
         self._number = 0
 
-    def act(self, number: int, chance: Random) -> None:
-        """One request at a host that is up."""
-        host = self._world.random_host(chance)
+    def act(self, number: int, rng: Random) -> None:
+        """Sends one random request to a running host."""
+        host = self._world.random_host(rng)
         if host is None:
             return
-        if chance.random() < 0.25:
+        if rng.random() < 0.25:
             self._read(host)
             return
-        self.write(host, self._random_write(number, chance))
+        self.write(host, self._random_write(number, rng))
 
-    def _random_write(self, number: int, chance: Random) -> Message:
-        one, other = chance.sample(KEYS, 2)
+    def _random_write(self, number: int, rng: Random) -> Message:
+        key, other_key = rng.sample(KEYS, 2)
         value = b"v%d" % number
-        put, delete = PutRequest(one, value, prev_kv=bool(number % 2)), DeleteRangeRequest(other)
-        roll = chance.random()
+        put, delete = (
+            PutRequest(key, value, prev_kv=bool(number % 2)),
+            DeleteRangeRequest(other_key),
+        )
+        roll = rng.random()
         if roll < 0.3:
             return put
         if roll < 0.4:
-            return DeleteRangeRequest(one, range_end=b"z", prev_kv=True)
+            return DeleteRangeRequest(key, range_end=b"z", prev_kv=True)
         if roll < 0.5:
-            return CompactionRequest(max(0, self.max_revision - chance.randrange(1, 5)))
-        compare = Compare(target=CompareTarget.CREATE, key=one, create_revision=0)
-        both = [RequestOp(request_put=put), RequestOp(request_delete_range=delete)]
-        also = [*both, RequestOp(request_range=RangeRequest(ALL, ALL))]
-        return TxnRequest([compare], both, also)
+            return CompactionRequest(max(0, self.max_revision - rng.randrange(1, 5)))
+        compare = Compare(target=CompareTarget.CREATE, key=key, create_revision=0)
+        on_success = [RequestOp(request_put=put), RequestOp(request_delete_range=delete)]
+        on_failure = [*on_success, RequestOp(request_range=RangeRequest(ALL, ALL))]
+        return TxnRequest([compare], on_success, on_failure)
 
     def write(
         self, host: Host, request: Message, on_response: ResponseCallback = lambda _: None
     ) -> None:
-        """`on_response` gets the answer, None if it leaves open what happened."""
+        """Sends a write. `on_response` gets the response, or None if the outcome is unknown."""
         self._number += 1
-        by, floor = str(self._number), self.max_revision
+        by, min_revision = str(self._number), self.max_revision
 
         def start(process: Process, done: ResponseCallback) -> None:
             try:
-                process.v3.propose(request, by, lambda answer: done(finished(answer)))
+                process.v3.propose(request, by, lambda response: done(finished(response)))
             except StatusError as error:
                 done(error)
 
-        def done(process: Process, answer: Message | StatusError) -> None:
-            if isinstance(answer, StatusError) and answer.code in (UNAVAILABLE, UNKNOWN):
+        def done(process: Process, response: Message | StatusError) -> None:
+            if isinstance(response, StatusError) and response.code in (UNAVAILABLE, UNKNOWN):
                 on_response(None)
                 return
             expected = self._world.reference.v3.responses.get(by)
-            told = encode_outcome(answer)
-            require(told == expected, "output_correct", f"{told!r}, the log has {expected!r}")
-            if not isinstance(answer, StatusError):
-                self._check_revision(process, floor, answer)
-            on_response(answer)
+            received = encode_outcome(response)
+            require(
+                received == expected, "output_correct", f"{received!r}, the log has {expected!r}"
+            )
+            if not isinstance(response, StatusError):
+                self._check_revision(process, min_revision, response)
+            on_response(response)
 
-        self.send(host, f"is asked for {type(request).__name__} {by}", start, done, on_response)
+        self.send(host, f"receives {type(request).__name__} {by}", start, done, on_response)
 
     def _read(self, host: Host) -> None:
-        """All keys, of the newest revision that there is."""
-        floor = self.max_revision
+        """Reads all keys linearizably."""
+        min_revision = self.max_revision
         request = RangeRequest(ALL, ALL)
 
         def start(process: Process, done: ResponseCallback) -> None:
@@ -113,61 +120,63 @@ class V3Clients:
 
             process.v3.read(confirmed)
 
-        def done(process: Process, answer: Any) -> None:
-            if isinstance(answer, StatusError):
+        def done(process: Process, response: Any) -> None:
+            if isinstance(response, StatusError):
                 return
-            self._check_revision(process, floor, answer)
-            expected = self._world.reference.v3.keys[answer.header.revision]
-            require(answer.kvs == expected, "linearizable", f"{answer.kvs}, not {expected}")
+            self._check_revision(process, min_revision, response)
+            expected = self._world.reference.v3.keys[response.header.revision]
+            require(response.kvs == expected, "linearizable", f"{response.kvs}, not {expected}")
             self._world.schedule.count("v3 read")
 
-        self.send(host, "is asked for all keys of v3", start, done)
+        self.send(host, "receives a Range of all keys", start, done)
 
     def send(
         self,
         host: Host,
-        what: str,
+        description: str,
         start: Callable[[Process, ResponseCallback], None],
         done: Callable[[Process, Any], None],
         on_response: ResponseCallback = lambda _: None,
     ) -> None:
-        """As clients.Clients.send; `on_response` gets None if the connection breaks."""
+        """Works like `clients.Clients.send`. `on_response` gets None if the connection breaks."""
         process = host.process
         assert process is not None
 
-        def answered(answer: Any) -> None:
+        def on_done(response: Any) -> None:
             process.observe()
-            done(process, answer)
+            done(process, response)
 
-        self._world.clients.send(host, what, start, answered, lambda: on_response(None))
+        self._world.clients.send(host, description, start, on_done, lambda: on_response(None))
 
-    def _check_revision(self, process: Process, floor: int, answer: Any) -> None:
-        revision = answer.header.revision
-        require(revision >= floor, "linearizable", f"revision {revision} after {floor}")
-        later = process.loop.now - self._world.scheduler.now
-        self._world.scheduler.after(later, self._record_revision, revision)
+    def _check_revision(self, process: Process, min_revision: int, response: Any) -> None:
+        revision = response.header.revision
+        require(
+            revision >= min_revision, "linearizable", f"revision {revision} after {min_revision}"
+        )
+        delay = process.loop.now - self._world.scheduler.now
+        self._world.scheduler.after(delay, self._record_revision, revision)
 
     def _record_revision(self, revision: int) -> None:
         self.max_revision = max(self.max_revision, revision)
 
 
 class RevisionWatcher(WatchingClient):
-    """Watches all keys of v3: each revision is told whole, once, and after the one before it.
+    """A RevisionWatcher checks that it receives each v3 revision completely, once and in order.
 
-    At times it takes nothing for a while.
+    It occasionally stops reading for a while, to exercise backpressure.
     """
 
     busy = False
 
-    def __init__(self, name: str, world: World, chance: Random) -> None:
-        super().__init__(name, world, chance, stream=True)
+    def __init__(self, name: str, world: World, rng: Random) -> None:
+        super().__init__(name, world, rng, stream=True)
         self.seen = 1
 
     @property
     def is_complete(self) -> bool:
         return self.seen == self._world.reference.v3.revision
 
-    def _start_watch(self, process: Process, node: ServerReplica, connection: int) -> None:
+    def _start_watch(self, process: Process, replica: ServerReplica, connection: int) -> None:
         self.busy = False
         create = WatchCreateRequest(ALL, ALL, self.seen + 1)
         WatchStream(process.v3.hub, self, 1 << 20).receive(WatchRequest(create_request=create))
@@ -180,7 +189,7 @@ class RevisionWatcher(WatchingClient):
         self.send(finished(response))
 
     def send(self, response: WatchResponse, _: Sequence[bytes] = ()) -> None:
-        """Take what a member tells (mvcc.watcher.WatchClient)."""
+        """Receives a response from the member's watch stream."""
         process = self._process
         if process is None or process.loop.dead:
             return
@@ -193,7 +202,7 @@ class RevisionWatcher(WatchingClient):
             self._watch_again(process, self._connections)
         elif response.events and self._rng.random() < 0.1:
             self.busy = True
-            self._world.scheduler.after(20 * ROUND_TRIP, self._resume, process)
+            self._world.scheduler.after(20 * ROUND_TRIP_MICROSECONDS, self._resume, process)
 
     def _resume(self, process: Process) -> None:
         self.busy = False
@@ -209,7 +218,7 @@ class RevisionWatcher(WatchingClient):
         while events:
             self.seen += 1
             expected = self._world.reference.v3.events.get(self.seen, [])
-            told, events = events[: len(expected)], events[len(expected) :]
-            wanted = f"{self.name} is told {told}, revision {self.seen} is {expected}"
-            require(bool(expected) and told == expected, "watch_complete", wanted)
+            received, events = events[: len(expected)], events[len(expected) :]
+            detail = f"{self.name} received {received}, revision {self.seen} is {expected}"
+            require(bool(expected) and received == expected, "watch_complete", detail)
             self._world.schedule.count("watched revision")

@@ -1,8 +1,9 @@
-"""Clients of vard's protocol: each has a key of its own, so each must see a lonely register.
+"""This module simulates clients of the vard protocol, and checks exactly-once execution.
 
-A caller that is not told what became of a request sends it again, with its number; one that is told
-NotLeader of the only copy of it never does. Whatever breaks in between, every answer has to be that
-of requests carried out once each, in the order of their numbers.
+Each client has a key of its own, so it can predict every response. If a request's outcome is
+unknown, the client resends it with the same number. If the only copy of a request gets NotLeader,
+the client never resends it. Whatever fails meanwhile, the responses must be those of executing each
+request once, in the order of their numbers.
 """
 
 from __future__ import annotations
@@ -22,14 +23,16 @@ if TYPE_CHECKING:
     from tests.simulation.nodes.world import World
 
 DISCONNECT_PROBABILITY: Final = 0.07
-"""How probably a caller that still waits asks somebody else."""
+"""A waiting client disconnects and tries another host with this probability."""
 
 LEADER_PROBABILITY: Final = 0.7
-"""How probably a caller knows one of those who believe to lead."""
+"""A client picks a member that considers itself the leader with this probability."""
 
 
 class Call(msgspec.Struct, eq=False):
-    """One copy of a request on its way; `only` if there is no other, `frame` is its answer."""
+    """A Call is one attempt at a request. `only` is true for the first, and `frame` is its
+    response.
+    """
 
     request: Request
     only: bool
@@ -37,7 +40,7 @@ class Call(msgspec.Struct, eq=False):
 
 
 class VardClient:
-    """One client id, and what it must be told."""
+    """A VardClient has one client id, and tracks the value that its key must have."""
 
     def __init__(self, name: str, clients: Clients, world: World) -> None:
         self._name = name
@@ -51,18 +54,18 @@ class VardClient:
         self._outcome_unknown = False
         self._call: Call | None = None
 
-    def act(self, number: int, chance: Random) -> None:
-        """Go on from where it stands, at any host."""
+    def act(self, number: int, rng: Random) -> None:
+        """Sends a new request, resends the current one, or keeps waiting."""
         if self._call is not None:
-            if chance.random() >= DISCONNECT_PROBABILITY:
+            if rng.random() >= DISCONNECT_PROBABILITY:
                 return
             self._disconnect()
-        host = self._pick_host(chance)
+        host = self._pick_host(rng)
         if host is None:
             return
         if self._request is None:
             self._number += 1
-            self._request = self._next_request(chance)
+            self._request = self._next_request(rng)
         request = self._request
         if self._outcome_unknown:
             self._world.schedule.count("vard request repeated")
@@ -73,27 +76,28 @@ class VardClient:
                 call.frame = frame
                 done(None)
 
-            if not process.failed:  # a follower could still say NotLeader, which promises nothing
+            # A failed follower could still respond with NotLeader, which acknowledges nothing.
+            if not process.failed:
                 process.requests.submit(self._client, request, reply)
 
         self._clients.send(
             host,
-            f"is asked by {self._name} to {request.operation} ({request.number})",
+            f"receives {request.operation} ({request.number}) from {self._name}",
             start,
-            lambda answer: self._on_response(call, answer),
+            lambda response: self._on_response(call, response),
             lambda: self._on_connection_lost(call),
         )
 
-    def _pick_host(self, chance: Random) -> Host | None:
-        leaders = [host for host in self._world.up() if host.node and host.node.is_leader]
-        if leaders and chance.random() < LEADER_PROBABILITY:
-            return chance.choice(leaders)
-        return self._world.random_host(chance)
+    def _pick_host(self, rng: Random) -> Host | None:
+        leaders = [host for host in self._world.up() if host.replica and host.replica.is_leader]
+        if leaders and rng.random() < LEADER_PROBABILITY:
+            return rng.choice(leaders)
+        return self._world.random_host(rng)
 
-    def _next_request(self, chance: Random) -> Request:
+    def _next_request(self, rng: Random) -> Request:
         new = b"%bx%d" % (self._key, self._number)
-        expected = self._value if chance.random() < 0.8 else b"other"
-        match chance.choice(("get", "put", "del", "cas", "cas", "cad")):
+        expected = self._value if rng.random() < 0.8 else b"other"
+        match rng.choice(("get", "put", "del", "cas", "cas", "cad")):
             case "put":
                 return Request(self._number, "put", self._key, new)
             case "del":
@@ -120,14 +124,14 @@ class VardClient:
             expected = encode_response(request.number, Output(self._key, value, self._value))
             require(frame == expected, "vard_once", f"{self._name}: {frame!r}, not {expected!r}")
             self._value, self._request, self._outcome_unknown = value, None, False
-            self._world.schedule.count("vard request answered")
+            self._world.schedule.count("vard request completed")
 
     def _on_connection_lost(self, call: Call) -> None:
         if call is self._call:
             self._disconnect()
 
     def _disconnect(self) -> None:
-        """From here on copies of the request may be anywhere."""
+        """Abandons the current call, which may still take effect."""
         self._call = None
         self._outcome_unknown = True
 
@@ -137,7 +141,7 @@ def _no_space_response(request: Request) -> bytes:
 
 
 def _value_after(request: Request, value: bytes | None) -> bytes | None:
-    """VarD.v `operate`, for one key."""
+    """Returns the key's value after `request` (VarD.v `operate`, for one key)."""
     match request.operation:
         case "put":
             return request.value

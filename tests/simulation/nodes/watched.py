@@ -1,4 +1,4 @@
-"""A world of nodes under the eyes of Verdi's theorems (tests/verification/theorems)."""
+"""This module checks Verdi's theorems (tests/verification/theorems) during a simulation."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from vard_http.replica.start import bootstrap_entries
 
 
 class WatchedWorld(World):
-    """After each handler of each core, each write and each message the theorems are checked."""
+    """A WatchedWorld checks the theorems after every Raft handler, disk write and message."""
 
     def __init__(self, seed: int, profile: Profile, schedule: Schedule, lines: int | None) -> None:
         self.theorems = Checker()
@@ -30,32 +30,32 @@ class WatchedWorld(World):
         self._observe_bootstrap()
 
     def _observe_bootstrap(self) -> None:
-        """Founders start with the same entries, whether or not they have stored them yet."""
+        """Gives all founding members the same entries, whether or not they have stored them yet."""
         founders = {member: host.urls for member, host in self.hosts.items()}
         entries = bootstrap_entries(founders)
         self.theorems.founded(1, Configuration(frozenset(founders)))
         recovered = Recovered(HardState(1, 0, len(entries)), start.EMPTY_SNAPSHOT, entries)
         self.theorems.observe([production.down(member, recovered, 1) for member in founders])
 
-    def started(self, process: Process, node: ServerReplica) -> None:
-        super().started(process, node)
-        assert isinstance(node.raft, ObservedRaft)
-        node.raft.on_step = lambda delivered: self._check_theorems(process, node, delivered)
-        self._check_theorems(process, node, None)
+    def started(self, process: Process, replica: ServerReplica) -> None:
+        super().started(process, replica)
+        assert isinstance(replica.raft, ObservedRaft)
+        replica.raft.on_step = lambda delivered: self._check_theorems(process, replica, delivered)
+        self._check_theorems(process, replica, None)
 
     def written(self, process: Process, hard_state: HardState | None) -> None:
         super().written(process, hard_state)
-        if process.node is not None:
-            self._check_theorems(process, process.node, None)
+        if process.replica is not None:
+            self._check_theorems(process, process.replica, None)
 
-    def observe(self, process: Process, node: ServerReplica) -> None:
-        super().observe(process, node)
-        self._check_theorems(process, node, None)
+    def observe(self, process: Process, replica: ServerReplica) -> None:
+        super().observe(process, replica)
+        self._check_theorems(process, replica, None)
 
     def sending(self, process: Process, target: int, message: AnyMessage) -> None:
         super().sending(process, target, message)
-        if process.node is not None:
-            self._check_theorems(process, process.node, None)
+        if process.replica is not None:
+            self._check_theorems(process, process.replica, None)
         packet = production.packet(process.host.member, target, message)
         if packet is not None:
             self.theorems.observe([], [packet])
@@ -71,14 +71,14 @@ class WatchedWorld(World):
         super().on_process_ended(host, process)
 
     def _check_theorems(
-        self, process: Process, node: ServerReplica, delivered: Packet | None
+        self, process: Process, replica: ServerReplica, delivered: Packet | None
     ) -> None:
-        image, raft = process.host.disk.image, node.raft
-        # Within a turn the store is behind what the core hands out.
+        image, raft = process.host.disk.image, replica.raft
+        # During a cycle, the store lags behind the entries that the core has returned.
         state = None
-        if node.applied == raft.last_applied and self._digested.get(process) != node.applied:
-            self._digested[process] = node.applied
-            state = digest_of_v2(node.machine)
+        if replica.applied == raft.last_applied and self._digested.get(process) != replica.applied:
+            self._digested[process] = replica.applied
+            state = digest_of_v2(replica.machine)
         seen = production.running(
             raft, image.hard_state, stored_index(raft, image), process.host.starts, state
         )
@@ -86,6 +86,6 @@ class WatchedWorld(World):
 
 
 def play(profile: str, seed: int, milliseconds: int) -> RunResult:
-    """As run.play_nodes; raises SimulationFailed for theorems, too."""
+    """Works like `run.run_replicas`, and also raises SimulationFailed for a violated theorem."""
     with patch("vard_http.raft.Raft", ObservedRaft):
         return run_replicas(profile, seed, milliseconds, Schedule(), make=WatchedWorld)

@@ -1,4 +1,4 @@
-"""Watchers of all user keys: what they are told is complete and in order, from host to host."""
+"""This module simulates v2 watchers, which must get every event in order even across reconnects."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ if TYPE_CHECKING:
     from tests.simulation.nodes.world import World
 
 ALL: Final = b"/1"
-ROUND_TRIP: Final = 1_500
+ROUND_TRIP_MICROSECONDS: Final = 1_500
 
 
 class WatchingClient:
-    """Asks for the first event after the last one it has seen; with `stream` for all after that.
+    """A WatchingClient waits for the next event of any user key, or for all of them with `stream`.
 
-    If its connection breaks it goes on elsewhere.
+    If its connection breaks, it resumes on a random host.
     """
 
-    def __init__(self, name: str, world: World, chance: Random, *, stream: bool) -> None:
+    def __init__(self, name: str, world: World, rng: Random, *, stream: bool) -> None:
         self.name = name
         self.seen = 0
         self.stream = stream
         self._world = world
-        self._rng = chance
+        self._rng = rng
         self._since = 1
         self._process: Process | None = None
         self._watcher: Watcher | None = None
@@ -37,13 +37,13 @@ class WatchingClient:
 
     @property
     def is_complete(self) -> bool:
-        """Whether it was told of all that there is."""
+        """Returns whether it has received every committed event."""
         return self.seen == len(self._world.reference.events)
 
     def connect(self) -> None:
-        """Watch at some host, now or when one is up."""
+        """Starts to watch on a random host, now or as soon as one is running."""
         host = self._world.random_host(self._rng)
-        if host is None or host.process is None or host.node is None:
+        if host is None or host.process is None or host.replica is None:
             self._reconnect_later()
             return
         self._process = host.process
@@ -51,13 +51,15 @@ class WatchingClient:
         self._process.loop.run_now(self._watch, self._process, self._connections)
 
     def on_process_ended(self, process: Process) -> None:
-        """The connection to a process is broken."""
+        """Reconnects later if the watch was on `process`."""
         if self._process is process:
             self._process = None
             self._reconnect_later()
 
     def _reconnect_later(self) -> None:
-        self._world.scheduler.after(20 * ROUND_TRIP, self._reconnect, self._connections)
+        self._world.scheduler.after(
+            20 * ROUND_TRIP_MICROSECONDS, self._reconnect, self._connections
+        )
 
     def _reconnect(self, connection: int) -> None:
         if self._process is None and connection == self._connections:
@@ -68,26 +70,26 @@ class WatchingClient:
             process.loop.run_now(self._watch, process, connection)
 
     def _watch(self, process: Process, connection: int) -> None:
-        node = process.node
-        if node is None or connection != self._connections:
+        replica = process.replica
+        if replica is None or connection != self._connections:
             self.on_process_ended(process)
             return
-        self._start_watch(process, node, connection)
+        self._start_watch(process, replica, connection)
 
-    def _start_watch(self, process: Process, node: ServerReplica, connection: int) -> None:
+    def _start_watch(self, process: Process, replica: ServerReplica, connection: int) -> None:
         def deliver(event: Event) -> bool:
             try:
                 self._check_event(process, event)
             except Exception as error:
                 self._world.violated(error)
-            # A stream that was answered from the history has ended with that (contract 10.3).
+            # A stream that was served from the history ends after that event (v2 contract 10.3).
             if not self.stream or self._watcher is None:
-                later = process.loop.now - self._world.scheduler.now + ROUND_TRIP
-                self._world.scheduler.after(later, self._watch_again, process, connection)
+                delay = process.loop.now - self._world.scheduler.now + ROUND_TRIP_MICROSECONDS
+                self._world.scheduler.after(delay, self._watch_again, process, connection)
             return True
 
         self._watcher = None
-        watcher = node.store.watch(
+        watcher = replica.store.watch(
             ALL, recursive=True, stream=self.stream, since=self._since, deliver=deliver
         )
         if watcher.hub is not None:
@@ -97,13 +99,13 @@ class WatchingClient:
         process.observe()
         expected = self._world.reference.events
         require(
-            self.seen < len(expected), "watch_in_order", f"{self.name} is told {event} too soon"
+            self.seen < len(expected), "watch_in_order", f"{self.name} received {event} too soon"
         )
         wanted = expected[self.seen]
         require(
             visible_fields(wanted) == visible_fields(event),
             "watch_complete",
-            f"{self.name} is told {event}, the next is {wanted}",
+            f"{self.name} received {event}, the next is {wanted}",
         )
         self.seen += 1
         self._since = event.index + 1

@@ -1,4 +1,4 @@
-"""A whole cluster of nodes in one object."""
+"""This module assembles a simulated cluster: hosts, network, clients, nemesis and checkers."""
 
 from __future__ import annotations
 
@@ -33,19 +33,20 @@ from vard_http.replica import ServerReplica
 from vard_http.v3.mvcc.apply import V3Applier
 
 EPOCH: Final = 1_750_000_000 * 10**9
-MAX_DOWN: Final = 1_200 * MILLISECOND
+MAX_DOWNTIME: Final = 1_200 * MILLISECOND
 PARTITION_DETECTION_TIMES: Final = (0, 300 * MILLISECOND, 5 * SECOND)
-"""How long a cut in the network may go unnoticed by TCP."""
+"""TCP takes one of these times to notice a partition."""
 
 FRAME_SLACK_BYTES: Final = 2 * LARGE_VALUE_BYTES + 4_000
-"""Bytes that a frame may have beyond `max_append_bytes`: an event has the value before, too."""
+"""A frame may exceed `max_append_bytes` by this much, since an event also has the previous value.
+"""
 
 TraceLine = tuple[int, str, str, str]
 Act = Callable[[int, Random], None]
 
 
 class WorldSettings(msgspec.Struct, frozen=True):
-    """How the nodes of one run are configured."""
+    """WorldSettings holds the configuration of all members of one run."""
 
     raft: Settings
     snapshot_count: int
@@ -54,7 +55,7 @@ class WorldSettings(msgspec.Struct, frozen=True):
 
 
 class _Disks(Mapping[int, DurableState]):
-    """What is durable, by member."""
+    """This maps member ids to their durable state."""
 
     def __init__(self, hosts: dict[int, Host]) -> None:
         self._hosts = hosts
@@ -70,10 +71,13 @@ class _Disks(Mapping[int, DurableState]):
 
 
 class World:
-    """All chance comes from `seed`; which of the actions take place is up to `schedule`."""
+    """A World is one simulated cluster.
+
+    All randomness derives from `seed`, and `schedule` decides which of the actions take place.
+    """
 
     def __init__(self, seed: int, profile: Profile, schedule: Schedule, lines: int | None) -> None:
-        """`lines` is how much of the story is kept; None is all of it."""
+        """The trace retains its last `lines` lines, or all of them if that is None."""
         self.seed = seed
         self.profile = profile
         self.schedule = schedule
@@ -82,11 +86,11 @@ class World:
         self.hosts: dict[int, Host] = {}
         self.reference = Reference()
         self.checker = Checker(_Disks(self.hosts), self.reference)
-        chance = self.stream("world")
-        self.settings = _random_settings(chance)
+        rng = self.stream("world")
+        self.settings = _random_settings(rng)
         self.row = self.stream("rows").choice(profile.rows)
         self.max_frame = self.settings.raft.max_append_bytes + FRAME_SLACK_BYTES
-        self._detection_time = chance.choice(PARTITION_DETECTION_TIMES)
+        self._detection_time = rng.choice(PARTITION_DETECTION_TIMES)
         self.network: Network[Frame] = Network(
             self.scheduler, schedule, seed, profile.conditions, self._deliver, MILLISECOND
         )
@@ -111,10 +115,10 @@ class World:
             self.watchers.append(RevisionWatcher("w3", self, self.stream("watcher 3")))
         self._faults_active = False
         self._lines: deque[TraceLine] | None = deque(maxlen=lines) if lines != 0 else None
-        self._create_founders(chance.choice(profile.sizes))
+        self._create_founders(rng.choice(profile.sizes))
 
     def stream(self, name: str) -> Random:
-        """Chance of its own for each use, so that one does not shift the others."""
+        """Returns a separate random generator for each `name`, so that one use shifts no other."""
         return Random(f"{self.seed} {name}")
 
     # Hosts
@@ -129,49 +133,49 @@ class World:
             host.founders = founders
 
     def _add(self, number: int, member: int) -> Host:
-        chance = self.stream(f"machine {number}")
-        rate = 1 + (chance.random() * 2 - 1) * self.profile.skew
-        date = EPOCH + chance.randrange(-SECOND, SECOND) * 1000
-        clock = LocalClock(rate, chance.randrange(1000 * SECOND), date)
+        rng = self.stream(f"machine {number}")
+        rate = 1 + (rng.random() * 2 - 1) * self.profile.skew
+        date = EPOCH + rng.randrange(-SECOND, SECOND) * 1000
+        clock = LocalClock(rate, rng.randrange(1000 * SECOND), date)
         host = self.hosts[member] = Host(self, number, member, clock)
-        host.has_rtc = chance.random() >= self.profile.no_rtc_fraction
+        host.has_rtc = rng.random() >= self.profile.no_rtc_fraction
         return host
 
     def new_urls(self) -> tuple[str, ...]:
-        """The peer URLs of the machine that is set up next."""
+        """Returns the peer URLs of the next host that will be added."""
         return (f"http://n{len(self.hosts) + 1}:2380",)
 
-    def _set_up_new_members(self, node: ServerReplica) -> None:
-        for member in node.cluster.members:
+    def _set_up_new_members(self, replica: ServerReplica) -> None:
+        for member in replica.cluster.members:
             if member not in self.hosts:
                 host = self._add(len(self.hosts) + 1, member)
                 self.scheduler.after(20 * MILLISECOND, host.start)
 
     def up(self) -> list[Host]:
-        return [host for host in self.hosts.values() if host.node is not None]
+        return [host for host in self.hosts.values() if host.replica is not None]
 
-    def random_host(self, chance: Random) -> Host | None:
-        """One of the hosts whose process is at work."""
+    def random_host(self, rng: Random) -> Host | None:
+        """Returns a random host with a running replica, or None."""
         up = self.up()
-        return chance.choice(up) if up else None
+        return rng.choice(up) if up else None
 
     def on_process_ended(self, host: Host, process: Process) -> None:
-        """A process is no more; who was connected notices, and the operator starts it again."""
+        """Breaks the connections of a dead process, and schedules its restart."""
         self.clients.on_process_ended(process)
         for watcher in self.watchers:
             watcher.on_process_ended(process)
         host.disk_fails = False
-        down = 1 + bits(self.seed, host.member, host.starts) % (MAX_DOWN - 1)
+        down = 1 + bits(self.seed, host.member, host.starts) % (MAX_DOWNTIME - 1)
         self.scheduler.after(down, host.start)
 
-    # What processes tell
+    # Reports from processes
 
-    def started(self, process: Process, node: ServerReplica) -> None:
-        self.checker.started(process.host.member, node.raft)
+    def started(self, process: Process, replica: ServerReplica) -> None:
+        self.checker.started(process.host.member, replica.raft)
 
-    def observe(self, process: Process, node: ServerReplica) -> None:
-        """After some steps of a core."""
-        self.checker.observe(process.host.member, node.raft, process.configuration)
+    def observe(self, process: Process, replica: ServerReplica) -> None:
+        """Checks Raft's invariants after the core has been stepped."""
+        self.checker.observe(process.host.member, replica.raft, process.configuration)
 
     def written(self, process: Process, hard_state: HardState | None) -> None:
         self.checker.written(process.host.member, hard_state)
@@ -181,37 +185,39 @@ class World:
         if isinstance(message, RequestVoteReply):
             self.checker.sending_vote(process.host.member, target, message)
 
-    def reached(self, member: int, node: ServerReplica) -> None:
-        self._compare(member, node)
-        self._set_up_new_members(node)
+    def reached(self, member: int, replica: ServerReplica) -> None:
+        self._compare(member, replica)
+        self._set_up_new_members(replica)
 
-    def _compare(self, member: int, node: ServerReplica) -> None:
-        self.checker.reached(member, node.applied, digest_of_v2(node.machine))
-        (part,) = (part for part in node.machine.appliers if isinstance(part, V3Applier))
-        expected = self.reference.v3.digests[part.store.applied]
-        require("".join(part.digest()) == expected, "v3_state_safety", self._name(member))
+    def _compare(self, member: int, replica: ServerReplica) -> None:
+        self.checker.reached(member, replica.applied, digest_of_v2(replica.machine))
+        (applier,) = (
+            applier for applier in replica.machine.appliers if isinstance(applier, V3Applier)
+        )
+        expected = self.reference.v3.digests[applier.store.applied]
+        require("".join(applier.digest()) == expected, "v3_state_safety", self._name(member))
 
     def violated(self, error: BaseException) -> None:
-        """The first one counts; the run ends after this step."""
+        """Records the first violation. The run ends after the current step."""
         self.violation = self.violation or error
 
     @property
     def is_tracing(self) -> bool:
-        """Whether anybody listens to the story."""
+        """Returns whether a trace is being recorded."""
         return self._lines is not None
 
-    def trace(self, who: str, what: str, why: str = "") -> None:
-        """A line of the story."""
+    def trace(self, actor: str, event: str, reason: str = "") -> None:
+        """Adds a line to the trace."""
         if self._lines is not None:
-            self._lines.append((self.scheduler.now, who, what, why))
+            self._lines.append((self.scheduler.now, actor, event, reason))
 
-    def _trace_frame(self, source: int, target: int, frame: Frame, fate: str) -> None:
+    def _trace_frame(self, source: int, target: int, frame: Frame, fault: str) -> None:
         if self._lines is not None:
             names = f"{self._name(source)} -> {self._name(target)}"
             self.trace(
                 names,
-                f"is {fate}: {describe_messages(frame.messages)}",
-                MESSAGE_FAULT_EFFECTS[fate],
+                f"is {fault}: {describe_messages(frame.messages)}",
+                MESSAGE_FAULT_EFFECTS[fault],
             )
 
     def _name(self, member: int) -> str:
@@ -225,22 +231,22 @@ class World:
             host.process.loop.run_now(host.process.arrive, source, frame)
 
     def connected_since(self, source: int, target: int) -> int | None:
-        """Since when, as far as `source` can know, it has been connected to `target`."""
+        """Returns since when `source` believes that it is connected to `target`, or None."""
         host = self.hosts.get(target)
         if host is None or host.process is None:
             return None
-        for way in ((source, target), (target, source)):
-            since = self.network.blocked_since(*way)
+        for direction in ((source, target), (target, source)):
+            since = self.network.blocked_since(*direction)
             if since is not None and self.scheduler.now - since >= self._detection_time:
                 return None
         return host.process.started_at
 
     def notify_removed(self, source: int) -> None:
-        """A member hears that it was removed."""
+        """Notifies the member `source` that it was removed."""
         host = self.hosts.get(source)
         if host is not None and host.process is not None:
             process = host.process
-            self.schedule.count("removed member turned away")
+            self.schedule.count("removed member rejected")
             self.scheduler.after(
                 MILLISECOND, process.loop.run_now, process.transport.report_removal
             )
@@ -254,23 +260,23 @@ class World:
             watcher.connect()
 
     def run_with_faults(self, milliseconds: int) -> None:
-        """Clients and faults for so long."""
+        """Runs the clients and the nemesis for this long."""
         self._faults_active = True
         self._every("client", self.clients.act, 40)
         for number, contender in enumerate(self.contenders):
             self._every(f"lock {number}", contender.act, 150)
-        for number, caller in enumerate(self.vard_clients):
-            self._every(f"vard {number}", caller.act, 50)
+        for number, client in enumerate(self.vard_clients):
+            self._every(f"vard {number}", client.act, 50)
         if self.profile.v3:
             self._every("v3", self.v3.act, self.profile.v3_pause)
-            for tenant in self.lease_holders:
-                self._every(f"lease {tenant.name}", tenant.act, 100)
+            for holder in self.lease_holders:
+                self._every(f"lease {holder.name}", holder.act, 100)
         self._every("nemesis", self.nemesis.act, self.profile.pause)
         self.run_until(self.scheduler.now + milliseconds * MILLISECOND)
         self._faults_active = False
 
     def _every(self, name: str, action: Act, pause: int) -> None:
-        """Act again and again, `pause` milliseconds apart on average, while there is trouble."""
+        """Calls `action` every `pause` milliseconds on average, while faults are active."""
         times = self.stream(f"times of {name}")
 
         def act(number: int) -> None:
@@ -282,7 +288,7 @@ class World:
         self.scheduler.after(times.randrange(2 * pause * MILLISECOND), act, 1)
 
     def run_until(self, time: int) -> None:
-        """Run all that is due by then. Raises what was found."""
+        """Runs everything that is due by `time`, and raises the first violation."""
         while self.scheduler.due(time):
             self.scheduler.step()
             if self.violation is not None:
@@ -290,8 +296,8 @@ class World:
         self.scheduler.run_until(time)
 
     def end_faults(self) -> None:
-        """Everything works from now on; what is still on its way arrives."""
-        self.trace("all", "trouble ends")
+        """Repairs everything and restarts all hosts. Messages in flight are still delivered."""
+        self.trace("all", "faults end")
         self.network.heal()
         self.network.conditions = RELIABLE
         for host in list(self.hosts.values()):
@@ -302,35 +308,39 @@ class World:
                 host.process.crash_point = ""
             host.start()
 
-    # What is to be when all is well
+    # Checks after the faults have ended
 
     def leader(self) -> ServerReplica | None:
-        """The leader of the highest term."""
-        leaders = [node for host in self.up() if (node := host.node) is not None and node.is_leader]
-        return max(leaders, key=lambda node: node.term, default=None)
+        """Returns the leader with the highest term, or None."""
+        leaders = [
+            replica
+            for host in self.up()
+            if (replica := host.replica) is not None and replica.is_leader
+        ]
+        return max(leaders, key=lambda replica: replica.term, default=None)
 
     def has_converged(self) -> bool:
-        """Whether all members have applied all that their leader has in its log."""
+        """Returns whether all members have applied the leader's whole log."""
         leader = self.leader()
         if leader is None:
             return False
         configuration, last = leader.raft.configuration, leader.raft.state.log.last_index
         return leader.me in configuration.voters and all(
             member in self.hosts
-            and (node := self.hosts[member].node) is not None
-            and node.applied == last
-            and node.leader == leader.me
-            and node.presence.published.done()
+            and (replica := self.hosts[member].replica) is not None
+            and replica.applied == last
+            and replica.leader == leader.me
+            and replica.presence.published.done()
             for member in configuration.voters + configuration.learners
         )
 
     def finish(self) -> None:
-        """After the end: nothing is left over, nothing was lost."""
+        """Runs the final checks of the members' states, the client history and the watchers."""
         for host in self.up():
-            node = host.node
-            assert node is not None
+            replica = host.replica
+            assert replica is not None
             if not host.removed:
-                self._compare(host.member, node)
+                self._compare(host.member, replica)
         self.clients.check()
         for watcher in self.watchers:
             require(
@@ -338,43 +348,45 @@ class World:
             )
 
     def close(self) -> None:
-        """End all processes."""
+        """Kills all processes."""
         for host in self.hosts.values():
             if host.process is not None:
                 host.process.loop.die()
 
     def format_trace(self) -> str:
-        """What happened, for a person."""
+        """Returns the trace and the final state of each member as text."""
         lines = [
-            f"{time / 1000:>10.3f} ms  {who:>9}  {what}{f' ({why})' if why else ''}"
-            for time, who, what, why in self._lines or ()
+            f"{time / 1000:>10.3f} ms  {actor:>9}  {event}{f' ({reason})' if reason else ''}"
+            for time, actor, event, reason in self._lines or ()
         ]
         for host in self.hosts.values():
-            node = host.node
-            if node is None:
+            replica = host.replica
+            if replica is None:
                 lines.append(f"{host.name} is down")
                 continue
-            s = node.raft.state
+            state = replica.raft.state
             lines.append(
-                f"{host.name} {s.role.value} term {s.current_term} vote {s.voted_for:x} leader"
-                f" {s.leader_id:x} log {s.log.offset}..{s.log.last_index} commit {s.commit_index}"
-                f" applied {node.applied} {s.configuration}"
+                f"{host.name} {state.role.value} term {state.current_term}"
+                f" vote {state.voted_for:x} leader {state.leader_id:x}"
+                f" log {state.log.offset}..{state.log.last_index} commit {state.commit_index}"
+                f" applied {replica.applied} {state.configuration}"
             )
         return "\n".join(lines)
 
 
-def _random_settings(chance: Random) -> WorldSettings:
-    pre_vote, message = chance.random() < 0.75, chance.choice((100, 1000, 80_000))
-    core = Settings(
+def _random_settings(rng: Random) -> WorldSettings:
+    pre_vote = rng.random() < 0.75
+    append_bytes = rng.choice((100, 1000, 80_000))
+    raft_settings = Settings(
         heartbeat_interval=100,
         election_timeout=400,
         pre_vote=pre_vote,
-        max_append_bytes=message,
-        max_inflight_bytes=4 * message,
+        max_append_bytes=append_bytes,
+        max_inflight_bytes=4 * append_bytes,
     )
     return WorldSettings(
-        core,
-        snapshot_count=chance.choice((8, 15, 40)),
-        catch_up=chance.choice((1, 4, 10)),
-        strict=chance.random() < 0.3,
+        raft_settings,
+        snapshot_count=rng.choice((8, 15, 40)),
+        catch_up=rng.choice((1, 4, 10)),
+        strict=rng.random() < 0.3,
     )

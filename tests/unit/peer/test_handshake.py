@@ -1,4 +1,4 @@
-"""What two ends of a peer connection make of each other's first words."""
+"""These tests check the encoding and parsing of the peer handshake."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from vard_http.peer.handshake import (
 )
 
 
-def test_a_handshake_is_understood_as_it_was_meant() -> None:
-    said = Handshake(2**64 - 1, 1, 2**63, ("http://a:1", "http://b:2"))
-    assert parse_request(encode_request(said, "host:1")) == said
+def test_a_handshake_survives_encoding_and_parsing() -> None:
+    handshake = Handshake(2**64 - 1, 1, 2**63, ("http://a:1", "http://b:2"))
+    assert parse_request(encode_request(handshake, "host:1")) == handshake
 
 
 @pytest.mark.parametrize(
-    ("answer", "status"),
+    ("response", "status"),
     [
         (b"", 400),
         (b"HTTP/1.1\r\n\r\n", 400),
@@ -29,7 +29,7 @@ def test_a_handshake_is_understood_as_it_was_meant() -> None:
         (b"HTTP/1.1 " + b"1" * 5000 + b" x\r\n\r\n", 400),
     ],
 )
-def test_any_other_answer_is_a_refusal(answer: bytes, status: int) -> None:
-    with pytest.raises(HandshakeRejected) as refused:
-        parse_response(answer)
-    assert refused.value.status == status
+def test_any_response_but_the_upgrade_is_a_rejection(response: bytes, status: int) -> None:
+    with pytest.raises(HandshakeRejected) as rejected:
+        parse_response(response)
+    assert rejected.value.status == status

@@ -1,3 +1,5 @@
+"""These fixtures provide running clusters of one and of three replicas."""
+
 from __future__ import annotations
 
 import asyncio
@@ -20,28 +22,28 @@ from vard_http.storage import Storage
 
 @pytest.fixture
 def storage(tmp_path: Path) -> Storage:
-    """That of a cluster of one which has not started; its node closes it."""
+    """Returns the storage of a new single-member cluster. The replica that uses it closes it."""
     return new_storage(tmp_path / "data")
 
 
 @pytest.fixture
-async def node(storage: Storage) -> AsyncIterator[ServerReplica]:
-    """A cluster of one that has settled."""
-    node = make_replica(storage)
-    node.start()
-    await wait_until_ready(node)
-    yield node
-    await node.stop()
+async def replica(storage: Storage) -> AsyncIterator[ServerReplica]:
+    """Yields a single-member cluster that is ready to serve requests."""
+    replica = make_replica(storage)
+    replica.start()
+    await wait_until_ready(replica)
+    yield replica
+    await replica.stop()
 
 
 @pytest.fixture
 async def trio(tmp_path: Path) -> AsyncIterator[list[ServerReplica]]:
-    """A cluster of three that has settled, on a network of its own."""
+    """Yields a three-member cluster, on its own network, that is ready to serve requests."""
     network = Network()
-    nodes = [
+    replicas = [
         make_replica(new_storage(tmp_path / f"{me}", me, 3), network, settings=SLOW_ELECTIONS)
         for me in (1, 2, 3)
     ]
-    await start_with_first_as_leader(nodes)
-    yield nodes
-    await asyncio.gather(*(node.stop() for node in nodes))
+    await start_with_first_as_leader(replicas)
+    yield replicas
+    await asyncio.gather(*(replica.stop() for replica in replicas))

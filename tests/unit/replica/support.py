@@ -1,4 +1,4 @@
-"""Real nodes in one event loop: storage in temporary directories, messages without sockets."""
+"""This module runs real replicas in one event loop, with real storage and an in-memory network."""
 
 from __future__ import annotations
 
@@ -41,12 +41,14 @@ KEY = b"/1/k"
 Outcome = Event | StoreError | ReplicaError | None
 FAST_ELECTIONS = Settings(heartbeat_interval=10, election_timeout=50)
 SLOW_ELECTIONS = Settings(heartbeat_interval=10, election_timeout=500)
-"""A busy machine causes no elections: the first has to be asked for, see
-`start_with_first_as_leader`."""
+"""With these settings a busy machine rarely causes an election.
+
+Use `start_with_first_as_leader` to avoid waiting for the first one.
+"""
 
 
 class FixedTimeoutSettings(ReplicaSettings, frozen=True):
-    """Node settings whose requests time out after `patience` seconds."""
+    """With these settings, requests time out after `timeout` seconds."""
 
     timeout: float = PATIENCE
 
@@ -56,7 +58,7 @@ class FixedTimeoutSettings(ReplicaSettings, frozen=True):
 
 
 class AdjustableClock:
-    """A clock that can be put forward; see Clock."""
+    """An AdjustableClock runs `ahead` seconds ahead of the real monotonic clock."""
 
     ahead = 0.0
 
@@ -68,7 +70,7 @@ class AdjustableClock:
 
 
 class Network:
-    """Carries messages between nodes, at once and in order, but for those to or from `cut`."""
+    """A Network delivers messages immediately and in order, except to or from members in `cut`."""
 
     def __init__(self) -> None:
         self.replicas: dict[int, Replica[Any]] = {}
@@ -89,7 +91,7 @@ class Network:
 
 
 class InMemoryTransport(Transport):
-    """One node's end of a `Network`."""
+    """An InMemoryTransport connects one replica to a `Network`."""
 
     def __init__(self, network: Network, me: int) -> None:
         super().__init__(CLUSTER, me)
@@ -98,25 +100,25 @@ class InMemoryTransport(Transport):
         self.connected_at = time.monotonic()
 
     def set_peers(self, urls: Mapping[int, Sequence[str]], removed: Collection[int] = ()) -> None:
-        """Who the members are does not matter: the network knows them."""
+        """Does nothing, because the network already knows all replicas."""
 
     def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> int:
         for target, message in messages:
             self.network.deliver(self.me, target, message)
         return 0
 
-    def active_since(self, node: int) -> float | None:
-        return self.connected_at if self.network.reaches(self.me, node) else None
+    def active_since(self, member: int) -> float | None:
+        return self.connected_at if self.network.reaches(self.me, member) else None
 
-    def can_send(self, node: int) -> bool:
-        return self.network.reaches(self.me, node)
+    def can_send(self, member: int) -> bool:
+        return self.network.reaches(self.me, member)
 
     async def close(self) -> None:
         self.network.replicas.pop(self.me, None)
 
 
 def new_storage(directory: Path, me: int = 1, members: int = 1) -> Storage:
-    """The storage of a member of a cluster that has not started yet."""
+    """Returns the storage of member `me` of a new cluster with this many `members`."""
     storage = open_storage(directory, Identity(CLUSTER, me, f"node{me}"))
     storage.recover()
     urls = {id: (f"http://127.0.0.1:{2380 + id}",) for id in range(1, members + 1)}
@@ -135,7 +137,7 @@ def make_replica(
     catch_up_entries: int = CATCH_UP_ENTRIES,
     clock: Clock = time,
 ) -> ServerReplica:
-    """A node with what `storage` holds, not yet started."""
+    """Returns a replica that is restored from `storage` and has not been started."""
     network = network or Network()
     recovered = storage.recover()
     machine = ServerMachine((V3Applier(MemoryRows()),))
@@ -144,7 +146,7 @@ def make_replica(
         snapshot = recovered.snapshot
         machine.restore(storage.read_snapshot(snapshot))
     me = storage.identity.node_id
-    node = ServerReplica(
+    replica = ServerReplica(
         FixedTimeoutSettings(
             name=storage.identity.name,
             client_urls=(f"http://127.0.0.1:{2378 + me}",),
@@ -166,8 +168,8 @@ def make_replica(
         snapshot.index,
         clock,
     )
-    network.replicas[me] = node
-    return node
+    network.replicas[me] = replica
+    return replica
 
 
 def make_snapshotter(replica: ServerReplica, quota: Quota, **settings: int) -> Snapshotter:
@@ -183,40 +185,41 @@ def make_snapshotter(replica: ServerReplica, quota: Quota, **settings: int) -> S
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    """Give the loop turns until `condition` holds. Raises TimeoutError."""
+    """Runs the event loop until `condition` holds. Raises TimeoutError."""
     async with asyncio.timeout(PATIENCE):
-        while not condition():  # noqa: ASYNC110 - nodes send no word of what they come to
+        while not condition():  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0.001)
 
 
-async def wait_until_ready(*nodes: ServerReplica) -> None:
-    """Wait until all nodes have published themselves and know the cluster's version."""
+async def wait_until_ready(*replicas: ServerReplica) -> None:
+    """Waits until all replicas have published themselves and know the cluster version."""
     async with asyncio.timeout(PATIENCE):
-        await asyncio.gather(*(node.presence.published for node in nodes))
-    await until(lambda: all(node.cluster.version is not None for node in nodes))
+        await asyncio.gather(*(replica.presence.published for replica in replicas))
+    await until(lambda: all(replica.cluster.version is not None for replica in replicas))
 
 
-async def start_with_first_as_leader(nodes: Sequence[ServerReplica]) -> None:
-    """Start a cluster of CALM nodes, and wait until it has settled."""
-    for node in nodes:
-        node.start()
-    nodes[0].receive(nodes[1].me, TimeoutNow(nodes[0].term))
-    await wait_until_ready(*nodes)
+async def start_with_first_as_leader(replicas: Sequence[ServerReplica]) -> None:
+    """Starts the replicas, makes the first one campaign, and waits until all are ready."""
+    for replica in replicas:
+        replica.start()
+    replicas[0].receive(replicas[1].me, TimeoutNow(replicas[0].term))
+    await wait_until_ready(*replicas)
 
 
 def put(value: bytes = b"v", key: bytes = KEY) -> Command:
+    """Returns a v2 command that sets `key` to `value`."""
     return Set(time.time_ns(), key, value)
 
 
-def propose(node: ServerReplica, command: Command | None = None) -> asyncio.Future[Outcome]:
-    """A future of what the node answers."""
-    answered: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-    node.propose(command or put(), answered.set_result)
-    return answered
+def propose(replica: ServerReplica, command: Command | None = None) -> asyncio.Future[Outcome]:
+    """Proposes `command`, by default `put()`, and returns a future of its outcome."""
+    future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+    replica.propose(command or put(), future.set_result)
+    return future
 
 
-def read(node: ServerReplica) -> asyncio.Future[ReplicaError | None]:
-    """A future of a linearizable read: None once the store may be read."""
-    answered: asyncio.Future[ReplicaError | None] = asyncio.get_running_loop().create_future()
-    node.read(answered.set_result)
-    return answered
+def read(replica: ServerReplica) -> asyncio.Future[ReplicaError | None]:
+    """Starts a linearizable read. The future's result is None once the store may be read."""
+    future: asyncio.Future[ReplicaError | None] = asyncio.get_running_loop().create_future()
+    replica.read(future.set_result)
+    return future

@@ -1,4 +1,4 @@
-"""Three nodes in one event loop: promises, hand-over, snapshots."""
+"""These tests check durability, leadership transfer and snapshots, mostly with three replicas."""
 
 from __future__ import annotations
 
@@ -38,28 +38,28 @@ from vard_http.storage import SnapshotWriter, Storage, database, open_storage
 from vard_http.v2.store import Delete, Event, encode, event_history
 
 
-def leader_of(nodes: list[ServerReplica]) -> ServerReplica:
-    return next(node for node in nodes if node.is_leader)
+def leader_of(replicas: list[ServerReplica]) -> ServerReplica:
+    return next(replica for replica in replicas if replica.is_leader)
 
 
-def same(nodes: list[ServerReplica]) -> bool:
-    return len({node.machine.digest() for node in nodes}) == 1
+def have_converged(replicas: list[ServerReplica]) -> bool:
+    return len({replica.machine.digest() for replica in replicas}) == 1
 
 
-class Witness(Network):
-    """Compares what a server promises with what it has made durable by then."""
+class DurabilityChecker(Network):
+    """This network checks that each vote and acknowledgement is durable before it is sent."""
 
     def __init__(self) -> None:
         super().__init__()
         self.last: dict[int, int] = {}
         self.term: dict[int, int] = {}
-        self.promises = 0
-        self.broken: list[AnyMessage] = []
+        self.acks = 0
+        self.premature: list[AnyMessage] = []
 
     def watch(self, storage: Storage, patch: pytest.MonkeyPatch) -> None:
         me, append = storage.identity.node_id, storage.append
 
-        def noting(entries: Sequence[Entry], hard_state: HardState | None) -> None:
+        def recording(entries: Sequence[Entry], hard_state: HardState | None) -> None:
             append(entries, hard_state)
             if entries:
                 self.last[me] = entries[-1].index
@@ -68,139 +68,145 @@ class Witness(Network):
 
         recovered = storage.recover()
         self.last[me], self.term[me] = len(recovered.entries), recovered.hard_state.term
-        patch.setattr(storage, "append", noting)
+        patch.setattr(storage, "append", recording)
 
     def deliver(self, source: int, target: int, message: AnyMessage) -> None:
         if isinstance(message, AppendEntriesReply) and message.success:
-            self._promise(message, message.index <= self.last[source])
+            self._check_ack(message, message.index <= self.last[source])
         if isinstance(message, RequestVoteReply) and message.vote_granted and not message.pre_vote:
-            self._promise(message, message.term <= self.term[source])
+            self._check_ack(message, message.term <= self.term[source])
         super().deliver(source, target, message)
 
-    def _promise(self, message: AnyMessage, kept: bool) -> None:
-        self.promises += 1
-        if not kept:
-            self.broken.append(message)
+    def _check_ack(self, message: AnyMessage, is_durable: bool) -> None:
+        self.acks += 1
+        if not is_durable:
+            self.premature.append(message)
 
 
-async def test_servers_promise_only_what_is_durable(
+async def test_votes_and_acknowledgements_are_durable_before_they_are_sent(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    witness, nodes = Witness(), []
+    checker, replicas = DurabilityChecker(), []
     for me in (1, 2, 3):
         storage = new_storage(tmp_path / f"{me}", me, 3)
-        witness.watch(storage, monkeypatch)
-        nodes.append(make_replica(storage, witness, settings=SLOW_ELECTIONS))
-    await start_with_first_as_leader(nodes)
+        checker.watch(storage, monkeypatch)
+        replicas.append(make_replica(storage, checker, settings=SLOW_ELECTIONS))
+    await start_with_first_as_leader(replicas)
     for _ in range(10):
-        await asyncio.gather(*(propose(node) for node in nodes for _ in range(5)))
-    assert witness.promises > 20
-    assert witness.broken == []
-    for node in nodes:
-        await node.stop()
+        await asyncio.gather(*(propose(replica) for replica in replicas for _ in range(5)))
+    assert checker.acks > 20
+    assert checker.premature == []
+    for replica in replicas:
+        await replica.stop()
 
 
-async def test_all_members_answer_and_come_to_the_same(trio: list[ServerReplica]) -> None:
-    assert all(node.store.index == 7 for node in trio)
+async def test_all_members_accept_writes_and_converge(trio: list[ServerReplica]) -> None:
+    assert all(replica.store.index == 7 for replica in trio)
     outcomes = await asyncio.gather(
-        *(propose(node, put(key=b"/1/%d" % node.me)) for node in trio for _ in range(10))
+        *(propose(replica, put(key=b"/1/%d" % replica.me)) for replica in trio for _ in range(10))
     )
     assert all(isinstance(outcome, Event) for outcome in outcomes)
-    await until(lambda: same(trio))
+    await until(lambda: have_converged(trio))
     assert trio[0].store.index == 37
 
 
-async def test_what_a_peer_proposes_is_dropped_if_nobody_could_apply_it(
+async def test_invalid_proposals_from_a_peer_are_dropped(
     trio: list[ServerReplica],
 ) -> None:
     leader = leader_of(trio)
     junk = [Proposal(kind, b"x" * size) for kind in range(-1, 4) for size in (0, 8, 20)]
     rootless = AuthoredCommand("me", Delete(1, b"1", recursive=True))
     junk.append(Proposal(NORMAL, bytes(8) + leader.machine.encode(rootless)))
-    sound = Proposal(NORMAL, bytes(8) + encode(put(b"sound")))
+    valid = Proposal(NORMAL, bytes(8) + encode(put(b"sound")))
     index = leader.store.index
-    leader.receive(next(node.me for node in trio if node is not leader), Propose((*junk, sound)))
-    await until(lambda: all(node.store.index == index + 1 for node in trio))
+    leader.receive(
+        next(replica.me for replica in trio if replica is not leader), Propose((*junk, valid))
+    )
+    await until(lambda: all(replica.store.index == index + 1 for replica in trio))
     assert isinstance(await propose(leader), Event)
-    await until(lambda: same(trio))
+    await until(lambda: have_converged(trio))
 
 
-async def test_a_command_that_takes_all_members_long_costs_no_leader(
+async def test_a_command_that_is_slow_on_all_members_causes_no_election(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     network = Network()
     clocks = [AdjustableClock() for _ in range(3)]
-    nodes = [
+    replicas = [
         make_replica(
             new_storage(tmp_path / f"{me}", me, 3), network, settings=SLOW_ELECTIONS, clock=clock
         )
         for me, clock in enumerate(clocks, 1)
     ]
-    await start_with_first_as_leader(nodes)
-    led = [(node.term, node.leader) for node in nodes]
-    for node, clock in zip(nodes, clocks, strict=True):
-        apply = node.machine.apply
+    await start_with_first_as_leader(replicas)
+    leaders_before = [(replica.term, replica.leader) for replica in replicas]
+    for replica, clock in zip(replicas, clocks, strict=True):
+        apply = replica.machine.apply
 
         def slowly(*entry: Any, apply: Any = apply, clock: AdjustableClock = clock) -> Any:
             clock.ahead += 5
             return apply(*entry)
 
-        monkeypatch.setattr(node.machine, "apply", slowly)
-    for node in nodes:
-        assert isinstance(await propose(node), Event)
-    await until(lambda: same(nodes))
-    assert [(node.term, node.leader) for node in nodes] == led
-    followers = [node for node in nodes if not node.is_leader]
-    assert all(node.raft_time_ms() - node.raft.state.leader_contact < 5000 for node in followers)
-    await asyncio.gather(*(node.stop() for node in nodes))
+        monkeypatch.setattr(replica.machine, "apply", slowly)
+    for replica in replicas:
+        assert isinstance(await propose(replica), Event)
+    await until(lambda: have_converged(replicas))
+    assert [(replica.term, replica.leader) for replica in replicas] == leaders_before
+    followers = [replica for replica in replicas if not replica.is_leader]
+    assert all(
+        replica.raft_time_ms() - replica.raft.state.leader_contact < 5000 for replica in followers
+    )
+    await asyncio.gather(*(replica.stop() for replica in replicas))
 
 
-async def test_a_leader_that_stops_hands_over_first(trio: list[ServerReplica]) -> None:
+async def test_a_leader_transfers_leadership_before_it_stops(trio: list[ServerReplica]) -> None:
     leader = leader_of(trio)
-    others = [node for node in trio if node is not leader]
+    others = [replica for replica in trio if replica is not leader]
     term = leader.term
     await leader.stop()
     assert not leader.is_leader
-    await until(lambda: any(node.is_leader for node in others))
-    assert all(node.term > term for node in others)
+    await until(lambda: any(replica.is_leader for replica in others))
+    assert all(replica.term > term for replica in others)
     assert isinstance(await propose(others[0]), Event)
 
 
-async def test_a_leader_hands_over_to_whom_it_is_told(trio: list[ServerReplica]) -> None:
+async def test_leadership_is_transferred_to_the_chosen_member(trio: list[ServerReplica]) -> None:
     leader = leader_of(trio)
-    chosen = next(node for node in trio if node is not leader)
+    chosen = next(replica for replica in trio if replica is not leader)
     await leader.leadership.transfer(chosen.me)
-    await until(lambda: all(node.metrics.leaders[-1][2] == chosen.me for node in trio))
-    assert {node.metrics.leaders[-1][1] for node in trio} == {chosen.term}
+    await until(lambda: all(replica.metrics.leaders[-1][2] == chosen.me for replica in trio))
+    assert {replica.metrics.leaders[-1][1] for replica in trio} == {chosen.term}
 
 
-async def test_only_a_leader_hands_over_and_only_to_a_voter_it_hears_from(
+async def test_transfer_fails_on_a_follower_or_for_an_unknown_member(
     trio: list[ServerReplica],
 ) -> None:
     leader = leader_of(trio)
-    follower = next(node for node in trio if node is not leader)
+    follower = next(replica for replica in trio if replica is not leader)
     assert not await follower.leadership.transfer()
     assert not await leader.leadership.transfer(99)
     assert leader.is_leader
 
 
-async def test_two_go_on_without_the_third_which_catches_up(trio: list[ServerReplica]) -> None:
-    lost = leader_of(trio)
-    network: Network = lost.transport.network  # type: ignore[attr-defined]
-    network.cut.add(lost.me)
-    others = [node for node in trio if node is not lost]
-    await until(lambda: any(node.is_leader for node in others))
+async def test_two_members_continue_without_the_third_which_catches_up_later(
+    trio: list[ServerReplica],
+) -> None:
+    isolated = leader_of(trio)
+    network: Network = isolated.transport.network  # type: ignore[attr-defined]
+    network.cut.add(isolated.me)
+    others = [replica for replica in trio if replica is not isolated]
+    await until(lambda: any(replica.is_leader for replica in others))
     for _ in range(10):
         await propose(others[0])
-    assert lost.store.index == 7
+    assert isolated.store.index == 7
     network.cut.clear()
-    await until(lambda: same(trio))
-    assert lost.store.index == 17
+    await until(lambda: have_converged(trio))
+    assert isolated.store.index == 17
 
 
-async def with_short_logs(tmp_path: Path, network: Network) -> list[ServerReplica]:
-    """Three at work, which take a snapshot every 20 entries."""
-    nodes = [
+async def start_with_short_logs(tmp_path: Path, network: Network) -> list[ServerReplica]:
+    """Returns three running replicas that take a snapshot every 20 entries."""
+    replicas = [
         make_replica(
             new_storage(tmp_path / f"{me}", me, 3),
             network,
@@ -210,33 +216,33 @@ async def with_short_logs(tmp_path: Path, network: Network) -> list[ServerReplic
         )
         for me in (1, 2, 3)
     ]
-    await start_with_first_as_leader(nodes)
-    return nodes
+    await start_with_first_as_leader(replicas)
+    return replicas
 
 
-async def test_one_that_was_away_too_long_gets_a_snapshot(tmp_path: Path) -> None:
+async def test_a_follower_behind_the_compacted_log_gets_a_snapshot(tmp_path: Path) -> None:
     network = Network()
-    nodes = await with_short_logs(tmp_path, network)
-    lost = next(node for node in nodes if not node.is_leader)
-    others = [node for node in nodes if node is not lost]
-    network.cut.add(lost.me)
+    replicas = await start_with_short_logs(tmp_path, network)
+    isolated = next(replica for replica in replicas if not replica.is_leader)
+    others = [replica for replica in replicas if replica is not isolated]
+    network.cut.add(isolated.me)
     for number in range(60):
         await propose(others[0], put(b"%d" % number))
-    await until(lambda: all(node.raft.state.snapshot.index > 40 for node in others))
+    await until(lambda: all(replica.raft.state.snapshot.index > 40 for replica in others))
     network.cut.clear()
-    await until(lambda: same(nodes))
-    assert any(isinstance(m, InstallSnapshot) for _, to, m in network.sent if to == lost.me)
-    await propose(lost, put(b"after"))
-    await until(lambda: same(nodes))
-    for node in nodes:
-        await node.stop()
-    storage = open_storage(tmp_path / f"{lost.me}", None)
-    assert make_replica(storage).applied > 40  # it begins with what it was sent
+    await until(lambda: have_converged(replicas))
+    assert any(isinstance(m, InstallSnapshot) for _, to, m in network.sent if to == isolated.me)
+    await propose(isolated, put(b"after"))
+    await until(lambda: have_converged(replicas))
+    for replica in replicas:
+        await replica.stop()
+    storage = open_storage(tmp_path / f"{isolated.me}", None)
+    assert make_replica(storage).applied > 40  # It restarts from the received snapshot.
     storage.close()
 
 
-class Narrow(Network):
-    """Of a snapshot only so many `chunks` arrive."""
+class ChunkLimitedNetwork(Network):
+    """This network delivers only the first `chunks` chunks of a snapshot."""
 
     chunks = 0
 
@@ -246,69 +252,69 @@ class Narrow(Network):
 
 
 @pytest.mark.parametrize(
-    ("chunks", "size", "stays"),
+    ("chunks", "size", "retained"),
     [(1, 10, True), (1, 10_000, False), (0, 10, False)],
-    ids=["stays", "goes beyond a bound", "goes if the follower is silent"],
+    ids=["retained", "compacted beyond the limit", "compacted if the follower is silent"],
 )
-async def test_the_log_after_a_snapshot_that_is_being_sent(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chunks: int, size: int, stays: bool
+async def test_the_log_is_retained_during_a_snapshot_transfer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chunks: int, size: int, retained: bool
 ) -> None:
     monkeypatch.setattr(snapshotter, "TRANSFER_LOG_BYTES", 100_000)
-    network = Narrow()
+    network = ChunkLimitedNetwork()
     network.chunks = chunks
-    nodes = await with_short_logs(tmp_path, network)
-    lost, _, leader = sorted(nodes, key=lambda node: node.is_leader)
+    replicas = await start_with_short_logs(tmp_path, network)
+    isolated, _, leader = sorted(replicas, key=lambda replica: replica.is_leader)
     state = leader.raft.state
-    network.cut.add(lost.me)
+    network.cut.add(isolated.me)
     while state.log.offset < 30:
         await propose(leader)
     network.cut.clear()
-    progress = state.progress[lost.me]
+    progress = state.progress[isolated.me]
     await until(lambda: progress.mode == "snapshot" and progress.chunk_end > chunks)
     sent = min(leader.raft.snapshots_in_use())
     while state.snapshot.index < sent + 40:
         await propose(leader, put(b"v" * size))
-    assert (state.log.offset <= sent) == stays
+    assert (state.log.offset <= sent) == retained
     network.chunks = 1000
-    await until(lambda: same(nodes))
-    for node in nodes:
-        await node.stop()
+    await until(lambda: have_converged(replicas))
+    for replica in replicas:
+        await replica.stop()
 
 
-async def test_a_snapshot_is_made_in_slices_while_writes_go_on(
+async def test_a_snapshot_is_taken_in_slices_while_writes_continue(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     storage = new_storage(tmp_path / "data")
-    node = make_replica(storage, snapshot_count=40, catch_up_entries=5)
-    node.start()
-    await wait_until_ready(node)
+    replica = make_replica(storage, snapshot_count=40, catch_up_entries=5)
+    replica.start()
+    await wait_until_ready(replica)
     log: list[str] = []
     begin = storage.begin_snapshot
 
-    def noting(meta: SnapshotMeta) -> SnapshotWriter:
+    def recording(meta: SnapshotMeta) -> SnapshotWriter:
         writer = begin(meta)
         log.append("begin")
-        _note(monkeypatch, writer, "write", log)
-        _note(monkeypatch, writer, "commit", log)
+        _record_calls(monkeypatch, writer, "write", log)
+        _record_calls(monkeypatch, writer, "commit", log)
         return writer
 
-    monkeypatch.setattr(storage, "begin_snapshot", noting)
+    monkeypatch.setattr(storage, "begin_snapshot", recording)
     number = 0
     while "commit" not in log:
-        await propose(node, put(b"v" * 100_000, b"/1/%d" % number))
-        log.append("answer")
+        await propose(replica, put(b"v" * 100_000, b"/1/%d" % number))
+        log.append("response")
         number += 1
     during = log[log.index("begin") : log.index("commit")]
     assert during.count("write") > 3
-    assert during.count("answer") > 3
-    index = node.store.index
-    await node.stop()
-    again = make_replica(open_storage(tmp_path / "data", None))
-    assert again.applied >= 40
-    again.start()
-    await wait_until_ready(again)
-    assert again.store.index == index + 1  # it has published itself again
-    await again.stop()
+    assert during.count("response") > 3
+    index = replica.store.index
+    await replica.stop()
+    restarted = make_replica(open_storage(tmp_path / "data", None))
+    assert restarted.applied >= 40
+    restarted.start()
+    await wait_until_ready(restarted)
+    assert restarted.store.index == index + 1  # It has published itself again.
+    await restarted.stop()
 
 
 async def test_the_log_is_bounded_in_bytes_whatever_the_number_of_entries(
@@ -317,45 +323,49 @@ async def test_the_log_is_bounded_in_bytes_whatever_the_number_of_entries(
     monkeypatch.setattr(snapshotter, "LOW_SPACE_LOG_BYTES", 100_000)
     monkeypatch.setattr(snapshotter, "RETAINED_LOG_BYTES", 500_000)
     monkeypatch.setattr(event_history, "MAX_HISTORY_BYTES", 500_000)
-    node = make_replica(storage)
-    node.start()
-    await wait_until_ready(node)
-    kept = []
+    replica = make_replica(storage)
+    replica.start()
+    await wait_until_ready(replica)
+    log_sizes = []
     for _ in range(100):
-        await propose(node, put(b"v" * 100_000))
-        log = node.raft.state.log
-        kept.append(sum(len(entry.data) for entry in log.slice(log.offset + 1, log.last_index + 1)))
-    assert node.raft.state.snapshot.index > 50
-    assert 1_000_000 < max(kept) < 3_000_000
+        await propose(replica, put(b"v" * 100_000))
+        log = replica.raft.state.log
+        log_sizes.append(
+            sum(len(entry.data) for entry in log.slice(log.offset + 1, log.last_index + 1))
+        )
+    assert replica.raft.state.snapshot.index > 50
+    assert 1_000_000 < max(log_sizes) < 3_000_000
     assert storage._database.query("SELECT sum(length(entries)) FROM log")[0][0] < 3_000_000
-    await node.stop()
+    await replica.stop()
 
 
-async def test_a_large_snapshot_does_not_pile_up_one_long_checkpoint(
+async def test_a_large_snapshot_is_checkpointed_in_small_steps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(database, "CHECKPOINT_PAGES", range(50, 51))
     storage = new_storage(tmp_path / "data")
-    node = make_replica(storage, snapshot_count=20, catch_up_entries=5)
+    replica = make_replica(storage, snapshot_count=20, catch_up_entries=5)
     frames: list[int] = []
     checkpoint = storage._database.checkpoint
     monkeypatch.setattr(storage._database, "checkpoint", lambda: frames.append(checkpoint()))
-    node.start()
-    await wait_until_ready(node)
+    replica.start()
+    await wait_until_ready(replica)
     for number in range(20):
-        await propose(node, put(b"v" * 100_000, b"/1/%d" % number))
-    await until(lambda: node.raft.state.snapshot.index > 0)
-    assert sum(frames) > 600  # 2 MB of log and as much of a snapshot
+        await propose(replica, put(b"v" * 100_000, b"/1/%d" % number))
+    await until(lambda: replica.raft.state.snapshot.index > 0)
+    assert sum(frames) > 600  # The log and the snapshot take 2 MB each.
     assert max(frames) < 200
-    await node.stop()
+    await replica.stop()
 
 
-def _note(patch: pytest.MonkeyPatch, writer: SnapshotWriter, name: str, log: list[str]) -> None:
-    """Have calls of a writer's method noted in `log` by its name."""
+def _record_calls(
+    patch: pytest.MonkeyPatch, writer: SnapshotWriter, name: str, log: list[str]
+) -> None:
+    """Appends `name` to `log` whenever the writer's method of that name is called."""
     method = getattr(writer, name)
 
-    def noting(*arguments: bytes) -> None:
+    def recording(*arguments: bytes) -> None:
         log.append(name)
         method(*arguments)
 
-    patch.setattr(writer, name, noting)
+    patch.setattr(writer, name, recording)

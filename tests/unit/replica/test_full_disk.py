@@ -1,4 +1,4 @@
-"""Members whose writes find no room, at any write and in any state, and then do again."""
+"""These tests check that a member survives a full disk at any write, and recovers afterwards."""
 
 import asyncio
 import random
@@ -34,14 +34,14 @@ from vard_http.v3.pb.messages import PutRequest
 
 
 @pytest.fixture(autouse=True)
-def quick_retries(monkeypatch):
+def short_retry_intervals(monkeypatch):
     monkeypatch.setattr(full_disk, "RETRY_SECONDS", 0.005)
     monkeypatch.setattr(snapshotter, "POSTPONE_SECONDS", 0.005)
     monkeypatch.setattr(loop, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
 
 
-def member(storage, network=None, snapshot_count=100_000):
-    """A member whose v3 store and history are on its disk, too; not yet started."""
+def make_member(storage, network=None, snapshot_count=100_000):
+    """Returns an unstarted replica that also stores its v3 rows and key history on its disk."""
     network, me = network or Network(), storage.identity.node_id
     settings = FixedTimeoutSettings(
         name=f"node{me}",
@@ -50,12 +50,12 @@ def member(storage, network=None, snapshot_count=100_000):
         catch_up_entries=3,
         election_timeout=SLOW_ELECTIONS.election_timeout / 1000,
     )
-    wire = InMemoryTransport(network, me)
-    node = resume(
-        settings, SLOW_ELECTIONS, storage, storage.recover(), wire, random.Random(me), time
+    transport = InMemoryTransport(network, me)
+    replica = resume(
+        settings, SLOW_ELECTIONS, storage, storage.recover(), transport, random.Random(me), time
     )
-    network.replicas[me] = node
-    return node
+    network.replicas[me] = replica
+    return replica
 
 
 def put_v3(number):
@@ -63,88 +63,96 @@ def put_v3(number):
     return ApplierCommand(KIND_V3, encode_command(request, time.time_ns(), ""))
 
 
-def value(node):
-    return node.store.peek(KEY).value
+def stored_value(replica):
+    return replica.store.peek(KEY).value
 
 
-def of_the_disk(lines):
+def disk_log_events(lines):
     events = [line["event"] for line in lines]
     return [event.partition(":")[0] for event in events if re.search("the disk |disk space", event)]
 
 
-async def test_the_only_member_serves_reads_and_goes_on_when_there_is_room(storage):
-    node, disk = member(storage), FillableDisk(storage)
-    node.start()
-    await wait_until_ready(node)
-    await propose(node, put(b"before"))
+async def test_a_single_member_serves_reads_and_resumes_when_space_is_freed(storage):
+    replica, disk = make_member(storage), FillableDisk(storage)
+    replica.start()
+    await wait_until_ready(replica)
+    await propose(replica, put(b"before"))
     with capture_logs() as lines:
         disk.is_full = lambda: True
-        assert isinstance(await propose(node, put(b"cut short")), DiskFull)
-        assert isinstance(await propose(node, put(b"refused", b"/1/other")), DiskFull)
+        assert isinstance(await propose(replica, put(b"interrupted")), DiskFull)
+        assert isinstance(await propose(replica, put(b"rejected", b"/1/other")), DiskFull)
         await until(lambda: disk.failures > 10)
-        assert (await read(node), value(node), node.quota.alarm) == (None, b"before", True)
+        assert (await read(replica), stored_value(replica), replica.quota.alarm) == (
+            None,
+            b"before",
+            True,
+        )
         with pytest.raises(StorageFull):
-            await node.defragment()
+            await replica.defragment()
         disk.is_full = lambda: False
-        await until(lambda: not node.quota.alarm)
-        assert isinstance(await propose(node, put(b"after")), Event)
-    assert node.store.peek(b"/1/other") is None
-    assert of_the_disk(lines) == ["the disk is full", "disk space is available again"]
-    await node.stop()
+        await until(lambda: not replica.quota.alarm)
+        assert isinstance(await propose(replica, put(b"after")), Event)
+    assert replica.store.peek(b"/1/other") is None
+    assert disk_log_events(lines) == ["the disk is full", "disk space is available again"]
+    await replica.stop()
 
 
-async def test_the_only_member_starts_on_a_full_disk_with_all_that_it_acknowledged(
+async def test_a_single_member_starts_on_a_full_disk_with_all_acknowledged_writes(
     storage, tmp_path
 ):
-    node = member(storage)
-    node.start()
-    await wait_until_ready(node)
+    replica = make_member(storage)
+    replica.start()
+    await wait_until_ready(replica)
     for number in range(5):
-        await propose(node, put(b"%d" % number))
-    await node.stop()
+        await propose(replica, put(b"%d" % number))
+    await replica.stop()
     storage = open_storage(tmp_path / "data", None)
     disk = FillableDisk(storage, lambda: True)
-    node = member(storage, snapshot_count=1)
-    node.start()
-    await wait_until_ready(node)
-    assert (await read(node), value(node)) == (None, b"4")
-    index = node.store.index
+    replica = make_member(storage, snapshot_count=1)
+    replica.start()
+    await wait_until_ready(replica)
+    assert (await read(replica), stored_value(replica)) == (None, b"4")
+    index = replica.store.index
     disk.is_full = lambda: False
-    await until(lambda: not node.quota.alarm)
-    event = await propose(node)
-    assert event.index - index in (1, 2), "only the introduction came between; nothing came twice"
-    await node.stop()
+    await until(lambda: not replica.quota.alarm)
+    event = await propose(replica)
+    assert event.index - index in (1, 2), (
+        "at most the publish came in between; nothing was applied twice"
+    )
+    await replica.stop()
 
 
-async def test_a_full_leader_gives_way_and_catches_up(tmp_path):
+async def test_a_leader_with_a_full_disk_steps_down_and_catches_up_later(tmp_path):
     network = Network()
-    nodes = [member(new_storage(tmp_path / f"{me}", me, 3), network) for me in (1, 2, 3)]
-    disks = {node: FillableDisk(node.storage) for node in nodes}
-    await start_with_first_as_leader(nodes)
-    *others, full = sorted(nodes, key=lambda node: node.is_leader)
+    replicas = [make_member(new_storage(tmp_path / f"{me}", me, 3), network) for me in (1, 2, 3)]
+    disks = {replica: FillableDisk(replica.storage) for replica in replicas}
+    await start_with_first_as_leader(replicas)
+    *others, full = sorted(replicas, key=lambda replica: replica.is_leader)
     disks[full].is_full = lambda: True
     assert isinstance(await propose(full), DiskFull)
     assert full.leader == NOBODY
-    await until(lambda: all(node.leader not in (NOBODY, full.me) for node in others))
+    await until(lambda: all(replica.leader not in (NOBODY, full.me) for replica in others))
     assert isinstance(await propose(others[0], put(b"meanwhile")), Event)
     assert isinstance(await read(full), DiskFull), "it would be stale"
     disks[full].is_full = lambda: False
-    await until(lambda: len({node.machine.digest() for node in nodes}) == 1)
-    assert (await read(full), value(full)) == (None, b"meanwhile")
-    await asyncio.gather(*(node.stop() for node in nodes))
+    await until(lambda: len({replica.machine.digest() for replica in replicas}) == 1)
+    assert (await read(full), stored_value(full)) == (None, b"meanwhile")
+    await asyncio.gather(*(replica.stop() for replica in replicas))
 
 
 @pytest.mark.parametrize("seed", range(6))
-async def test_any_write_of_a_follower_may_find_no_room(tmp_path, monkeypatch, seed):
-    """Appends, slices, history, checkpoints, its own snapshots, a received one and its install."""
+async def test_a_follower_survives_a_full_disk_at_any_write(tmp_path, monkeypatch, seed):
+    """This covers appends, row slices, history, checkpoints, and local and received snapshots."""
     monkeypatch.setattr(revisions, "FLUSH_THRESHOLD_ROWS", 3)
     monkeypatch.setattr(key_history, "_BATCH_CHANGES", 3)
-    network, chance = Network(), random.Random(seed)
-    nodes = [member(new_storage(tmp_path / f"{me}", me, 3), network, 15) for me in (1, 2, 3)]
-    disks = {node: FillableDisk(node.storage) for node in nodes}
-    await start_with_first_as_leader(nodes)
-    follower, _, leader = sorted(nodes, key=lambda node: node.is_leader)
-    disks[follower].is_full = lambda: chance.random() < 0.25
+    network, rng = Network(), random.Random(seed)
+    replicas = [
+        make_member(new_storage(tmp_path / f"{me}", me, 3), network, 15) for me in (1, 2, 3)
+    ]
+    disks = {replica: FillableDisk(replica.storage) for replica in replicas}
+    await start_with_first_as_leader(replicas)
+    follower, _, leader = sorted(replicas, key=lambda replica: replica.is_leader)
+    disks[follower].is_full = lambda: rng.random() < 0.25
     for cut in ({follower.me}, set(), set()):
         network.cut = cut
         for number in range(25):
@@ -156,11 +164,11 @@ async def test_any_write_of_a_follower_may_find_no_room(tmp_path, monkeypatch, s
     assert disks[follower].failures
     assert any(type(m) is InstallSnapshot for _, to, m in network.sent if to == follower.me)
     expected = leader.machine.digest()
-    await asyncio.gather(*(node.stop() for node in nodes))
+    await asyncio.gather(*(replica.stop() for replica in replicas))
     storage = open_storage(tmp_path / f"{follower.me}", None)
-    again = member(storage)
+    restarted = make_member(storage)
     for entry in storage.recover().entries:
-        if entry.index > again.applied:
-            replay(again.machine, entry)
-    assert again.machine.digest() == expected
+        if entry.index > restarted.applied:
+            replay(restarted.machine, entry)
+    assert restarted.machine.digest() == expected
     storage.close()

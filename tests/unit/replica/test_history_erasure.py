@@ -1,4 +1,4 @@
-"""The erasure of purged history on a member that has no room for the copy of its database."""
+"""This test checks the erasure of purged history when the disk is too full to defragment."""
 
 import asyncio
 import shutil
@@ -20,17 +20,18 @@ from vard_http.statemachine import ApplierCommand, purges
 from vard_http.v3.mvcc.key_history import Purge
 
 
-async def test_waiting_for_room_costs_no_election_and_no_further_snapshot(tmp_path, monkeypatch):
+async def test_waiting_for_disk_space_causes_no_election_or_extra_snapshot(tmp_path, monkeypatch):
     network = Network()
-    nodes = [stored_replica(new_storage(tmp_path / f"{me}", me, 3), network) for me in (1, 2, 3)]
-    await start_with_first_as_leader(nodes)
-    leader = next(node for node in nodes if node.is_leader)
+    replicas = [stored_replica(new_storage(tmp_path / f"{me}", me, 3), network) for me in (1, 2, 3)]
+    await start_with_first_as_leader(replicas)
+    leader = next(replica for replica in replicas if replica.is_leader)
+    # With this timeout, a leader would step down to defragment even this small file.
     leader.settings = msgspec.structs.replace(
         leader.settings, data_dir=str(tmp_path), election_timeout=0.001
-    )  # so that even this small file takes too long to be copied by a leader
+    )
     attempts = []
 
-    def no_room(path):
+    def no_free_space(path):
         attempts.append(path)
         return SimpleNamespace(free=0)
 
@@ -40,7 +41,7 @@ async def test_waiting_for_room_costs_no_election_and_no_further_snapshot(tmp_pa
     body = purges.encode(Purge(b"", 0, 0, time.time_ns()))
     index = await propose(leader, ApplierCommand(purges.KIND, body))
     with monkeypatch.context() as patch:
-        patch.setattr(shutil, "disk_usage", no_room)
+        patch.setattr(shutil, "disk_usage", no_free_space)
         running = asyncio.create_task(eraser.run())
         await until(lambda: eraser.error)
         assert "are free" in eraser.error
@@ -51,4 +52,4 @@ async def test_waiting_for_room_costs_no_election_and_no_further_snapshot(tmp_pa
         assert (leader.term, leader.raft.state.snapshot) == (term, snapshot)
     await until(lambda: eraser.erased == index)
     running.cancel()
-    await asyncio.gather(*(node.stop() for node in nodes))
+    await asyncio.gather(*(replica.stop() for replica in replicas))

@@ -1,4 +1,4 @@
-"""Recognising the members of a running cluster by their peer URLs."""
+"""These tests check how a joining member validates the member list of a running cluster."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.harness.timeouts import PATIENCE
 from vard_http.replica import StartError
 from vard_http.replica.join import (
     MAX_RESPONSE_BYTES,
@@ -24,7 +25,7 @@ def resolve(address: str) -> str:
     return {"a:1": "10.0.0.1:1", "alias:1": "10.0.0.1:1"}.get(address, address)
 
 
-def test_ids_go_to_the_names_with_the_same_urls() -> None:
+def test_ids_are_assigned_by_matching_peer_urls() -> None:
     members = [RemoteMember(1, (B,)), RemoteMember(2, ("http://alias:1",))]
     assert assign_ids({"one": (A,), "two": (B,)}, members, resolve) == {"two": 1, "one": 2}
 
@@ -37,7 +38,7 @@ def test_ids_go_to_the_names_with_the_same_urls() -> None:
         ([RemoteMember(1, (A,)), RemoteMember(2, (A, B))], r"\(1 http://a:1, 2 http://a:1 http"),
     ],
 )
-def test_members_that_do_not_match(members: list[RemoteMember], reason: str) -> None:
+def test_mismatched_members_are_rejected(members: list[RemoteMember], reason: str) -> None:
     with pytest.raises(StartError, match=reason):
         assign_ids({"one": (A,), "two": (B,)}, members, resolve)
 
@@ -51,24 +52,27 @@ def test_members_that_do_not_match(members: list[RemoteMember], reason: str) -> 
         ("f" * 17, b'[{"id":1,"peerURLs":["http://a:1"]}]'),
         ("c", b'[{"id":1,"peerURLs":["http://a:1"]}%b]' % (b" " * MAX_RESPONSE_BYTES)),
     ],
-    ids=["id too large", "nobody", "negative cluster", "cluster too large", "endless"],
+    ids=["id too large", "id is zero", "negative cluster", "cluster too large", "oversized"],
 )
-def test_a_list_of_members_that_cannot_be_one_is_not_believed(cluster: str, body: bytes) -> None:
+def test_an_invalid_member_list_is_rejected(cluster: str, body: bytes) -> None:
     head = f"HTTP/1.0 200 OK\r\nX-Etcd-Cluster-Id: {cluster}\r\n\r\n".encode()
-    told: list[object] = []
+    failures: list[object] = []
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as threads:
 
-        def answer() -> None:
+        def respond() -> None:
             with listener.accept()[0] as connection:
                 connection.recv(8192)
                 with contextlib.suppress(OSError):
                     connection.sendall(head + body)
 
-        answered = threads.submit(answer)
+        responded = threads.submit(respond)
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        found = fetch_cluster(
-            [url], 5, ssl.create_default_context, lambda *_, **why: told.append(why)
+        remote = fetch_cluster(
+            [url],
+            PATIENCE,
+            ssl.create_default_context,
+            lambda *_, **fields: failures.append(fields),
         )
-        answered.result(5)
-    assert found is None
-    assert told
+        responded.result(PATIENCE)
+    assert remote is None
+    assert failures

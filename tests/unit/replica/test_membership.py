@@ -1,4 +1,4 @@
-"""Which changes of members etcd allows (contract 13.2 to 13.4)."""
+"""These tests check etcd's rules for membership changes (v2 contract 13.2 to 13.4)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from vard_http.statemachine import ChangeContext, Cluster, Member, encode_change
 
 
 def cluster(started: int, waiting: int = 0, removed: frozenset[int] = frozenset()) -> Cluster:
-    """Members 1, 2, … of which the last `waiting` have not started."""
+    """Returns a cluster with the members 1, 2, and so on. The last `waiting` have not started."""
     members: Mapping[int, Member] = {
         number: Member(number, (f"http://127.0.0.1:{number}",), f"n{number}" * (number <= started))
         for number in range(1, started + waiting + 1)
@@ -28,7 +28,7 @@ def change(operation: Operation, member: int, *peer_urls: str) -> Change:
 @pytest.mark.parametrize(
     ("started", "waiting", "allowed"),
     [
-        (1, 0, True),  # the quorum of two is lost until the second starts, and still
+        (1, 0, True),  # Allowed, although the quorum is lost until the second one starts.
         (1, 1, False),
         (2, 0, True),
         (2, 1, False),
@@ -75,7 +75,7 @@ def test_enough_members_must_have_started_to_remove_one(
             check_remove(members, target, lambda member: True, reachable=True)
 
 
-def test_a_healthy_member_is_needed_while_another_is_not_connected() -> None:
+def test_a_healthy_member_cannot_be_removed_while_another_is_disconnected() -> None:
     def connected(member: int) -> bool:
         return member != 3
 
@@ -101,7 +101,9 @@ def test_a_healthy_member_is_needed_while_another_is_not_connected() -> None:
         (change("update", 9, "http://127.0.0.1:9"), MemberRemoved, "membership: ID removed"),
     ],
 )
-def test_validation(wanted: Change, error: type[MembershipError] | None, text: str) -> None:
+def test_a_change_is_validated_against_the_current_members(
+    wanted: Change, error: type[MembershipError] | None, text: str
+) -> None:
     members = cluster(3, removed=frozenset({9}))
     if error is None:
         validate(members, wanted)
@@ -110,7 +112,7 @@ def test_validation(wanted: Change, error: type[MembershipError] | None, text: s
             validate(members, wanted)
 
 
-def test_a_leader_takes_only_changes_decided_on_the_members_as_they_are() -> None:
+def test_a_leader_drops_changes_validated_against_another_membership() -> None:
     def proposed(basis: int) -> Proposal:
         context = encode_change_context(ChangeContext(("http://a:1",), basis))
         return Proposal(CONFIGURATION, encode_change(Change("learn", 4, context)))

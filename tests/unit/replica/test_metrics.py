@@ -1,4 +1,4 @@
-"""Histograms and rates."""
+"""These tests check the histograms and rates of a replica's metrics."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from vard_http.replica.metrics import (
 )
 
 
-def test_bounds_double() -> None:
+def test_bucket_bounds_double() -> None:
     assert exponential_buckets(0.001, 4) == (0.001, 0.002, 0.004, 0.008)
     assert DISK_BUCKETS_SECONDS[-1] == 8.192
 
@@ -27,7 +27,7 @@ def test_a_value_is_counted_in_the_first_bucket_that_holds_it(value: float, buck
     assert histogram.total == value
 
 
-def test_a_rate_is_what_passed_over_the_time_between_first_and_last() -> None:
+def test_a_rate_divides_by_the_time_between_the_first_and_last_sample() -> None:
     rate = Rate()
     for second in range(5):
         rate.record(10.0 + second, 2, 100)
@@ -35,16 +35,16 @@ def test_a_rate_is_what_passed_over_the_time_between_first_and_last() -> None:
 
 
 @pytest.mark.parametrize(
-    ("notes", "now"), [([], 5.0), ([5.0], 5.0), ([5.0, 5.0], 5.0), ([4.0, 5.0], 6.01)]
+    ("times", "now"), [([], 5.0), ([5.0], 5.0), ([5.0, 5.0], 5.0), ([4.0, 5.0], 6.01)]
 )
-def test_there_is_no_rate_without_time_or_recent_traffic(notes: list[float], now: float) -> None:
+def test_there_is_no_rate_without_time_or_recent_traffic(times: list[float], now: float) -> None:
     rate = Rate()
-    for note in notes:
-        rate.record(note, 1, 1)
+    for sample_time in times:
+        rate.record(sample_time, 1, 1)
     assert rate.per_second(now) == (0.0, 0.0)
 
 
-def test_a_rate_looks_back_on_the_last_notes_only() -> None:
+def test_a_rate_uses_only_the_latest_samples() -> None:
     rate = Rate()
     rate.record(0.0, 1_000_000, 1_000_000)
     for number in range(RATE_WINDOW_SAMPLES):

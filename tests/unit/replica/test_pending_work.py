@@ -1,4 +1,4 @@
-"""Work on the storage is found from its state, and is done without further writes."""
+"""These tests check that storage maintenance follows from the stored state, without new writes."""
 
 import pytest
 
@@ -15,31 +15,31 @@ from vard_http.storage import open_storage
 
 
 @pytest.fixture(autouse=True)
-def frequent_looks(monkeypatch):
+def frequent_housekeeping(monkeypatch):
     monkeypatch.setattr(loop, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
 
 
-async def test_what_a_crash_left_of_log_and_snapshots_goes_after_the_start(storage, tmp_path):
-    node = make_replica(storage)
-    node.start()
-    await wait_until_ready(node)
+async def test_entries_and_snapshots_left_by_a_crash_are_deleted_after_a_restart(storage, tmp_path):
+    replica = make_replica(storage)
+    replica.start()
+    await wait_until_ready(replica)
     for _ in range(20):
-        await propose(node)
-    await node.stop()
+        await propose(replica)
+    await replica.stop()
     storage = open_storage(tmp_path / "data", None)
-    storage.begin_snapshot(node.raft.applied_position()).write(b"unfinished")
-    whole = storage.begin_snapshot(node.raft.applied_position())
-    for chunk in node.machine.freeze():
-        whole.write(chunk)
-    whole.commit()
-    node = make_replica(storage := reopened(storage, tmp_path), catch_up_entries=2)
-    node.start()
+    storage.begin_snapshot(replica.raft.applied_position()).write(b"unfinished")
+    complete = storage.begin_snapshot(replica.raft.applied_position())
+    for chunk in replica.machine.freeze():
+        complete.write(chunk)
+    complete.commit()
+    replica = make_replica(storage := reopened(storage, tmp_path), catch_up_entries=2)
+    replica.start()
     counts = "SELECT (SELECT count(*) FROM snapshot), (SELECT count(*) < 10 FROM log)"
     database = storage._database
     await until(
         lambda: not storage.worker.is_busy_in_other_thread and database.query(counts) == [(1, 1)]
     )
-    await node.stop()
+    await replica.stop()
 
 
 def reopened(storage, tmp_path):
@@ -47,8 +47,8 @@ def reopened(storage, tmp_path):
     return open_storage(tmp_path / "data", None)
 
 
-async def test_a_long_log_of_which_nothing_is_applied_makes_no_snapshot_due(storage):
-    node = make_replica(storage)
+async def test_no_snapshot_is_due_before_any_entry_is_applied(storage):
+    replica = make_replica(storage)
     storage.appended_bytes = 2 * RETAINED_LOG_BYTES
-    assert not make_snapshotter(node, node.quota).due
-    await node.stop()
+    assert not make_snapshotter(replica, replica.quota).due
+    await replica.stop()

@@ -1,4 +1,4 @@
-"""Which writes are refused when there is no room, and until when."""
+"""These tests check which writes the quota rejects when space runs out, and for how long."""
 
 from __future__ import annotations
 
@@ -28,16 +28,16 @@ from vard_http.v2.store import (
 NOW = 1_764_000_000_000_000_000
 PLENTY = 1 << 40
 MB = 1_000_000
-NOTHING = FreeSpace(0, 0)
+NO_FREE_SPACE = FreeSpace(0, 0)
 
 
-def quota(machine: ServerMachine, room: int) -> Quota:
-    """One that leaves room for `room` bytes more."""
-    return Quota(machine, machine.stored_bytes + room, lambda: PLENTY, lambda: NOTHING)
+def quota(machine: ServerMachine, available: int) -> Quota:
+    """Returns a quota whose limit allows `available` more bytes."""
+    return Quota(machine, machine.stored_bytes + available, lambda: PLENTY, lambda: NO_FREE_SPACE)
 
 
-def on_disk(machine: ServerMachine, free: int, space: FreeSpace = NOTHING) -> Quota:
-    """One whose disk has `free` bytes."""
+def on_disk(machine: ServerMachine, free: int, space: FreeSpace = NO_FREE_SPACE) -> Quota:
+    """Returns a quota without a limit, on a disk with `free` bytes."""
     return Quota(machine, 0, lambda: free, lambda: space)
 
 
@@ -47,7 +47,7 @@ GROWING: list[Command] = [
     Update(NOW, b"/1/k", b"v"),
     CompareAndSwap(NOW, b"/1/k", b"v", b"w"),
 ]
-OTHERS: list[Command] = [
+NOT_GROWING: list[Command] = [
     Delete(NOW, b"/1/k"),
     CompareAndDelete(NOW, b"/1/k", b"v"),
     Sync(NOW),
@@ -58,14 +58,14 @@ OTHERS: list[Command] = [
 
 
 @pytest.mark.parametrize("command", GROWING, ids=lambda command: type(command).__name__)
-def test_a_write_needs_room_for_key_value_and_node(command: Command) -> None:
+def test_a_write_needs_space_for_key_value_and_node(command: Command) -> None:
     need = len(b"/1/k") + len(b"v") + NODE_BYTES
     assert not quota(ServerMachine(), need).rejects(added_bytes(command))
     assert quota(ServerMachine(), need - 1).rejects(added_bytes(command))
 
 
-@pytest.mark.parametrize("command", OTHERS, ids=lambda command: type(command).__name__)
-def test_what_adds_no_data_goes_on(command: Command) -> None:
+@pytest.mark.parametrize("command", NOT_GROWING, ids=lambda command: type(command).__name__)
+def test_commands_that_add_no_data_are_accepted(command: Command) -> None:
     assert not quota(ServerMachine(), 0).rejects(added_bytes(command))
 
 
@@ -74,18 +74,18 @@ def test_without_a_limit_only_the_disk_counts() -> None:
     assert on_disk(ServerMachine(), RESERVE_BYTES).rejects(added_bytes(GROWING[0]))
 
 
-def test_the_disk_must_take_the_log_and_a_whole_snapshot() -> None:
+def test_the_disk_must_have_space_for_the_log_and_a_whole_snapshot() -> None:
     machine = ServerMachine()
     for _ in range(3):
         machine.store.set(b"/1/k", b"v" * MB, now=NOW)
-    # The value, and those that the history has of before and after each event.
+    # A snapshot holds the value, and the old and new values of each event in the history.
     need = RESERVE_BYTES + 6 * MB
     assert on_disk(machine, need).rejects(added_bytes(GROWING[0]))
     assert not on_disk(machine, need + 10_000).rejects(added_bytes(GROWING[0]))
 
 
 @pytest.mark.parametrize(
-    ("free", "space", "refused"),
+    ("free", "space", "rejected"),
     [
         (RESERVE_BYTES, FreeSpace(pages=0, log=0), True),
         (RESERVE_BYTES, FreeSpace(pages=3 * MB, log=0), False),
@@ -95,15 +95,15 @@ def test_the_disk_must_take_the_log_and_a_whole_snapshot() -> None:
         (WAL_RESERVE_BYTES + MB, FreeSpace(pages=PLENTY, log=-2 * MB), True),
     ],
 )
-def test_a_snapshot_may_use_what_is_free_in_the_database_but_the_log_may_not(
-    free: int, space: FreeSpace, refused: bool
+def test_free_pages_count_for_a_snapshot_but_not_for_the_wal(
+    free: int, space: FreeSpace, rejected: bool
 ) -> None:
     machine = ServerMachine()
     machine.store.set(b"/1/k", b"v" * MB, now=NOW)
-    assert on_disk(machine, free, space).rejects(added_bytes(GROWING[0])) is refused
+    assert on_disk(machine, free, space).rejects(added_bytes(GROWING[0])) is rejected
 
 
-def test_what_was_let_through_counts_until_the_disk_is_looked_at_again() -> None:
+def test_accepted_writes_count_against_the_space_until_the_next_refresh() -> None:
     limited = on_disk(ServerMachine(), RESERVE_BYTES + 3 * MB)
     large = Set(NOW, b"/1/k", b"v" * MB)
     assert [limited.rejects(added_bytes(large)) for _ in range(2)] == [False, True]
@@ -111,59 +111,59 @@ def test_what_was_let_through_counts_until_the_disk_is_looked_at_again() -> None
     assert not limited.rejects(added_bytes(large))
 
 
-async def test_what_a_snapshot_takes_of_the_disk_is_gone_for_writes(
-    node: ServerReplica, storage: Storage
+async def test_space_used_by_a_snapshot_is_not_available_for_writes(
+    replica: ServerReplica, storage: Storage
 ) -> None:
     for number in range(8):
-        await propose(node, put(b"v" * MB, b"/1/%d" % number))
-    refused: asyncio.Future[list[bool]] = asyncio.get_running_loop().create_future()
+        await propose(replica, put(b"v" * MB, b"/1/%d" % number))
+    rejected: asyncio.Future[list[bool]] = asyncio.get_running_loop().create_future()
 
-    def take(_: object) -> None:
-        """All of it in one go: the node has the storage again afterwards."""
+    def take_snapshot(_: object) -> None:
+        """Runs all slices in one callback, so that the replica cannot use the storage meanwhile."""
         disk = storage.file_bytes - sum(storage.space())
-        disk += RESERVE_BYTES + node.machine.snapshot_bytes + MB
-        limited = Quota(node.machine, 0, lambda: disk - storage.file_bytes, storage.space)
-        snapshotting = make_snapshotter(node, limited, snapshot_count=1, catch_up_entries=0)
-        answers = []
-        while not node.raft.state.snapshot.index:
-            snapshotting.run_slice()
-            answers.append(limited.rejects(2 * MB))
-        refused.set_result(answers)
+        disk += RESERVE_BYTES + replica.machine.snapshot_bytes + MB
+        limited = Quota(replica.machine, 0, lambda: disk - storage.file_bytes, storage.space)
+        snapshotter = make_snapshotter(replica, limited, snapshot_count=1, catch_up_entries=0)
+        decisions = []
+        while not replica.raft.state.snapshot.index:
+            snapshotter.run_slice()
+            decisions.append(limited.rejects(2 * MB))
+        rejected.set_result(decisions)
 
-    node.when_free(take)
-    answers = await refused
-    assert len(answers) > 4
-    assert all(answers)
+    replica.when_free(take_snapshot)
+    decisions = await rejected
+    assert len(decisions) > 4
+    assert all(decisions)
 
 
-async def test_a_snapshot_takes_the_room_of_one_that_was_cut_short(
-    node: ServerReplica, storage: Storage
+async def test_a_snapshot_reuses_the_space_of_an_interrupted_one(
+    replica: ServerReplica, storage: Storage
 ) -> None:
-    """The file never shrinks, and writes are refused once it leaves too little of the disk."""
+    """The file never shrinks, so needless growth would eventually block writes."""
     for number in range(4):
-        await propose(node, put(b"v" * MB, b"/1/%d" % number))
+        await propose(replica, put(b"v" * MB, b"/1/%d" % number))
     grown: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
-    def take(_: object) -> None:
-        unfinished = storage.begin_snapshot(node.raft.applied_position())
-        for chunk in node.machine.freeze():
+    def take_snapshot(_: object) -> None:
+        unfinished = storage.begin_snapshot(replica.raft.applied_position())
+        for chunk in replica.machine.freeze():
             unfinished.write(chunk)
         unfinished.abort()
         storage.checkpoint()
         before = storage.file_bytes
-        snapshotting = make_snapshotter(node, node.quota, snapshot_count=1)
-        while snapshotting.due:
-            snapshotting.run_slice()
+        snapshotter = make_snapshotter(replica, replica.quota, snapshot_count=1)
+        while snapshotter.due:
+            snapshotter.run_slice()
         grown.set_result(storage.file_bytes - before)
 
-    node.when_free(take)
+    replica.when_free(take_snapshot)
     assert await grown < MB
-    assert node.raft.state.snapshot.index
+    assert replica.raft.state.snapshot.index
 
 
-def test_the_log_says_once_when_refusing_begins_and_once_when_it_ends() -> None:
+def test_the_start_and_end_of_rejections_are_logged_once_each() -> None:
     free = RESERVE_BYTES
-    limited = Quota(ServerMachine(), 0, lambda: free, lambda: NOTHING)
+    limited = Quota(ServerMachine(), 0, lambda: free, lambda: NO_FREE_SPACE)
     with capture_logs() as lines:
         for _ in range(3):
             assert limited.rejects(added_bytes(GROWING[0]))
@@ -176,7 +176,7 @@ def test_the_log_says_once_when_refusing_begins_and_once_when_it_ends() -> None:
     assert [line["log_level"] for line in lines] == ["warning", "info"]
 
 
-def test_the_alarm_is_raised_by_a_refusal_and_ends_when_there_is_room() -> None:
+def test_the_alarm_starts_with_a_rejection_and_ends_when_space_is_freed() -> None:
     machine = ServerMachine()
     machine.store.set(b"/1/big", b"v" * 1000, now=NOW)
     limited = quota(machine, 0)

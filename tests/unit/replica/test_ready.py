@@ -1,4 +1,4 @@
-"""The turn of one node: durable first, then answered; what fails; slow disks."""
+"""These tests check one member's Ready cycle: durability, errors, slow disks and key expiry."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from structlog.testing import capture_logs
 from tests.harness.timeouts import PATIENCE
 from tests.unit.replica.support import (
     KEY,
+    AdjustableClock,
     make_replica,
     propose,
     put,
@@ -31,11 +32,11 @@ from vard_http.storage import storage as storage_module
 from vard_http.v2.store import Event, Set, StoreError
 
 
-class Disk:
-    """Stands before a storage's `append`, and notes what passes.
+class DiskSpy:
+    """This wraps a storage's `append`, so that tests can observe, block and fail writes.
 
-    `appended` has how many entries each call brought, `threads` who called. Each call waits for
-    `gate`, then raises `error` if there is one.
+    `appended` lists the number of entries of each call, and `threads` its thread. Each call waits
+    for `gate`, and then raises `error` if that is set.
     """
 
     def __init__(self, storage: Storage, patch: pytest.MonkeyPatch) -> None:
@@ -59,100 +60,104 @@ class Disk:
 
 
 @pytest.fixture
-def disk(node: ServerReplica, storage: Storage, monkeypatch: pytest.MonkeyPatch) -> Disk:
-    """That of `node`, from the moment that it has settled."""
-    return Disk(storage, monkeypatch)
+def disk(replica: ServerReplica, storage: Storage, monkeypatch: pytest.MonkeyPatch) -> DiskSpy:
+    """Wraps the storage of `replica` once the replica is ready."""
+    return DiskSpy(storage, monkeypatch)
 
 
-async def test_nothing_is_answered_before_it_is_durable(node: ServerReplica, disk: Disk) -> None:
-    answered: list[tuple[int, bool]] = []
-    for _ in range(3):
-        node.propose(put(), lambda _: answered.append((node.applied, node.applied in disk.durable)))
-    await until(lambda: len(answered) == 3)
-    assert [durable for _, durable in answered] == [True] * 3
-    assert len({index for index, _ in answered}) == 3
-
-
-async def test_proposals_that_come_together_share_an_append(
-    node: ServerReplica, disk: Disk
+async def test_no_proposal_completes_before_it_is_durable(
+    replica: ServerReplica, disk: DiskSpy
 ) -> None:
-    await asyncio.gather(*(propose(node) for _ in range(10)))
+    completed: list[tuple[int, bool]] = []
+    for _ in range(3):
+        replica.propose(
+            put(), lambda _: completed.append((replica.applied, replica.applied in disk.durable))
+        )
+    await until(lambda: len(completed) == 3)
+    assert [durable for _, durable in completed] == [True] * 3
+    assert len({index for index, _ in completed}) == 3
+
+
+async def test_concurrent_proposals_share_an_append(replica: ServerReplica, disk: DiskSpy) -> None:
+    await asyncio.gather(*(propose(replica) for _ in range(10)))
     assert disk.appended == [10]
 
 
-@pytest.mark.parametrize("in_thread", [False, True])
-async def test_when_the_storage_fails_nothing_is_answered_any_more(
-    node: ServerReplica, disk: Disk, in_thread: bool
+@pytest.mark.parametrize("after_a_write", [False, True])
+async def test_no_request_completes_after_a_storage_failure(
+    replica: ServerReplica, disk: DiskSpy, after_a_write: bool
 ) -> None:
-    if in_thread:
-        await propose(node)
+    if after_a_write:
+        await propose(replica)
     disk.error = StorageFailed("disk full")
-    waiting: list[asyncio.Future[Any]] = [propose(node), propose(node)]
+    waiting: list[asyncio.Future[Any]] = [propose(replica), propose(replica)]
     with pytest.raises(StorageFailed, match="disk full"):
-        await asyncio.wait_for(asyncio.shield(node.finished), PATIENCE)
+        await asyncio.wait_for(asyncio.shield(replica.finished), PATIENCE)
     disk.error = None
-    waiting += [propose(node), read(node)]
+    waiting += [propose(replica), read(replica)]
     await asyncio.sleep(0.01)
     assert not any(future.done() for future in waiting)
 
 
-async def test_a_bug_within_a_turn_stops_the_node(
-    node: ServerReplica, monkeypatch: pytest.MonkeyPatch
+async def test_an_exception_in_a_cycle_stops_the_replica(
+    replica: ServerReplica, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(*_: object) -> None:
         raise RuntimeError("a bug")
 
-    monkeypatch.setattr(node.machine, "apply", fail)
-    waiting = propose(node)
+    monkeypatch.setattr(replica.machine, "apply", fail)
+    waiting = propose(replica)
     with pytest.raises(RuntimeError, match="a bug"):
-        await asyncio.wait_for(asyncio.shield(node.finished), PATIENCE)
+        await asyncio.wait_for(asyncio.shield(replica.finished), PATIENCE)
     assert not waiting.done()
 
 
-async def test_an_answer_that_fails_hurts_nobody_else(node: ServerReplica) -> None:
+async def test_a_failing_callback_does_not_affect_other_requests(replica: ServerReplica) -> None:
     def fail(_: object) -> None:
         raise RuntimeError("a broken connection")
 
-    node.propose(put(), fail)
-    node.read(fail)
-    assert isinstance(await propose(node), Event)
-    assert not node.finished.done()
+    replica.propose(put(), fail)
+    replica.read(fail)
+    assert isinstance(await propose(replica), Event)
+    assert not replica.finished.done()
 
 
-async def test_a_refused_command_is_answered_with_its_error(node: ServerReplica) -> None:
-    outcome = await propose(node, put(key=b"/"))
+async def test_the_outcome_of_a_rejected_command_is_its_error(replica: ServerReplica) -> None:
+    outcome = await propose(replica, put(key=b"/"))
     assert isinstance(outcome, StoreError)
     assert outcome.code == 107
 
 
-async def test_while_the_disk_hangs_requests_time_out_and_the_node_can_stop(
+async def test_while_the_disk_hangs_requests_time_out_and_the_replica_can_stop(
     storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node = make_replica(storage, timeout=0.3)
-    node.start()
-    await wait_until_ready(node)
-    disk = Disk(storage, monkeypatch)
+    clock = AdjustableClock()
+    replica = make_replica(storage, clock=clock)
+    replica.start()
+    await wait_until_ready(replica)
+    disk = DiskSpy(storage, monkeypatch)
     monkeypatch.setattr(storage_module, "CLOSE_TIMEOUT_SECONDS", 0.05)
     disk.gate.clear()
-    outcomes = await asyncio.wait_for(
-        asyncio.gather(propose(node), propose(node), read(node)), PATIENCE
-    )
+    requests = asyncio.gather(propose(replica), propose(replica), read(replica))
+    await until(lambda: bool(disk.threads))
+    clock.ahead += replica.settings.request_timeout
+    outcomes = await asyncio.wait_for(requests, PATIENCE)
     assert [type(outcome) for outcome in outcomes] == [ReplicaError] * 3
     with capture_logs() as lines:
-        await asyncio.wait_for(node.stop(), PATIENCE)
+        await asyncio.wait_for(replica.stop(), PATIENCE)
     assert [line["event"] for line in lines] == ["storage unresponsive; exiting"]
     disk.gate.set()
 
 
-async def test_while_a_thread_writes_the_next_inputs_gather(
-    node: ServerReplica, disk: Disk
+async def test_proposals_that_arrive_during_a_write_form_the_next_batch(
+    replica: ServerReplica, disk: DiskSpy
 ) -> None:
-    await propose(node)
+    await propose(replica)
     disk.appended.clear()
     disk.gate.clear()
-    first = propose(node)
+    first = propose(replica)
     await until(lambda: len(disk.threads) == 2)
-    others = [propose(node) for _ in range(10)]
+    others = [propose(replica) for _ in range(10)]
     await asyncio.sleep(0.005)
     assert not first.done()
     assert len(disk.threads) == 2
@@ -161,43 +166,43 @@ async def test_while_a_thread_writes_the_next_inputs_gather(
     assert [count for count in disk.appended if count] == [1, 10]
 
 
-async def test_a_node_that_stops_waits_for_the_thread(node: ServerReplica, disk: Disk) -> None:
-    await propose(node)
+async def test_stop_waits_for_the_write_in_progress(replica: ServerReplica, disk: DiskSpy) -> None:
+    await propose(replica)
     disk.gate.clear()
-    waiting = propose(node)
+    waiting = propose(replica)
     await until(lambda: len(disk.threads) == 2)
     threading.Timer(0.01, disk.gate.set).start()
-    await node.stop()
+    await replica.stop()
     assert len(disk.appended) == 2
     assert not waiting.done()
 
 
-async def test_a_new_cluster_is_told_of_its_member_and_its_version(node: ServerReplica) -> None:
-    assert node.store.index == 3
-    assert node.store.peek(attributes_path(1)) is not None
-    assert node.store.peek(VERSION) is not None
-    member = node.cluster.members[1]
+async def test_a_new_cluster_records_its_member_and_its_version(replica: ServerReplica) -> None:
+    assert replica.store.index == 3
+    assert replica.store.peek(attributes_path(1)) is not None
+    assert replica.store.peek(VERSION) is not None
+    member = replica.cluster.members[1]
     assert (member.name, member.client_urls) == ("node1", ("http://127.0.0.1:2379",))
-    assert node.cluster.version == "3.4.0"
+    assert replica.cluster.version == "3.4.0"
 
 
-async def test_what_was_answered_is_there_after_a_restart(
-    node: ServerReplica, tmp_path: Path
+async def test_acknowledged_writes_survive_a_restart(
+    replica: ServerReplica, tmp_path: Path
 ) -> None:
-    await asyncio.gather(*(propose(node, put(b"%d" % n)) for n in range(5)))
-    term, index = node.term, node.store.index
-    await node.stop()
-    again = make_replica(open_storage(tmp_path / "data", None))
-    again.start()
-    await wait_until_ready(again)
-    assert again.term > term
-    assert b'"value":"4"' in again.store.get(KEY, now=time.time_ns()).to_json()
-    assert again.store.index == index + 1  # it has published itself again
-    await again.stop()
+    await asyncio.gather(*(propose(replica, put(b"%d" % n)) for n in range(5)))
+    term, index = replica.term, replica.store.index
+    await replica.stop()
+    restarted = make_replica(open_storage(tmp_path / "data", None))
+    restarted.start()
+    await wait_until_ready(restarted)
+    assert restarted.term > term
+    assert b'"value":"4"' in restarted.store.get(KEY, now=time.time_ns()).to_json()
+    assert restarted.store.index == index + 1  # It has published itself again.
+    await restarted.stop()
 
 
-class Stopped:
-    """The clock of a machine that knows no date."""
+class FixedDateClock:
+    """This clock always shows the same date, like a host that boots without a real-time clock."""
 
     monotonic = staticmethod(time.monotonic)
 
@@ -205,39 +210,42 @@ class Stopped:
         return 1_700_000_000_000_000_000
 
 
-async def test_no_entry_of_an_earlier_run_on_the_same_date_is_taken_for_this_runs(
+async def test_request_numbers_differ_after_a_restart_with_the_same_date(
     storage: Storage, tmp_path: Path
 ) -> None:
-    node = make_replica(storage, clock=Stopped())
-    node.start()
-    await wait_until_ready(node)
-    await node.stop()
-    again = make_replica(open_storage(tmp_path / "data", None), clock=Stopped())
-    first = propose(again, put(b"new"))
-    again.start()
-    await wait_until_ready(again)
+    replica = make_replica(storage, clock=FixedDateClock())
+    replica.start()
+    await wait_until_ready(replica)
+    await replica.stop()
+    restarted = make_replica(open_storage(tmp_path / "data", None), clock=FixedDateClock())
+    first = propose(restarted, put(b"new"))
+    restarted.start()
+    await wait_until_ready(restarted)
     outcome = await first
     assert isinstance(outcome, Event)
-    assert outcome.index > node.store.index
-    assert attributes_path(1) in {event.path for event in again.store.history.since(0)}
-    await again.stop()
+    assert outcome.index > replica.store.index
+    assert attributes_path(1) in {event.path for event in restarted.store.history.since(0)}
+    await restarted.stop()
 
 
-async def test_expired_nodes_go_by_themselves(node: ServerReplica) -> None:
+async def test_expired_keys_are_deleted_without_a_request(replica: ServerReplica) -> None:
     due = time.time_ns() + 50_000_000
-    await propose(node, Set(time.time_ns(), KEY, b"v", expires=due))
-    await until(lambda: node.store.peek(KEY) is None)
+    await propose(replica, Set(time.time_ns(), KEY, b"v", expires=due))
+    await until(lambda: replica.store.peek(KEY) is None)
     assert time.time_ns() >= due
 
 
-async def test_many_that_expire_together_go_without_a_pause(
-    node: ServerReplica, monkeypatch: pytest.MonkeyPatch
+async def test_keys_that_expire_together_are_deleted_without_waiting_for_ticks(
+    replica: ServerReplica, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(machine_module, "MAX_EXPIRED_NODES_PER_SYNC", 10)
     due = time.time_ns() + 200_000_000
     names = [b"/1/%d" % number for number in range(300)]
     await asyncio.gather(
-        *(propose(node, Set(time.time_ns(), n, b"", expires=due + i)) for i, n in enumerate(names))
+        *(
+            propose(replica, Set(time.time_ns(), n, b"", expires=due + i))
+            for i, n in enumerate(names)
+        )
     )
-    # In thirty slices, of which each would take a beat of half a second.
-    await until(lambda: not node.store.has_ttl)
+    # This takes thirty slices. If each waited for a leader tick, it would take 15 seconds.
+    await until(lambda: not replica.store.has_ttl)

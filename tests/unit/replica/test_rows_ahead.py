@@ -1,4 +1,6 @@
-"""A member that stopped while it installed a snapshot has v3 rows that are ahead of its log."""
+"""These tests check recovery when v3 rows are ahead of the log after an interrupted snapshot
+install.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +33,8 @@ OLD = [b"old%02d" % number for number in range(60)]
 META = SnapshotMeta(10, 2, Configuration((1, 2, 3)))
 
 
-def interrupted(directory: Path, me: int = 1, *, rows_on_disk: bool = False) -> Storage:
-    """A member of three that has stored a snapshot at index 10 whose rows reach index 70."""
+def interrupted_storage(directory: Path, me: int = 1, *, rows_on_disk: bool = False) -> Storage:
+    """Returns a member's storage with a snapshot at index 10 whose rows reach index 70."""
     leader = ServerMachine((V3Applier(MemoryRows()),))
     for entry in bootstrap_entries({id: (f"http://127.0.0.1:{2380 + id}",) for id in (1, 2, 3)}):
         replay(leader, entry)
@@ -50,35 +52,35 @@ def interrupted(directory: Path, me: int = 1, *, rows_on_disk: bool = False) -> 
     return open_storage(directory, None)
 
 
-async def check_writes_last(directory: Path) -> None:
-    """The member alone in `directory` takes writes, and has them and the old keys on restart."""
+async def check_writes_persist(directory: Path) -> None:
+    """Checks that the single member in `directory` accepts writes and loses no key in a restart."""
     written = []
     for key in (b"x", b"y"):
-        node = stored_replica(open_storage(directory, None))
-        node.start()
+        replica = stored_replica(open_storage(directory, None))
+        replica.start()
         try:
-            await wait_until_ready(node)
+            await wait_until_ready(replica)
             written.append(key)
-            await put(node, key)
-            assert keys_of(node) == [*OLD, *written]
+            await put(replica, key)
+            assert keys_of(replica) == [*OLD, *written]
         finally:
-            await node.stop()
+            await replica.stop()
 
 
 @pytest.mark.parametrize("rows_on_disk", [False, True])
-async def test_a_forced_member_takes_writes(tmp_path: Path, rows_on_disk: bool) -> None:
-    """Forcing is as version 0.5 did it, so this covers a directory that was forced before, too."""
-    storage = interrupted(tmp_path, rows_on_disk=rows_on_disk)
+async def test_a_forced_member_accepts_writes(tmp_path: Path, rows_on_disk: bool) -> None:
+    """Version 0.5 forced a cluster in the same way, so this also covers its directories."""
+    storage = interrupted_storage(tmp_path, rows_on_disk=rows_on_disk)
     force_new_cluster(storage, storage.recover())
     storage.close()
-    await check_writes_last(tmp_path)
+    await check_writes_persist(tmp_path)
 
 
 @pytest.mark.parametrize("rows_on_disk", [False, True])
-async def test_a_restored_backup_of_it_begins_behind_its_rows(
+async def test_a_restored_backup_starts_its_log_at_the_index_of_the_rows(
     tmp_path: Path, rows_on_disk: bool
 ) -> None:
-    interrupted(tmp_path / "old", rows_on_disk=rows_on_disk).close()
+    interrupted_storage(tmp_path / "old", rows_on_disk=rows_on_disk).close()
     content, file = read_member(tmp_path / "old"), tmp_path / "backup"
     file.write_bytes(b"".join(write_archive(content.header, content.chunks())))
     content = read_backup(file)
@@ -86,22 +88,24 @@ async def test_a_restored_backup_of_it_begins_behind_its_rows(
     storage = open_storage(tmp_path / "new", None)
     assert storage.recover().snapshot.index == META.index + len(OLD)
     storage.close()
-    await check_writes_last(tmp_path / "new")
+    await check_writes_persist(tmp_path / "new")
 
 
-async def test_a_follower_leaves_its_log_to_the_leader(tmp_path: Path) -> None:
-    node = stored_replica(interrupted(tmp_path))
-    assert node.raft.state.log.last_index == META.index
-    await node.stop()
+async def test_a_follower_does_not_fill_its_own_log(tmp_path: Path) -> None:
+    replica = stored_replica(interrupted_storage(tmp_path))
+    assert replica.raft.state.log.last_index == META.index
+    await replica.stop()
 
 
 async def test_the_leader_fills_the_log_if_all_members_are_ahead_of_it(tmp_path: Path) -> None:
     network = Network()
-    nodes = [stored_replica(interrupted(tmp_path / f"{me}", me), network) for me in (1, 2, 3)]
+    replicas = [
+        stored_replica(interrupted_storage(tmp_path / f"{me}", me), network) for me in (1, 2, 3)
+    ]
     try:
-        await start_with_first_as_leader(nodes)
-        await asyncio.gather(*map(close_log_gap, nodes))
-        assert await put(nodes[1], b"x") == len(OLD) + 2
-        await until(lambda: all(keys_of(node) == [*OLD, b"x"] for node in nodes))
+        await start_with_first_as_leader(replicas)
+        await asyncio.gather(*map(close_log_gap, replicas))
+        assert await put(replicas[1], b"x") == len(OLD) + 2
+        await until(lambda: all(keys_of(replica) == [*OLD, b"x"] for replica in replicas))
     finally:
-        await asyncio.gather(*(node.stop() for node in nodes))
+        await asyncio.gather(*(replica.stop() for replica in replicas))

@@ -1,4 +1,4 @@
-"""What followers get of a snapshot: stored chunks, then those that the machine makes."""
+"""These tests check which chunks a follower gets: the stored ones, then persistent state."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.replica.support import new_storage
-from tests.unit.replica.test_any_machine import Words
+from tests.unit.replica.words import Words
 from vard_http.raft import NORMAL, Configuration, Entry, SnapshotMeta
 from vard_http.replica import snapshot_sender
 from vard_http.replica.snapshot_sender import TRANSFER_IDLE_TIMEOUT_SECONDS, SnapshotSender
@@ -18,7 +18,7 @@ META = SnapshotMeta(3, 1, Configuration((1, 2)))
 
 
 class Library(Words):
-    """Keeps books by itself; `readers` is how many read them."""
+    """This machine has `books` as its persistent state. `readers` counts the open iterators."""
 
     def __init__(self, books: list[bytes]) -> None:
         super().__init__()
@@ -39,7 +39,7 @@ class Library(Words):
         return chunk.startswith(b"book")
 
 
-def stored(tmp_path: Path, *chunks: bytes) -> Storage:
+def storage_with_snapshot(tmp_path: Path, *chunks: bytes) -> Storage:
     storage = new_storage(tmp_path / "data")
     last = storage.recover().entries[-1].index
     storage.append([Entry(index, 1, NORMAL, b"") for index in range(last + 1, 9)], None)
@@ -50,11 +50,11 @@ def stored(tmp_path: Path, *chunks: bytes) -> Storage:
     return storage
 
 
-def all_chunks(sent: SnapshotSender, to: int = 2) -> list[bytes]:
+def all_chunks(sender: SnapshotSender, to: int = 2) -> list[bytes]:
     chunks: list[bytes] = []
     last = False
     while not last:
-        chunk = sent.chunk(to, META, len(chunks), 0.0)
+        chunk = sender.chunk(to, META, len(chunks), 0.0)
         assert chunk is not None
         data, last = chunk
         chunks.append(data)
@@ -66,57 +66,60 @@ def all_chunks(sent: SnapshotSender, to: int = 2) -> list[bytes]:
     [
         ((b"a", b"b"), [b"book 1", b"book 2"], [b"a", b"b", b"book 1", b"book 2"]),
         ((b"a", b"b"), [], [b"a", b"b"]),
-        # As an older version made it, or another leader.
+        # A snapshot from an older version, or from another leader, has persistent state.
         ((b"a", b"book 0"), [b"book 1"], [b"a", b"book 0"]),
     ],
 )
-def test_what_is_not_in_the_snapshot_follows_on_it(
+def test_persistent_state_follows_the_stored_chunks(
     tmp_path: Path, chunks: tuple[bytes, ...], books: list[bytes], expected: list[bytes]
 ) -> None:
-    sent = SnapshotSender(stored(tmp_path, *chunks), Library(books))
-    assert all_chunks(sent) == expected
+    sender = SnapshotSender(storage_with_snapshot(tmp_path, *chunks), Library(books))
+    assert all_chunks(sender) == expected
 
 
-def test_a_follower_may_ask_again_and_gets_the_same(tmp_path: Path) -> None:
+def test_a_resent_chunk_is_identical(tmp_path: Path) -> None:
     library = Library([b"book 1", b"book 2", b"book 3"])
-    sent = SnapshotSender(stored(tmp_path, b"a"), library)
-    before = [sent.chunk(2, META, number, 0.0) for number in (0, 1, 2)]
+    sender = SnapshotSender(storage_with_snapshot(tmp_path, b"a"), library)
+    before = [sender.chunk(2, META, number, 0.0) for number in (0, 1, 2)]
     library.books = [b"another"]
-    assert [sent.chunk(2, META, number, 0.0) for number in (1, 2)] == before[1:]
-    assert sent.chunk(2, META, 3, 0.0) == (b"book 3", True)
-    assert all_chunks(sent, to=3) == [b"a", b"another"]
+    assert [sender.chunk(2, META, number, 0.0) for number in (1, 2)] == before[1:]
+    assert sender.chunk(2, META, 3, 0.0) == (b"book 3", True)
+    assert all_chunks(sender, to=3) == [b"a", b"another"]
 
 
-def test_what_cannot_be_had_any_more_is_not_made_up(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_unavailable_chunk_returns_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot_sender, "RESEND_BUFFER_BYTES", 12)
-    sent = SnapshotSender(stored(tmp_path, b"a"), Library([b"book 1", b"book 2", b"book 3"]))
-    assert sent.chunk(2, META, 1, 0.0) is None, "its transfer has not begun"
-    all_chunks(sent)
-    assert sent.chunk(2, META, 1, 0.0) is None, "it left long ago"
-    assert sent.chunk(2, META, 2, 0.0) == (b"book 2", False)
-    assert sent.chunk(2, META, 4, 0.0) is None, "there is no such chunk"
-    assert sent.chunk(2, META, 0, 0.0) == (b"a", False)
-    assert sent.chunk(2, META, 3, 0.0) is None, "it has begun anew"
+    sender = SnapshotSender(
+        storage_with_snapshot(tmp_path, b"a"), Library([b"book 1", b"book 2", b"book 3"])
+    )
+    assert sender.chunk(2, META, 1, 0.0) is None, "its transfer has not begun"
+    all_chunks(sender)
+    assert sender.chunk(2, META, 1, 0.0) is None, "it is no longer in the resend buffer"
+    assert sender.chunk(2, META, 2, 0.0) == (b"book 2", False)
+    assert sender.chunk(2, META, 4, 0.0) is None, "there is no such chunk"
+    assert sender.chunk(2, META, 0, 0.0) == (b"a", False)
+    assert sender.chunk(2, META, 3, 0.0) is None, "the transfer has restarted"
 
 
-def test_a_follower_that_is_gone_holds_nothing_back_for_long(tmp_path: Path) -> None:
+def test_an_idle_transfer_expires_and_releases_its_reader(tmp_path: Path) -> None:
     library = Library([b"book 1", b"book 2", b"book 3"])
-    sent = SnapshotSender(stored(tmp_path, b"a"), library)
+    sender = SnapshotSender(storage_with_snapshot(tmp_path, b"a"), library)
     for number in (0, 1):
-        sent.chunk(2, META, number, 0.0)
-    sent.chunk(2, META, 1, TRANSFER_IDLE_TIMEOUT_SECONDS)
-    sent.expire_idle(TRANSFER_IDLE_TIMEOUT_SECONDS)
+        sender.chunk(2, META, number, 0.0)
+    sender.chunk(2, META, 1, TRANSFER_IDLE_TIMEOUT_SECONDS)
+    sender.expire_idle(TRANSFER_IDLE_TIMEOUT_SECONDS)
     assert library.readers == 1
-    sent.expire_idle(TRANSFER_IDLE_TIMEOUT_SECONDS + 1)
+    sender.expire_idle(TRANSFER_IDLE_TIMEOUT_SECONDS + 1)
     assert library.readers == 0
-    assert sent.chunk(2, META, 1, TRANSFER_IDLE_TIMEOUT_SECONDS + 1) is None
+    assert sender.chunk(2, META, 1, TRANSFER_IDLE_TIMEOUT_SECONDS + 1) is None
 
 
-def test_a_transfer_that_starts_over_has_another_number(tmp_path):
-    sent, numbers = SnapshotSender(stored(tmp_path, b"a"), Library([b"book 1"])), []
+def test_a_restarted_transfer_has_a_new_number(tmp_path):
+    sender, numbers = (
+        SnapshotSender(storage_with_snapshot(tmp_path, b"a"), Library([b"book 1"])),
+        [],
+    )
     for number in (0, 1, 1, 0):
-        sent.chunk(2, META, number, 0.0)
-        numbers.append(sent.transfer_number(2))
+        sender.chunk(2, META, number, 0.0)
+        numbers.append(sender.transfer_number(2))
     assert numbers[0] == numbers[1] == numbers[2] != numbers[3]

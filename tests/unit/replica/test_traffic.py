@@ -1,4 +1,4 @@
-"""What leaders and followers count of the appends between them."""
+"""These tests check the counts and latencies that members record for AppendEntries messages."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ def accepted(index: int) -> AppendEntriesReply:
     return AppendEntriesReply(1, True, index)
 
 
-def refused(index: int) -> AppendEntriesReply:
+def rejected(index: int) -> AppendEntriesReply:
     return AppendEntriesReply(1, False, index)
 
 
 class Peers:
-    """Since when the follower can be reached."""
+    """This fake transport reports every peer as connected `since` then, or unreachable."""
 
     def __init__(self, since: float | None = 0.0) -> None:
         self.since = since
@@ -33,7 +33,7 @@ class Peers:
         return self.since
 
 
-def test_the_time_from_append_to_answer_is_taken_in_milliseconds() -> None:
+def test_append_latency_is_measured_in_milliseconds() -> None:
     traffic = Traffic(Peers().active_since)
     traffic.record_sent([(FOLLOWER, append(1))], 10.0)
     traffic.record_reply(FOLLOWER, accepted(1), 10.002)
@@ -48,7 +48,7 @@ def test_the_time_from_append_to_answer_is_taken_in_milliseconds() -> None:
     assert (latency.success, latency.fail) == (2, 0)
 
 
-def test_one_answer_may_stand_for_several_appends_but_not_for_later_ones() -> None:
+def test_a_reply_covers_earlier_appends_but_not_later_ones() -> None:
     traffic = Traffic(Peers().active_since)
     for index in (1, 2, 3):
         traffic.record_sent([(FOLLOWER, append(index))], 1.0)
@@ -56,7 +56,7 @@ def test_one_answer_may_stand_for_several_appends_but_not_for_later_ones() -> No
     assert traffic.latency(FOLLOWER).success == 2
 
 
-def test_a_follower_that_was_never_reached_has_zeros_and_an_endless_minimum() -> None:
+def test_an_unreached_follower_has_zeros_and_a_huge_minimum() -> None:
     traffic = Traffic(Peers(since=None).active_since)
     latency = traffic.latency(FOLLOWER)
     assert (latency.current, latency.average, latency.standard_deviation) == (0, 0, 0)
@@ -64,13 +64,13 @@ def test_a_follower_that_was_never_reached_has_zeros_and_an_endless_minimum() ->
     assert (latency.success, latency.fail) == (0, 0)
 
 
-def test_appends_to_who_cannot_be_reached_fail() -> None:
+def test_appends_to_an_unreachable_follower_count_as_failed() -> None:
     traffic = Traffic(Peers(since=None).active_since)
     traffic.record_sent([(FOLLOWER, append(1)), (FOLLOWER, append(2))], 1.0)
     assert traffic.latency(FOLLOWER).fail == 2
 
 
-def test_an_append_lost_with_its_connection_fails_and_takes_no_time() -> None:
+def test_an_append_on_a_lost_connection_fails_and_is_not_timed() -> None:
     peers = Peers()
     traffic = Traffic(peers.active_since)
     traffic.record_sent([(FOLLOWER, append(1))], 1.0)
@@ -82,10 +82,10 @@ def test_an_append_lost_with_its_connection_fails_and_takes_no_time() -> None:
     assert latency.maximum == pytest.approx(100)
 
 
-def test_a_refusal_ends_what_was_under_way() -> None:
+def test_a_rejection_discards_the_appends_in_flight() -> None:
     traffic = Traffic(Peers().active_since)
     traffic.record_sent([(FOLLOWER, append(5))], 1.0)
-    traffic.record_reply(FOLLOWER, refused(4), 1.1)
+    traffic.record_reply(FOLLOWER, rejected(4), 1.1)
     traffic.record_reply(FOLLOWER, accepted(5), 9.0)
     latency = traffic.latency(FOLLOWER)
     assert (latency.success, latency.fail) == (0, 0)
@@ -99,7 +99,7 @@ def test_heartbeats_do_not_count() -> None:
     assert (traffic.sent, traffic.received) == (1, 1)
 
 
-def test_received_bytes_are_what_came_since_the_append_before() -> None:
+def test_an_append_counts_the_bytes_received_since_the_previous_one() -> None:
     traffic = Traffic(Peers().active_since)
     traffic.record_received(FOLLOWER, append(1), 100, 1.0)
     traffic.record_received(FOLLOWER, append(2), 150, 2.0)

@@ -1,4 +1,4 @@
-"""Reads that need the storage, while writes take their time."""
+"""This test checks that a series of writes cannot starve a read that needs the storage."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import threading
 from types import SimpleNamespace
 from typing import cast
 
+from tests.harness.timeouts import PATIENCE
 from vard_http.replica.metrics import Metrics
 from vard_http.replica.writer import StorageWriter
 from vard_http.storage import Storage
@@ -43,4 +44,4 @@ async def _write_twice() -> None:
 
 
 def _wait(event: threading.Event) -> None:
-    assert event.wait(10)
+    assert event.wait(PATIENCE)

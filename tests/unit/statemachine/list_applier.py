@@ -1,4 +1,4 @@
-"""A part that no version has: a list to which its commands append."""
+"""This module provides an applier from an imaginary future version, for tests of upgrades."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ KIND: Final = "lists 9.1.0"
 
 
 class Lists:
-    """machine.Part. The body `!` is what it refuses."""
+    """This `Applier` appends the body of each command to a list. It rejects the body `!`."""
 
     kinds = (KIND,)
     is_persistent = False

@@ -1,4 +1,4 @@
-"""Who changed a key of v2 is in the log once all members know what that is, and on disk."""
+"""These tests check how the history of v2 keys is recorded, replicated and purged."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from vard_http.storage import Identity, Storage, open_storage
 from vard_http.v2.store import Command, CompareAndSwap, Delete, Set, Sync
 from vard_http.v3.mvcc.key_history import V2, Change, Purge
 
-S = 10**17
+TTL_UNIT = 10**17
 SET = Set(5, b"/1/a", b"1")
 
 
@@ -30,105 +30,117 @@ SET = Set(5, b"/1/a", b"1")
 def storages(tmp_path: Path) -> Iterator[list[Storage]]:
     opened = [open_storage(tmp_path / name, Identity(1, 1, "n")) for name in ("a", "b")]
     yield opened
-    for each in opened:
-        each.close()
+    for storage in opened:
+        storage.close()
 
 
-def machine(storage: Storage) -> ServerMachine:
+def make_machine(storage: Storage) -> ServerMachine:
     return ServerMachine((HistoryApplier(storage.history),))
 
 
-def do(machine: ServerMachine, *commands: Command, by: str = "me") -> None:
+def apply_all(machine: ServerMachine, *commands: Command, by: str = "me") -> None:
     for command in commands:
         machine.apply(1, machine.decode(machine.encode(AuthoredCommand(by, command))))
 
 
-def kept(storage: Storage) -> list[Change]:
+def recorded_changes(storage: Storage) -> list[Change]:
     while not storage.request_history_flush():
         storage.write_slice()
     history = storage.history
     return [change for span in history.spans() for change in reversed(history.read(span))]
 
 
-def test_each_change_is_kept_with_what_was_before(storages: list[Storage]) -> None:
-    one = machine(storages[0])
-    do(one, SET, CompareAndSwap(6, b"/1/a", b"2", b"1"), Set(7, b"/1/ttl", b"3", False, 10 * S))
-    do(one, Delete(8, b"/1/a"), Set(9, b"/2/secret", b"x"), Set(9, b"/1/dir", b"", True))
-    do(
-        one,
-        CompareAndSwap(9, b"/1/ttl", b"2", b"wrong"),
-        Set(9, b"/1/ttl", b"", False, 20 * S, True),
+def test_each_change_is_recorded_with_the_previous_value(storages: list[Storage]) -> None:
+    machine = make_machine(storages[0])
+    apply_all(
+        machine,
+        SET,
+        CompareAndSwap(6, b"/1/a", b"2", b"1"),
+        Set(7, b"/1/ttl", b"3", False, 10 * TTL_UNIT),
     )
-    one.apply(1, Sync(30 * S))
-    assert kept(storages[0]) == [
+    apply_all(machine, Delete(8, b"/1/a"), Set(9, b"/2/secret", b"x"), Set(9, b"/1/dir", b"", True))
+    apply_all(
+        machine,
+        CompareAndSwap(9, b"/1/ttl", b"2", b"wrong"),
+        Set(9, b"/1/ttl", b"", False, 20 * TTL_UNIT, True),
+    )
+    machine.apply(1, Sync(30 * TTL_UNIT))
+    assert recorded_changes(storages[0]) == [
         Change(V2, 1, 5, "me", "set", b"/a"),
         Change(V2, 2, 6, "me", "compareAndSwap", b"/a", 1, b"1"),
         Change(V2, 3, 7, "me", "set", b"/ttl"),
         Change(V2, 4, 8, "me", "delete", b"/a", 2, b"2"),
-        Change(V2, 8, 30 * S, "", "expire", b"/ttl", 7, b"3"),
+        Change(V2, 8, 30 * TTL_UNIT, "", "expire", b"/ttl", 7, b"3"),
     ]
 
 
-def test_what_comes_again_after_a_start_is_kept_once(storages: list[Storage]) -> None:
+def test_changes_replayed_after_a_restart_are_recorded_once(storages: list[Storage]) -> None:
     storage = storages[0]
-    do(machine(storage), SET, Set(6, b"/1/d/b", b"2"), Delete(7, b"/1/d", True, True))
-    before = kept(storage)
-    do(machine(storage), SET, Set(6, b"/1/d/b", b"2"), Delete(7, b"/1/d", True, True))
-    assert kept(storage) == before
+    apply_all(make_machine(storage), SET, Set(6, b"/1/d/b", b"2"), Delete(7, b"/1/d", True, True))
+    before = recorded_changes(storage)
+    apply_all(make_machine(storage), SET, Set(6, b"/1/d/b", b"2"), Delete(7, b"/1/d", True, True))
+    assert recorded_changes(storage) == before
     assert len(before) == 3
 
 
-def test_it_goes_to_a_member_that_was_away_and_not_back(storages: list[Storage]) -> None:
-    one, other = map(machine, storages)
-    do(one, SET, Set(6, b"/1/a", b"2"))
-    expected = kept(storages[0])
-    share = [*one.freeze(), *one.freeze_persistent()]
-    other.restore(share)
-    assert kept(storages[1]) == expected
-    do(other, Set(7, b"/1/a", b"3"))
-    assert len(kept(storages[1])) == 3
-    machine(storages[1]).restore(share)
-    assert len(kept(storages[1])) == 3
+def test_a_snapshot_replaces_an_older_history_but_not_a_newer_one(storages: list[Storage]) -> None:
+    machine, other = map(make_machine, storages)
+    apply_all(machine, SET, Set(6, b"/1/a", b"2"))
+    expected = recorded_changes(storages[0])
+    chunks = [*machine.freeze(), *machine.freeze_persistent()]
+    other.restore(chunks)
+    assert recorded_changes(storages[1]) == expected
+    apply_all(other, Set(7, b"/1/a", b"3"))
+    assert len(recorded_changes(storages[1])) == 3
+    make_machine(storages[1]).restore(chunks)
+    assert len(recorded_changes(storages[1])) == 3
 
 
-def test_a_member_of_an_older_version_is_not_told(storages: list[Storage]) -> None:
-    one = machine(storages[0])
+def test_authors_and_history_are_withheld_while_a_member_is_too_old(
+    storages: list[Storage],
+) -> None:
+    machine = make_machine(storages[0])
     for member, kinds in ((1, [KIND]), (2, [])):
-        one.apply(1, Set(0, b"/0/members/%d/raftAttributes" % member, b'{"peerURLs":[]}'))
-        one.apply(1, Set(0, attributes_path(member), attributes("n", [], kinds)))
+        machine.apply(1, Set(0, b"/0/members/%d/raftAttributes" % member, b'{"peerURLs":[]}'))
+        machine.apply(1, Set(0, attributes_path(member), attributes("n", [], kinds)))
     plain = ServerMachine()
-    assert one.encode(AuthoredCommand("me", SET)) == plain.encode(SET)
-    do(one, SET)
-    assert [change.by for change in kept(storages[0])] == [""]
-    assert not list(one.freeze_persistent())
-    one.apply(1, Set(0, attributes_path(2), attributes("n", [], [KIND])))
-    assert one.encode(AuthoredCommand("me", SET)) != plain.encode(SET)
-    assert list(one.freeze_persistent())
+    assert machine.encode(AuthoredCommand("me", SET)) == plain.encode(SET)
+    apply_all(machine, SET)
+    assert [change.by for change in recorded_changes(storages[0])] == [""]
+    assert not list(machine.freeze_persistent())
+    machine.apply(1, Set(0, attributes_path(2), attributes("n", [], [KIND])))
+    assert machine.encode(AuthoredCommand("me", SET)) != plain.encode(SET)
+    assert list(machine.freeze_persistent())
 
 
 def purge(machine: ServerMachine, prefix: bytes) -> ApplierCommand:
     return ApplierCommand(purges.KIND, purges.encode(Purge(prefix, machine.store.index, 0, 9)))
 
 
-def test_a_purge_waits_until_all_members_know_it(storages: list[Storage]) -> None:
-    one = machine(storages[0])
-    one.reconfigure(1, RaftChange("add", 7, encode_change_context(ChangeContext(("http://a:1",)))))
-    one.apply(2, Set(1, attributes_path(7), attributes("old", (), [KIND])))
+def test_a_purge_is_rejected_until_all_members_support_it(storages: list[Storage]) -> None:
+    machine = make_machine(storages[0])
+    machine.reconfigure(
+        1, RaftChange("add", 7, encode_change_context(ChangeContext(("http://a:1",))))
+    )
+    machine.apply(2, Set(1, attributes_path(7), attributes("old", (), [KIND])))
     with pytest.raises(UnsupportedByCluster, match="member old does not know 'history purge"):
-        one.encode(purge(one, b""))
+        machine.encode(purge(machine, b""))
 
 
-def test_a_purge_comes_with_a_snapshot_and_spares_what_follows_it(storages: list[Storage]) -> None:
-    leader, away = map(machine, storages)
-    for one, storage in zip((leader, away), storages, strict=True):
-        do(one, SET, Set(6, b"/1/a", b"2"), Set(7, b"/1/b", b"3"))
-        assert len(kept(storage)) == 3
+def test_a_purge_travels_in_a_snapshot_and_spares_later_changes(storages: list[Storage]) -> None:
+    leader, follower = map(make_machine, storages)
+    for machine, storage in zip((leader, follower), storages, strict=True):
+        apply_all(machine, SET, Set(6, b"/1/a", b"2"), Set(7, b"/1/b", b"3"))
+        assert len(recorded_changes(storage)) == 3
     command = purge(leader, b"/a")
     leader.apply(5, command)
-    do(leader, Set(8, b"/1/a", b"4"))
-    away.restore(leader.freeze())  # without the leader's history: it keeps its own
-    assert away.digest() == leader.digest()
-    assert [change.key for change in kept(storages[1])] == [b"/b"]
-    leader.apply(6, command)  # as a client's retry would
-    assert [(one.key, one.before) for one in kept(storages[0])] == [(b"/b", None), (b"/a", b"2")]
-    assert leader.store.history.start_index == away.store.history.start_index == 3
+    apply_all(leader, Set(8, b"/1/a", b"4"))
+    follower.restore(leader.freeze())  # This omits the leader's history.
+    assert follower.digest() == leader.digest()
+    assert [change.key for change in recorded_changes(storages[1])] == [b"/b"]
+    leader.apply(6, command)  # This is a client's retry.
+    assert [(change.key, change.before) for change in recorded_changes(storages[0])] == [
+        (b"/b", None),
+        (b"/a", b"2"),
+    ]
+    assert leader.store.history.start_index == follower.store.history.start_index == 3

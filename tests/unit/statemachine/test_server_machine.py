@@ -1,4 +1,4 @@
-"""Parts side by side: whom a command is for, who may propose it, and what a snapshot holds."""
+"""These tests check ServerMachine's command routing, mixed versions and snapshots."""
 
 from __future__ import annotations
 
@@ -38,19 +38,19 @@ def old() -> ServerMachine:
 
 @pytest.fixture
 def new() -> ServerMachine:
-    """A machine of a version that has lists."""
+    """Returns a machine of a future version, which has the `Lists` applier."""
     return ServerMachine((Lists(),))
 
 
 def join(machine: ServerMachine, member: int, like: ServerMachine) -> None:
-    """A member joins and tells what a machine like that one knows."""
+    """Adds `member`, which publishes the command kinds that the machine `like` supports."""
     machine.reconfigure(
         1, Change("learn", member, encode_change_context(ChangeContext((f"http://{member}",))))
     )
     machine.apply(2, like.publish_command(NOW, member, f"n{member}", ("http://c",)))
 
 
-def test_a_command_of_every_version_is_in_the_log_as_ever() -> None:
+def test_a_v2_command_keeps_its_original_encoding() -> None:
     command = Set(NOW, b"/1/k", b"v")
     assert old().encode(command) == encode(command)
     assert old().decode(encode(command)) == command
@@ -59,7 +59,7 @@ def test_a_command_of_every_version_is_in_the_log_as_ever() -> None:
 @pytest.mark.parametrize(
     ("command", "outcome"), [(Set(NOW, b"/1/k", b"v"), Event), (Set(NOW, b"/", b""), StoreError)]
 )
-def test_what_the_store_refuses_is_an_outcome_too(command: Command, outcome: type) -> None:
+def test_a_store_error_is_returned_as_the_outcome(command: Command, outcome: type) -> None:
     assert isinstance(old().apply(1, command), outcome)
 
 
@@ -74,7 +74,7 @@ def test_members_and_version_are_known_once_they_are_applied() -> None:
     assert machine.store.index == 3
 
 
-def test_the_version_waits_for_members_that_have_not_started_but_not_for_ever() -> None:
+def test_the_version_waits_a_limited_time_for_unstarted_members() -> None:
     machine = old()
     machine.reconfigure(1, Change("learn", 7, encode_change_context(ChangeContext(("http://7",)))))
     assert not list(machine.due_commands(NOW, leader_seconds=4.0))
@@ -95,35 +95,35 @@ def test_a_new_kind_is_proposed_only_when_every_member_knows_it(new: ServerMachi
         new.check(data)
 
 
-def test_a_member_that_has_not_started_yet_holds_no_kind_back(new: ServerMachine) -> None:
+def test_an_unstarted_member_does_not_block_a_new_kind(new: ServerMachine) -> None:
     join(new, 1, like=new)
     new.reconfigure(2, Change("add", 7, encode_change_context(ChangeContext(("http://7",)))))
     new.check(new.encode(APPEND))
 
 
-def test_a_part_checks_what_other_members_propose(new: ServerMachine) -> None:
+def test_an_applier_validates_forwarded_commands(new: ServerMachine) -> None:
     with pytest.raises(ValueError, match="not for lists"):
         new.check(new.encode(ApplierCommand(KIND, b"!")))
 
 
-def test_a_kind_names_a_version_that_there_is() -> None:
-    """Else an older member would advise to install what nobody has."""
+def test_a_kind_names_an_existing_version() -> None:
+    """Otherwise an older member would recommend installing a version that does not exist."""
     _, _, version = V3_KIND.rpartition(" ")
     assert [int(n) for n in version.split(".")] <= [int(n) for n in __version__.split(".")]
 
 
-def test_who_does_not_know_a_command_says_which_version_does(new: ServerMachine) -> None:
+def test_the_error_for_an_unknown_kind_names_the_required_version(new: ServerMachine) -> None:
     with pytest.raises(UnknownCommand, match=r"uses 'lists'.*install vard_http 9\.1\.0 or later"):
         old().decode(new.encode(APPEND))
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\xc1\x00", b"\xc1\x09short", b"\xc1\x01\xff"])
-def test_bytes_that_are_no_command_are_refused(data: bytes) -> None:
-    with pytest.raises(ValueError):  # noqa: PT011 - whichever
+def test_malformed_commands_are_rejected(data: bytes) -> None:
+    with pytest.raises(ValueError):  # noqa: PT011 - any subclass will do
         old().check(data)
 
 
-def test_a_part_has_its_commands_and_its_share(new: ServerMachine) -> None:
+def test_an_applier_applies_its_commands_and_restores_its_snapshot(new: ServerMachine) -> None:
     assert new.apply(1, APPEND) == 1
     assert new.apply(2, ApplierCommand(KIND, b"b")) == 2
     new.apply(3, Set(NOW, b"/1/k", b"v"))
@@ -138,13 +138,13 @@ def test_a_part_has_its_commands_and_its_share(new: ServerMachine) -> None:
     assert new.digest() == digest
 
 
-def test_a_part_that_a_snapshot_does_not_know_is_empty_afterwards(new: ServerMachine) -> None:
+def test_an_applier_missing_from_a_snapshot_is_reset(new: ServerMachine) -> None:
     new.apply(1, APPEND)
     new.restore(old().freeze())
     assert new.digest() == old().digest()
 
 
-def test_an_older_member_takes_a_snapshot_without_new_parts_and_no_other(
+def test_an_older_member_restores_only_snapshots_without_new_appliers(
     new: ServerMachine,
 ) -> None:
     new.apply(1, Set(NOW, b"/1/k", b"v"))
@@ -156,53 +156,53 @@ def test_an_older_member_takes_a_snapshot_without_new_parts_and_no_other(
         reader.restore(new.freeze())
 
 
-def test_a_snapshot_leaves_out_what_is_on_disk_by_itself() -> None:
+def test_a_snapshot_omits_persistent_state() -> None:
     rows = MemoryRows()
-    ours, other = ServerMachine((V3Applier(rows),)), ServerMachine((V3Applier(MemoryRows()),))
-    ours.apply(1, Set(NOW, b"/1/k", b"v"))
+    machine, other = ServerMachine((V3Applier(rows),)), ServerMachine((V3Applier(MemoryRows()),))
+    machine.apply(1, Set(NOW, b"/1/k", b"v"))
     put = ApplierCommand(V3_KIND, encode_command(PutRequest(key=b"a", value=b"b"), NOW, ""))
-    ours.apply(2, put)
-    own, kept = list(ours.freeze()), list(ours.freeze_persistent())
-    assert not any(map(ours.is_persistent_chunk, own))
-    assert all(map(ours.is_persistent_chunk, kept))
-    again = ServerMachine((V3Applier(rows),))
-    again.restore(own)
-    assert again.digest() == ours.digest()
-    other.restore([*own, *kept])
-    assert other.digest() == ours.digest()
-    assert other.apply(2, put).status == TIMED_OUT, "it has that, but not the answer"
-    assert other.digest() == ours.digest()
+    machine.apply(2, put)
+    own, persistent = list(machine.freeze()), list(machine.freeze_persistent())
+    assert not any(map(machine.is_persistent_chunk, own))
+    assert all(map(machine.is_persistent_chunk, persistent))
+    restarted = ServerMachine((V3Applier(rows),))
+    restarted.restore(own)
+    assert restarted.digest() == machine.digest()
+    other.restore([*own, *persistent])
+    assert other.digest() == machine.digest()
+    assert other.apply(2, put).status == TIMED_OUT, "it covers the entry, but not its outcome"
+    assert other.digest() == machine.digest()
 
 
-def test_a_damaged_share_is_refused(new: ServerMachine) -> None:
+def test_a_damaged_applier_chunk_is_rejected(new: ServerMachine) -> None:
     new.apply(1, APPEND)
-    *image, share = new.freeze()
+    *image, applier_chunk = new.freeze()
     with pytest.raises(ValueError, match="damaged"):
-        new.restore([*image, share[:-1] + b"?"])
+        new.restore([*image, applier_chunk[:-1] + b"?"])
 
 
-def test_what_expires_together_goes_in_slices_to_the_same_end(
+def test_expiring_in_slices_gives_the_same_result_as_in_one_step(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(machine_module, "MAX_EXPIRED_NODES_PER_SYNC", 10)
-    at_once, sliced = old(), old()
-    for machine in (at_once, sliced):
+    unsliced, sliced = old(), old()
+    for machine in (unsliced, sliced):
         for number in range(95):
             expires = NOW + (number * 7 % 50) * 1000
             machine.apply(1, Set(NOW, b"/1/%d" % number, b"v", expires=expires))
     later = NOW + 40_000
-    at_once.apply(2, Sync(later))
+    unsliced.apply(2, Sync(later))
     outcome: object = MORE_DUE
-    left = []
+    remaining = []
     while outcome is MORE_DUE:
         (command, _) = sliced.due_commands(later, leader_seconds=99.0)
         outcome = sliced.apply(2, command)
-        left.append(len(sliced.store.peek(b"/1").children))  # type: ignore[union-attr]
+        remaining.append(len(sliced.store.peek(b"/1").children))  # type: ignore[union-attr]
     assert outcome is None
-    assert all(0 <= before - after <= 11 for before, after in pairwise([95, *left]))
-    assert sliced.digest() == at_once.digest()
+    assert all(0 <= before - after <= 11 for before, after in pairwise([95, *remaining]))
+    assert sliced.digest() == unsliced.digest()
     events = [
         [(event.action, event.path, event.index) for event in machine.store.history.since(0)]
-        for machine in (at_once, sliced)
+        for machine in (unsliced, sliced)
     ]
     assert events[0] == events[1]

@@ -1,4 +1,4 @@
-"""Requests of vard's clients: VarD.v's handler on etcd's tree, and Raft.v's cache of outputs."""
+"""These tests check vard requests on the v2 store (VarD.v), and the cache of outputs (Raft.v)."""
 
 from __future__ import annotations
 
@@ -38,10 +38,10 @@ REQUESTS = st.builds(
     st.sampled_from((b"", b"x", b"y", b"-")),
     st.none() | st.sampled_from((b"x", b"y")),
 )
-"""What two clients of vard's protocol ask, now and then twice."""
+"""This generates requests of two vard clients, with occasional repeats of a request number."""
 
 
-def ask(
+def execute(
     machine: ServerMachine,
     operation: Operation,
     key: bytes,
@@ -51,7 +51,7 @@ def ask(
     number: int = 1,
     client: bytes = ALICE,
 ) -> Output:
-    """The saved output after a request."""
+    """Applies one request and returns the client's cached output."""
     run(machine, [ClientRequest(NOW, client, number, operation, key, value, expected)])
     last = machine.clients.last(client)
     assert last is not None
@@ -102,7 +102,7 @@ def value_of(store: Store, path: bytes) -> bytes | None:
         (b"-", "cad", b"", b"-", None),
     ],
 )
-def test_a_request_does_what_vard_does(
+def test_a_request_has_the_same_effect_as_in_vard(
     present: bytes | None,
     operation: Operation,
     value: bytes,
@@ -112,7 +112,7 @@ def test_a_request_does_what_vard_does(
     machine = ServerMachine()
     if present is not None:
         machine.store.set(b"/1/k", present, now=NOW)
-    assert ask(machine, operation, b"k", value, expected) == Output(b"k", after, present)
+    assert execute(machine, operation, b"k", value, expected) == Output(b"k", after, present)
     assert value_of(machine.store, b"/1/k") == after
 
 
@@ -126,14 +126,14 @@ def test_a_request_does_what_vard_does(
         (b"-", b"/1/-"),
     ],
 )
-def test_a_key_is_the_file_of_that_name(key: bytes, path: bytes) -> None:
+def test_a_key_maps_to_the_v2_file_of_that_name(key: bytes, path: bytes) -> None:
     machine = ServerMachine()
-    assert ask(machine, "put", key, b"x") == Output(key, b"x", None)
+    assert execute(machine, "put", key, b"x") == Output(key, b"x", None)
     assert value_of(machine.store, path) == b"x"
 
 
 @pytest.mark.parametrize(
-    ("operation", "value", "expected", "refusal"),
+    ("operation", "value", "expected", "rejection"),
     [
         ("get", b"", None, Rejection.NONE),
         ("del", b"", None, Rejection.NONE),
@@ -144,85 +144,89 @@ def test_a_key_is_the_file_of_that_name(key: bytes, path: bytes) -> None:
     ],
 )
 @pytest.mark.parametrize("key", [b"d", b"/"])
-def test_a_directory_is_no_key_and_cannot_become_one(
-    key: bytes, operation: Operation, value: bytes, expected: bytes | None, refusal: Rejection
+def test_a_directory_is_not_a_key_and_cannot_become_one(
+    key: bytes, operation: Operation, value: bytes, expected: bytes | None, rejection: Rejection
 ) -> None:
     machine = machine_with(b"/1/d/f")
     before = machine.digest()
-    assert ask(machine, operation, key, value, expected) == Output(key, None, None, refusal)
+    assert execute(machine, operation, key, value, expected) == Output(key, None, None, rejection)
     machine.clients = ClientCache()
     assert machine.digest() == before
 
 
 def test_there_is_no_key_below_a_key() -> None:
     machine = machine_with(b"/1/f")
-    assert ask(machine, "get", b"f/g") == Output(b"f/g", None, None)
-    refused = ask(machine, "put", b"f/g", b"x", number=2)
-    assert refused == Output(b"f/g", None, None, Rejection.BELOW_A_KEY)
+    assert execute(machine, "get", b"f/g") == Output(b"f/g", None, None)
+    rejected = execute(machine, "put", b"f/g", b"x", number=2)
+    assert rejected == Output(b"f/g", None, None, Rejection.BELOW_A_KEY)
 
 
 @pytest.mark.parametrize(
     "foreign", [b"", b"a b", b"a_b", b"\xff", b"--", b"x" * (MAX_VALUE_BYTES + 1)]
 )
 @pytest.mark.parametrize("operation", ["get", "put", "del", "cas", "cad"])
-def test_a_value_that_vard_cannot_tell_stays_as_it_is(operation: Operation, foreign: bytes) -> None:
+def test_a_value_that_vard_cannot_express_is_not_changed(
+    operation: Operation, foreign: bytes
+) -> None:
     machine = machine_with(b"/1/k", value=foreign)
-    output = ask(machine, operation, b"k", b"x", b"x")
+    output = execute(machine, operation, b"k", b"x", b"x")
     assert output == Output(b"k", None, None, Rejection.FOREIGN_VALUE)
     assert value_of(machine.store, b"/1/k") == foreign
 
 
 @pytest.mark.parametrize("word", [b"a", b"0/Z", b"-", b"x" * MAX_VALUE_BYTES])
-def test_words_are_what_vards_alphabet_can_say(word: bytes) -> None:
+def test_values_in_vards_alphabet_are_words(word: bytes) -> None:
     assert is_word(word)
 
 
-def test_a_write_ends_a_ttl_and_is_told_to_watchers() -> None:
+def test_a_write_clears_the_ttl_and_notifies_watchers() -> None:
     machine = ServerMachine()
     store = machine.store
     store.set(b"/1/k", b"x", expires=NOW + SECOND, now=NOW)
-    heard = EventCollector()
-    store.watch(b"/1/k", stream=True, deliver=heard)
-    ask(machine, "cas", b"k", b"y", b"x")
+    collector = EventCollector()
+    store.watch(b"/1/k", stream=True, deliver=collector)
+    execute(machine, "cas", b"k", b"y", b"x")
     assert not store.has_ttl
-    assert heard.received == [("compareAndSwap", b"/1/k")]
+    assert collector.received == [("compareAndSwap", b"/1/k")]
 
 
-def test_a_request_is_carried_out_once_however_often_it_comes() -> None:
+def test_a_repeated_request_is_applied_once() -> None:
     machine = ServerMachine()
-    first = ask(machine, "cas", b"k", b"x", None, number=5)
+    first = execute(machine, "cas", b"k", b"x", None, number=5)
     machine.store.set(b"/1/k", b"other", now=NOW)
     index = machine.store.index
-    assert ask(machine, "cas", b"k", b"x", None, number=5) == first
-    assert ask(machine, "put", b"k", b"y", number=5) == first, "the number counts, not the request"
-    assert ask(machine, "del", b"k", number=4) == first, "an older one is passed over"
+    assert execute(machine, "cas", b"k", b"x", None, number=5) == first
+    assert execute(machine, "put", b"k", b"y", number=5) == first, (
+        "the number counts, not the request"
+    )
+    assert execute(machine, "del", b"k", number=4) == first, "an older request is skipped"
     assert machine.store.index == index
-    assert ask(machine, "get", b"k", number=6).value == b"other"
+    assert execute(machine, "get", b"k", number=6).value == b"other"
 
 
 def test_each_client_has_numbers_of_its_own() -> None:
     machine = ServerMachine()
-    assert ask(machine, "put", b"k", b"x", client=ALICE).old is None
-    assert ask(machine, "put", b"k", b"y", client=BOB).old == b"x"
+    assert execute(machine, "put", b"k", b"x", client=ALICE).old is None
+    assert execute(machine, "put", b"k", b"y", client=BOB).old == b"x"
 
 
 @settings(deadline=None)
 @given(st.lists(REQUESTS, max_size=20), st.data())
-def test_repeating_requests_that_were_carried_out_changes_nothing(
+def test_repeating_applied_requests_changes_nothing(
     log: list[ClientRequest], data: st.DataObject
 ) -> None:
-    once, often = ServerMachine(), ServerMachine()
+    once, repeated = ServerMachine(), ServerMachine()
     for position, request in enumerate(log):
         run(once, [request])
         earlier = data.draw(st.lists(st.sampled_from(log[: position + 1]), max_size=3))
-        run(often, [request, *earlier])
-        assert often.store.index == once.store.index
-        assert often.clients.entries() == once.clients.entries()
+        run(repeated, [request, *earlier])
+        assert repeated.store.index == once.store.index
+        assert repeated.clients.entries() == once.clients.entries()
 
 
 @settings(deadline=None)
 @given(st.lists(REQUESTS, max_size=20), st.lists(REQUESTS, max_size=20))
-def test_what_was_answered_survives_a_snapshot(
+def test_the_client_cache_survives_a_snapshot(
     before: list[ClientRequest], after: list[ClientRequest]
 ) -> None:
     machine = ServerMachine()
@@ -234,12 +238,12 @@ def test_what_was_answered_survives_a_snapshot(
     assert restored.digest() == machine.digest()
 
 
-def test_a_snapshot_without_clients_is_as_it_was_before_there_were_any() -> None:
+def test_a_snapshot_without_clients_has_no_clients_field() -> None:
     assert not [chunk for chunk in machine_with(b"/1/a").freeze() if b"clients" in chunk]
 
 
-def test_commands_and_snapshots_are_to_the_byte_those_of_version_0_1() -> None:
-    """Its data opens here, and a member of it understands what one of this version sends."""
+def test_commands_and_snapshots_are_byte_identical_to_version_0_1() -> None:
+    """This version must read the data of version 0.1, and version 0.1 must read what it sends."""
     operations: tuple[Operation, ...] = ("get", "put", "del", "cas", "cad")
     log = [
         ClientRequest(
@@ -265,7 +269,7 @@ def test_commands_and_snapshots_are_to_the_byte_those_of_version_0_1() -> None:
 def test_a_snapshot_of_many_clients_takes_several_chunks() -> None:
     machine = ServerMachine()
     for number in range(3000):
-        ask(machine, "put", b"k", b"x" * 100, client=b"%016d" % number)
+        execute(machine, "put", b"k", b"x" * 100, client=b"%016d" % number)
     assert sum(b"clients" in chunk for chunk in machine.freeze()) > 5
     assert copied(machine).clients.entries() == machine.clients.entries()
 
@@ -280,14 +284,14 @@ def test_a_snapshot_whose_clients_are_damaged_changes_nothing() -> None:
     assert machine.digest() == before
 
 
-def test_the_digest_looks_at_the_cache() -> None:
-    one, other = ServerMachine(), ServerMachine()
-    ask(one, "get", b"k")
-    ask(other, "get", b"k", number=2)
-    assert one.digest() != other.digest()
+def test_the_digest_includes_the_client_cache() -> None:
+    first, other = ServerMachine(), ServerMachine()
+    execute(first, "get", b"k")
+    execute(other, "get", b"k", number=2)
+    assert first.digest() != other.digest()
 
 
-def test_the_client_that_was_served_longest_ago_is_forgotten_first() -> None:
+def test_the_least_recently_served_client_is_evicted_first() -> None:
     cache = ClientCache()
     for number in range(MAX_CLIENTS):
         cache.save(ClientEntry(b"%016d" % number, 0, Output(b"k", None, None)))
@@ -298,7 +302,7 @@ def test_the_client_that_was_served_longest_ago_is_forgotten_first() -> None:
     assert cache.last(b"%016d" % 0) is not None
 
 
-def test_large_outputs_push_others_out_but_never_the_last() -> None:
+def test_large_outputs_evict_others_but_never_the_newest() -> None:
     cache = ClientCache()
     large = Output(b"k", b"x" * (MAX_CACHE_BYTES // 2), None)
     for client in (ALICE, BOB, b"c" * 16):
