@@ -332,6 +332,13 @@ class SimulatedStorage(Storage):
     def write_slice(self) -> None:
         self._revisions.write_slice()
 
+    def request_history_flush(self) -> bool:
+        """Returns True, because there is no key history to write."""
+        return True
+
+    def require_space_for_copy(self) -> None:
+        """Does nothing, because `defragment` makes no copy."""
+
     def defragment(self) -> None:
         """Does nothing, because there is no file to shrink."""
 

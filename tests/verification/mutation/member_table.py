@@ -9,7 +9,7 @@ from tests.verification.mutation.builders import campaign, caught, lease_faults,
 from tests.verification.mutation.faults import leases, node, storage, store
 
 LOG = "storage/test_log.py"
-WAITING = "node/test_waiting.py"
+WAITING = "replica/test_waiting.py"
 
 STORAGE = (
     caught(
@@ -87,7 +87,7 @@ NODE = (
     caught(
         node.ignore_storage_errors,
         nodes("nodes-disk", "committed_by_quorum"),
-        unit("node/test_turn.py::test_when_the_storage_fails_nothing_is_answered_any_more"),
+        unit("replica/test_ready.py::test_no_request_completes_after_a_storage_failure"),
     ),
     caught(
         node.apply_what_is_only_written,
@@ -95,11 +95,11 @@ NODE = (
     ),
     caught(
         node.report_a_rejected_command_as_success,
-        unit("node/test_turn.py::test_a_refused_command_is_answered_with_its_error"),
+        unit("replica/test_ready.py::test_the_outcome_of_a_rejected_command_is_its_error"),
     ),
     caught(
         node.count_a_change_of_members_twice,
-        unit("machine/test_bookkeeping.py::test_etcd_indexes_that_changes_take"),
+        unit("statemachine/test_members.py::test_each_change_uses_as_many_indexes_as_in_etcd"),
     ),
     caught(
         node.read_before_it_is_applied,
@@ -109,12 +109,12 @@ NODE = (
     caught(node.read_with_an_older_confirmation, nodes("nodes-network", "linearizable", first=62)),
     caught(
         node.number_reads_from_one,
-        unit(f"{WAITING}::test_a_batch_is_asked_for_again_until_it_is_confirmed"),
+        unit(f"{WAITING}::test_a_batch_is_requested_again_until_it_is_confirmed"),
     ),
     caught(
         node.number_requests_from_one,
         nodes("nodes-chaos", "output_correct", "state_machine_safety"),
-        unit(f"{WAITING}::test_request_numbers_are_the_nodes_own"),
+        unit(f"{WAITING}::test_request_numbers_differ_between_members_and_runs"),
     ),
     caught(
         node.respond_to_the_oldest_request,
@@ -122,11 +122,11 @@ NODE = (
     ),
     caught(
         node.propose_timed_out_requests,
-        unit(f"{WAITING}::test_what_has_timed_out_is_not_proposed_later"),
+        unit(f"{WAITING}::test_a_timed_out_proposal_is_not_sent_later"),
     ),
     caught(
         node.propose_again_what_was_sent,
-        unit("node/test_clusters.py::test_all_members_answer_and_come_to_the_same"),
+        unit("replica/test_clusters.py::test_all_members_accept_writes_and_converge"),
     ),
     caught(
         node.expire_by_the_local_clock, nodes("nodes", "state_machine_safety", "output_correct")
@@ -193,16 +193,18 @@ STORE = (
     caught(
         store.execute_duplicate_requests,
         nodes("nodes", "vard_once"),
-        unit("machine/test_clients.py::test_a_request_is_carried_out_once_however_often_it_comes"),
+        unit("statemachine/test_vard_sessions.py::test_a_repeated_request_is_applied_once"),
     ),
     caught(
         store.keep_no_clients_in_a_snapshot,
         nodes("nodes", "state_machine_safety"),
-        unit("machine/test_clients.py::test_what_was_answered_survives_a_snapshot"),
+        unit("statemachine/test_vard_sessions.py::test_the_client_cache_survives_a_snapshot"),
     ),
     caught(
         store.keep_counting_evicted_clients,
-        unit("machine/test_clients.py::test_large_outputs_push_others_out_but_never_the_last"),
+        unit(
+            "statemachine/test_vard_sessions.py::test_large_outputs_evict_others_but_never_the_newest"
+        ),
     ),
 )
 
