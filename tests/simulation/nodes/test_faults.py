@@ -175,7 +175,9 @@ KNOWN_SEEDS = {
 
 
 @pytest.mark.parametrize(
-    ("broken", "profile", "names"), FAULTS, ids=[plant_bug.__name__ for plant_bug, *_ in FAULTS]
+    ("plant_bug", "profile", "properties"),
+    FAULTS,
+    ids=[plant_bug.__name__ for plant_bug, *_ in FAULTS],
 )
 def test_the_simulation_finds_a_planted_bug(
     plant_bug: PlantBug, profile: str, properties: set[str], monkeypatch: pytest.MonkeyPatch
