@@ -1,5 +1,6 @@
-"""Hostile input, made with hypothesis: every reader of bytes that others may have written.
+"""This package uses hypothesis to fuzz every parser of untrusted or possibly damaged bytes.
 
-Each target says what any input may come to. No reader may raise anything but the errors it
-documents, hang, hold more than it was sent, or change anything for what is no valid request.
+Each module defines targets: a strategy that generates inputs, and a check of the outcome. A parser
+must raise only its documented errors, never hang, never buffer more than it was sent, and change
+nothing for an invalid request.
 """

@@ -1,4 +1,4 @@
-"""What strangers send to the v3 API, as HTTP/2 and as JSON: no error of ours, and no crash."""
+"""These targets send malformed HTTP/2 and JSON to the v3 API. It must not crash or log errors."""
 
 from __future__ import annotations
 
@@ -64,8 +64,9 @@ def _method(request: Message) -> str:
     return _NAMES.get(type(request)) or {"Compaction": "KV/Compact"}.get(name, f"Lease/{name}")
 
 
-def _call(request: Message, stream: int, again: Message, end: bool) -> bytes:
-    data = message(request) + (message(again) if type(again) is type(request) else b"")
+def _call(request: Message, stream: int, second: Message, end: bool) -> bytes:
+    """Returns the frames of one gRPC call. `second` is also sent if it has the same type."""
+    data = message(request) + (message(second) if type(second) is type(request) else b"")
     last = END_STREAM if end else 0
     return head(stream, _method(request)) + frame(DATA, last, stream, data)
 
@@ -76,19 +77,21 @@ _frames = st.builds(
         FRAME_HEADER.pack(len(data) << 8 | kind, flags, stream) + data
     ),
     st.integers(0, 10),
+    # The flags are none, END_STREAM, END_HEADERS, both, PADDED, and all four of HEADERS.
     st.sampled_from((0, 1, 4, 5, 8, 0x2D)),
     _stream,
+    # These payloads are window increments or error codes, and INITIAL_WINDOW_SIZE settings.
     st.sampled_from((bytes(4), b"\0\0\0\1", b"\0\4\0\0\0\0", b"\0\4\0\0\xff\xff"))
     | st.binary(max_size=12),
 )
 _calls = st.builds(_call, _requests, _stream, _requests, st.booleans())
 
 
-def check_connection(story: tuple[list[bytes], list[int]]) -> None:
-    """Frames in any order, cut anywhere."""
-    parts, cuts = story
+def check_connection(case: tuple[list[bytes], list[int]]) -> None:
+    """Sends frames in any order, split anywhere, and checks that closing releases everything."""
+    parts, cuts = case
 
-    async def converse() -> None:
+    async def send_frames() -> None:
         client = Client()
         for piece in in_pieces(b"".join(parts), cuts or [1]):
             if not client.wire.closed:
@@ -101,7 +104,7 @@ def check_connection(story: tuple[list[bytes], list[int]]) -> None:
         assert client.grpc.held_bytes == 0
         assert client.crowd.memory.used_bytes == 0
 
-    _run(converse())
+    _run(send_frames())
 
 
 _PATHS = sorted(
@@ -109,34 +112,35 @@ _PATHS = sorted(
     for path, name in json_gateway.PATHS.items()
     if name.startswith(("etcdserverpb.KV/", "etcdserverpb.Lease/", "etcdserverpb.Watch/"))
 )
-"""Those of the services that need no cluster."""
+"""These are the gateway paths of the services that need no cluster."""
 
 
-def check_gateway(asked: tuple[str, Message, list[Edit]]) -> None:
-    """Any text gets an answer."""
-    path, request, changes = asked
+def check_gateway(case: tuple[str, Message, list[Edit]]) -> None:
+    """Checks that the JSON gateway responds to any body."""
+    path, request, changes = case
     body = edited(to_json(request), changes)
 
-    async def ask() -> None:
+    async def send_request() -> None:
         methods = methods_of(FakeMember())
         method = methods[f"/{json_gateway.PATHS[path]}".encode()]
         try:
             async with asyncio.timeout(0.02):
-                reply = await json_gateway.handle_request(method, {}, body, "")
+                response = await json_gateway.handle_request(method, {}, body, "")
         except TimeoutError:
-            return  # a stream that has nothing to tell
-        if reply.lines is not None:
-            await anext(reply.lines)
-            await reply.lines.aclose()  # type: ignore[attr-defined]
+            return  # the stream has nothing to send
+        if response.lines is not None:
+            await anext(response.lines)
+            await response.lines.aclose()  # type: ignore[attr-defined]
         else:
-            assert reply.status != 200 or json.loads(reply.body or b"{}") is not None
+            assert response.status != 200 or json.loads(response.body or b"{}") is not None
 
-    _run(ask())
+    _run(send_request())
 
 
-def _run(story: Any) -> None:
+def _run(coroutine: Any) -> None:
+    """Runs a coroutine and asserts that it logs no error."""
     with capture_logs() as logs:
-        asyncio.run(story)
+        asyncio.run(coroutine)
     assert not [entry for entry in logs if entry["log_level"] == "error"]
 
 

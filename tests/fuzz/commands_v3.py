@@ -1,6 +1,6 @@
-"""Commands of the v3 API, from clients and from members: refused, or carried out with an outcome.
+"""This target checks that any v3 log command is either rejected or applied with an outcome.
 
-What raises as it is applied ends every member, and again at its next start.
+A command that raised while being applied would stop every member, and again after each restart.
 """
 
 from __future__ import annotations
@@ -52,8 +52,8 @@ _compares = st.builds(
 )  # fmt: skip
 
 
-def _txns(within: st.SearchStrategy[RequestOp]) -> st.SearchStrategy[TxnRequest]:
-    branch = st.lists(within, max_size=3)
+def _txns(operations: st.SearchStrategy[RequestOp]) -> st.SearchStrategy[TxnRequest]:
+    branch = st.lists(operations, max_size=3)
     compares = st.lists(_compares, max_size=2)
     return st.builds(TxnRequest, compare=compares, success=branch, failure=branch)
 
@@ -65,7 +65,7 @@ _operations = st.recursive(
         st.builds(RequestOp, request_delete_range=_deletions),
         st.just(RequestOp()),
     ),
-    lambda within: st.builds(RequestOp, request_txn=_txns(within)),
+    lambda operations: st.builds(RequestOp, request_txn=_txns(operations)),
     max_leaves=6,
 )
 REQUESTS: st.SearchStrategy[Message] = st.one_of(
@@ -77,35 +77,40 @@ REQUESTS: st.SearchStrategy[Message] = st.one_of(
     st.builds(LeaseRevokeRequest, ID=_lease),
 )
 _commands = st.builds(lambda request: encode_command(request, 1, "me"), REQUESTS)
-_ends = st.sampled_from((b"", b"*\x01v", b"*\x00", b"*"))
-_gathered = st.lists(st.tuples(st.just("me"), _key, _ends), max_size=3)
-_together = st.builds(lambda puts: encode_puts(puts, 1), _gathered)
+# "*" is the tag of KeyValue.value. Only the second suffix is valid.
+_suffixes = st.sampled_from((b"", b"*\x01v", b"*\x00", b"*"))
+_batches = st.lists(st.tuples(st.just("me"), _key, _suffixes), max_size=3)
+_put_bodies = st.builds(lambda puts: encode_puts(puts, 1), _batches)
 _conditions = st.dictionaries(st.integers(-1, 3), st.tuples(_compares, _flag))
-_swaps = st.builds(encode_puts, _gathered, st.just(1), _conditions)
+_swap_bodies = st.builds(encode_puts, _batches, st.just(1), _conditions)
 _bodies = st.one_of(
     *(
         st.tuples(st.just(kind), bodies | mutated(bodies, max_edits=2))
-        for kind, bodies in ((KIND_V3, _commands), (KIND_PUTS, _together), (KIND_SWAPS, _swaps))
+        for kind, bodies in (
+            (KIND_V3, _commands),
+            (KIND_PUTS, _put_bodies),
+            (KIND_SWAPS, _swap_bodies),
+        )
     )
 )
 
 
 def check_commands(bodies: list[tuple[str, bytes]]) -> None:
-    """Each has an outcome that can be told, and a restart finds what they made."""
+    """Checks that each outcome can be encoded, and that a restart loads the same state."""
     rows = MemoryRows()
-    part = V3Applier(rows)
+    applier = V3Applier(rows)
     for index, (kind, body) in enumerate(bodies, 1):
         try:
-            part.check(kind, body)
-        except (ValueError, msgspec.MsgspecError, RecursionError):  # as replica/admission.py
+            applier.check(kind, body)
+        except (ValueError, msgspec.MsgspecError, RecursionError):  # as the leader does
             continue
-        outcome = finished(part.apply(index, kind, body))
+        outcome = finished(applier.apply(index, kind, body))
         assert outcome is not None
         if isinstance(outcome, Message):
             encode(outcome)
-        while part.sweep() or part.catch_up():
+        while applier.sweep() or applier.catch_up():
             pass
-    assert list(MvccStore(rows).digest())[-1] == list(part.digest())[-1]
+    assert list(MvccStore(rows).digest())[-1] == list(applier.digest())[-1]
 
 
 TARGETS = (

@@ -1,4 +1,4 @@
-"""The configuration: command line, variables, and files of any content."""
+"""This target loads the configuration from arbitrary flags, environment variables and files."""
 
 from __future__ import annotations
 
@@ -50,11 +50,13 @@ _text = st.text(st.characters(exclude_characters="\x00"), max_size=12) | st.samp
     ("0", "-1", "9" * 5000, "0x" + "f" * 5000, "1h", "1e9h", "http://[::1", "a=b,=c", "%zz", "1.5")
 )
 _names = st.sampled_from([name for name in FLAG_SETTINGS if name != "config-file"])
-_variables = st.sampled_from([f"ETCD_{one.variable_suffix}" for one in ETCD_SETTINGS.values()])
+_variables = st.sampled_from(
+    [f"ETCD_{setting.variable_suffix}" for setting in ETCD_SETTINGS.values()]
+)
 
 
-class Given(NamedTuple):
-    """What somebody starts the server with."""
+class Invocation(NamedTuple):
+    """Holds the configuration file, arguments and environment that the server is started with."""
 
     file: bytes | None
     argv: list[str]
@@ -66,14 +68,14 @@ atexit.register(_directory.cleanup)
 _FILE = Path(_directory.name) / "any.yaml"
 
 
-def check_configuration(given: Given) -> None:
-    """A Config, or an error for the operator; nothing but the file is touched."""
-    argv = list(given.argv)
-    if given.file is not None:
-        _FILE.write_bytes(given.file)
+def check_configuration(invocation: Invocation) -> None:
+    """Checks that loading returns a Config or raises a documented error, and creates no files."""
+    argv = list(invocation.argv)
+    if invocation.file is not None:
+        _FILE.write_bytes(invocation.file)
         argv.append(f"--config-file={_FILE}")
     with contextlib.suppress(ConfigError, InformationRequested):
-        config = load(argv, given.environ)
+        config = load(argv, invocation.environ)
         assert isinstance(config, Config)
         check_bootstrap(config)
     assert [path.name for path in _FILE.parent.iterdir()] in ([], [_FILE.name])
@@ -82,11 +84,11 @@ def check_configuration(given: Given) -> None:
 TARGET = Target(
     "config",
     st.builds(
-        Given,
+        Invocation,
         st.none() | _FILES,
         st.lists(st.builds("--{}={}".format, _names, _text) | st.builds("--{}".format, _text)),
         st.dictionaries(_variables, _text, max_size=4),
-    ).filter(lambda given: not any("config-file" in word for word in given.argv)),
+    ).filter(lambda invocation: not any("config-file" in argument for argument in invocation.argv)),
     check_configuration,
     400,
 )

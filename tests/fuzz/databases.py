@@ -1,12 +1,14 @@
-"""The files of a data directory, overwritten: read back right or refused, never wrong.
+"""This target damages a data directory, which must then be rejected or read back correctly.
 
-Disks lose, alter and misdirect what is in place; they do not insert or remove.
+Disks lose, alter and misdirect data in place. They do not insert or remove bytes, so neither do the
+edits here.
 """
 
 from __future__ import annotations
 
 import atexit
 import contextlib
+import functools
 import shutil
 import tempfile
 from collections.abc import Sequence
@@ -25,16 +27,18 @@ atexit.register(shutil.rmtree, _ROOT, ignore_errors=True)
 
 
 class Files(NamedTuple):
-    """`vard.db` and its WAL, and what is in both."""
+    """Holds the bytes of `vard.db` and of its WAL, and the content that they store together."""
 
     database: bytes
     wal: bytes
     content: Content
 
 
-def _make() -> tuple[Files, Files]:
-    """As a clean stop leaves them, and as a crash does."""
-    running, crashed = _ROOT / "running", _ROOT / "crashed"
+@functools.cache
+def _originals() -> tuple[Files, Files]:
+    """Returns the undamaged files after a clean shutdown, and after a crash."""
+    running = _ROOT / "running"
+    crashed = _ROOT / "crashed"
     storage = open_storage(running, IDENTITY)
     populate(storage)
     shutil.copytree(running, crashed)
@@ -45,11 +49,8 @@ def _make() -> tuple[Files, Files]:
     return stopped, Files((crashed / "vard.db").read_bytes(), wal, content)
 
 
-_STOPPED, _CRASHED = _make()
-
-
-class Overwritten(NamedTuple):
-    """Which file of which directory, and what was done to it; `pages` are copied over others."""
+class Damage(NamedTuple):
+    """Describes which file is damaged and how. `pages` lists (source, target) page copies."""
 
     crashed: bool
     file: Literal["database", "wal"]
@@ -57,64 +58,67 @@ class Overwritten(NamedTuple):
     pages: Sequence[tuple[int, int]]
 
 
-_FRAME = 24 + 4096
+_PAGE_BYTES = 4096
+_WAL_HEADER_BYTES = 32
+_FRAME_BYTES = 24 + _PAGE_BYTES
 
 
-def _cut_short() -> list[Content]:
-    """What a crash may leave of the WAL: all transactions up to any one of them."""
-    found: list[Content] = []
+@functools.cache
+def _wal_prefix_contents() -> list[Content]:
+    """Returns every content that a crash may leave: that of each prefix of the WAL."""
+    _, crashed = _originals()
+    contents: list[Content] = []
     case = _ROOT / "cut"
-    for frames in range((len(_CRASHED.wal) - 32) // _FRAME + 1):
+    for size in range(_WAL_HEADER_BYTES, len(crashed.wal) + 1, _FRAME_BYTES):
         shutil.rmtree(case, ignore_errors=True)
         case.mkdir()
-        (case / "vard.db").write_bytes(_CRASHED.database)
-        (case / "vard.db-wal").write_bytes(_CRASHED.wal[: 32 + frames * _FRAME])
+        (case / "vard.db").write_bytes(crashed.database)
+        (case / "vard.db-wal").write_bytes(crashed.wal[:size])
         with contextlib.suppress(StorageError):
             content = read_all(case)
-            if content not in found:
-                found.append(content)
-    return found
+            if content not in contents:
+                contents.append(content)
+    return contents
 
 
-_CUT_SHORT = _cut_short()
-
-
-def check_files(input: Overwritten) -> None:
-    """All that was durable is there, or but for the last writes before a crash, or refused."""
-    files = _CRASHED if input.crashed else _STOPPED
-    data = edited(_with_pages(getattr(files, input.file), input.pages), input.changes)
+def check_files(damage: Damage) -> None:
+    """Checks that the directory is rejected or intact. A damaged WAL may also lose its tail."""
+    stopped, crashed = _originals()
+    files = crashed if damage.crashed else stopped
+    data = edited(_with_pages(getattr(files, damage.file), damage.pages), damage.changes)
     directory = _ROOT / "case"
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir()
-    files = files._replace(wal=data) if input.file == "wal" else files._replace(database=data)
+    files = files._replace(wal=data) if damage.file == "wal" else files._replace(database=data)
     (directory / "vard.db").write_bytes(files.database)
     if files.wal:
         (directory / "vard.db-wal").write_bytes(files.wal)
     try:
-        found = read_all(directory)
+        content = read_all(directory)
     except StorageError:
         assert (directory / "vard.db").exists()
         return
-    assert found == files.content or (input.file == "wal" and found in _CUT_SHORT)
+    assert content == files.content or (damage.file == "wal" and content in _wal_prefix_contents())
 
 
 def _with_pages(data: bytes, pages: Sequence[tuple[int, int]]) -> bytes:
-    """A misdirected write: page `source` in the place of page `target`."""
+    """Simulates misdirected writes: each page `source` overwrites the page `target`."""
     for source, target in pages:
-        count = max(1, len(data) // 4096)
-        source, target = source % count * 4096, target % count * 4096
-        page = data[source : source + 4096]
+        count = max(1, len(data) // _PAGE_BYTES)
+        source = source % count * _PAGE_BYTES
+        target = target % count * _PAGE_BYTES
+        page = data[source : source + _PAGE_BYTES]
         data = data[:target] + page + data[target + len(page) :]
     return data
 
 
 _page = st.integers(0, 100)
 _INPUTS = st.builds(
-    Overwritten,
+    Damage,
     st.booleans(),
     st.sampled_from(("database", "wal")),
     edits(max_edits=2, kinds=IN_PLACE),
     st.lists(st.tuples(_page, _page), max_size=1),
-).filter(lambda input: input.crashed or input.file == "database")
+).filter(lambda damage: damage.crashed or damage.file == "database")
 
 TARGET = Target("database", _INPUTS, check_files, 150)

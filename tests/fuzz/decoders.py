@@ -1,6 +1,6 @@
-"""What is read back from disks and logs: commands, batches of entries, dumps, backups.
+"""These targets mutate stored data: v2 commands, log batches, v2 snapshots (dumps) and backups.
 
-The outer checksums would stop every mutation; so each is tried with sums that fit, too.
+A dump's checksums would catch every mutation, so dumps are also tried with recomputed checksums.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ _BACKUP = b"".join(write_archive(_CONTENT.header, _CHUNKS))
 
 
 def check_commands(log: list[bytes]) -> None:
-    """Any decodable command can be applied and answered; any other changes nothing."""
+    """Checks that a decodable command can be applied, and that any other changes nothing."""
     machine = ServerMachine()
     machine.restore(_CHUNKS)
     for data in log:
@@ -92,28 +92,31 @@ def check_commands(log: list[bytes]) -> None:
 
 
 def check_rows(data: bytes) -> None:
-    """Bytes of a column are entries or a configuration, or raise what is documented."""
+    """Checks that the log's decoders return a value or raise a documented error."""
     for read in (decode_entries, decode_configuration):
         with contextlib.suppress(msgspec.DecodeError, RecursionError):
             read(data)
 
 
-class Altered(NamedTuple):
-    """Which chunks of a dump are there, what was done to one of them, and whether its sum fits."""
+class AlteredDump(NamedTuple):
+    """Describes the order of a dump's chunks, and the edits to the chunk `number`."""
 
     order: list[int]
     number: int
     changes: list[Edit]
-    resealed: bool
+    fix_checksum: bool
 
 
-def check_dump(altered: Altered) -> None:
-    """A dump is loaded as it was written or refused; behind a sum that fits, at least in words."""
+def check_dump(altered: AlteredDump) -> None:
+    """Checks that a dump is rejected or loaded unchanged.
+
+    With a recomputed checksum it may load with other content, but the store must be usable.
+    """
     chunks = list(_CHUNKS)
-    at = altered.number % len(chunks)
-    body = edited(chunks[at][4:], altered.changes)
-    seal = crc32(body).to_bytes(4, "big") if altered.resealed else chunks[at][:4]
-    chunks[at] = seal + body
+    index = altered.number % len(chunks)
+    body = edited(chunks[index][4:], altered.changes)
+    checksum = crc32(body).to_bytes(4, "big") if altered.fix_checksum else chunks[index][:4]
+    chunks[index] = checksum + body
     chunks = [chunks[number % len(chunks)] for number in altered.order] or chunks
     store = Store()
     before = digest(store)
@@ -122,12 +125,12 @@ def check_dump(altered: Altered) -> None:
     except StoreSnapshotError:
         assert digest(store) == before, "half a dump was loaded"
         return
-    assert altered.resealed or digest(store) == _DIGEST
+    assert altered.fix_checksum or digest(store) == _DIGEST
     store.get(b"/1", recursive=True, sorted=True, now=NOW).to_json()
 
 
 def check_backup(data: bytes) -> None:
-    """A backup is read as it was written, or refused."""
+    """Checks that a backup is read if it is unchanged, and rejected otherwise."""
     try:
         reader = ArchiveReader(BytesIO(data), "file")
         chunks = list(reader.chunks())
@@ -150,7 +153,7 @@ TARGETS = (
     ),
     Target(
         "dump",
-        st.builds(Altered, _ORDERS, st.integers(0, 9), edits(), st.booleans()),
+        st.builds(AlteredDump, _ORDERS, st.integers(0, 9), edits(), st.booleans()),
         check_dump,
         500,
     ),

@@ -1,4 +1,4 @@
-"""Data directories of etcd that are not what etcd wrote."""
+"""These targets mutate the files of an etcd data directory and pass them to the importer."""
 
 from __future__ import annotations
 
@@ -33,15 +33,15 @@ atexit.register(shutil.rmtree, _ROOT, ignore_errors=True)
 
 
 def _recorded() -> dict[str, bytes]:
-    """The files of a recorded directory by their paths; of a log's last one what was written."""
+    """Returns the files of a recorded directory by path, without the WAL's preallocated zeros."""
     unpack("single", _ROOT / "recorded")
     (top,) = (path.parents[1] for path in (_ROOT / "recorded").rglob("member/wal"))
-    found = sorted(path for path in top.rglob("*") if path.suffix in (".wal", ".snap"))
+    paths = sorted(path for path in top.rglob("*") if path.suffix in (".wal", ".snap"))
     return {
         str(path.relative_to(top)): path.read_bytes().rstrip(b"\0") + bytes(16)
         if path.suffix == ".wal"
         else path.read_bytes()
-        for path in found
+        for path in paths
     }
 
 
@@ -49,7 +49,7 @@ _FILES = _recorded()
 
 
 def _digest_of(files: dict[str, bytes]) -> str:
-    """Of the store in a directory of these files. Raises TransferError."""
+    """Imports a directory of these files and returns the store's digest. Raises TransferError."""
     directory = _ROOT / "case"
     shutil.rmtree(directory, ignore_errors=True)
     for name, data in files.items():
@@ -63,34 +63,34 @@ _DIGEST = _digest_of(_FILES)
 
 
 class Directory(NamedTuple):
-    """Which of the files was altered, and how."""
+    """Describes which file of the directory is altered, and how."""
 
     number: int
     changes: list[Edit]
 
 
 def check_directory(altered: Directory) -> None:
-    """Checksums notice every change, but for the end of the log, which a crash may cut."""
+    """Checks that every change is detected, except in the WAL, whose tail a crash may cut off."""
     name = sorted(_FILES)[altered.number % len(_FILES)]
     data = edited(_FILES[name], altered.changes)
     try:
-        found = _digest_of(_FILES | {name: data})
+        actual = _digest_of(_FILES | {name: data})
     except TransferError:
         assert data != _FILES[name]
         return
-    assert found == _DIGEST or name.endswith(".wal")
+    assert actual == _DIGEST or name.endswith(".wal")
 
 
 def _metadata(data: bytes) -> tuple[bytes, Position]:
-    """The store's text in a snapshot file, and where it stands."""
+    """Returns the store's JSON from a snapshot file, and the snapshot's log position."""
     snapshot = decode(EtcdSnapshot, decode(SnapshotFile, data).data)
     metadata = decode(SnapshotMetadata, snapshot.metadata)
     return snapshot.data, Position(metadata.index, metadata.term)
 
 
 _SNAPSHOT = next(data for name, data in _FILES.items() if name.endswith(".snap"))
-_TEXT, _POSITION = _metadata(_SNAPSHOT)
-_WORDS = (
+_STORE_JSON, _POSITION = _metadata(_SNAPSHOT)
+_TOKENS = (
     b"[" * 20_000,
     b'{"Children":' * 20_000,
     b"null",
@@ -107,7 +107,7 @@ _WORDS = (
 
 
 def check_snapshot(text: bytes) -> None:
-    """A text of any content, in a file whose checksums fit, is a store or refused."""
+    """Checks that any store JSON in a file with valid checksums is loaded or rejected."""
     position = message(f2=_POSITION.index, f3=_POSITION.term)
     inner = message(f1=text, f2=position)
     path = _ROOT / "any.snap"
@@ -130,7 +130,7 @@ _REQUESTS = st.one_of(
 
 
 def check_log(entries: list[tuple[int, bytes]]) -> None:
-    """A log whose checksums fit is read, and what its entries ask for is done or refused."""
+    """Checks that a WAL with valid checksums is read, and its entries are applied or rejected."""
     directory = _ROOT / "log"
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir()
@@ -154,7 +154,7 @@ TARGETS = (
         check_directory,
         100,
     ),
-    Target("etcd-snapshot", mutated(st.just(_TEXT), _WORDS), check_snapshot, 200),
+    Target("etcd-snapshot", mutated(st.just(_STORE_JSON), _TOKENS), check_snapshot, 200),
     Target(
         "etcd-log",
         st.lists(st.tuples(st.integers(0, 1), _REQUESTS), max_size=5),

@@ -1,4 +1,4 @@
-"""What aiohttp's parser makes of a stream of requests, and where ours may differ."""
+"""This module parses a request stream with aiohttp, and lists where our parser may differ."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from aiohttp.http_parser import HttpRequestParser, RawRequestMessage
 from aiohttp.streams import StreamReader
 
 ANOTHER_PROTOCOL: Final = "another protocol follows"
-"""Not that it would; aiohttp reads on by itself only if nobody takes the connection over."""
+"""aiohttp stops parsing after an upgrade request, even though we would not upgrade."""
 
 
-class Seen(NamedTuple):
-    """A request; the first value of each field; `body` None if it does not matter to us.
+class ParsedRequest(NamedTuple):
+    """Holds a request, with the first value of each header. `body` is None if we do not read it.
 
-    `end` is where it ends in the stream, 0 if that is not known.
+    `end` is the offset at which it ends in the stream, or 0 if that is unknown.
     """
 
     method: bytes
@@ -32,53 +32,53 @@ class Seen(NamedTuple):
 
 
 class Parsed(NamedTuple):
-    """`refused` has the parser's words, empty if it waits for more."""
+    """Holds aiohttp's result. `error` is its message, or empty if it is waiting for more data."""
 
-    seen: list[Seen]
-    refused: str
+    seen: list[ParsedRequest]
+    error: str
 
 
 async def parse(data: bytes) -> Parsed:
-    """The whole requests in `data`, up to the first that is refused."""
-    found, refused = _fed(data, max(1, len(data)))
-    if refused:
-        # In one piece, what comes before an error is lost with it.
-        found, refused = _fed(data, 1)
+    """Returns the complete requests in `data`, up to the first one that aiohttp rejects."""
+    requests, error = _feed(data, max(1, len(data)))
+    if error:
+        # An error discards the earlier requests of the same call, so feed single bytes.
+        requests, error = _feed(data, 1)
     seen = []
-    for message, payload in found:
+    for message, payload in requests:
         if payload.exception() is not None or not payload.is_eof():
             break
         if message.version < HttpVersion10 or message.method == "CONNECT":
-            refused = "a request without a version, or for a tunnel"
+            error = "a request without a version, or for a tunnel"
             break
         headers = {name.lower(): value for name, value in reversed(message.raw_headers)}
         target = message.path.encode("utf-8", "surrogateescape")
         body = payload.read_nowait() if isinstance(payload, StreamReader) else b""
         minor = message.version.minor
-        seen.append(Seen(message.method.encode(), target, minor, headers, body, 0))
-    return Parsed(seen, refused)
+        seen.append(ParsedRequest(message.method.encode(), target, minor, headers, body, 0))
+    return Parsed(seen, error)
 
 
-def _fed(data: bytes, step: int) -> tuple[list[tuple[RawRequestMessage, StreamReader]], str]:
-    """What the parser finds, and the words with which it refuses the rest."""
+def _feed(data: bytes, step: int) -> tuple[list[tuple[RawRequestMessage, StreamReader]], str]:
+    """Feeds `data` in pieces of `step` bytes. Returns the requests and any error message."""
     loop = asyncio.get_running_loop()
     parser = HttpRequestParser(
         BaseProtocol(loop), loop, 1 << 16, max_line_size=1 << 20, max_field_size=1 << 20
     )
-    found: list[tuple[RawRequestMessage, StreamReader]] = []
+    requests: list[tuple[RawRequestMessage, StreamReader]] = []
     try:
-        for at in range(0, len(data), step):
-            messages, upgraded, _ = parser.feed_data(data[at : at + step])
-            found.extend(messages)
+        for offset in range(0, len(data), step):
+            messages, upgraded, _ = parser.feed_data(data[offset : offset + step])
+            requests.extend(messages)
             if upgraded:
-                return found, ANOTHER_PROTOCOL
+                return requests, ANOTHER_PROTOCOL
     except HttpProcessingError as error:
-        return found, " ".join(error.message.split()) or "refused"
-    return found, ""
+        return requests, " ".join(error.message.split()) or "rejected"
+    return requests, ""
 
 
 class Difference(NamedTuple):
-    """A difference that is allowed, in requests that `applies` recognises."""
+    """Describes an allowed difference between the parsers, for requests that `applies` matches."""
 
     what: str
     why: str
@@ -99,7 +99,7 @@ def _in_head(pattern: bytes) -> Callable[[bytes], object]:
     return applies
 
 
-MORE_THAN_AIOHTTP: Final[Sequence[Difference]] = (
+ACCEPTED_ONLY_BY_US: Final[Sequence[Difference]] = (
     Difference("lines end with a line feed alone", "as in Go", _matcher(rb"(^|[^\r])\n")),
     Difference("folded fields", "as in Go: joined with a space", _in_head(rb"\n[ \t]")),
     Difference("a nameless field", "as in Go: skipped", _in_head(rb"\n:")),
@@ -116,19 +116,19 @@ MORE_THAN_AIOHTTP: Final[Sequence[Difference]] = (
         _matcher(rb"^[^\n]*[\x80-\xff]"),
     ),
     Difference(
-        "targets that are no path, and escapes that yarl does not take",
-        "as in Go: * and scheme:rest are answered 400 or 404, whatever the method",
+        "targets that are not a path, and escapes that yarl rejects",
+        "as in Go: * and scheme:rest get 400 or 404, whatever the method",
         _matcher(rb"^\S+ ([^/ ]|[^ ]*[%#\"<>\\^`{|}])"),
     ),
     Difference("versions 1.2 to 1.9", "as in Go", _matcher(rb"^[^\n]* HTTP/1\.[2-9]\r?\n")),
     Difference(
         "both Content-Length and Transfer-Encoding",
-        "as in Go and RFC 9112 6.3: chunked counts, and the connection ends after the answer",
+        "as in Go and RFC 9112 6.3: chunked wins, and the connection closes after the response",
         _in_head(rb"\ntransfer-encoding:(?=.*\ncontent-length:)|\ncontent-length:.*\ntransfer-enc"),
     ),
     Difference(
         "Transfer-Encoding in HTTP/1.0",
-        "as in Go: it counts for nothing; and the connection ends after the answer",
+        "as in Go: it is ignored, and the connection closes after the response",
         _in_head(
             rb"^[^\n]* HTTP/1\.0\r?\n.*\ntransfer-encoding:|"
             rb"^[^\n]* HTTP/1\.0\r?\ntransfer-encoding:"
@@ -140,8 +140,8 @@ MORE_THAN_AIOHTTP: Final[Sequence[Difference]] = (
         _in_head(rb"\ncontent-length:.*\ncontent-length:"),
     ),
     Difference(
-        "fields that aiohttp wants once, twice",
-        "as in Go: the first counts; none of them is about borders",
+        "a repeated field that aiohttp allows only once",
+        "as in Go: the first wins; none of them affects framing",
         _in_head(rb"\n(content-type|expect|authorization|origin|upgrade):.*\n\1:"),
     ),
     Difference(
@@ -150,20 +150,22 @@ MORE_THAN_AIOHTTP: Final[Sequence[Difference]] = (
         _matcher(rb"\r\n[0-9a-f]+[ \t]+(;|\r)"),
     ),
 )
-"""What ours takes and aiohttp's refuses, which ends the connection there."""
+"""Our parser accepts these. aiohttp rejects them and closes the connection."""
 
-LESS_THAN_AIOHTTP: Final[Sequence[Difference]] = (
+ACCEPTED_ONLY_BY_AIOHTTP: Final[Sequence[Difference]] = (
     Difference(
         "a version other than 1.x, or none",
         "as in etcd",
         _matcher(rb"^(?!\S+ \S+ HTTP/1\.[0-9]\r?\n)"),
     ),
     Difference(
-        "a Host that names none",
+        "an invalid Host",
         "as in Go: 400",
         _in_head(rb"\nhost:[^\r\n]*[^\r\na-z0-9!$%&'()*+,.:;=\[\]_~\t -]|\nhost:[ \t]*\S+[ \t]+\S"),
     ),
-    Difference("escapes that are none", "as in Go: 400", _matcher(rb"^\S+ [^ ]*%(?![0-9a-f]{2})")),
+    Difference(
+        "invalid percent escapes", "as in Go: 400", _matcher(rb"^\S+ [^ ]*%(?![0-9a-f]{2})")
+    ),
     Difference(
         "codings other than chunked, or chunked twice",
         "as in Go: 501",
@@ -174,41 +176,51 @@ LESS_THAN_AIOHTTP: Final[Sequence[Difference]] = (
     ),
     Difference(
         "line ends before the first request",
-        "as in etcd, whose port takes many protocols",
+        "as in etcd, whose port serves several protocols",
         _matcher(rb"^[\r\n]"),
     ),
 )
-"""What aiohttp's takes and ours refuses, or leaves without an answer."""
+"""aiohttp accepts these. Our parser rejects them or closes the connection without a response."""
 
 
-def compare(data: bytes, ours: Sequence[Seen], ended: str, theirs: Parsed) -> None:
-    """Raises AssertionError where both have taken the stream differently."""
-    start, trailer = 0, False
-    for one, other in zip(ours, theirs.seen, strict=False):
-        headers = one.headers if trailer else other.headers
-        same = one._replace(body=None, end=0) == other._replace(headers=headers, body=None, end=0)
-        same = same and one.body in (None, other.body)
-        assert same, f"{one} is not {other}"
-        # aiohttp takes the trailer of a chunked body for fields of the next request.
-        trailer = b"transfer-encoding" in one.headers
-        start = one.end
-    if len(ours) > len(theirs.seen) and theirs.refused != ANOTHER_PROTOCOL:
+def compare(data: bytes, ours: Sequence[ParsedRequest], ended: str, theirs: Parsed) -> None:
+    """Raises AssertionError if the parsers differ in a way that is not listed above."""
+    start = 0
+    after_trailer = False
+    for request_of_ours, request_of_theirs in zip(ours, theirs.seen, strict=False):
+        headers = request_of_ours.headers if after_trailer else request_of_theirs.headers
+        same = request_of_ours._replace(body=None, end=0) == request_of_theirs._replace(
+            headers=headers, body=None, end=0
+        )
+        same = same and request_of_ours.body in (None, request_of_theirs.body)
+        assert same, f"{request_of_ours} is not {request_of_theirs}"
+        # aiohttp mistakes the trailer of a chunked body for fields of the next request.
+        after_trailer = b"transfer-encoding" in request_of_ours.headers
+        start = request_of_ours.end
+    if len(ours) > len(theirs.seen) and theirs.error != ANOTHER_PROTOCOL:
         request = data[start : ours[len(theirs.seen)].end]
-        last = ended in ("hung up", "watching")  # a stream, behind which nothing is read
+        # Nothing more is read after a watch has started streaming.
+        last = ended in ("closed", "watching")
         if last and len(ours) == len(theirs.seen) + 1 and ours[-1].body is None:
-            return  # answered without the body, which nobody wants; nothing is read behind it
-        assert theirs.refused, f"aiohttp does not see {request!r}"
-        reasons = [each.what for each in MORE_THAN_AIOHTTP if each.applies(request)]
-        assert reasons, f"ours takes {request!r}, aiohttp says {theirs.refused}"
+            return  # we responded without reading the unneeded body, and read nothing after it
+        assert theirs.error, f"aiohttp does not see {request!r}"
+        reasons = [
+            difference.what for difference in ACCEPTED_ONLY_BY_US if difference.applies(request)
+        ]
+        assert reasons, f"ours accepts {request!r}, aiohttp says {theirs.error}"
     if len(theirs.seen) > len(ours) and ended != "watching":
         request = data[start:]
         assert ended != "open", f"ours does not see {request!r}"
-        if ours and _says_goodbye(ours[-1]):
+        if ours and _closes_connection(ours[-1]):
             return
-        reasons = [each.what for each in LESS_THAN_AIOHTTP if each.applies(request)]
-        assert reasons, f"aiohttp takes {request!r}, ours does not"
+        reasons = [
+            difference.what
+            for difference in ACCEPTED_ONLY_BY_AIOHTTP
+            if difference.applies(request)
+        ]
+        assert reasons, f"aiohttp accepts {request!r}, ours does not"
 
 
-def _says_goodbye(request: Seen) -> bool:
+def _closes_connection(request: ParsedRequest) -> bool:
     connection = request.headers.get(b"connection", b"").lower()
     return b"close" in connection or (request.minor == 0 and b"keep-alive" not in connection)

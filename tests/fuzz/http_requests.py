@@ -1,4 +1,4 @@
-"""Streams of HTTP/1 requests, sound and unsound."""
+"""This module generates streams of valid and malformed HTTP/1 requests."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ _TOKENS = (
 
 
 class Stream(NamedTuple):
-    """What a client sends, and where its packets end; without cuts each byte is one."""
+    """Holds a client's bytes and the offsets that split them. No offsets means byte by byte."""
 
     data: bytes
     cuts: list[int]
@@ -98,14 +98,14 @@ class Stream(NamedTuple):
 
 @st.composite
 def _chunked(draw: st.DrawFn, body: bytes) -> bytes:
-    """`body` in chunks, with sizes and trailers as a client may or may not write them."""
-    coded: bytes = b""
+    """Encodes `body` in chunks, with valid and invalid size lines and trailers."""
+    encoded: bytes = b""
     while body:
         size = draw(st.integers(1, len(body)))
-        shown = draw(
+        size_format = draw(
             st.sampled_from((b"%x", b"%X", b"000%x", b"%x;a=b", b"%x ;a", b"%x \t", b"%d"))
         )
-        coded += shown % size + b"\r\n" + body[:size] + b"\r\n"
+        encoded += size_format % size + b"\r\n" + body[:size] + b"\r\n"
         body = body[size:]
     last = (b"0\r\n\r\n",) * 4 + (
         b"0\r\nT: t\r\n\r\n",
@@ -114,7 +114,7 @@ def _chunked(draw: st.DrawFn, body: bytes) -> bytes:
         b"00\r\n\r\n",
         b"",
     )
-    return b"".join((coded, draw(st.sampled_from(last))))
+    return b"".join((encoded, draw(st.sampled_from(last))))
 
 
 @st.composite

@@ -1,4 +1,4 @@
-"""A member without a disk or peers: what it is told to write is applied at the next `settle`."""
+"""This module provides a fake member without a disk or peers, for the fuzz targets."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ class _StoppedClock(DateClock):
 
 
 class Member:
-    """As much of a ServerReplica as the API needs for keys."""
+    """Implements the part of ServerReplica that the v2 keys API needs.
+
+    Proposals and reads are queued until `apply_pending` is called.
+    """
 
     cluster_id = 0xC1
     commit_index = 7
@@ -56,13 +59,13 @@ class Member:
 
     @property
     def raft(self) -> Member:
-        """Its position in the log is all that is asked of the core."""
+        """Stands in for the Raft core. The API reads only its term and commit index."""
         return self
 
     state = raft
 
     async def caught_up(self) -> None:
-        """All that was asked for and settled is here."""
+        """Returns immediately, because this member never lags."""
 
     def propose(self, command: Command, done: Callback) -> None:
         self._proposed.append((command, done))
@@ -70,10 +73,12 @@ class Member:
     def read(self, done: ReadCallback) -> None:
         self._reads.append(done)
 
-    def settle(self) -> bool:
-        """Carry out what waits; whether anything did."""
-        proposed, self._proposed = self._proposed, []
-        reads, self._reads = self._reads, []
+    def apply_pending(self) -> bool:
+        """Applies the queued proposals and confirms the reads. Returns whether there were any."""
+        proposed = self._proposed
+        self._proposed = []
+        reads = self._reads
+        self._reads = []
         for command, done in proposed:
             self.commands.append(command)
             done(self.machine.apply(0, command))
@@ -83,7 +88,7 @@ class Member:
 
 
 def service_of(member: Member) -> Service:
-    """The API of that member; its clock stands still."""
+    """Returns the v2 API of that member, with a stopped clock."""
     replica = cast(ServerReplica, member)
     service = Service(
         MemberBackend(replica),

@@ -1,4 +1,4 @@
-"""Sound bytes made unsound: what inputs of formats with a structure are built from."""
+"""This module mutates valid bytes, which is how the targets get inputs for structured formats."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ TOKENS: Sequence[bytes] = (
     b"\x00" * 8,
     b"\xff" * 8,
     b"\x7f\xff\xff\xff",
-    b"\xdd\xff\xff\xff\xff",
-    b"\xc6\xff\xff\xff\xff",
-    b"\x91" * 3000,
+    b"\xdd\xff\xff\xff\xff",  # a MessagePack array that announces 2**32 - 1 elements
+    b"\xc6\xff\xff\xff\xff",  # MessagePack binary data of that length
+    b"\x91" * 3000,  # nested MessagePack arrays
     b"[" * 3000,
 )
-"""Ends of number ranges, announced sizes, and nesting."""
+"""These tokens exercise the limits of numbers, announced sizes, and nesting."""
 
 Edit = tuple[str, int, int, bytes]
-"""What is done, where, over how many bytes, with what."""
+"""An edit consists of its kind, a position, a number of bytes, and the bytes to write."""
 
 IN_PLACE: Sequence[str] = ("replace", "cut", "flip")
 KINDS: Sequence[str] = (*IN_PLACE, "insert", "delete", "repeat")
@@ -33,7 +33,7 @@ KINDS: Sequence[str] = (*IN_PLACE, "insert", "delete", "repeat")
 def edits(
     tokens: Sequence[bytes] = TOKENS, max_edits: int = 3, kinds: Sequence[str] = KINDS
 ) -> st.SearchStrategy[list[Edit]]:
-    """Some edits, to be applied in order by `edited`."""
+    """Generates lists of edits for `edited`."""
     piece = st.one_of(st.sampled_from(tokens), st.binary(min_size=1, max_size=4))
     position = st.integers(0, 1 << 16)
     edit = st.tuples(st.sampled_from(kinds), position, st.integers(1, 16), piece)
@@ -41,39 +41,39 @@ def edits(
 
 
 def edited(data: bytes, changes: Sequence[Edit]) -> bytes:
-    """`data` after all changes; positions wrap around at its end."""
-    for kind, where, count, piece in changes:
-        at = where % (len(data) + 1)
+    """Returns `data` with the edits applied in order. Positions wrap around at its end."""
+    for kind, position, count, piece in changes:
+        offset = position % (len(data) + 1)
         match kind:
             case "insert":
-                data = data[:at] + piece + data[at:]
+                data = data[:offset] + piece + data[offset:]
             case "replace":
-                data = data[:at] + piece + data[at + len(piece) :]
+                data = data[:offset] + piece + data[offset + len(piece) :]
             case "delete":
-                data = data[:at] + data[at + count :]
+                data = data[:offset] + data[offset + count :]
             case "repeat":
-                data = data[:at] + data[at : at + count] * 2 + data[at + count :]
+                data = data[:offset] + data[offset : offset + count] * 2 + data[offset + count :]
             case "cut":
-                data = data[:at]
+                data = data[:offset]
             case _:
-                flipped = bytes(byte ^ 1 << count % 8 for byte in data[at : at + 1])
-                data = data[:at] + flipped + data[at + 1 :]
+                flipped = bytes(byte ^ 1 << count % 8 for byte in data[offset : offset + 1])
+                data = data[:offset] + flipped + data[offset + 1 :]
     return data
 
 
 def mutated(
     valid: st.SearchStrategy[bytes], tokens: Sequence[bytes] = TOKENS, max_edits: int = 3
 ) -> st.SearchStrategy[bytes]:
-    """Sound bytes with some edits, or none."""
+    """Generates valid bytes with up to `max_edits` edits."""
     return st.builds(edited, valid, edits(tokens, max_edits))
 
 
 def in_pieces(data: bytes, cuts: Sequence[int]) -> list[bytes]:
-    """`data` cut at these positions, which wrap around at its end; no cuts: byte by byte."""
+    """Splits `data` at these positions, which wrap around. No positions means byte by byte."""
     if not cuts:
-        return [data[at : at + 1] for at in range(len(data))]
-    places = sorted({0, len(data), *(cut % (len(data) + 1) for cut in cuts)})
-    return [data[start:end] for start, end in itertools.pairwise(places)]
+        return [data[offset : offset + 1] for offset in range(len(data))]
+    offsets = sorted({0, len(data), *(cut % (len(data) + 1) for cut in cuts)})
+    return [data[start:end] for start, end in itertools.pairwise(offsets)]
 
 
 CUTS = st.lists(st.integers(0, 1 << 16), max_size=6)

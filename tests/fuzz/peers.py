@@ -1,4 +1,4 @@
-"""The peer port: frames, both ends of the handshake, and a connection from its first byte on."""
+"""These targets fuzz the peer port: its frames, both sides of the handshake, and connections."""
 
 from __future__ import annotations
 
@@ -36,13 +36,15 @@ from vard_http.raft.messages import (
     TimeoutNow,
 )
 
-CLUSTER, ME, PEER = 0xC1, 1, 2
-OVERHEAD = 64 << 10
+CLUSTER = 0xC1
+ME = 1
+PEER = 2
+MAX_HEAD_BYTES = 64 << 10
 
 _number = st.integers(0, 2**62 - 1) | st.integers(0, 5)
 _data = st.binary(max_size=20)
-_nodes = st.lists(st.integers(1, 2**64 - 1) | st.integers(1, 4), min_size=1, max_size=3)
-_configurations = st.builds(Configuration, _nodes.map(tuple))
+_members = st.lists(st.integers(1, 2**64 - 1) | st.integers(1, 4), min_size=1, max_size=3)
+_configurations = st.builds(Configuration, _members.map(tuple))
 _changes = st.builds(
     lambda configuration: encode_data(ConfigurationData(configuration, Change("update", 1))),
     _configurations,
@@ -52,11 +54,12 @@ _contents = st.tuples(st.sampled_from((NORMAL, NOOP)), _data) | st.tuples(
 )
 
 
-def _appended(
+def _append_entries(
     terms: list[int], previous: int, contents: list[tuple[int, bytes]], commit: int, round: int
 ) -> AppendEntries:
-    """Entries as a leader could have them: indexes without a gap, terms that do not fall."""
-    first, *_, last = terms = sorted(terms)
+    """Returns an AppendEntries that a leader could send: no index gaps and no decreasing terms."""
+    terms = sorted(terms)
+    first, *_, last = terms
     entries = tuple(
         Entry(previous + number, term, kind, data)
         for number, (term, (kind, data)) in enumerate(zip(terms[1:], contents, strict=False), 1)
@@ -65,7 +68,7 @@ def _appended(
 
 
 _appends = st.builds(
-    _appended,
+    _append_entries,
     st.lists(_number, min_size=5, max_size=5),
     st.integers(0, 2**61) | st.integers(0, 5),
     st.lists(_contents, max_size=3),
@@ -98,13 +101,13 @@ MESSAGES: st.SearchStrategy[AnyMessage] = st.one_of(
     st.builds(ReadIndex, _number),
     st.builds(ReadIndexReply, _number, _number),
 )
-"""Whatever passes for a message, true or not."""
+"""This generates well-formed Raft messages with arbitrary content."""
 
 _BATCHES = st.lists(st.lists(MESSAGES, max_size=3), max_size=3)
 
 
 class Frames(NamedTuple):
-    """Batches of messages, what was done to their frames, and where the packets end."""
+    """Holds batches of messages, the edits to their frames, and the offsets that split them."""
 
     batches: list[list[AnyMessage]]
     changes: list[tuple[str, int, int, bytes]]
@@ -112,24 +115,35 @@ class Frames(NamedTuple):
 
 
 def check_frames(frames: Frames) -> None:
-    """Sound frames come back as they were, wherever they are cut; others raise FrameError."""
-    sound = b"".join(map(encode_frame, frames.batches))
-    data = edited(sound, frames.changes)
-    decoder, found = FrameDecoder(), []
+    """Checks that valid frames decode however they are split, and others raise only FrameError."""
+    valid = b"".join(map(encode_frame, frames.batches))
+    data = edited(valid, frames.changes)
+    decoder = FrameDecoder()
+    decoded = []
     sent = 0
     with contextlib.suppress(FrameError):
         for piece in in_pieces(data, frames.cuts):
-            found += list(decoder.feed(piece))
+            decoded += list(decoder.feed(piece))
             sent += len(piece)
             assert len(decoder._buffer) <= sent
-        assert data != sound or found == [each for batch in frames.batches for each in batch]
+        assert data != valid or decoded == [
+            message for batch in frames.batches for message in batch
+        ]
         return
-    assert data != sound, "a sound frame was refused"
+    assert data != valid, "a valid frame was rejected"
 
 
-_HELLO = encode_request(Handshake(CLUSTER, PEER, ME, ("http://a:1",)), "h:1")
-_WORDS = (*TOKENS, b"\r\n", b"\r\n\r\n", b":", b" ", b"9" * 5000, b"GET /vard/raft HTTP/1.1\r\n")
-_ANSWERS = st.sampled_from(
+_HANDSHAKE = encode_request(Handshake(CLUSTER, PEER, ME, ("http://a:1",)), "h:1")
+_HANDSHAKE_TOKENS = (
+    *TOKENS,
+    b"\r\n",
+    b"\r\n\r\n",
+    b":",
+    b" ",
+    b"9" * 5000,
+    b"GET /vard/raft HTTP/1.1\r\n",
+)
+_RESPONSES = st.sampled_from(
     (
         b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: vard-raft/1\r\n\r\n",
         b"HTTP/1.1 410 Gone\r\nConnection: close\r\n\r\nremoved\n",
@@ -137,84 +151,89 @@ _ANSWERS = st.sampled_from(
 )
 
 
-def check_words(data: bytes) -> None:
-    """What is no handshake and no answer to one is refused as such."""
+def check_handshake(data: bytes) -> None:
+    """Checks that both handshake parsers raise nothing but HandshakeRejected."""
     with contextlib.suppress(HandshakeRejected):
-        said = parse_request(data)
-        assert min(said.cluster_id, said.source, said.target) >= 0
-        assert max(said.cluster_id, said.source, said.target) < 1 << 64
+        handshake = parse_request(data)
+        assert min(handshake.cluster_id, handshake.source, handshake.target) >= 0
+        assert max(handshake.cluster_id, handshake.source, handshake.target) < 1 << 64
     with contextlib.suppress(HandshakeRejected):
         parse_response(data)
 
 
-class _Caller(FakeTransport):
-    """The transport of a connection on the peer port."""
+class _PeerTransport(FakeTransport):
+    """Fakes the transport of a connection on the peer port."""
 
     def get_extra_info(self, name: str, default: object = None) -> object:
         return ("127.0.0.1", 1)
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
-        """Who takes over is not asked anything."""
+        """Ignores the protocol that takes over the connection."""
 
 
-class Call(NamedTuple):
-    """What a caller says, and where its packets end."""
+class Connection(NamedTuple):
+    """Holds the bytes that a connecting peer sends, and the offsets that split them."""
 
     data: bytes
     cuts: list[int]
 
 
-async def _call(pieces: Sequence[bytes]) -> tuple[list[AnyMessage], bool]:
-    """The messages that a caller got through, and whether it was taken for a peer."""
+async def _connect(pieces: Sequence[bytes]) -> tuple[list[AnyMessage], bool]:
+    """Returns the messages that were delivered, and whether the handshake was accepted."""
     received: list[AnyMessage] = []
-    line, taken_over = _Caller(), []
+    transport = _PeerTransport()
+    taken_over = []
 
     def take_over() -> asyncio.Protocol:
-        taken_over.append(line)
+        taken_over.append(transport)
         return asyncio.Protocol()
 
     listener = PeerListener(
         lambda source, message: received.append(message),
-        lambda handshake, line: check(handshake, cluster_id=CLUSTER, me=ME, removed=frozenset()),
+        lambda handshake, transport: check(
+            handshake, cluster_id=CLUSTER, me=ME, removed=frozenset()
+        ),
         take_over,
         HandshakeGuard(),
         lambda source, size: None,
     )
-    listener.connection_made(line)
+    listener.connection_made(transport)
     sent = 0
     for piece in pieces:
-        if line.closed or taken_over:
+        if transport.closed or taken_over:
             break
         listener.data_received(piece)
         sent += len(piece)
-        assert len(listener._head) <= min(sent, OVERHEAD) + len(piece)
+        assert len(listener._head) <= min(sent, MAX_HEAD_BYTES) + len(piece)
     listener.connection_lost(None)
-    return received, line.take().startswith(b"HTTP/1.1 101 ")
+    return received, transport.take().startswith(b"HTTP/1.1 101 ")
 
 
 _loop = asyncio.new_event_loop()
 
 
-def check_call(call: Call) -> None:
-    """Only who shakes hands as a member of the cluster is heard, and only in whole messages."""
-    received, accepted = _loop.run_until_complete(_call(in_pieces(call.data, call.cuts)))
-    head, found, rest = call.data.partition(b"\r\n\r\n")
+def check_connection(connection: Connection) -> None:
+    """Checks that only complete messages are delivered, and only after a valid handshake."""
+    received, accepted = _loop.run_until_complete(
+        _connect(in_pieces(connection.data, connection.cuts))
+    )
+    head, separator, rest = connection.data.partition(b"\r\n\r\n")
     if not received and not accepted:
         return
-    said = parse_request(head + found)
-    check(said, cluster_id=CLUSTER, me=ME, removed=frozenset())
+    handshake = parse_request(head + separator)
+    check(handshake, cluster_id=CLUSTER, me=ME, removed=frozenset())
     expected: list[AnyMessage] = []
     with contextlib.suppress(FrameError):
         expected.extend(FrameDecoder().feed(rest))
     assert received == expected
 
 
-_CALLS = st.builds(
-    lambda batches, changes, cuts: Call(
-        edited(_HELLO + b"".join(map(encode_frame, batches)), changes), cuts
+_CONNECTIONS = st.builds(
+    lambda batches, changes, cuts: Connection(
+        edited(_HANDSHAKE + b"".join(map(encode_frame, batches)), changes), cuts
     ),
     _BATCHES,
-    edits(_WORDS),
+    edits(_HANDSHAKE_TOKENS),
     CUTS,
 )
 
@@ -222,9 +241,9 @@ TARGETS = (
     Target("frames", st.builds(Frames, _BATCHES, edits(), CUTS), check_frames, 500),
     Target(
         "handshake",
-        mutated(st.just(_HELLO) | _ANSWERS, _WORDS) | st.binary(max_size=60),
-        check_words,
+        mutated(st.just(_HANDSHAKE) | _RESPONSES, _HANDSHAKE_TOKENS) | st.binary(max_size=60),
+        check_handshake,
         500,
     ),
-    Target("peer-port", _CALLS, check_call, 400),
+    Target("peer-port", _CONNECTIONS, check_connection, 400),
 )

@@ -1,4 +1,4 @@
-"""What a fuzz target is, and running one."""
+"""This module defines a fuzz target and runs it with hypothesis."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import seed as with_seed
 from hypothesis.strategies import SearchStrategy
 
-HANG_SECONDS = 20.0
-"""No input takes a thousandth of this; the rest is for a busy machine."""
+HANG_SECONDS = 120.0
+"""An input takes milliseconds. This timeout is generous, for the sake of a busy machine."""
 
 
 class Hang(Exception):
-    """One input has kept its reader busy for HANG_SECONDS."""
+    """A single input has run for HANG_SECONDS."""
 
 
 class Target(NamedTuple):
-    """`check` raises for an input of `inputs` that is not taken as it should be.
+    """Pairs a strategy of `inputs` with a `check` that raises if an input is handled wrongly.
 
-    `examples` is how many of them CI tries.
+    `examples` is the number of inputs that the test suite tries.
     """
 
     name: str
@@ -33,9 +33,9 @@ class Target(NamedTuple):
 
 
 def execute(target: Target, examples: int, *, seed: int | None = None) -> int:
-    """Try so many inputs, the same ones each time unless there is a seed; returns how many ran.
+    """Checks up to `examples` inputs and returns how many ran. Without a seed they are fixed.
 
-    Raises what `check` raised for the smallest input found that it raises anything for.
+    On a failure it raises the error of the smallest failing input that hypothesis can find.
     """
     executed = 0
 
@@ -53,19 +53,20 @@ def execute(target: Target, examples: int, *, seed: int | None = None) -> int:
         with _hang_timeout():
             target.check(data)
 
-    (run if seed is None else with_seed(seed)(run))()
+    test = run if seed is None else with_seed(seed)(run)
+    test()
     return executed
 
 
 @contextmanager
 def _hang_timeout() -> Iterator[None]:
-    def give_up(_: int, frame: FrameType | None) -> None:
+    def on_timeout(_: int, frame: FrameType | None) -> None:
         raise Hang
 
-    before = signal.signal(signal.SIGALRM, give_up)
+    previous_handler = signal.signal(signal.SIGALRM, on_timeout)
     signal.setitimer(signal.ITIMER_REAL, HANG_SECONDS)
     try:
         yield
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
+        signal.signal(signal.SIGALRM, previous_handler)

@@ -1,4 +1,4 @@
-"""All fuzz targets by name."""
+"""This module collects all fuzz targets by name."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from tests.fuzz import (
     clients_v3,
     commands_v3,
     configuration,
-    core,
     databases,
     decoders,
     etcd_files,
-    http_lane,
+    http_connection,
+    json_inputs,
     peers,
-    texts,
+    raft_core,
     vard,
 )
 from tests.fuzz.target import Target
@@ -23,15 +23,15 @@ from tests.fuzz.target import Target
 TARGETS: Final[Mapping[str, Target]] = {
     target.name: target
     for target in (
-        http_lane.TARGET,
+        http_connection.TARGET,
         *peers.TARGETS,
-        core.TARGET,
+        raft_core.TARGET,
         *clients_v3.TARGETS,
         *commands_v3.TARGETS,
         *decoders.TARGETS,
         databases.TARGET,
         *etcd_files.TARGETS,
-        texts.TARGET,
+        json_inputs.TARGET,
         configuration.TARGET,
         vard.TARGET,
     )

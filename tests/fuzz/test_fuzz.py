@@ -1,4 +1,4 @@
-"""A fixed part of each target; `python -m tests.fuzz` goes on from there."""
+"""This test runs each fuzz target on a fixed set of inputs. `python -m tests.fuzz` tries more."""
 
 from __future__ import annotations
 
@@ -9,5 +9,5 @@ from tests.fuzz.targets import TARGETS
 
 
 @pytest.mark.parametrize("target", TARGETS.values(), ids=TARGETS)
-def test_any_input_is_taken_as_it_should_be(target: Target) -> None:
+def test_target_handles_generated_inputs(target: Target) -> None:
     assert execute(target, target.examples) >= target.examples // 2

@@ -1,4 +1,4 @@
-"""What strangers and clients say on the port of vard's protocol."""
+"""This target sends valid and malformed requests to the port of vard's own protocol."""
 
 from __future__ import annotations
 
@@ -28,21 +28,21 @@ _REQUEST: Final = st.tuples(
     _NUMBER, _SPACE, _OPERATION, _SPACE, _WORD, _SPACE, _WORD, _SPACE, _WORD
 ).map(b"".join)
 _NAME: Final = st.sampled_from((ALICE, ALICE, BOB, b"nobody", b""))
-_SPEECH: Final = st.tuples(_NAME, st.lists(_REQUEST, max_size=5)).map(
+_SESSION: Final = st.tuples(_NAME, st.lists(_REQUEST, max_size=5)).map(
     lambda parts: framed(parts[0], *parts[1])
 )
-_ANSWER: Final = re.compile(rb"Response [0-9]+ \S+ \S+ \S+|NotLeader [0-9]+|Error [0-9]+ \S+: .+")
+_RESPONSE: Final = re.compile(rb"Response [0-9]+ \S+ \S+ \S+|NotLeader [0-9]+|Error [0-9]+ \S+: .+")
 
 
-class Speech(NamedTuple):
-    """What one connection says, in pieces of this size."""
+class ClientInput(NamedTuple):
+    """Holds the bytes of one connection, and the size of the pieces in which they arrive."""
 
     data: bytes
-    piece: int
+    piece_bytes: int
 
 
 class _Leader(Member):
-    """As much of a ServerReplica as vard's clients need; it leads if `is_leader`."""
+    """Implements the part of ServerReplica that VardServer needs. It leads if `is_leader`."""
 
     def __init__(self, *, is_leader: bool) -> None:
         super().__init__()
@@ -62,41 +62,45 @@ class _Leader(Member):
         self.propose(command, done)
 
 
-def check_speeches(said: tuple[list[Speech], bool]) -> None:
-    """Whatever is said, answers are whole, no more than requests, and the member goes on."""
-    asyncio.run(_check(*said))
+def check_sessions(case: tuple[list[ClientInput], bool]) -> None:
+    """Checks that responses are well formed and bounded in number, and that nothing leaks."""
+    asyncio.run(_check(*case))
 
 
-async def _check(speeches: list[Speech], leads: bool) -> None:
-    member = _Leader(is_leader=leads)
-    clients = VardServer(cast(ServerReplica, member), ConnectionLimiter(10), timeout=math.inf)
-    for speech in speeches:
-        caller = FakeVardClient(clients, None)
-        for start in range(0, len(speech.data), speech.piece):
-            if caller.transport.closed:
+async def _check(inputs: list[ClientInput], is_leader: bool) -> None:
+    member = _Leader(is_leader=is_leader)
+    server = VardServer(cast(ServerReplica, member), ConnectionLimiter(10), timeout=math.inf)
+    for client_input in inputs:
+        client = FakeVardClient(server, None)
+        for start in range(0, len(client_input.data), client_input.piece_bytes):
+            if client.transport.closed:
                 break
-            caller.session.data_received(speech.data[start : start + speech.piece])
-            assert len(caller.session._buffer) <= 4 + MAX_FRAME_BYTES + speech.piece
-        settled = False
-        while not settled:
-            settled = not member.settle()
-            await asyncio.sleep(0)  # for sessions that let others have their turn
-        answers = caller.responses()
-        assert all(_ANSWER.fullmatch(answer) for answer in answers)
-        assert len(answers) <= len(speech.data) // 4
-        caller.disconnect()
-    assert list(clients.limiter) == []
-    assert clients.requests._waiting == set()
+            client.session.data_received(
+                client_input.data[start : start + client_input.piece_bytes]
+            )
+            assert len(client.session._buffer) <= 4 + MAX_FRAME_BYTES + client_input.piece_bytes
+        idle = False
+        while not idle:
+            idle = not member.apply_pending()
+            await asyncio.sleep(0)  # resume sessions that yielded to the event loop
+        responses = client.responses()
+        assert all(_RESPONSE.fullmatch(response) for response in responses)
+        assert len(responses) <= len(client_input.data) // 4
+        client.disconnect()
+    assert list(server.limiter) == []
+    assert server.requests._waiting == set()
 
 
-_BYTES: Final = st.one_of(_SPEECH, mutated(_SPEECH), st.binary(max_size=100))
+_BYTES: Final = st.one_of(_SESSION, mutated(_SESSION), st.binary(max_size=100))
 
 TARGET: Final = Target(
     "vard",
     st.tuples(
-        st.lists(st.builds(Speech, _BYTES, st.sampled_from((1, 7, 1000, 1 << 18))), max_size=4),
+        st.lists(
+            st.builds(ClientInput, _BYTES, st.sampled_from((1, 7, 1000, 1 << 18))), max_size=4
+        ),
         st.sampled_from((True, True, False)),
     ),
-    check_speeches,
+    check_sessions,
     400,
 )

@@ -22,7 +22,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.fuzz.http_lane import drive
+from tests.fuzz.http_connection import drive
 from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import Crashes, after_restart, values
@@ -72,8 +72,8 @@ def test_v2_what_is_in_a_key_or_value_becomes_a_command(key: bytes, value: bytes
         redirected = request_bytes("GET", target.replace("/dir", "//dir"))
         result = drive([write + redirected + request_bytes("GET", "/v2/keys/dir/other")])
         assert len(result.seen) == 3
-        assert b"\nX-Injected" not in result.answers
-        assert len(re.findall(rb"^HTTP/1\.1 ", result.answers, re.MULTILINE)) == 3
+        assert b"\nX-Injected" not in result.responses
+        assert len(re.findall(rb"^HTTP/1\.1 ", result.responses, re.MULTILINE)) == 3
 
 
 async def test_v3_a_partial_last_record_of_the_log_prevents_the_start(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.fuzz.http_lane import drive
+from tests.fuzz.http_connection import drive
 from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import values
 from tests.known_bugs.members import GET, send_raw, single_member, write
@@ -129,7 +129,7 @@ def test_vard_a_huge_request_id_crashes_the_node(parameter: str) -> None:
     body = parameter.encode() + b"=" + b"9" * 5000
     request = request_bytes("PUT", "/v2/keys/a", {"Content-Type": FORM}, body)
     result = drive([request, GET % b"a"])
-    assert result.answers.startswith(b"HTTP/1.1 400 ")
+    assert result.responses.startswith(b"HTTP/1.1 400 ")
     assert len(result.seen) == 2
 
 

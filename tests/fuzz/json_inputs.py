@@ -1,4 +1,4 @@
-"""JSON of clients, and of stored users and roles."""
+"""This target fuzzes the JSON parsers for member requests and for v2 users and roles."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _TOKENS = (
     b"[" * 20_000,
     b'{"a":' * 20_000,
 )
-_SOUND = st.sampled_from(
+_VALID = st.sampled_from(
     (
         b'{"peerURLs":["http://a:1","http://b:2"],"x":{"y":[1,2.5e3,true,null]}}',
         b'{"user":"u","password":"p","roles":["r"],"grant":["g"],"revoke":["v"]}',
@@ -45,8 +45,8 @@ _SOUND = st.sampled_from(
 )
 
 
-def check_texts(text: bytes) -> None:
-    """Understood, or refused with the errors that are documented."""
+def check_json(text: bytes) -> None:
+    """Checks that each parser raises only its documented error, and that results round-trip."""
     with contextlib.suppress(GoJsonError):
         assert all(isinstance(url, str) for url in read_peer_urls(text))
     with contextlib.suppress(ValueError):
@@ -60,5 +60,5 @@ def check_texts(text: bytes) -> None:
 
 
 TARGET = Target(
-    "json", mutated(_SOUND, _TOKENS, max_edits=5) | st.binary(max_size=40), check_texts, 500
+    "json", mutated(_VALID, _TOKENS, max_edits=5) | st.binary(max_size=40), check_json, 500
 )

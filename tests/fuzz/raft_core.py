@@ -1,4 +1,7 @@
-"""What peers may say to the core: nothing of it may end a member, now or at its next start."""
+"""This target sends arbitrary peer messages to the Raft core.
+
+No message may crash a member, either immediately or at its next start.
+"""
 
 from __future__ import annotations
 
@@ -14,42 +17,44 @@ from vard_http.raft import AnyMessage, InstallSnapshot, Raft, SnapshotMeta
 from vard_http.raft.messages import Propose
 
 CHUNKS = 3
-OFFSET = 3
-"""The log before it is in a snapshot of CHUNKS chunks."""
+SNAPSHOT_INDEX = 3
+"""The log up to this index is in a snapshot of CHUNKS chunks."""
 
 
-class Story(NamedTuple):
-    """Whether the member leads at first; then who says what, after how many milliseconds."""
+class Scenario(NamedTuple):
+    """Describes a run. Each of `messages` is a sender, a message, and a delay in milliseconds."""
 
-    leads: bool
-    said: list[tuple[int, AnyMessage, int]]
+    starts_as_leader: bool
+    messages: list[tuple[int, AnyMessage, int]]
 
 
-def check_core(story: Story) -> None:
-    """Every word is borne, terms stay far below their bound, and an honest election is won."""
-    snapshot = SnapshotMeta(OFFSET, 1, THREE)
-    raft = server(term=2, log=entries(1, 2, 2, start=OFFSET + 1), snapshot=snapshot, commit=4)
-    if story.leads:
+def check_core(scenario: Scenario) -> None:
+    """Checks that no message raises, and that terms and indexes stay far below their limits."""
+    snapshot = SnapshotMeta(SNAPSHOT_INDEX, 1, THREE)
+    raft = server(
+        term=2, log=entries(1, 2, 2, start=SNAPSHOT_INDEX + 1), snapshot=snapshot, commit=4
+    )
+    if scenario.starts_as_leader:
         elect(raft)
     drain_ready(raft)
-    for source, message, wait in story.said:
+    for source, message, wait in scenario.messages:
         raft.tick(raft.state.now + wait)
         if wait % 2:
-            # As the true members would say it.
-            message = _of_this_term(raft, message)
+            # A real peer would use the current term, which gets past the term checks.
+            message = _with_current_term(raft, message)
         if not isinstance(message, Propose):
             raft.step(source, message)
-        carry_out(raft)
+        process_ready(raft)
     assert raft.term < 1 << 61
     assert raft.state.log.last_index < (1 << 62) + 10
 
 
-def _of_this_term(raft: Raft, message: AnyMessage) -> AnyMessage:
+def _with_current_term(raft: Raft, message: AnyMessage) -> AnyMessage:
     return structs.replace(message, term=raft.term) if hasattr(message, "term") else message
 
 
-def carry_out(raft: Raft) -> None:
-    """All that the core wants; what it asks of storage has to be there."""
+def process_ready(raft: Raft) -> None:
+    """Runs Ready cycles until none is left. Every snapshot chunk that Raft sends must exist."""
     while (ready := raft.ready()) is not None:
         raft.persisted(ready)
         for to, message in ready.messages:
@@ -61,7 +66,7 @@ def carry_out(raft: Raft) -> None:
 TARGET = Target(
     "core",
     st.builds(
-        Story,
+        Scenario,
         st.booleans(),
         st.lists(
             st.tuples(st.integers(2, 4), MESSAGES, st.sampled_from((1, 101, 101, 0, 1001, 2000))),
