@@ -38,7 +38,7 @@ BUFFER_SLACK_BYTES = 64 << 10
 class _StubApplication:
     """Stands in for the aiohttp application and gives the same response to every request."""
 
-    async def ask(self, *_: object) -> Response:
+    async def dispatch(self, *_: object) -> Response:
         return Response(200, (), b"elsewhere")
 
 
