@@ -64,7 +64,7 @@ class Member:
 
     state = raft
 
-    async def caught_up(self) -> None:
+    async def read_barrier(self) -> None:
         """Returns immediately, because this member never lags."""
 
     def propose(self, command: Command, done: Callback) -> None:

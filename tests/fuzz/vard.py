@@ -48,7 +48,9 @@ class _Leader(Member):
         super().__init__()
         self.is_leader = is_leader
         self.leadership = self
-        self.observers: list[object] = []
+
+    def add_observer(self, observer: object) -> None:
+        """Ignores the observer, because leadership never changes here."""
 
     @property
     def clock(self) -> _Leader:
@@ -88,7 +90,7 @@ async def _check(inputs: list[ClientInput], is_leader: bool) -> None:
         assert len(responses) <= len(client_input.data) // 4
         client.disconnect()
     assert list(server.limiter) == []
-    assert server.requests._waiting == set()
+    assert server.requests._pending == set()
 
 
 _BYTES: Final = st.one_of(_SESSION, mutated(_SESSION), st.binary(max_size=100))

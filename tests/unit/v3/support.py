@@ -106,7 +106,7 @@ class NoLeases:
     def prepare_grant(self) -> None:
         """There are no deadlines."""
 
-    def ask(self, question: LeaseQuery, done: Callable[[int | StatusError], None]) -> None:
+    def submit(self, question: LeaseQuery, done: Callable[[int | StatusError], None]) -> None:
         done(0 if question.renew else -1)
 
     def leases(self) -> Iterable[Lease]:
