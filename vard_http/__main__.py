@@ -1,7 +1,7 @@
-"""`python -m vard_http`, and where both commands begin.
+"""This module holds the entry points of `vard-http` (also `python -m vard_http`) and `vardctl`.
 
-Loading a command takes a second on a slow machine. Until that is done Ctrl-C simply ends the
-process: Python would show the line of some library at which it was interrupted.
+Importing a command takes a second on a slow machine. During that time Ctrl-C kills the process
+directly, because Python would otherwise print a traceback from inside some library.
 """
 
 import importlib
@@ -10,19 +10,20 @@ import sys
 
 
 def main() -> int:
-    """The command `vard-http`."""
-    # sqlite-utils would load these wherever they are installed: 10 MB and more that nothing uses.
+    """Runs `vard-http` and returns its exit status."""
+    # sqlite-utils imports these if they are installed, which wastes 10 MB or more.
     for unused in ("numpy", "pandas"):
-        sys.modules.setdefault(unused, None)  # type: ignore[arg-type]  # None bars an import
+        sys.modules.setdefault(unused, None)  # type: ignore[arg-type]  # None blocks it
     return _run("vard_http.cli")
 
 
 def ctl() -> int:
-    """The command `vardctl`."""
+    """Runs `vardctl` and returns its exit status."""
     return _run("vard_http.ctl.main")
 
 
 def _run(module: str) -> int:
+    """Imports `module` and calls its `main`. Ctrl-C ends the process without a traceback."""
     interruptible = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if interruptible:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
@@ -34,7 +35,7 @@ def _run(module: str) -> int:
     except KeyboardInterrupt:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
         signal.raise_signal(signal.SIGINT)
-        return 128 + signal.SIGINT  # process 1 is still there
+        return 128 + signal.SIGINT  # PID 1 ignores signals without a handler
     return status
 
 

@@ -1,4 +1,4 @@
-"""Files that are there as a whole, and stay after a power cut, or not at all."""
+"""This module writes files atomically and durably, so that a power cut leaves no partial file."""
 
 import contextlib
 import os
@@ -9,7 +9,7 @@ from typing import BinaryIO
 
 
 def fsync_directory(directory: Path) -> None:
-    """Have the names in a directory stay as they are now."""
+    """Makes the creation, renaming and removal of files in a directory durable."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(fd)
@@ -19,9 +19,9 @@ def fsync_directory(directory: Path) -> None:
 
 @contextlib.contextmanager
 def atomic_write(path: Path) -> Iterator[BinaryIO]:
-    """A file for its owner only, which takes the place of `path` at the end of the block.
+    """Yields a temporary file with mode 0600, which replaces `path` when the block ends.
 
-    If anything is raised, `path` stays as it was. Raises OSError.
+    If the block raises, `path` is left unchanged. Raises OSError.
     """
     handle, name = tempfile.mkstemp(".partial", f".{path.name}.", path.parent)
     partial = Path(name)

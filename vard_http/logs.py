@@ -1,4 +1,4 @@
-"""Log lines: in etcd's own format by default, as JSON with --logger=zap."""
+"""This module configures logging: etcd's capnslog format by default, or JSON with --logger=zap."""
 
 import contextlib
 import json
@@ -15,7 +15,7 @@ from vard_http.config import Config
 
 
 class Level(IntEnum):
-    """How serious a line is; capnslog's levels with the numbers of Python's."""
+    """Lists capnslog's log levels, numbered like those of Python's logging module."""
 
     CRITICAL = 50
     ERROR = 40
@@ -26,34 +26,41 @@ class Level(IntEnum):
     TRACE = 5
 
 
-_FLAG = {"debug": Level.DEBUG, "info": Level.INFO, "warn": Level.WARNING, "error": Level.ERROR}
-"""Of --log-level; its other words all mean CRITICAL."""
+_LEVELS_BY_FLAG_VALUE = {
+    "debug": Level.DEBUG,
+    "info": Level.INFO,
+    "warn": Level.WARNING,
+    "error": Level.ERROR,
+}
+"""Maps values of --log-level to levels. All other values mean CRITICAL."""
 
-_ZAP: Final = {Level.WARNING: "warn", Level.NOTICE: "info", Level.CRITICAL: "fatal"}
+_ZAP_LEVEL_NAMES: Final = {Level.WARNING: "warn", Level.NOTICE: "info", Level.CRITICAL: "fatal"}
 
 Event = MutableMapping[str, Any]
 
 
 def configure(config: Config) -> None:
-    """Set up structlog for the process. Raises OSError if a log file cannot be opened."""
-    set_level(Level.DEBUG if config.debug else _FLAG.get(config.log_level, Level.CRITICAL))
-    streams = [_open(output) for output in config.log_outputs]
-    render = _zap if config.logger == "zap" else _capnslog
+    """Configures structlog for the process. Raises OSError if a log file cannot be opened."""
+    set_level(
+        Level.DEBUG if config.debug else _LEVELS_BY_FLAG_VALUE.get(config.log_level, Level.CRITICAL)
+    )
+    streams = [_open_output(output) for output in config.log_outputs]
+    render = _render_zap if config.logger == "zap" else _render_capnslog
     structlog.configure(
-        processors=[_threshold, structlog.processors.format_exc_info, render],
+        processors=[_level_filter, structlog.processors.format_exc_info, render],
         wrapper_class=structlog.make_filtering_bound_logger(0),
         logger_factory=lambda *names: _Logger(names[0] if names else "vard_http", streams),
         cache_logger_on_first_use=True,
     )
-    logging.basicConfig(handlers=[_FromLogging()], level=logging.WARNING, force=True)
+    logging.basicConfig(handlers=[_StdlibHandler()], level=logging.WARNING, force=True)
 
 
 def set_level(level: Level) -> None:
-    """From now on only lines of this level or above are written."""
-    _threshold.level = level
+    """Sets the lowest level that is logged, also for loggers that already exist."""
+    _level_filter.level = level
 
 
-def _open(output: str) -> TextIO:
+def _open_output(output: str) -> TextIO:
     if output == "stdout":
         return sys.stdout
     if output in ("default", "stderr"):
@@ -61,10 +68,10 @@ def _open(output: str) -> TextIO:
     return open(output, "a", encoding="utf-8", errors="backslashreplace")
 
 
-class _Threshold:
-    """Drops what is below the level, and notes the level of what is not.
+class _LevelFilter:
+    """Drops events below the current level, and adds the level to the others.
 
-    An event with `notice` is one between information and warning.
+    structlog has no NOTICE level, so an event selects it with `notice=True`.
     """
 
     level = Level.INFO
@@ -77,18 +84,18 @@ class _Threshold:
         return event
 
 
-_threshold = _Threshold()
+_level_filter = _LevelFilter()
 
 
 class _Logger:
-    """Writes lines, and knows which part of the program speaks."""
+    """Writes formatted lines to the log streams. `name` identifies the component that logs."""
 
     def __init__(self, name: str, streams: Iterable[TextIO]) -> None:
         self.name = name
         self._streams = tuple(streams)
 
     def msg(self, line: str) -> None:
-        """Write to all streams; one that takes nothing, as on a full disk, must not stop us."""
+        """Writes a line to every stream. A failing stream, as on a full disk, is ignored."""
         for stream in self._streams:
             with contextlib.suppress(OSError, ValueError):
                 stream.write(line + "\n")
@@ -97,8 +104,8 @@ class _Logger:
     debug = info = warning = error = critical = msg
 
 
-class _FromLogging(logging.Handler):
-    """Takes what libraries log into our lines."""
+class _StdlibHandler(logging.Handler):
+    """Forwards what libraries log through the standard logging module to structlog."""
 
     def emit(self, record: logging.LogRecord) -> None:
         severe = record.levelno >= logging.ERROR
@@ -106,33 +113,34 @@ class _FromLogging(logging.Handler):
         (log.error if severe else log.warning)(record.getMessage(), exc_info=record.exc_info)
 
 
-def _capnslog(logger: _Logger, _: str, event: Event) -> str:
-    """`2026-11-23 14:36:36.923737 I | package: text key=value`."""
-    moment = datetime.now().isoformat(" ", "microseconds")
+def _render_capnslog(logger: _Logger, _: str, event: Event) -> str:
+    """Formats an event as `2026-11-23 14:36:36.923737 I | package: text key=value`."""
+    timestamp = datetime.now().isoformat(" ", "microseconds")
     letter = event.pop("level").name[0]
     text = event.pop("event")
-    trouble = event.pop("exception", None)
+    traceback = event.pop("exception", None)
     pairs = "".join(f" {key}={_printable(value)}" for key, value in event.items())
-    line = f"{moment} {letter} | {logger.name}: {_printable(text)}{pairs}"
-    return f"{line}\n{trouble}" if trouble else line
+    line = f"{timestamp} {letter} | {logger.name}: {_printable(text)}{pairs}"
+    return f"{line}\n{traceback}" if traceback else line
 
 
 def _printable(value: object) -> str:
-    """One line, whatever a stranger may have sent us."""
+    """Escapes unprintable characters, so that untrusted input cannot forge a log line."""
     text = str(value)
     return text if text.isprintable() else text.encode("unicode_escape").decode()
 
 
-def _zap(logger: _Logger, _: str, event: Event) -> str:
-    """`{"level":"info","ts":"2026-11-23T14:36:36.923Z","logger":"package","msg":"text",...}`."""
+def _render_zap(logger: _Logger, _: str, event: Event) -> str:
+    """Formats an event as zap does, with the keys `level`, `ts`, `logger` and `msg` first."""
     level = event.pop("level")
-    moment = datetime.now().astimezone()
-    zone = moment.strftime("%z").replace("+0000", "Z")
+    timestamp = datetime.now().astimezone()
+    zone = timestamp.strftime("%z").replace("+0000", "Z")
     line = {
-        "level": _ZAP.get(level, level.name.lower()),
-        "ts": f"{moment:%Y-%m-%dT%H:%M:%S}.{moment.microsecond // 1000:03d}{zone}",
+        "level": _ZAP_LEVEL_NAMES.get(level, level.name.lower()),
+        "ts": f"{timestamp:%Y-%m-%dT%H:%M:%S}.{timestamp.microsecond // 1000:03d}{zone}",
         "logger": logger.name,
         "msg": event.pop("event"),
         **event,
     }
+    # orjson does not escape non-ASCII text, and rejects surrogates and integers above 64 bits.
     return json.dumps(line, default=str, separators=(",", ":"))

@@ -1,5 +1,8 @@
-"""Output of the commands. Keys, values and names come from other users, and must not be able to
-control the terminal; a pipe or a file gets their bytes unchanged."""
+"""This module writes the output of the command-line tools.
+
+Keys, values and names come from other users and must not be able to control the terminal, so
+control characters are escaped there. A pipe or a file gets the bytes unchanged.
+"""
 
 import re
 import sys
@@ -16,7 +19,7 @@ _UNSAFE: Final = re.compile(
 
 
 class Styled(NamedTuple):
-    """Text with a style, which only a terminal shows; `colour` is one of click's names."""
+    """Holds text with a style that applies only on a terminal. `colour` is a click colour name."""
 
     text: str
     colour: str | None = None
@@ -25,19 +28,19 @@ class Styled(NamedTuple):
 
 
 def escape_controls(text: str) -> str:
-    r"""Return `text` with what could control a terminal written as `\x1b` or `\u009b`."""
+    r"""Replaces terminal control characters with escapes such as `\x1b` or `\u009b`."""
     return _UNSAFE.sub(_escape, text)
 
 
 def _escape(match: re.Match[str]) -> str:
     code = ord(match[0])
-    if 0xDC80 <= code <= 0xDCFF:  # how surrogateescape stands for the bytes 0x80 to 0xff
+    if 0xDC80 <= code <= 0xDCFF:  # surrogateescape's encoding of the bytes 0x80 to 0xff
         return f"\\x{code & 0xFF:02x}"
     return f"\\x{code:02x}" if code < 0x80 else f"\\u{code:04x}"
 
 
 def write(*parts: str | Styled, end: str = "\n", err: bool = False) -> None:
-    """Write a line to standard output, or to standard error."""
+    """Writes a line to standard output, or with `err` to standard error."""
     stream = sys.stderr if err else sys.stdout
     if stream is not None and stream.isatty():  # None: the process was started without it
         text = "".join(map(_for_terminal, parts))

@@ -1,0 +1,1 @@
+"""This package holds the unit tests. Its folders mirror those of vard_http."""

@@ -1,9 +1,9 @@
-"""A member does not pay in memory for libraries that few members need."""
+"""This test checks that a member does not import large libraries that it rarely needs."""
 
 import subprocess
 import sys
 
-LOADED = """
+PRINT_IMPORTED_MODULES = """
 import sys
 from vard_http.__main__ import main
 sys.argv[1:] = ["--version"]
@@ -12,7 +12,9 @@ print(*[name for name, module in sys.modules.items() if module is not None])
 """
 
 
-def test_the_command_loads_none_of_them() -> None:
-    printed = subprocess.run([sys.executable, "-c", LOADED], capture_output=True, check=True).stdout
+def test_server_command_does_not_import_optional_libraries() -> None:
+    printed = subprocess.run(
+        [sys.executable, "-c", PRINT_IMPORTED_MODULES], capture_output=True, check=True
+    ).stdout
     assert b"vard_http.server.member" in printed.split()
     assert not {b"cryptography", b"dns", b"numpy", b"pandas"}.intersection(printed.split())

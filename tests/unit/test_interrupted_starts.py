@@ -1,4 +1,4 @@
-"""Ctrl-C ends a command as it ends any, also while it is being loaded."""
+"""This test checks that Ctrl-C ends a command cleanly, even while it is still being imported."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ import sys
 
 import pytest
 
-TYPED_DURING = """
+INTERRUPT_DURING_IMPORT = """
 import signal, sys
 
-class Typist:
+class Interrupter:
     def find_spec(self, name, path=None, target=None):
         if name == {module!r}:
             signal.raise_signal(signal.SIGINT)
 
-sys.meta_path.insert(0, Typist())
+sys.meta_path.insert(0, Interrupter())
 from vard_http.__main__ import {command}
 {command}()
 """
@@ -30,10 +30,8 @@ from vard_http.__main__ import {command}
         ("ctl", "--version", "vard_http.client"),
     ],
 )
-def test_ctrl_c_while_a_command_is_loaded_leaves_no_traceback(
-    command: str, argument: str, module: str
-) -> None:
-    code = TYPED_DURING.format(command=command, module=module)
+def test_ctrl_c_during_import_leaves_no_traceback(command: str, argument: str, module: str) -> None:
+    code = INTERRUPT_DURING_IMPORT.format(command=command, module=module)
     ended = subprocess.run([sys.executable, "-c", code, argument], capture_output=True)
     assert ended.stderr == b""
     assert ended.returncode == -signal.SIGINT

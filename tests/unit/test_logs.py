@@ -1,4 +1,4 @@
-"""Log lines have etcd's shape and respect the level."""
+"""These tests check that log lines have etcd's formats and respect the log level."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CAPNSLOG = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6} %s \| %s: %s"
 
 
 @pytest.fixture(autouse=True)
-def as_before() -> Iterator[None]:
+def restore_logging() -> Iterator[None]:
     root = logging.getLogger()
     handlers, level = root.handlers[:], root.level
     yield
@@ -29,29 +29,29 @@ def as_before() -> Iterator[None]:
 
 
 def lines(capsys: pytest.CaptureFixture[str], *flags: str) -> list[str]:
-    """What a line of every level comes to on stderr."""
+    """Logs one event at every level and returns the lines on stderr."""
     configure(load([*flags], {}))
-    log = structlog.get_logger("part")
+    log = structlog.get_logger("package")
     for level in ("debug", "info", "warning", "error", "critical"):
         getattr(log, level)("text", key="value")
     log.info("text", key="value", notice=True)
     return capsys.readouterr().err.splitlines()
 
 
-def test_plain_lines_are_those_of_capnslog(capsys: pytest.CaptureFixture[str]) -> None:
-    found = lines(capsys, "--log-level=debug")
-    for letter, line in zip("DIWECN", found, strict=True):
-        assert re.fullmatch(CAPNSLOG % (letter, "part", "text key=value"), line)
+def test_default_format_is_capnslog(capsys: pytest.CaptureFixture[str]) -> None:
+    logged = lines(capsys, "--log-level=debug")
+    for letter, line in zip("DIWECN", logged, strict=True):
+        assert re.fullmatch(CAPNSLOG % (letter, "package", "text key=value"), line)
 
 
-def test_zaps_lines_are_json_with_zaps_names(capsys: pytest.CaptureFixture[str]) -> None:
-    found = [json.loads(line) for line in lines(capsys, "--logger=zap", "--log-level=debug")]
-    assert [line["level"] for line in found] == ["debug", "info", "warn", "error", "fatal", "info"]
-    assert list(found[0]) == ["level", "ts", "logger", "msg", "key"]
-    assert found[0]["logger"] == "part"
-    assert found[0]["msg"] == "text"
+def test_zap_format_is_json_with_zaps_keys(capsys: pytest.CaptureFixture[str]) -> None:
+    logged = [json.loads(line) for line in lines(capsys, "--logger=zap", "--log-level=debug")]
+    assert [line["level"] for line in logged] == ["debug", "info", "warn", "error", "fatal", "info"]
+    assert list(logged[0]) == ["level", "ts", "logger", "msg", "key"]
+    assert logged[0]["logger"] == "package"
+    assert logged[0]["msg"] == "text"
     time = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}(Z|[+-]\d{4})"
-    assert re.fullmatch(time, found[0]["ts"])
+    assert re.fullmatch(time, logged[0]["ts"])
 
 
 @pytest.mark.parametrize(
@@ -64,17 +64,17 @@ def test_zaps_lines_are_json_with_zaps_names(capsys: pytest.CaptureFixture[str])
         (["--log-level=error", "--debug"], "DIWECN"),
     ],
 )
-def test_lower_levels_are_left_out(
+def test_lower_levels_are_dropped(
     capsys: pytest.CaptureFixture[str], flags: list[str], letters: str
 ) -> None:
     assert "".join(line[27] for line in lines(capsys, *flags)) == letters
 
 
-def test_the_level_can_change_for_loggers_that_have_spoken(
+def test_set_level_affects_existing_loggers(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     configure(load([], {}))
-    log = structlog.get_logger("part")
+    log = structlog.get_logger("package")
     log.info("one")
     set_level(Level.NOTICE)
     log.info("two")
@@ -82,33 +82,33 @@ def test_the_level_can_change_for_loggers_that_have_spoken(
     assert re.findall("one|two|three", capsys.readouterr().err) == ["one", "three"]
 
 
-def test_what_strangers_send_cannot_begin_a_new_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_untrusted_input_cannot_forge_a_line(capsys: pytest.CaptureFixture[str]) -> None:
     configure(load([], {}))
-    structlog.get_logger("part").info("text", reason="a\n2026-01-01 E | part: forged")
+    structlog.get_logger("package").info("text", reason="a\n2026-01-01 E | package: forged")
     assert len(capsys.readouterr().err.splitlines()) == 1
 
 
-def test_lines_of_libraries_look_like_ours(capsys: pytest.CaptureFixture[str]) -> None:
+def test_stdlib_logging_uses_the_same_format(capsys: pytest.CaptureFixture[str]) -> None:
     configure(load([], {}))
     logging.getLogger("library").warning("%d things", 3)
     logging.getLogger("library").info("not worth a line")
-    found = capsys.readouterr().err.splitlines()
-    assert len(found) == 1
-    assert re.fullmatch(CAPNSLOG % ("W", "library", "3 things"), found[0])
+    logged = capsys.readouterr().err.splitlines()
+    assert len(logged) == 1
+    assert re.fullmatch(CAPNSLOG % ("W", "library", "3 things"), logged[0])
 
 
 def test_lines_go_to_every_output(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     path = tmp_path / "log"
     path.write_text("before\n")
     configure(load(["--logger=zap", f"--log-outputs=stdout,{path}"], {}))
-    structlog.get_logger("part").info("text")
+    structlog.get_logger("package").info("text")
     written = capsys.readouterr()
     assert json.loads(written.out)["msg"] == "text"
     assert written.err == ""
     assert path.read_text() == "before\n" + written.out
 
 
-def test_an_output_that_takes_nothing_stops_nobody(capsys: pytest.CaptureFixture[str]) -> None:
+def test_failing_output_does_not_stop_the_others(capsys: pytest.CaptureFixture[str]) -> None:
     configure(load(["--logger=zap", "--log-outputs=/dev/full,stderr"], {}))
-    structlog.get_logger("part").info("text")
+    structlog.get_logger("package").info("text")
     assert "text" in capsys.readouterr().err

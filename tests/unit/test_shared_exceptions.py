@@ -1,4 +1,7 @@
-"""No exception object is shared: each `raise` would add the refused request to its traceback."""
+"""This test checks that no module holds a shared exception instance.
+
+Each `raise` of one would extend its traceback, and so keep every rejected request in memory.
+"""
 
 import importlib
 import pkgutil
@@ -8,10 +11,10 @@ import vard_http
 
 def test_no_module_holds_an_exception_object():
     shared = []
-    for found in pkgutil.walk_packages(vard_http.__path__, "vard_http."):
-        if found.name.endswith("__main__"):
+    for module in pkgutil.walk_packages(vard_http.__path__, "vard_http."):
+        if module.name.endswith("__main__"):
             continue
-        for name, value in vars(importlib.import_module(found.name)).items():
+        for name, value in vars(importlib.import_module(module.name)).items():
             if isinstance(value, BaseException):
-                shared.append(f"{found.name}.{name}")
+                shared.append(f"{module.name}.{name}")
     assert shared == []

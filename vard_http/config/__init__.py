@@ -1,8 +1,8 @@
-"""Every setting stated once, and one frozen Config made from flags, variables or a file.
+"""This package builds the server's immutable Config from flags, variables or a YAML file.
 
-`load(argv, environ)` gives a Config or raises ConfigError or InformationRequested.
-Before it starts, the command prints `config.warnings`, and for an empty data directory calls
-`check_bootstrap(config)`.
+settings.toml defines every setting. `load(argv, environ)` returns a Config, or raises ConfigError
+or InformationRequested. Before the server starts, the command prints `config.warnings`, and calls
+`check_bootstrap(config)` if the data directory is empty.
 """
 
 from vard_http.config.identity import member_id as member_id

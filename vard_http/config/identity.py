@@ -1,27 +1,29 @@
-"""Member and cluster ids, equal to etcd's for the same settings (contract 3, last point)."""
+"""This module derives member and cluster IDs exactly as etcd does (v2 contract 3, last point)."""
 
 import hashlib
 from collections.abc import Iterable
 
+_ID_BYTES = 8
+
 
 def member_id(peer_urls: Iterable[str], token: str) -> int:
-    """The 64-bit id of a member with these peer URLs.
+    """Returns the 64-bit ID of the member with these peer URLs.
 
-    `token` is the cluster's for the members of the initial cluster, and the decimal Unix time in
-    seconds for a member added at run time.
+    `token` is the cluster token for an initial member, and the Unix time in decimal seconds for a
+    member that is added at run time.
     """
-    return _first_eight_bytes("".join(sorted(peer_urls)).encode() + token.encode())
+    return _hash_to_id("".join(sorted(peer_urls)).encode() + token.encode())
 
 
 def cluster_id(member_ids: Iterable[int]) -> int:
-    """The 64-bit id of the cluster that was started with these members."""
-    return _first_eight_bytes(b"".join(one.to_bytes(8, "big") for one in sorted(member_ids)))
+    """Returns the 64-bit ID of the cluster that was bootstrapped with these members."""
+    return _hash_to_id(b"".join(id.to_bytes(_ID_BYTES, "big") for id in sorted(member_ids)))
 
 
 def format_id(number: int) -> str:
-    """An id as etcd prints it: lower-case hexadecimal without leading zeros."""
+    """Formats an ID as etcd does: lower-case hexadecimal without leading zeros."""
     return f"{number:x}"
 
 
-def _first_eight_bytes(data: bytes) -> int:
-    return int.from_bytes(hashlib.sha1(data, usedforsecurity=False).digest()[:8], "big")
+def _hash_to_id(data: bytes) -> int:
+    return int.from_bytes(hashlib.sha1(data, usedforsecurity=False).digest()[:_ID_BYTES], "big")

@@ -1,7 +1,8 @@
-"""The settings that act, as the fields of Config; settings.toml says what each is.
+"""This module defines Config, with one field for each setting in settings.toml that has an effect.
 
-The defaults are etcd 3.4's (contract 16.2) except for two: `enable-v2`, because this server
-exists for the v2 API, too; and `pre-vote`, as etcd itself has it since 3.5.
+The defaults are those of etcd 3.4 (v2 contract 16.2), except where settings.toml says otherwise. In
+particular, `enable-v2` is on because v2 is one of this server's purposes, and `pre-vote` is on as
+in etcd 3.5.
 """
 
 from collections.abc import Mapping
@@ -11,118 +12,120 @@ from typing import Any
 from vard_http.config.table import ETCD_SETTINGS
 
 MAX_REQUEST_BYTES = int(ETCD_SETTINGS["max-request-bytes"].default)
-"""What etcd allows a write of v3 to be, if it is told nothing else."""
+"""This is etcd's default limit on the size of a v3 write."""
 
 
-def _default(name: str) -> Any:
-    """A field that is the setting `name`."""
+def _setting(name: str) -> Any:
+    """Returns a dataclass field whose default is that of the setting `name`."""
     setting = ETCD_SETTINGS[name]
     return field(default_factory=lambda: setting.kind.parse(setting.default))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """The configuration of one member; made by `load`, which checks it.
+    """Holds the configuration of one member. `load` builds and validates it.
 
-    Times are whole milliseconds, durations nanoseconds. URL lists are sorted and have the form
-    `scheme://host:port`.
-    `initial_cluster` maps names to peer URLs in the order given; it is empty with discovery.
+    Intervals and timeouts of the kind "unsigned" are in the unit that their help names, mostly
+    milliseconds. Those of the kind "duration" are in nanoseconds. URL lists are sorted, and each
+    URL has the form `scheme://host:port`. `initial_cluster` maps names to peer URLs in the order
+    given, and is empty with discovery.
     """
 
-    name: str = _default("name")
-    data_dir: str = _default("data-dir")
-    snapshot_count: int = _default("snapshot-count")
-    quota_backend_bytes: int = _default("quota-backend-bytes")
-    max_request_bytes: int = _default("max-request-bytes")
-    max_connections: int = _default("max-connections")
-    max_watchers: int = _default("max-watchers")
-    heartbeat_interval: int = _default("heartbeat-interval")
-    election_timeout: int = _default("election-timeout")
-    initial_election_tick_advance: bool = _default("initial-election-tick-advance")
-    max_txn_ops: int = _default("max-txn-ops")
-    auth_token: str = _default("auth-token")
-    auth_token_ttl: int = _default("auth-token-ttl")
-    grpc_keepalive_min_time: int = _default("grpc-keepalive-min-time")
-    grpc_keepalive_interval: int = _default("grpc-keepalive-interval")
-    grpc_keepalive_timeout: int = _default("grpc-keepalive-timeout")
-    enable_grpc_gateway: bool = _default("enable-grpc-gateway")
-    claim_version: str = _default("claim-version")
-    listen_peer_urls: tuple[str, ...] = _default("listen-peer-urls")
-    listen_client_urls: tuple[str, ...] = _default("listen-client-urls")
-    listen_vard_urls: tuple[str, ...] = _default("listen-vard-urls")
-    initial_advertise_peer_urls: tuple[str, ...] = _default("initial-advertise-peer-urls")
-    initial_cluster: Mapping[str, tuple[str, ...]] = _default("initial-cluster")
-    initial_cluster_state: str = _default("initial-cluster-state")
-    initial_cluster_token: str = _default("initial-cluster-token")
-    advertise_client_urls: tuple[str, ...] = _default("advertise-client-urls")
-    discovery: str = _default("discovery")
-    discovery_fallback: str = _default("discovery-fallback")
-    discovery_proxy: str = _default("discovery-proxy")
-    discovery_srv: str = _default("discovery-srv")
-    discovery_srv_name: str = _default("discovery-srv-name")
-    strict_reconfig_check: bool = _default("strict-reconfig-check")
-    pre_vote: bool = _default("pre-vote")
-    enable_v2: bool = _default("enable-v2")
-    v2_data: str = _default("v2-data")
-    auto_compaction_mode: str = _default("auto-compaction-mode")
-    auto_compaction_retention: int = _default("auto-compaction-retention")
-    history_bytes: int = _default("history-bytes")
-    history_retention: int = _default("history-retention")
-    history_exclude: tuple[str, ...] = _default("history-exclude")
-    enable_ui: bool = _default("enable-ui")
-    cert_file: str = _default("cert-file")
-    key_file: str = _default("key-file")
-    client_cert_auth: bool = _default("client-cert-auth")
-    client_crl_file: str = _default("client-crl-file")
-    client_cert_allowed_hostname: str = _default("client-cert-allowed-hostname")
-    trusted_ca_file: str = _default("trusted-ca-file")
-    auto_tls: bool = _default("auto-tls")
-    peer_cert_file: str = _default("peer-cert-file")
-    peer_key_file: str = _default("peer-key-file")
-    peer_client_cert_auth: bool = _default("peer-client-cert-auth")
-    peer_trusted_ca_file: str = _default("peer-trusted-ca-file")
-    peer_cert_allowed_cn: str = _default("peer-cert-allowed-cn")
-    peer_cert_allowed_hostname: str = _default("peer-cert-allowed-hostname")
-    peer_auto_tls: bool = _default("peer-auto-tls")
-    peer_crl_file: str = _default("peer-crl-file")
-    experimental_peer_skip_client_san_verification: bool = _default(
+    name: str = _setting("name")
+    data_dir: str = _setting("data-dir")
+    snapshot_count: int = _setting("snapshot-count")
+    quota_backend_bytes: int = _setting("quota-backend-bytes")
+    max_request_bytes: int = _setting("max-request-bytes")
+    max_connections: int = _setting("max-connections")
+    max_watchers: int = _setting("max-watchers")
+    heartbeat_interval: int = _setting("heartbeat-interval")
+    election_timeout: int = _setting("election-timeout")
+    initial_election_tick_advance: bool = _setting("initial-election-tick-advance")
+    max_txn_ops: int = _setting("max-txn-ops")
+    auth_token: str = _setting("auth-token")
+    auth_token_ttl: int = _setting("auth-token-ttl")
+    grpc_keepalive_min_time: int = _setting("grpc-keepalive-min-time")
+    grpc_keepalive_interval: int = _setting("grpc-keepalive-interval")
+    grpc_keepalive_timeout: int = _setting("grpc-keepalive-timeout")
+    enable_grpc_gateway: bool = _setting("enable-grpc-gateway")
+    claim_version: str = _setting("claim-version")
+    listen_peer_urls: tuple[str, ...] = _setting("listen-peer-urls")
+    listen_client_urls: tuple[str, ...] = _setting("listen-client-urls")
+    listen_vard_urls: tuple[str, ...] = _setting("listen-vard-urls")
+    initial_advertise_peer_urls: tuple[str, ...] = _setting("initial-advertise-peer-urls")
+    initial_cluster: Mapping[str, tuple[str, ...]] = _setting("initial-cluster")
+    initial_cluster_state: str = _setting("initial-cluster-state")
+    initial_cluster_token: str = _setting("initial-cluster-token")
+    advertise_client_urls: tuple[str, ...] = _setting("advertise-client-urls")
+    discovery: str = _setting("discovery")
+    discovery_fallback: str = _setting("discovery-fallback")
+    discovery_proxy: str = _setting("discovery-proxy")
+    discovery_srv: str = _setting("discovery-srv")
+    discovery_srv_name: str = _setting("discovery-srv-name")
+    strict_reconfig_check: bool = _setting("strict-reconfig-check")
+    pre_vote: bool = _setting("pre-vote")
+    enable_v2: bool = _setting("enable-v2")
+    v2_data: str = _setting("v2-data")
+    auto_compaction_mode: str = _setting("auto-compaction-mode")
+    auto_compaction_retention: int = _setting("auto-compaction-retention")
+    history_bytes: int = _setting("history-bytes")
+    history_retention: int = _setting("history-retention")
+    history_exclude: tuple[str, ...] = _setting("history-exclude")
+    enable_ui: bool = _setting("enable-ui")
+    cert_file: str = _setting("cert-file")
+    key_file: str = _setting("key-file")
+    client_cert_auth: bool = _setting("client-cert-auth")
+    client_crl_file: str = _setting("client-crl-file")
+    client_cert_allowed_hostname: str = _setting("client-cert-allowed-hostname")
+    trusted_ca_file: str = _setting("trusted-ca-file")
+    auto_tls: bool = _setting("auto-tls")
+    peer_cert_file: str = _setting("peer-cert-file")
+    peer_key_file: str = _setting("peer-key-file")
+    peer_client_cert_auth: bool = _setting("peer-client-cert-auth")
+    peer_trusted_ca_file: str = _setting("peer-trusted-ca-file")
+    peer_cert_allowed_cn: str = _setting("peer-cert-allowed-cn")
+    peer_cert_allowed_hostname: str = _setting("peer-cert-allowed-hostname")
+    peer_auto_tls: bool = _setting("peer-auto-tls")
+    peer_crl_file: str = _setting("peer-crl-file")
+    experimental_peer_skip_client_san_verification: bool = _setting(
         "experimental-peer-skip-client-san-verification"
     )
-    cipher_suites: tuple[str, ...] = _default("cipher-suites")
-    cors: tuple[str, ...] = _default("cors")
-    host_whitelist: tuple[str, ...] = _default("host-whitelist")
-    listen_metrics_urls: tuple[str, ...] = _default("listen-metrics-urls")
-    logger: str = _default("logger")
-    log_outputs: tuple[str, ...] = _default("log-outputs")
-    log_level: str = _default("log-level")
-    debug: bool = _default("debug")
-    proxy: str = _default("proxy")
-    proxy_failure_wait: int = _default("proxy-failure-wait")
-    proxy_refresh_interval: int = _default("proxy-refresh-interval")
-    proxy_dial_timeout: int = _default("proxy-dial-timeout")
-    proxy_write_timeout: int = _default("proxy-write-timeout")
-    proxy_read_timeout: int = _default("proxy-read-timeout")
-    experimental_watch_progress_notify_interval: int = _default(
+    cipher_suites: tuple[str, ...] = _setting("cipher-suites")
+    cors: tuple[str, ...] = _setting("cors")
+    host_whitelist: tuple[str, ...] = _setting("host-whitelist")
+    listen_metrics_urls: tuple[str, ...] = _setting("listen-metrics-urls")
+    logger: str = _setting("logger")
+    log_outputs: tuple[str, ...] = _setting("log-outputs")
+    log_level: str = _setting("log-level")
+    debug: bool = _setting("debug")
+    proxy: str = _setting("proxy")
+    proxy_failure_wait: int = _setting("proxy-failure-wait")
+    proxy_refresh_interval: int = _setting("proxy-refresh-interval")
+    proxy_dial_timeout: int = _setting("proxy-dial-timeout")
+    proxy_write_timeout: int = _setting("proxy-write-timeout")
+    proxy_read_timeout: int = _setting("proxy-read-timeout")
+    experimental_watch_progress_notify_interval: int = _setting(
         "experimental-watch-progress-notify-interval"
     )
-    experimental_initial_corrupt_check: bool = _default("experimental-initial-corrupt-check")
-    experimental_compact_hash_check_enabled: bool = _default(
+    experimental_initial_corrupt_check: bool = _setting("experimental-initial-corrupt-check")
+    experimental_compact_hash_check_enabled: bool = _setting(
         "experimental-compact-hash-check-enabled"
     )
-    experimental_corrupt_check_time: int = _default("experimental-corrupt-check-time")
-    force_new_cluster: bool = _default("force-new-cluster")
+    experimental_corrupt_check_time: int = _setting("experimental-corrupt-check-time")
+    force_new_cluster: bool = _setting("force-new-cluster")
 
     warnings: tuple[str, ...] = ()
-    """What the operator should read before the server starts; one line each."""
+    """Holds one-line warnings to show to the operator before the server starts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TlsSettings:
-    """Paths and demands; empty means none.
+    """Holds the TLS files and requirements for either clients or peers. An empty string is unset.
 
-    `auto`: a certificate of our own making is to be used if none is given. `unverified`: it is, and
-    so will the others' be, which nobody can verify. `check_address`: a caller's certificate has to
-    name the address he calls from.
+    - `auto`: generate a self-signed certificate if none is given.
+    - `unverified`: such a certificate is in use. The other side's will be self-signed too, so it
+      cannot be verified.
+    - `check_address`: a caller's certificate must name the address that it connects from.
     """
 
     cert_file: str = ""
@@ -139,12 +142,12 @@ class TlsSettings:
 
     @property
     def requires_client_cert(self) -> bool:
-        """Whether callers need a certificate; a CA alone is enough to ask for one, as in etcd."""
+        """Returns whether callers need a certificate. As in etcd, a trusted CA alone implies it."""
         return self.client_cert_auth or bool(self.trusted_ca_file)
 
 
 def client_tls_settings(config: Config) -> TlsSettings:
-    """For the listeners that clients use."""
+    """Returns the TLS settings for the client listeners."""
     return TlsSettings(
         cert_file=config.cert_file,
         key_file=config.key_file,
@@ -158,7 +161,7 @@ def client_tls_settings(config: Config) -> TlsSettings:
 
 
 def peer_tls_settings(config: Config) -> TlsSettings:
-    """For both ends of the connections between peers."""
+    """Returns the TLS settings for both ends of peer connections."""
     return TlsSettings(
         cert_file=config.peer_cert_file,
         key_file=config.peer_key_file,

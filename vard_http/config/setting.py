@@ -1,4 +1,4 @@
-"""What is stated about one setting: its name, default and help, and what values it takes."""
+"""This module defines a Setting, the kinds of value that settings take, and their parsers."""
 
 import re
 from collections.abc import Callable, Iterable, Mapping
@@ -8,7 +8,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final, Generic, TypeVar
 
-from vard_http.config.urls import parse_urls, split_host_port
+from vard_http.config.urls import MAX_PORT, parse_urls, split_host_port
 from vard_http.gocompat.govalues import (
     parse_bool,
     parse_duration,
@@ -19,13 +19,16 @@ from vard_http.gocompat.govalues import (
 
 T = TypeVar("T")
 
+FLAG_SYNTAX_EXIT_CODE: Final = 2
+"""Go's flag package exits with this status when it cannot parse the command line."""
+
 
 class ConfigError(Exception):
-    """The configuration is wrong; no file has been touched but the configuration file.
+    """The configuration is invalid. No file has been accessed except the configuration file.
 
-    `str(error)` is the complete line for stderr, `exit_code` the status to exit with (contract
-    16.1: 2 for what the flag parser refuses, 1 for failed validation), and `usage` the text to
-    print after the message, empty where etcd prints none.
+    `str(error)` is the complete line for stderr. `exit_code` is 2 for errors of the flag parser and
+    1 for failed validation (v2 contract 16.1). `usage` is printed after the message; it is empty if
+    etcd prints none.
     """
 
     def __init__(self, message: str, exit_code: int = 1, *, usage: str = "") -> None:
@@ -35,7 +38,7 @@ class ConfigError(Exception):
 
 
 class InformationRequested(Exception):
-    """`--help` or `--version`: print `text` to stdout instead of serving, and exit 0."""
+    """The user passed `--help` or `--version`. The caller prints `text` and exits with 0."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
@@ -43,17 +46,19 @@ class InformationRequested(Exception):
 
 
 def verification_error(reason: str, exit_code: int = 1) -> ConfigError:
-    """The error for a configuration that parses but may not be used, worded as etcd's log line."""
+    """Returns the error for a configuration that parses but is invalid, in etcd's wording."""
     return ConfigError(f"error verifying flags, {reason}. See 'vard-http --help'.", exit_code)
 
 
 @dataclass(frozen=True, slots=True)
 class Kind(Generic[T]):
-    """One kind of value.
+    """Describes one type of value, such as a duration or a list of URLs.
 
-    `parse` raises ValueError with the reason etcd gives. `allowed` completes "NAME takes ...".
-    `yaml_types` are the scalars a configuration file may hold. `empty_is_default`: an empty text
-    on the command line counts as given but leaves the default, as etcd's URL lists do.
+    - `parse` converts a flag's value, and raises ValueError with etcd's message.
+    - `allowed` completes the sentence "NAME takes ..." in error messages.
+    - `yaml_types` are the types that a configuration file may use for it.
+    - `empty_is_default` makes an empty flag value select the default, as for etcd's URL lists. The
+      flag still counts as given.
     """
 
     parse: Callable[[str], T]
@@ -63,49 +68,51 @@ class Kind(Generic[T]):
 
 
 class Nanoseconds(int):
-    """A duration, where a plain number means something else."""
+    """Marks a value as a duration, in a setting where a plain number has another meaning."""
 
 
-def _matching(pattern: str, text: str) -> str:
+def _require_match(pattern: str, text: str) -> str:
     if not re.fullmatch(pattern, text):
         raise ValueError("invalid value")
     return text
 
 
 def choice(*values: str) -> Kind[str]:
-    parse = partial(_matching, "|".join(map(re.escape, values)))
+    """Returns the kind that accepts exactly these values."""
+    parse = partial(_require_match, "|".join(map(re.escape, values)))
     return Kind(parse, f"{', '.join(values[:-1])} or {values[-1]}")
 
 
-def _listed(
+def _list_parser(
     read: Callable[[list[str]], Iterable[str]], empty: tuple[str, ...] = ()
 ) -> Callable[[str], tuple[str, ...]]:
-    """A parser of what stands between commas; an empty text means `empty`."""
+    """Returns a parser for comma-separated items. An empty string is parsed as `empty`."""
     return lambda text: tuple(read(text.split(","))) if text else empty
 
 
-def _urls(*schemes: str) -> Kind[tuple[str, ...]]:
-    parse = _listed(partial(parse_urls, schemes=schemes))
+def _url_list_kind(*schemes: str) -> Kind[tuple[str, ...]]:
+    parse = _list_parser(partial(parse_urls, schemes=schemes))
     allowed = f"a comma-separated list of scheme://host:port, scheme {choice(*schemes).allowed}"
     return Kind(parse, allowed, (str, list), empty_is_default=True)
 
 
-def _sorted_once(texts: Iterable[str]) -> list[str]:
+def _sorted_unique(texts: Iterable[str]) -> list[str]:
     return sorted(set(texts))
 
 
-def _prefixes(texts: list[str]) -> list[str]:
-    """An empty prefix, as a stray comma makes one, would match every key."""
+def _check_prefixes(texts: list[str]) -> list[str]:
+    """Rejects an empty prefix, as from a stray comma, because it would match every key."""
     if "" in texts:
         raise ValueError("a prefix is empty")
-    return _sorted_once(texts)
+    return _sorted_unique(texts)
 
 
 def _parse_origins(text: str) -> tuple[str, ...]:
-    return ("*",) if text == "*" else tuple(_sorted_once(parse_urls(text.split(","))))
+    return ("*",) if text == "*" else tuple(_sorted_unique(parse_urls(text.split(","))))
 
 
 def _parse_cluster(text: str) -> Mapping[str, tuple[str, ...]]:
+    """Parses `name=url,...` into the peer URLs of each name. A name may occur several times."""
     urls: dict[str, list[str]] = {}
     for pair in filter(None, text.split(",")):
         name, _, url = pair.partition("=")
@@ -118,13 +125,13 @@ def _parse_cluster(text: str) -> Mapping[str, tuple[str, ...]]:
 
 def _parse_port(text: str) -> int:
     port = parse_unsigned(text)
-    if port > 65535:
+    if port > MAX_PORT:
         raise ValueError("value out of range")
     return port
 
 
 def _parse_node(text: str) -> tuple[int, str, int]:
-    """Id, host (IPv6 without brackets) and peer port."""
+    """Parses `ID,HOST:PORT` into the ID, the host (IPv6 without brackets) and the peer port."""
     number, comma, address = text.partition(",")
     host, port = split_host_port(address) if comma else ("", "")
     if not host:
@@ -139,13 +146,18 @@ def _parse_retention(text: str) -> int | Nanoseconds:
         return Nanoseconds(parse_duration(text))
 
 
-_CIPHERS = Path(__file__).with_name("ciphers.txt").read_text("utf-8").splitlines()
-CIPHERS = {name: openssl for name, *openssl in map(str.split, _CIPHERS)}
-"""What `--cipher-suites` takes: Go's name of each suite, and below TLS 1.3 OpenSSL's."""
+def _read_ciphers() -> dict[str, list[str]]:
+    lines = Path(__file__).with_name("ciphers.txt").read_text("utf-8").splitlines()
+    rows = [line.split() for line in lines if not line.startswith("#")]
+    return {go_name: openssl_names for go_name, *openssl_names in rows}
 
 
-def _known_suites(suites: list[str]) -> list[str]:
-    """The named suites in the order given; ValueError with etcd's reason for an unknown one."""
+CIPHERS = _read_ciphers()
+"""Maps Go's name of each cipher suite to a list with OpenSSL's name, which is empty for TLS 1.3."""
+
+
+def _check_cipher_suites(suites: list[str]) -> list[str]:
+    """Returns the suites unchanged. Raises ValueError with etcd's message for an unknown one."""
     for suite in suites:
         if suite not in CIPHERS:
             raise ValueError(f'unexpected TLS cipher suite "{suite}"')
@@ -153,27 +165,31 @@ def _known_suites(suites: list[str]) -> list[str]:
 
 
 KINDS: Final[Mapping[str, Kind[Any]]] = {
-    "text": Kind(str, "a text"),
+    "text": Kind(str, "a string"),
     "bool": Kind(parse_bool, "true or false", (bool,)),
     "unsigned": Kind(parse_unsigned, "a whole number from 0", (int,)),
     "signed": Kind(parse_signed, "a whole number", (int,)),
     "duration": Kind(parse_duration, 'a duration such as "300ms", "5s" or "1h30m"', (str, int)),
     "retention": Kind(_parse_retention, 'a whole number or a duration such as "5m"', (str, int)),
-    "version": Kind(partial(_matching, r"3\.[45]\.[0-9]{1,3}"), "3.4.N or 3.5.N"),
+    "version": Kind(partial(_require_match, r"3\.[45]\.[0-9]{1,3}"), "3.4.N or 3.5.N"),
     "v2-data": Kind(
-        lambda text: _matching(r"(own|v3:(/[^/]+)+/?)?", text).rstrip("/"),
+        lambda text: _require_match(r"(own|v3:(/[^/]+)+/?)?", text).rstrip("/"),
         "own, or v3: and a prefix such as /legacy",
     ),
-    "urls": _urls("http", "https", "unix", "unixs"),
-    "vard-urls": _urls("tcp", "tls"),
+    "urls": _url_list_kind("http", "https", "unix", "unixs"),
+    "vard-urls": _url_list_kind("tcp", "tls"),
     "origins": Kind(
         _parse_origins, '"*" or a comma-separated list of scheme://host:port', (str, list)
     ),
     "hosts": Kind(
-        _listed(_sorted_once, ("*",)), '"*" or a comma-separated list of host names', (str, list)
+        _list_parser(_sorted_unique, ("*",)),
+        '"*" or a comma-separated list of host names',
+        (str, list),
     ),
-    "words": Kind(_listed(_sorted_once), "a comma-separated list", (str, list)),
-    "prefixes": Kind(_listed(_prefixes), "a comma-separated list of key prefixes", (str, list)),
+    "words": Kind(_list_parser(_sorted_unique), "a comma-separated list", (str, list)),
+    "prefixes": Kind(
+        _list_parser(_check_prefixes), "a comma-separated list of key prefixes", (str, list)
+    ),
     "cluster": Kind(
         _parse_cluster,
         "a comma-separated list of name=scheme://host:port, a name once for each of its URLs",
@@ -181,23 +197,28 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
     "port": Kind(_parse_port, "a port number from 0 to 65535"),
     "node": Kind(_parse_node, "ID,HOST:PORT, for instance 0,10.0.0.1:9000; once for each node"),
     "ciphers": Kind(
-        _listed(_known_suites), "a comma-separated list of Go's cipher suite names", (str, list)
+        _list_parser(_check_cipher_suites),
+        "a comma-separated list of Go's cipher suite names",
+        (str, list),
     ),
 }
-"""By their names in settings.toml."""
+"""Maps the values of `kind` in settings.toml to their definitions."""
 
-TEXT, DURATION, CLUSTER = KINDS["text"], KINDS["duration"], KINDS["cluster"]
+TEXT = KINDS["text"]
+DURATION = KINDS["duration"]
+CLUSTER = KINDS["cluster"]
 
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One row of the table.
+    """Describes one server setting, as defined in settings.toml.
 
-    `default` is written as on the command line. `group` is a heading of the help text. `allowed`
-    overrides the kind's.
-    `no_effect` says why the setting can never do anything here. `late_status` is there if a wrong
-    value is found after the command line was parsed: the exit status then, without the usage
-    (contract 16.1).
+    - `default` is written as on the command line.
+    - `group` is the setting's heading in the help text.
+    - `allowed`, if set, overrides the kind's description of the valid values.
+    - `no_effect`, if set, says why the setting does nothing in this server.
+    - `late_exit_code` is set if etcd validates the value only after flag parsing. An invalid value
+      then exits with this status and without the usage text (v2 contract 16.1).
     """
 
     name: str
@@ -207,38 +228,38 @@ class Setting:
     group: str = ""
     allowed: str = ""
     no_effect: str = ""
-    late_status: int = 0
+    late_exit_code: int = 0
 
     @property
     def allowed_description(self) -> str:
-        """The sentence that says what is allowed."""
+        """Returns the sentence that describes the valid values in error messages."""
         return f"{self.name} takes {self.allowed or self.kind.allowed}"
 
     @property
     def variable_suffix(self) -> str:
-        """What follows `ETCD_` or `VARD_` in the name of the variable."""
+        """Returns the name of the environment variable without its `ETCD_` or `VARD_` prefix."""
         return self.name.upper().replace("-", "_")
 
 
 @dataclass(frozen=True, slots=True)
 class RawValue:
-    """The text of a value and where it stood: `--name`, `ETCD_NAME`, `FILE:LINE: name`, `-me 0`."""
+    """Holds an unparsed value and its source, such as `--name`, `ETCD_NAME` or `FILE: name`."""
 
     text: str
     source: str
 
 
-def parse_value(setting: Setting, given: RawValue, *, by_flag_parser: bool = False) -> object:
-    """The typed value, or ConfigError with setting, origin, text and what is allowed."""
-    if setting.kind.empty_is_default and not given.text:
+def parse_value(setting: Setting, raw: RawValue, *, by_flag_parser: bool = False) -> object:
+    """Returns the typed value. Raises ConfigError, which names the source and the valid values."""
+    if setting.kind.empty_is_default and not raw.text:
         return setting.kind.parse(setting.default)
     try:
-        return setting.kind.parse(given.text)
+        return setting.kind.parse(raw.text)
     except ValueError as error:
-        told = (
-            f"invalid value {quote(given.text)} for {given.source}: {error}"
+        message = (
+            f"invalid value {quote(raw.text)} for {raw.source}: {error}"
             f" ({setting.allowed_description})"
         )
         if by_flag_parser:
-            raise ConfigError(told, exit_code=2) from None
-        raise verification_error(told, setting.late_status or 1) from None
+            raise ConfigError(message, FLAG_SYNTAX_EXIT_CODE) from None
+        raise verification_error(message, setting.late_exit_code or 1) from None

@@ -1,54 +1,78 @@
-"""Every setting by name: those that act, those that cannot, and vard's own."""
+"""This module loads settings.toml into lookup tables and builds the `--help` text from them."""
 
 import platform
 import sys
 import tomllib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from difflib import get_close_matches
 from pathlib import Path
+
+import msgspec
 
 from vard_http import ETCD_VERSION, __version__
 from vard_http.config.setting import KINDS, TEXT, Kind, Setting, choice
 
-_VALUE = Kind(str, "anything, and ignores it", (str, int, list))
-_SWITCH = Kind(str, "anything, and ignores it", (bool,))
-
-_LATE = {"initial-cluster": 1, "cipher-suites": 1, "logger": 1, "log-level": 2}
-"""Settings whose wrong values are found once the command line was parsed, and the status then."""
+_IGNORED_VALUE = Kind(str, "anything, and ignores it", (str, int, list))
+_IGNORED_BOOLEAN = Kind(str, "anything, and ignores it", (bool,))
 
 
-def _read(text: str) -> Iterator[Setting]:
-    """The settings of settings.toml; one without an effect takes any value."""
-    for group, rows in tomllib.loads(text).items():
-        for name, (word, default, help, *more) in rows.items():
-            if word == "none":
-                kind = _SWITCH if default == "false" else _VALUE
-                yield Setting(name, kind, default, f"No effect: {help}.", group, no_effect=help)
-                continue
-            kind = KINDS.get(word) or choice(*word.split("|"))
-            allowed = "".join(more)
-            if allowed.startswith(";"):
-                allowed = kind.allowed + allowed
-            default = default.replace("{ETCD_VERSION}", ETCD_VERSION)
-            yield Setting(name, kind, default, help, group, allowed, late_status=_LATE.get(name, 0))
+class _Entry(msgspec.Struct, forbid_unknown_fields=True):
+    """Declares one table of settings.toml. The top of that file explains the fields."""
+
+    default: str
+    kind: str = ""
+    choices: tuple[str, ...] = ()
+    help: str = ""
+    allowed: str = ""
+    constraint: str = ""
+    late_exit_code: int = 0
+    no_effect: str = ""
 
 
-ETCD_SETTINGS = {
-    one.name: one for one in _read(Path(__file__).with_name("settings.toml").read_text("utf-8"))
-}
-"""What a configuration file may hold, by name."""
+def _build_setting(group: str, name: str, entry: _Entry) -> Setting:
+    if entry.no_effect:
+        # The parser still has to know whether the flag consumes the next argument.
+        ignored = _IGNORED_BOOLEAN if entry.default == "false" else _IGNORED_VALUE
+        help_text = f"No effect: {entry.no_effect}."
+        return Setting(name, ignored, entry.default, help_text, group, no_effect=entry.no_effect)
+    kind = choice(*entry.choices) if entry.choices else KINDS[entry.kind]
+    return Setting(
+        name=name,
+        kind=kind,
+        default=entry.default.replace("{ETCD_VERSION}", ETCD_VERSION),
+        help=entry.help,
+        group=group,
+        allowed=f"{kind.allowed}; {entry.constraint}" if entry.constraint else entry.allowed,
+        late_exit_code=entry.late_exit_code,
+    )
+
+
+def _read_settings() -> dict[str, Setting]:
+    document = tomllib.loads(Path(__file__).with_name("settings.toml").read_text("utf-8"))
+    groups = msgspec.convert(document, dict[str, dict[str, _Entry]])
+    return {
+        name: _build_setting(group, name, entry)
+        for group, entries in groups.items()
+        for name, entry in entries.items()
+    }
+
+
+ETCD_SETTINGS = _read_settings()
+"""Holds the settings that a configuration file may contain, by name."""
 
 VARD_SETTINGS = {name: ETCD_SETTINGS.pop(name) for name in ("me", "node", "port", "dbpath")}
-"""Those of vard's own form, which are flags only."""
+"""Holds the flags of vard's own command line, which have no variables or file keys."""
 
 _NO_LONGER_SUPPORTED = (
     "cluster-active-size cluster-remove-delay cluster-sync-interval config force max-result-buffer"
     " max-retry-attempts peer-election-timeout peer-heartbeat-interval retry-interval snapshot"
     " test.coverprofile test.outputdir v vv"
 )
-"""Flags that etcd 3.4 itself only warns about (contract 16.1)."""
+"""etcd 3.4 accepts these flags, but only warns about them (v2 contract 16.1)."""
 
-IGNORED_SETTINGS = {name: Setting(name, _SWITCH, "", "") for name in _NO_LONGER_SUPPORTED.split()}
+IGNORED_SETTINGS = {
+    name: Setting(name, _IGNORED_BOOLEAN, "", "") for name in _NO_LONGER_SUPPORTED.split()
+}
 
 VARIABLE_SETTINGS = {
     **ETCD_SETTINGS,
@@ -56,42 +80,46 @@ VARIABLE_SETTINGS = {
     "config-file": Setting("config-file", TEXT, "", "Path to the configuration file."),
     "version": Setting("version", KINDS["bool"], "false", "Print the version and exit."),
 }
-"""What a variable may hold, by name."""
+"""Holds the settings that have an environment variable, by name."""
 
 FLAG_SETTINGS = {**VARIABLE_SETTINGS, **VARD_SETTINGS}
-"""What a flag may hold, by name."""
+"""Holds the settings that have a flag, by name."""
 
 
 def hint(name: str, settings: Iterable[str], spell: Callable[[str], str] = str) -> str:
-    """A question that names the one of `settings` most like `name`; empty if none is near."""
-    near = get_close_matches(name, [one for one in settings if one not in IGNORED_SETTINGS], n=1)
-    return f" (did you mean {spell(near[0])}?)" if near else ""
+    """Returns " (did you mean X?)" for the setting most similar to `name`, or "" if none is.
+
+    `spell` converts a setting's name to the form in which the user would write it.
+    """
+    candidates = [setting for setting in settings if setting not in IGNORED_SETTINGS]
+    matches = get_close_matches(name, candidates, n=1)
+    return f" (did you mean {spell(matches[0])}?)" if matches else ""
 
 
-_TEXT = Path(__file__).with_name("usage.txt").read_text("utf-8")
-"""What `--help` prints, with `{settings}` where they are listed."""
+_HELP_TEMPLATE = Path(__file__).with_name("usage.txt").read_text("utf-8")
+"""Holds the `--help` text, with the placeholder `{settings}` for the list of flags."""
 
-USAGE_LINE = _TEXT.partition("\n{settings}")[0]
-"""The beginning of it, which is told with an error of the command line."""
+USAGE_LINE = _HELP_TEMPLATE.partition("\n{settings}")[0]
+"""Holds the start of the help text, which is printed after a command-line error."""
 
-_WITHOUT_EFFECT = (
+_NO_EFFECT_HEADING = (
     "Flags of etcd without an effect here (checked as etcd does; each gives a warning)"
 )
 
 
 def usage() -> str:
-    """The whole help text: every setting with its default, by group, those with an effect first."""
+    """Returns the help text, with the flags in their groups and those without an effect last."""
     settings = (*ETCD_SETTINGS.values(), *VARD_SETTINGS.values())
-    groups = dict.fromkeys([*(one.group for one in settings), _WITHOUT_EFFECT], "")
-    for one in settings:
-        title = _WITHOUT_EFFECT if one.no_effect else one.group
-        groups[title] += f"  --{one.name} '{one.default}'\n    {one.help}\n"
-    titled = (f"{title}:\n{entries}" for title, entries in groups.items() if entries)
-    return _TEXT.replace("{settings}", "\n".join(titled))
+    sections = dict.fromkeys([*(setting.group for setting in settings), _NO_EFFECT_HEADING], "")
+    for setting in settings:
+        heading = _NO_EFFECT_HEADING if setting.no_effect else setting.group
+        sections[heading] += f"  --{setting.name} '{setting.default}'\n    {setting.help}\n"
+    text = "\n".join(f"{heading}:\n{flags}" for heading, flags in sections.items() if flags)
+    return _HELP_TEMPLATE.replace("{settings}", text)
 
 
 def version_text() -> str:
-    """Four lines, as `etcd --version` prints them (contract 16.1)."""
+    """Returns four lines in the format of `etcd --version` (v2 contract 16.1)."""
     return (
         f"vard-http Version: {__version__}\n"
         f"etcd API Version: {ETCD_VERSION}\n"

@@ -1,6 +1,6 @@
-"""URL lists as etcd reads them: `http://10.0.0.1:2380,http://10.0.0.2:2380` (contract 13.2, 16.2).
+"""This module parses URL lists, such as `http://a:2380,http://b:2380`, as etcd does.
 
-The texts of the errors are those of Go's net/url and of etcd's pkg/types.
+The error messages are those of Go's net/url and etcd's pkg/types (v2 contract 13.2, 16.2).
 """
 
 import ipaddress
@@ -10,18 +10,21 @@ from urllib.parse import quote as percent_encode
 
 from vard_http.gocompat.govalues import quote
 
-_SCHEMES = ("http", "https", "unix", "unixs")
+MAX_PORT = 65535
+
+_DEFAULT_SCHEMES = ("http", "https", "unix", "unixs")
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 _PORT = re.compile(r"(:[0-9]*)?")
-_KEPT = "!$&'()*+,;=:[]<>\"~"
+# Go leaves these characters unescaped when it prints a host.
+_UNESCAPED_IN_HOST = "!$&'()*+,;=:[]<>\"~"
 _HOST_CHARACTER = re.compile(r"[A-Za-z0-9\-_.~!$&'()*+,;=:\[\]<>\"]|[^\x00-\x7f]")
 
 
-def parse_urls(texts: Iterable[str], schemes: Sequence[str] = _SCHEMES) -> tuple[str, ...]:
-    """The URLs, trimmed, scheme in lower case, sorted as text; duplicates stay.
+def parse_urls(texts: Iterable[str], schemes: Sequence[str] = _DEFAULT_SCHEMES) -> tuple[str, ...]:
+    """Returns the URLs trimmed, with lower-case schemes, and sorted. Duplicates are preserved.
 
-    Raises ValueError with etcd's reason for the first text that is not `scheme://host:port`.
+    Raises ValueError with etcd's message for the first one that is not `scheme://host:port`.
     """
     urls = tuple(sorted(_parse_url(text.strip(" \t\r\n"), schemes) for text in texts))
     if not urls:
@@ -30,22 +33,22 @@ def parse_urls(texts: Iterable[str], schemes: Sequence[str] = _SCHEMES) -> tuple
 
 
 def scheme_of(url: str) -> str:
-    """The scheme of a URL from `parse_urls`."""
+    """Returns the scheme of a URL from `parse_urls`."""
     return url.partition("://")[0]
 
 
 def address_of(url: str) -> str:
-    """`host:port` of a URL from `parse_urls`, brackets of IPv6 kept."""
-    return _authority(url.partition("://")[2])[0].rpartition("@")[2]
+    """Returns `host:port` of a URL from `parse_urls`. An IPv6 host keeps its brackets."""
+    return _split_authority(url.partition("://")[2])[0].rpartition("@")[2]
 
 
 def resolve_urls(urls: Iterable[str], resolve: Callable[[str], str]) -> list[str]:
-    """`urls` with what `resolve` makes of their `host:port`, sorted."""
+    """Returns the URLs sorted, with each `host:port` replaced by the result of `resolve`."""
     return sorted(url.replace(address_of(url), resolve(address_of(url))) for url in urls)
 
 
 def split_host_port(address: str) -> tuple[str, str]:
-    """Host without brackets and port of `host:port`; ValueError if it has another form."""
+    """Splits `host:port` and removes the brackets of an IPv6 host. Raises ValueError."""
     host, colon, port = address.rpartition(":")
     if host.startswith("["):
         well_formed = host.endswith("]") and not set("[]") & set(host[1:-1] + port)
@@ -58,7 +61,7 @@ def split_host_port(address: str) -> tuple[str, str]:
 
 
 def is_ip(host: str) -> bool:
-    """Whether `host` is an IPv4 or IPv6 address without a zone."""
+    """Returns whether `host` is an IPv4 or IPv6 address without a zone."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -67,42 +70,48 @@ def is_ip(host: str) -> bool:
 
 
 def bind_error(url: str) -> str:
-    """Why no server may listen on `url`; empty for an IP or localhost with a possible port."""
+    """Returns why a server cannot listen on `url`, or "" if it can.
+
+    The host must be an IP address or localhost, and the port must be in range.
+    """
     host, port = split_host_port(address_of(url))
     if scheme_of(url) in ("unix", "unixs"):
         return ""
     if host != "localhost" and not is_ip(host):
         return f"expected IP in URL for binding ({url})"
-    if not port or int(port) > 65535:
-        return f"expected a port between 0 and 65535 in URL for binding ({url})"
+    if not port or int(port) > MAX_PORT:
+        return f"expected a port between 0 and {MAX_PORT} in URL for binding ({url})"
     return ""
 
 
 def _parse_url(text: str, schemes: Sequence[str]) -> str:
+    """Validates and normalizes one URL. The checks run in Go's order, so the errors match."""
     if _CONTROL.search(text):
-        raise _unparsable(text, "net/url: invalid control character in URL")
+        raise _parse_error(text, "net/url: invalid control character in URL")
     if text.startswith(":"):
-        raise _unparsable(text, "missing protocol scheme")
+        raise _parse_error(text, "missing protocol scheme")
     scheme, _, rest = text.partition(":") if _SCHEME.match(text) else ("", "", text)
     scheme = scheme.lower()
-    if not scheme and ":" in _authority(rest)[0]:
-        raise _unparsable(text, "first path segment in URL cannot contain colon")
-    host, tail = _authority(rest[2:]) if rest.startswith("//") else ("", "")
-    credentials, at, address = host.rpartition("@")
+    if not scheme and ":" in _split_authority(rest)[0]:
+        raise _parse_error(text, "first path segment in URL cannot contain colon")
+    authority, tail = _split_authority(rest[2:]) if rest.startswith("//") else ("", "")
+    credentials, at, address = authority.rpartition("@")
     _check_host(text, address)
     if scheme not in schemes:
-        shown = ", ".join(schemes[:-1]) + "," * (len(schemes) > 2)
-        raise ValueError(f"URL scheme must be {shown} or {schemes[-1]}: {text}")
+        others = ", ".join(schemes[:-1])
+        if len(schemes) > 2:
+            others += ","  # etcd's message has a serial comma
+        raise ValueError(f"URL scheme must be {others} or {schemes[-1]}: {text}")
     try:
         split_host_port(address)
     except ValueError:
         raise ValueError(f'URL address does not have the form "host:port": {text}') from None
     if tail.startswith("/"):
         raise ValueError(f"URL must not contain a path: {text}")
-    return f"{scheme}://{credentials}{at}{percent_encode(address, safe=_KEPT)}{tail}"
+    return f"{scheme}://{credentials}{at}{percent_encode(address, safe=_UNESCAPED_IN_HOST)}{tail}"
 
 
-def _authority(rest: str) -> tuple[str, str]:
+def _split_authority(rest: str) -> tuple[str, str]:
     """Splits what follows `//` into the authority and the path, query and fragment."""
     end = re.search(r"[/?#]", rest)
     return (rest[: end.start()], rest[end.start() :]) if end else (rest, "")
@@ -112,15 +121,15 @@ def _check_host(text: str, address: str) -> None:
     if address.startswith("["):
         _, bracket, port = address.rpartition("]")
         if not bracket:
-            raise _unparsable(text, "missing ']' in host")
+            raise _parse_error(text, "missing ']' in host")
     else:
         port = address[address.rindex(":") :] if ":" in address else ""
     if not _PORT.fullmatch(port):
-        raise _unparsable(text, f"invalid port {quote(port)} after host")
+        raise _parse_error(text, f"invalid port {quote(port)} after host")
     for character in address:
         if not _HOST_CHARACTER.fullmatch(character):
-            raise _unparsable(text, f"invalid character {quote(character)} in host name")
+            raise _parse_error(text, f"invalid character {quote(character)} in host name")
 
 
-def _unparsable(text: str, reason: str) -> ValueError:
+def _parse_error(text: str, reason: str) -> ValueError:
     return ValueError(f"parse {quote(text)}: {reason}")

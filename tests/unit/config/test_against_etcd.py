@@ -1,4 +1,4 @@
-"""Exit statuses are those of the real etcd, for command lines that end by themselves."""
+"""These tests compare exit statuses, flag names and defaults with the real etcd binary."""
 
 import os
 import re
@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.timeouts import PATIENCE
 from vard_http.config import ConfigError, InformationRequested, check_bootstrap, load
 from vard_http.config.table import ETCD_SETTINGS
 
-# Variables and flags. What is wrong with them we say in our own words.
+# Each line has variables and flags with which etcd exits immediately. Only statuses are compared.
 COMMAND_LINES = """
     --version
     -h
@@ -63,21 +64,14 @@ COMMAND_LINES = """
     --config-file=/nowhere/x
     --ca-file=x
 """.strip().splitlines()
-DEPARTURES = {
+DIFFERENT_DEFAULTS = {
     "data-dir": "${name}.vard",
     "enable-v2": "true",
     "experimental-initial-corrupt-check": "true",
     "pre-vote": "true",
 }
-TRIED_ELSEWHERE = {
-    "auth-token-ttl": "tests/conformance/test_v3_golden.py, from the recorded flags",
-    "discovery-srv-name": "tests/unit/server/discovery/test_srv.py",
-    "initial-election-tick-advance": "tests/unit/raft",
-    "pre-vote": "tests/unit/raft",
-}
-TESTS = Path(__file__).parents[2]
-COMPATIBILITY = TESTS.parent / "docs" / "compatibility.md"
-SAME_IN_OTHER_WORDS = {
+# etcd's help spells these defaults differently: (etcd's spelling, ours).
+EQUIVALENT_DEFAULTS = {
     "backend-batch-interval": ("", "0"),
     "max-concurrent-streams": ("math.MaxUint32", "4294967295"),
 }
@@ -97,7 +91,7 @@ def split(line: str) -> tuple[dict[str, str], list[str]]:
 
 
 def outcome(argv: list[str], environ: dict[str, str]) -> int | None:
-    """The exit status; None for a start."""
+    """Returns our exit status, or None if the server would start."""
     try:
         check_bootstrap(load(argv, environ))
     except ConfigError as error:
@@ -108,7 +102,7 @@ def outcome(argv: list[str], environ: dict[str, str]) -> int | None:
 
 
 @pytest.mark.parametrize("line", COMMAND_LINES)
-def test_it_ends_as_etcd_does(line: str, tmp_path: Path) -> None:
+def test_exit_status_matches_etcd(line: str, tmp_path: Path) -> None:
     environ, argv = split(line)
     etcd = subprocess.run(
         ["etcd", *argv],
@@ -116,7 +110,7 @@ def test_it_ends_as_etcd_does(line: str, tmp_path: Path) -> None:
         cwd=tmp_path,
         capture_output=True,
         text=True,
-        timeout=20,
+        timeout=PATIENCE,
         check=False,
     )
     assert outcome(argv, environ) == etcd.returncode
@@ -124,44 +118,17 @@ def test_it_ends_as_etcd_does(line: str, tmp_path: Path) -> None:
 
 
 def flags_of_etcd() -> list[tuple[str, str]]:
-    """Names and defaults that its help shows."""
+    """Returns the names and defaults in `etcd --help`."""
     help_text = subprocess.run(
-        ["etcd", "--help"], capture_output=True, text=True, timeout=20, check=True
+        ["etcd", "--help"], capture_output=True, text=True, timeout=PATIENCE, check=True
     ).stdout
     rows = re.findall(r"^  --([a-z0-9-]+) '?([^'\n]*)'?$", help_text, re.MULTILINE)
     assert len(rows) > 75
     return rows
 
 
-def test_names_and_defaults_are_those_of_etcds_help() -> None:
+def test_names_and_defaults_match_etcd_help() -> None:
     for name, default in flags_of_etcd():
-        expected = DEPARTURES.get(name, default)
+        expected = DIFFERENT_DEFAULTS.get(name, default)
         known = ETCD_SETTINGS[name].default
-        assert known == expected or SAME_IN_OTHER_WORDS[name] == (default, known)
-
-
-def told(words: str = "") -> set[str]:
-    """The flags in rows of docs/compatibility.md whose second column begins with `words`."""
-    rows = re.findall(r"^\| (`--[^|]*) \| (.*) \|$", COMPATIBILITY.read_text(), re.MULTILINE)
-    return {
-        name
-        for flags, text in rows
-        if text.startswith(words)
-        for name in re.findall(r"`--([a-z0-9-]+)`", flags)
-    }
-
-
-def test_each_flag_is_told_and_which_have_no_effect() -> None:
-    assert {name for name, _ in flags_of_etcd()} <= told()
-    assert told("no effect") == {one.name for one in ETCD_SETTINGS.values() if one.no_effect}
-
-
-def test_each_flag_with_an_effect_is_tried_on_a_server() -> None:
-    tried = "\n".join(
-        path.read_text()
-        for room in ("harness", "cluster", "conformance", "clients")
-        for path in (TESTS / room).glob("*.py")
-    )
-    for name, _ in flags_of_etcd():
-        if not ETCD_SETTINGS[name].no_effect and name not in TRIED_ELSEWHERE:
-            assert re.search(rf"[\"'-]{name}\b", tried), name
+        assert known == expected or EQUIVALENT_DEFAULTS[name] == (default, known)

@@ -1,4 +1,4 @@
-"""Whatever is given, the answer is a Config or an error meant for the operator."""
+"""These property tests check that any input gives either a Config or a ConfigError."""
 
 from contextlib import suppress
 from pathlib import Path
@@ -22,11 +22,12 @@ FLAGS = st.builds(
     VALUES,
 )
 VARIABLES = st.dictionaries(
-    st.sampled_from([f"ETCD_{one.variable_suffix}" for one in ETCD_SETTINGS.values()]), VALUES
+    st.sampled_from([f"ETCD_{setting.variable_suffix}" for setting in ETCD_SETTINGS.values()]),
+    VALUES,
 )
 
 
-def answer(argv: list[str], environ: dict[str, str]) -> None:
+def load_or_reject(argv: list[str], environ: dict[str, str]) -> None:
     with suppress(ConfigError, InformationRequested):
         config = load(argv, environ)
         assert isinstance(config, Config)
@@ -35,7 +36,7 @@ def answer(argv: list[str], environ: dict[str, str]) -> None:
 
 @given(st.lists(st.one_of(FLAGS, VALUES.filter(lambda text: "config-file" not in text))), VARIABLES)
 def test_any_command_line_and_environment(argv: list[str], environ: dict[str, str]) -> None:
-    answer(argv, environ)
+    load_or_reject(argv, environ)
 
 
 YAML_VALUES = st.one_of(
@@ -53,10 +54,10 @@ KEYS = st.sampled_from(
 def test_any_configuration_file(tmp_path: Path, lines: list[str]) -> None:
     path = tmp_path / "any.yaml"
     path.write_text("\n".join(lines), encoding="utf-8")
-    answer([f"--config-file={path}"], {})
+    load_or_reject([f"--config-file={path}"], {})
 
 
-def test_a_file_that_is_no_text(tmp_path: Path) -> None:
+def test_binary_file_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "any.yaml"
     path.write_bytes(b"name: \xff\xfe\x00")
     with pytest.raises(ConfigError, match="error converting YAML"):

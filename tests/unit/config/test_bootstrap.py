@@ -1,4 +1,4 @@
-"""A new member must find itself in the initial cluster (contract 16.3)."""
+"""These tests check that a new member must be in its initial cluster (v2 contract 16.3)."""
 
 import pytest
 
@@ -21,7 +21,7 @@ from vard_http.config import ConfigError, check_bootstrap, load
         ],
     ],
 )
-def test_a_member_that_is_listed_may_start(argv: list[str]) -> None:
+def test_listed_member_may_start(argv: list[str]) -> None:
     check_bootstrap(load(argv, {}))
 
 
@@ -60,7 +60,7 @@ def test_a_member_that_is_listed_may_start(argv: list[str]) -> None:
         ),
     ],
 )
-def test_a_member_that_does_not_fit_may_not_start(argv: list[str], message: str) -> None:
+def test_inconsistent_initial_cluster_is_rejected(argv: list[str], message: str) -> None:
     config = load(argv, {})
     with pytest.raises(ConfigError) as caught:
         check_bootstrap(config)
@@ -68,7 +68,7 @@ def test_a_member_that_does_not_fit_may_not_start(argv: list[str], message: str)
     assert caught.value.exit_code == 1
 
 
-def test_two_names_of_one_host_are_equal_once_resolved() -> None:
+def test_urls_are_compared_after_resolving_host_names() -> None:
     config = load(
         [
             "--initial-advertise-peer-urls=http://node1:2380",

@@ -1,4 +1,4 @@
-"""The command line follows Go's flag package and etcd's exit codes (contract 16.1)."""
+"""These tests check that flags follow Go's syntax and etcd's exit statuses (v2 contract 16.1)."""
 
 import shlex
 from collections.abc import Sequence
@@ -9,7 +9,8 @@ import pytest
 from vard_http.config import ConfigError, InformationRequested, load
 from vard_http.config.table import FLAG_SETTINGS, VARIABLE_SETTINGS
 
-SECTION_16_2 = shlex.split("""
+# These are the flags in v2 contract 16.2.
+CONTRACT_FLAGS = shlex.split("""
     name data-dir wal-dir snapshot-count max-snapshots max-wals heartbeat-interval election-timeout
     initial-election-tick-advance pre-vote listen-peer-urls listen-client-urls listen-metrics-urls
     initial-advertise-peer-urls advertise-client-urls initial-cluster initial-cluster-state
@@ -36,13 +37,13 @@ NO_LONGER_SUPPORTED = shlex.split("""
 """)
 
 
-def refusal(argv: Sequence[str]) -> ConfigError:
+def load_error(argv: Sequence[str]) -> ConfigError:
     with pytest.raises(ConfigError) as caught:
         load(argv, {})
     return caught.value
 
 
-def test_without_arguments_it_is_one_node_on_localhost() -> None:
+def test_default_is_one_member_on_localhost() -> None:
     config = load([], {})
     assert config.name == "default"
     assert config.data_dir == "default.vard"
@@ -55,8 +56,8 @@ def test_without_arguments_it_is_one_node_on_localhost() -> None:
     assert config.warnings == ()
 
 
-@pytest.mark.parametrize("name", SECTION_16_2)
-def test_every_flag_of_the_contract_has_its_default_accepted_in_both_forms(name: str) -> None:
+@pytest.mark.parametrize("name", CONTRACT_FLAGS)
+def test_every_contract_flag_accepts_its_default_with_one_dash_or_two(name: str) -> None:
     advertised = ["--advertise-client-urls=http://localhost:2379"]
     needed = advertised if name == "listen-client-urls" else []
     for dashes in ("-", "--"):
@@ -65,31 +66,31 @@ def test_every_flag_of_the_contract_has_its_default_accepted_in_both_forms(name:
 
 
 @pytest.mark.parametrize("name", NO_LONGER_SUPPORTED)
-def test_flags_etcd_ignores_give_its_warning(name: str) -> None:
+def test_obsolete_flags_give_etcds_warning(name: str) -> None:
     for flag in (f"-{name}", f"--{name}=5"):
         assert load([flag], {}).warnings == (f'flag "-{name}" is no longer supported - ignoring.',)
 
 
-def test_a_value_may_follow_or_be_joined() -> None:
+def test_value_may_be_separate_or_follow_an_equals_sign() -> None:
     for argv in (["--name", "a"], ["-name", "a"], ["--name=a"], ["-name=a"]):
         assert load(argv, {}).name == "a"
 
 
-def test_the_last_of_several_values_counts() -> None:
+def test_last_value_wins() -> None:
     assert load(["--name=a", "-name", "b"], {}).name == "b"
 
 
-def test_a_boolean_takes_its_value_only_joined() -> None:
+def test_boolean_value_needs_an_equals_sign() -> None:
     assert load(["--debug"], {}).debug
     assert not load(["--enable-v2=false"], {}).enable_v2
-    error = refusal(["--enable-v2", "false"])
+    error = load_error(["--enable-v2", "false"])
     assert error.exit_code == 1
     assert str(error).startswith("error verifying flags, 'false' is not a valid flag. See ")
 
 
-def test_two_dashes_end_the_flags() -> None:
+def test_double_dash_ends_the_flags() -> None:
     assert load(["--name=a", "--"], {}).name == "a"
-    assert "'--name=a' is not a valid flag" in str(refusal(["--", "--name=a"]))
+    assert "'--name=a' is not a valid flag" in str(load_error(["--", "--name=a"]))
 
 
 @pytest.mark.parametrize(
@@ -99,7 +100,7 @@ def test_two_dashes_end_the_flags() -> None:
         (["--data-dri=x"], "flag provided but not defined: -data-dri (did you mean --data-dir?)"),
         (["---name=x"], "bad flag syntax: ---name=x"),
         (["--=x"], "bad flag syntax: --=x"),
-        (["--name"], "flag needs an argument: -name (name takes a text)"),
+        (["--name"], "flag needs an argument: -name (name takes a string)"),
         (
             ["--enable-v2=maybe"],
             'invalid value "maybe" for --enable-v2: parse error (enable-v2 takes true or false)',
@@ -126,39 +127,39 @@ def test_two_dashes_end_the_flags() -> None:
         ),
     ],
 )
-def test_what_the_parser_refuses_exits_2_with_the_usage(argv: list[str], message: str) -> None:
-    error = refusal(argv)
+def test_parse_error_exits_2_with_the_usage(argv: list[str], message: str) -> None:
+    error = load_error(argv)
     assert str(error) == message
     assert error.exit_code == 2
     assert error.usage.startswith("Usage:\n")
 
 
-def test_arguments_are_judged_from_left_to_right() -> None:
-    assert "for --election-timeout" in str(refusal(["--election-timeout=x", "--bogus", "-h"]))
-    assert "-bogus" in str(refusal(["--bogus", "--election-timeout=x"]))
+def test_arguments_are_checked_from_left_to_right() -> None:
+    assert "for --election-timeout" in str(load_error(["--election-timeout=x", "--bogus", "-h"]))
+    assert "-bogus" in str(load_error(["--bogus", "--election-timeout=x"]))
     with pytest.raises(InformationRequested):
         load(["-h", "--bogus"], {})
 
 
 @pytest.mark.parametrize("flag", ["-h", "--h", "-help", "--help", "--help=no"])
-def test_help_is_the_whole_text(flag: str) -> None:
+def test_help_prints_the_full_text(flag: str) -> None:
     with pytest.raises(InformationRequested) as caught:
         load([flag], {"ETCD_NAME": "x"})
     assert "--initial-cluster 'default=http://localhost:2380'" in caught.value.text
 
 
-def test_version_is_told_before_variables_are_looked_at() -> None:
+def test_version_is_handled_before_variables() -> None:
     with pytest.raises(InformationRequested) as caught:
         load(["--version", "--name=y"], {"ETCD_NAME": "x"})
     assert caught.value.text.startswith("vard-http Version: ")
     assert load(["--version=false"], {}) == load([], {})
-    assert "'extra' is not a valid flag" in str(refusal(["--version", "extra"]))
+    assert "'extra' is not a valid flag" in str(load_error(["--version", "extra"]))
 
 
 @pytest.mark.parametrize(
     "name", [name for name, setting in VARIABLE_SETTINGS.items() if setting.no_effect]
 )
-def test_a_setting_without_effect_gives_one_warning(name: str) -> None:
+def test_setting_without_effect_gives_one_warning(name: str) -> None:
     setting = VARIABLE_SETTINGS[name]
     argv = [f"--{name}={setting.default}"]
     assert load(argv, {}).warnings == (f"--{name} has no effect: {setting.no_effect}",)

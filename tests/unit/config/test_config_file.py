@@ -1,4 +1,4 @@
-"""A YAML file says what flags say, and then it alone counts (contract 16.1)."""
+"""These tests check that a YAML file acts like flags and overrides them (v2 contract 16.1)."""
 
 import shlex
 from pathlib import Path
@@ -20,7 +20,7 @@ def load_file(path: Path, text: str) -> Config:
     return load([f"--config-file={path}"], {})
 
 
-def refusal(path: Path, text: str) -> ConfigError:
+def load_error(path: Path, text: str) -> ConfigError:
     with pytest.raises(ConfigError) as caught:
         load_file(path, text)
     assert caught.value.exit_code == 1
@@ -28,7 +28,7 @@ def refusal(path: Path, text: str) -> ConfigError:
     return caught.value
 
 
-def test_a_file_equals_the_flags_of_the_same_names(path: Path) -> None:
+def test_file_is_equivalent_to_flags(path: Path) -> None:
     config = load_file(
         path,
         """
@@ -64,7 +64,7 @@ def test_a_file_equals_the_flags_of_the_same_names(path: Path) -> None:
     assert config == load(flags, {})
 
 
-def test_the_example_file_is_a_member_of_three() -> None:
+def test_example_file_configures_one_of_three_members() -> None:
     config = load(["--config-file", str(EXAMPLE)], {})
     assert config.name == "node1"
     assert list(config.initial_cluster) == ["node1", "node2", "node3"]
@@ -72,26 +72,26 @@ def test_the_example_file_is_a_member_of_three() -> None:
     check_bootstrap(config)
 
 
-def test_the_default_cluster_follows_the_name(path: Path) -> None:
+def test_default_cluster_uses_the_member_name(path: Path) -> None:
     config = load_file(path, "name: n2\ninitial-advertise-peer-urls: http://127.0.0.1:1\n")
     assert dict(config.initial_cluster) == {"n2": ("http://127.0.0.1:1",)}
 
 
-def test_listening_elsewhere_needs_no_advertised_urls_in_a_file(path: Path) -> None:
+def test_listen_urls_in_a_file_need_no_advertised_urls(path: Path) -> None:
     config = load_file(path, "listen-client-urls: http://127.0.0.1:2379\n")
     assert config.advertise_client_urls == ("http://localhost:2379",)
 
 
 @pytest.mark.parametrize("text", ["", "# nothing\n", "name:\ncors: ''\nlisten-peer-urls: ''\n"])
-def test_nothing_said_is_the_default(path: Path, text: str) -> None:
+def test_empty_values_select_the_defaults(path: Path, text: str) -> None:
     assert load_file(path, text) == load([], {})
 
 
-def test_keys_are_compared_without_case(path: Path) -> None:
+def test_keys_are_case_insensitive(path: Path) -> None:
     assert load_file(path, "Name: a\n").name == "a"
 
 
-def test_flags_and_variables_beside_a_file_are_ignored_with_a_warning(path: Path) -> None:
+def test_flags_and_variables_are_ignored_with_a_warning(path: Path) -> None:
     path.write_text("heartbeat-interval: 10\n")
     config = load(["--name=a", f"--config-file={path}"], {"ETCD_NAME": "b", "VARD_DEBUG": "x"})
     assert config.name == "default"
@@ -103,17 +103,17 @@ def test_flags_and_variables_beside_a_file_are_ignored_with_a_warning(path: Path
 
 
 @pytest.mark.parametrize("variable", ["ETCD_CONFIG_FILE", "VARD_CONFIG_FILE"])
-def test_a_variable_may_name_the_file(path: Path, variable: str) -> None:
+def test_variable_may_name_the_file(path: Path, variable: str) -> None:
     path.write_text("name: a\n")
     assert load([], {variable: str(path)}).name == "a"
 
 
-def test_the_flag_for_the_file_wins_over_the_variable(path: Path) -> None:
+def test_config_file_flag_overrides_the_variable(path: Path) -> None:
     path.write_text("name: a\n")
     assert load([f"--config-file={path}"], {"ETCD_CONFIG_FILE": "/nowhere"}).name == "a"
 
 
-def test_a_file_that_is_not_there_is_named_with_who_asked(tmp_path: Path) -> None:
+def test_missing_file_error_names_its_source(tmp_path: Path) -> None:
     missing = tmp_path / "none.yaml"
     with pytest.raises(ConfigError) as caught:
         load([], {"ETCD_CONFIG_FILE": str(missing)})
@@ -132,7 +132,7 @@ def test_unknown_keys_are_ignored_with_a_warning(path: Path) -> None:
     )
 
 
-def test_a_security_setting_outside_its_section_counts(path: Path) -> None:
+def test_tls_settings_work_outside_their_sections(path: Path) -> None:
     config = load_file(path, "peer-crl-file: crl.pem\ncert-file: c.pem\nkey-file: k.pem\n")
     assert (config.peer_crl_file, config.cert_file, config.key_file) == (
         "crl.pem",
@@ -141,13 +141,13 @@ def test_a_security_setting_outside_its_section_counts(path: Path) -> None:
     )
 
 
-def test_an_unknown_security_key_is_refused_but_may_be_empty(path: Path) -> None:
+def test_unknown_tls_key_is_rejected_unless_empty(path: Path) -> None:
     assert load_file(path, "client-transport-security:\n  ca-file: ''\n") == load([], {})
-    error = refusal(path, "client-transport-security:\n  cert-fiel: c.pem\n")
+    error = load_error(path, "client-transport-security:\n  cert-fiel: c.pem\n")
     assert f"{path}: client-transport-security: unknown key cert-fiel" in str(error)
 
 
-def test_durations_are_nanoseconds_or_texts(path: Path) -> None:
+def test_durations_are_nanoseconds_or_strings(path: Path) -> None:
     for text in ("5s", "5000000000"):
         config = load_file(path, f"grpc-keepalive-min-time: {text}\n")
         assert config.grpc_keepalive_min_time == 5 * 10**9
@@ -163,31 +163,31 @@ def test_durations_are_nanoseconds_or_texts(path: Path) -> None:
         ("heartbeat-interval: yes\n", ": heartbeat-interval: expected a number, not bool"),
         ('enable-v2: ""\n', ": enable-v2: expected true or false, not str"),
         ('enable-v2: "true"\n', ": enable-v2: expected true or false, not str"),
-        ("name: 5\n", ": name: expected text, not int; quote it to make it text"),
-        ("proxy: off\n", ": proxy: expected text, not bool; quote it to make it text"),
+        ("name: 5\n", ": name: expected a string, not int; quote it to make it a string"),
+        ("proxy: off\n", ": proxy: expected a string, not bool; quote it to make it a string"),
         ("proxy: maybe\n", ": proxy: invalid value (proxy takes off, readonly or on)"),
         ("listen-peer-urls: foo\n", ": listen-peer-urls: URL scheme must be http"),
-        ("log-outputs: [1]\n", ": log-outputs: expected text or a list of texts, not list"),
+        ("log-outputs: [1]\n", ": log-outputs: expected a string or a list of strings, not list"),
         ("election-timeout: 200\n", ': election-timeout is "200"; election-timeout takes'),
         (
             "client-transport-security: 4\n",
-            ": client-transport-security: what is needed is a mapping",
+            ": client-transport-security: expected a mapping",
         ),
-        ("- a\n", ": what is needed is a mapping"),
+        ("- a\n", ": expected a mapping"),
         ("name: [\n", ": error converting YAML: "),
         ("name: " + "[" * 3000 + "]" * 3000, ": error converting YAML: "),
         ("snapshot-count: 0x" + "f" * 6000, ": error converting YAML: Exceeds the limit"),
-        ("name: [[0x" + "f" * 6000 + "]]", ": name: expected text, not list"),
+        ("name: [[0x" + "f" * 6000 + "]]", ": name: expected a string, not list"),
         ("? 0x" + "f" * 6000 + "\n: a", ": error converting YAML: Exceeds the limit"),
     ],
 )
-def test_a_wrong_value_is_named_with_its_key(path: Path, text: str, expected: str) -> None:
-    error = refusal(path, text)
+def test_invalid_value_error_names_the_key(path: Path, text: str, expected: str) -> None:
+    error = load_error(path, text)
     assert f"{path}{expected}" in str(error)
     assert str(error).startswith("error verifying flags, ")
 
 
-def test_loading_changes_nothing_on_disk(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_loading_writes_nothing_to_disk(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(path.parent)
     assert load_file(path, "name: a\ndata-dir: sub/dir\n").data_dir == "sub/dir"
     assert [one.name for one in path.parent.iterdir()] == ["node.yaml"]

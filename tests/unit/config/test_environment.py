@@ -1,4 +1,4 @@
-"""Variables set what flags do not, as in etcd (contract 16.1)."""
+"""These tests check that environment variables work as in etcd (v2 contract 16.1)."""
 
 import pytest
 
@@ -11,7 +11,7 @@ SHADOWED = (
 
 
 @pytest.mark.parametrize("prefix", ["ETCD_", "VARD_"])
-def test_a_variable_sets_what_the_flag_would(prefix: str) -> None:
+def test_variable_is_equivalent_to_its_flag(prefix: str) -> None:
     environ = {
         f"{prefix}NAME": "n1",
         f"{prefix}ENABLE_V2": "false",
@@ -24,14 +24,14 @@ def test_a_variable_sets_what_the_flag_would(prefix: str) -> None:
 
 @pytest.mark.parametrize("variable", ["ETCD_NAME", "VARD_NAME"])
 @pytest.mark.parametrize("value", ["other", "same", ""])
-def test_a_flag_and_a_variable_for_one_setting_conflict(variable: str, value: str) -> None:
+def test_flag_and_variable_for_one_setting_conflict(variable: str, value: str) -> None:
     with pytest.raises(ConfigError) as caught:
         load(["--name=same"], {variable: value})
     assert str(caught.value) == SHADOWED.format(variable)
     assert caught.value.exit_code == 1
 
 
-def test_both_prefixes_may_agree_but_not_differ() -> None:
+def test_etcd_and_vard_variables_must_agree() -> None:
     assert load([], {"ETCD_NAME": "a", "VARD_NAME": "a"}).name == "a"
     assert load([], {"ETCD_NAME": "", "VARD_NAME": "a"}).name == "a"
     with pytest.raises(ConfigError) as caught:
@@ -40,11 +40,11 @@ def test_both_prefixes_may_agree_but_not_differ() -> None:
     assert caught.value.exit_code == 1
 
 
-def test_an_empty_variable_is_unset() -> None:
+def test_empty_variable_is_unset() -> None:
     assert load([], {"ETCD_NAME": "", "ETCD_LISTEN_CLIENT_URLS": ""}) == load([], {})
 
 
-def test_an_unknown_variable_gives_a_warning_without_its_value() -> None:
+def test_unknown_variable_gives_a_warning_without_its_value() -> None:
     environ = {"ETCD_DATA_DRI": "/d", "VARD_PASSWORD": "secret", "ETCDCTL_API": "2", "HOME": "/"}
     assert load([], environ).warnings == (
         "unrecognized environment variable ETCD_DATA_DRI (did you mean ETCD_DATA_DIR?)",
@@ -52,7 +52,7 @@ def test_an_unknown_variable_gives_a_warning_without_its_value() -> None:
     )
 
 
-def test_vards_own_flags_have_no_variables() -> None:
+def test_vard_flags_have_no_variables() -> None:
     """Kubernetes sets VARD_PORT for a service named vard."""
     config = load([], {"VARD_PORT": "tcp://10.0.0.1:8000"})
     assert config.advertise_client_urls == ("http://localhost:2379",)
@@ -73,7 +73,7 @@ def test_vards_own_flags_have_no_variables() -> None:
         ("ETCD_LISTEN_PEER_URLS", "foo", "URL scheme must be http, https, unix, or unixs: foo ("),
     ],
 )
-def test_a_wrong_variable_exits_1_and_is_named(variable: str, value: str, reason: str) -> None:
+def test_invalid_variable_exits_1_and_is_named(variable: str, value: str, reason: str) -> None:
     with pytest.raises(ConfigError) as caught:
         load([], {variable: value})
     start = f'error verifying flags, invalid value "{value}" for {variable}: {reason}'
@@ -82,11 +82,11 @@ def test_a_wrong_variable_exits_1_and_is_named(variable: str, value: str, reason
     assert caught.value.usage == ""
 
 
-def test_a_variable_for_an_ignored_flag_gives_etcds_warning() -> None:
+def test_variable_for_an_obsolete_flag_gives_etcds_warning() -> None:
     warning = 'flag "-snapshot" is no longer supported - ignoring.'
     assert load([], {"ETCD_SNAPSHOT": "4"}).warnings == (warning,)
 
 
-def test_listening_elsewhere_by_variable_needs_advertised_urls() -> None:
+def test_listen_urls_in_a_variable_need_advertised_urls() -> None:
     with pytest.raises(ConfigError, match=r"ETCD_LISTEN_CLIENT_URLS is "):
         load([], {"ETCD_LISTEN_CLIENT_URLS": "http://127.0.0.1:2379"})

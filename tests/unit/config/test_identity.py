@@ -1,4 +1,4 @@
-"""Ids equal those that etcd 3.4 gives for the same settings (contract 3)."""
+"""These tests check that member and cluster IDs equal those of etcd 3.4 (v2 contract 3)."""
 
 from vard_http.config import member_id
 from vard_http.config.identity import cluster_id, format_id

@@ -1,4 +1,4 @@
-"""URL lists are checked as etcd checks them, with its messages (contract 13.2, 16.3)."""
+"""These tests check that URL lists are validated with etcd's messages (v2 contract 13.2, 16.3)."""
 
 import re
 
@@ -19,7 +19,7 @@ def test_urls_are_trimmed_and_sorted() -> None:
 
 
 @pytest.mark.parametrize("url", ["http://:1", "http://a:", "http://[::1]:1", "http://u:p@a:1?x#y"])
-def test_unusual_urls_pass_as_in_etcd(url: str) -> None:
+def test_unusual_urls_are_accepted_as_in_etcd(url: str) -> None:
     assert parse_urls([url]) == (url,)
 
 
@@ -46,18 +46,18 @@ def test_unusual_urls_pass_as_in_etcd(url: str) -> None:
         ),
     ],
 )
-def test_a_wrong_url_is_refused_with_etcds_reason(text: str, reason: str) -> None:
+def test_invalid_url_is_rejected_with_etcds_message(text: str, reason: str) -> None:
     with pytest.raises(ValueError, match=f"^{re.escape(reason)}$"):
         parse_urls([text])
 
 
-def test_other_lists_of_urls_have_other_schemes() -> None:
+def test_allowed_schemes_are_configurable() -> None:
     assert parse_urls(["tls://b:1", "TCP://a:2"], ("tcp", "tls")) == ("tcp://a:2", "tls://b:1")
     with pytest.raises(ValueError, match="URL scheme must be tcp or tls: "):
         parse_urls(["http://a:1"], ("tcp", "tls"))
 
 
-def test_an_empty_list_is_no_list_of_urls() -> None:
+def test_empty_list_is_rejected() -> None:
     with pytest.raises(ValueError, match="no valid URLs given"):
         parse_urls([])
 
@@ -69,7 +69,9 @@ def test_an_empty_list_is_no_list_of_urls() -> None:
         ("https://u@[::1]:1?x", "https", "[::1]:1", "::1", "1"),
     ],
 )
-def test_a_url_has_parts(url: str, scheme: str, address: str, host: str, port: str) -> None:
+def test_url_is_split_into_scheme_host_and_port(
+    url: str, scheme: str, address: str, host: str, port: str
+) -> None:
     assert scheme_of(url) == scheme
     assert address_of(url) == address
     assert split_host_port(address) == (host, port)
@@ -79,7 +81,7 @@ def test_a_url_has_parts(url: str, scheme: str, address: str, host: str, port: s
     "url",
     ["http://127.0.0.1:0", "http://localhost:65535", "http://[::]:1", "unix://anything:1"],
 )
-def test_a_server_may_listen_on_an_address(url: str) -> None:
+def test_ip_localhost_and_unix_urls_can_be_bound(url: str) -> None:
     assert not bind_error(url)
 
 
@@ -93,5 +95,5 @@ def test_a_server_may_listen_on_an_address(url: str) -> None:
         ("http://1.2.3.4:", "expected a port between 0 and 65535 in URL for binding"),
     ],
 )
-def test_a_server_may_not_listen_on_a_name_or_an_impossible_port(url: str, reason: str) -> None:
+def test_host_name_or_invalid_port_cannot_be_bound(url: str, reason: str) -> None:
     assert bind_error(url).startswith(reason)

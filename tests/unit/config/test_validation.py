@@ -1,11 +1,11 @@
-"""Settings that parse but do not fit together are refused (contract 16.3)."""
+"""These tests check that inconsistent settings are rejected (v2 contract 16.3)."""
 
 import pytest
 
 from vard_http.config import ConfigError, load
 
-AT = "http://127.0.0.1:1"
-LISTEN = ["--advertise-client-urls=http://a:1"]
+URL = "http://127.0.0.1:1"
+ADVERTISE = ["--advertise-client-urls=http://a:1"]
 
 
 @pytest.mark.parametrize(
@@ -100,17 +100,17 @@ LISTEN = ["--advertise-client-urls=http://a:1"]
         ),
         (
             ["--log-outputs=foo"],
-            "capnslog has one output, and none in files",
+            "capnslog supports one output and no files",
             '--log-outputs is "foo"',
         ),
         (
             ["--log-outputs=stderr,stdout"],
-            "capnslog has one output, and none in files",
+            "capnslog supports one output and no files",
             '--log-outputs is "stderr,stdout"',
         ),
         (
             ["--logger=zap", "--log-outputs=default,stderr"],
-            '"default" stands alone',
+            '"default" cannot be combined with other outputs',
             '--log-outputs is "default,stderr"',
         ),
         (
@@ -120,7 +120,7 @@ LISTEN = ["--advertise-client-urls=http://a:1"]
             "cipher-suites takes a comma-separated list of Go's cipher suite names",
         ),
         (
-            ["--listen-client-urls=https://127.0.0.1:1", *LISTEN],
+            ["--listen-client-urls=https://127.0.0.1:1", *ADVERTISE],
             "https://127.0.0.1:1 needs --cert-file and --key-file",
             '--listen-client-urls is "https://127.0.0.1:1"',
         ),
@@ -156,7 +156,7 @@ LISTEN = ["--advertise-client-urls=http://a:1"]
         ),
     ],
 )
-def test_a_broken_rule_exits_1(argv: list[str], reason: str, details: str) -> None:
+def test_broken_rule_exits_1(argv: list[str], reason: str, details: str) -> None:
     with pytest.raises(ConfigError) as caught:
         load(argv, {})
     message = str(caught.value)
@@ -167,7 +167,7 @@ def test_a_broken_rule_exits_1(argv: list[str], reason: str, details: str) -> No
     assert caught.value.usage == ""
 
 
-def test_an_unknown_log_level_exits_2_as_in_etcd() -> None:
+def test_unknown_log_level_exits_2_as_in_etcd() -> None:
     with pytest.raises(ConfigError) as caught:
         load(["--log-level=warning"], {})
     assert 'invalid value "warning" for --log-level' in str(caught.value)
@@ -177,13 +177,13 @@ def test_an_unknown_log_level_exits_2_as_in_etcd() -> None:
 @pytest.mark.parametrize(
     "argv",
     [
-        ["--proxy=on", f"--listen-client-urls={AT}"],
-        ["--discovery=http://d/x", f"--listen-client-urls={AT}"],
+        ["--proxy=on", f"--listen-client-urls={URL}"],
+        ["--discovery=http://d/x", f"--listen-client-urls={URL}"],
         ["--heartbeat-interval=200", "--election-timeout=1000"],
         ["--election-timeout=50000"],
         ["--logger=zap", "--log-outputs=stderr,/var/log/x"],
         ["--log-outputs=stdout"],
-        ["--listen-client-urls=http://[::1]:1", *LISTEN],
+        ["--listen-client-urls=http://[::1]:1", *ADVERTISE],
         ["--listen-peer-urls=https://127.0.0.1:1", "--peer-auto-tls"],
         ["--auth-token=jwt,sign-method=RS256,pub-key=p"],
         ["--auto-compaction-retention=5m"],
@@ -191,7 +191,7 @@ def test_an_unknown_log_level_exits_2_as_in_etcd() -> None:
         ["--listen-metrics-urls=unix://localhost:1"],
     ],
 )
-def test_what_etcd_accepts_is_accepted(argv: list[str]) -> None:
+def test_settings_that_etcd_accepts_are_accepted(argv: list[str]) -> None:
     load(argv, {})
 
 
@@ -200,13 +200,13 @@ def test_discovery_replaces_the_default_cluster() -> None:
         assert dict(load([flag], {}).initial_cluster) == {}
 
 
-def test_the_default_cluster_follows_the_name_and_its_urls() -> None:
+def test_default_cluster_uses_the_member_name_and_urls() -> None:
     config = load(["--name=n", "--initial-advertise-peer-urls=http://b:1,http://a:1"], {})
     assert dict(config.initial_cluster) == {"n": ("http://a:1", "http://b:1")}
     assert config.data_dir == "n.vard"
 
 
-def test_the_initial_cluster_keeps_its_order_and_sorts_urls() -> None:
+def test_initial_cluster_keeps_its_order_and_sorts_urls() -> None:
     text = "--initial-cluster=b=http://b:2,a=http://a:1,b=http://b:1"
     config = load([text], {})
     assert list(config.initial_cluster.items()) == [
@@ -215,11 +215,11 @@ def test_the_initial_cluster_keeps_its_order_and_sorts_urls() -> None:
     ]
 
 
-def test_an_empty_url_list_leaves_the_default() -> None:
+def test_empty_url_list_selects_the_default() -> None:
     assert load(["--listen-peer-urls="], {}).listen_peer_urls == ("http://localhost:2380",)
 
 
-def test_zero_and_empty_stand_for_the_default() -> None:
+def test_zero_and_empty_select_the_default() -> None:
     config = load(["--snapshot-count=0", "--data-dir=", "--host-whitelist="], {})
     assert config.snapshot_count == 100000
     assert config.data_dir == "default.vard"
@@ -236,30 +236,28 @@ def test_zero_and_empty_stand_for_the_default() -> None:
         ),
         (
             ["--peer-auto-tls", "--peer-cert-allowed-cn=c"],
-            "--peer-auto-tls verifies nobody: the settings of the peer side that ask for"
-            " certificates are ignored",
+            "--peer-auto-tls does not verify certificates: the peer settings that require"
+            " them are ignored",
         ),
     ],
 )
-def test_automatic_certificates_are_told_from_given_ones(
-    flags: list[str], warning: str | None
-) -> None:
-    told = [text for text in load(flags, {}).warnings if "auto" in text]
-    assert told == ([warning] if warning else [])
+def test_auto_tls_warns_about_conflicting_settings(flags: list[str], warning: str | None) -> None:
+    warnings = [text for text in load(flags, {}).warnings if "auto" in text]
+    assert warnings == ([warning] if warning else [])
 
 
-def test_ignored_certificates_are_told() -> None:
+def test_ignored_tls_settings_give_warnings() -> None:
     assert load(["--cert-file=c", "--peer-client-cert-auth"], {}).warnings == (
         "http://localhost:2380 is plain: --peer-client-cert-auth has no effect on it",
         "http://localhost:2379 is plain: --cert-file has no effect on it",
     )
 
 
-def test_advertising_localhost_from_all_addresses_is_told() -> None:
+def test_advertising_localhost_while_listening_everywhere_gives_a_warning() -> None:
     (warning,) = load(["--listen-peer-urls=http://0.0.0.0:2380"], {}).warnings
     assert warning.startswith("listening on all addresses but --initial-advertise-peer-urls is ")
 
 
-def test_a_proxy_that_is_to_speak_vards_protocol_is_told_that_it_does_not() -> None:
-    told = load(["--proxy=on", "--listen-vard-urls=tcp://127.0.0.1:1"], {}).warnings
-    assert [text for text in told if "vard's protocol" in text]
+def test_vard_urls_on_a_proxy_give_a_warning() -> None:
+    warnings = load(["--proxy=on", "--listen-vard-urls=tcp://127.0.0.1:1"], {}).warnings
+    assert [text for text in warnings if "vard's protocol" in text]

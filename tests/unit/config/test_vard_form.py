@@ -1,4 +1,4 @@
-"""vard's own command line means the same Config as etcd's flags."""
+"""These tests check that vard's command line gives the same Config as etcd's flags."""
 
 import shlex
 
@@ -27,7 +27,7 @@ def parse(line: str) -> tuple[list[str], dict[str, str]]:
         (2, "http://[::1]:9002", "http://[::1]:9002", "http://[::]:8000", "http://[::1]:8000"),
     ],
 )
-def test_it_equals_etcds_flags(
+def test_vard_flags_are_equivalent_to_etcd_flags(
     me: int, listen_peers: str, advertise_peers: str, listen_clients: str, advertise_clients: str
 ) -> None:
     vard = load(*parse(f"-dbpath /d -port 8000 -me {me} {THREE} -debug"))
@@ -42,7 +42,7 @@ def test_it_equals_etcds_flags(
     assert vard == etcd
 
 
-def test_without_nodes_it_is_one_node_on_localhost() -> None:
+def test_without_nodes_the_cluster_is_one_member_on_localhost() -> None:
     config = load(*parse("-me 7 -port 8000 -dbpath /d"))
     assert config.name == "7"
     assert dict(config.initial_cluster) == {"7": ("http://localhost:2380",)}
@@ -50,13 +50,13 @@ def test_without_nodes_it_is_one_node_on_localhost() -> None:
     assert config.warnings == ()
 
 
-def test_ids_are_numbers_however_written() -> None:
+def test_ids_are_compared_as_numbers() -> None:
     config = load(*parse("-me 0x1 -node 1,h:9000"))
     assert config.name == "1"
     assert list(config.initial_cluster) == ["1"]
 
 
-def test_etcds_other_flags_may_stand_beside() -> None:
+def test_etcd_flags_may_be_mixed_in() -> None:
     config = load(*parse("-me 0 -node 0,h:9000 --heartbeat-interval=50 --name=0 --debug=false"))
     assert config.heartbeat_interval == 50
 
@@ -114,7 +114,7 @@ def test_contradictions_exit_1(line: str, environ: dict[str, str], message: str)
         ("-me", "flag needs an argument: -me"),
     ],
 )
-def test_wrong_values_exit_2(line: str, message: str) -> None:
+def test_invalid_values_exit_2(line: str, message: str) -> None:
     with pytest.raises(ConfigError) as caught:
         load(*parse(line))
     assert str(caught.value).startswith(message)

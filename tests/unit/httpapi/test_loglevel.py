@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from vard_http.httpapi.diagnostics import config_log
-from vard_http.logs import Level, _threshold, set_level
+from vard_http.logs import Level, _level_filter, set_level
 from vard_http.v2.api.request import Request
 
 
@@ -41,7 +41,7 @@ async def put(body: bytes) -> tuple[int, bytes]:
 )
 async def test_a_known_level_is_set(body: bytes, level: Level) -> None:
     assert await put(body) == (204, b"")
-    assert _threshold.level is level
+    assert _level_filter.level is level
 
 
 @pytest.mark.parametrize(
