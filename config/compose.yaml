@@ -1,12 +1,12 @@
-# Three nodes, Prometheus and Grafana on one machine, to look at and to break:
+# This file runs three members, Prometheus and Grafana on one machine, for experiments:
 #
 #   docker compose -f config/compose.yaml up --build
 #
-#   nodes       http://127.0.0.1:2379  http://127.0.0.1:22379  http://127.0.0.1:32379
+#   members     http://127.0.0.1:2379  http://127.0.0.1:22379  http://127.0.0.1:32379
 #   Prometheus  http://127.0.0.1:9090  with the alerts of prometheus/alerts.yml
-#   Grafana     http://127.0.0.1:3000  with the dashboard of grafana/; no password, to look only
+#   Grafana     http://127.0.0.1:3000  with the dashboard of grafana/; read-only, no password
 #
-# For three machines take the settings of a node, not this file: one disk holds all three here.
+# All three members share one disk here. For production, copy a member's settings to each machine.
 
 name: vard-http
 
@@ -20,8 +20,7 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
-# What all nodes have in common. A variable that the image sets is set again where a node needs
-# another value.
+# All members share these variables. They override the values that the image sets.
 x-environment: &environment
   VARD_INITIAL_CLUSTER: node1=http://node1:2380,node2=http://node2:2380,node3=http://node3:2380
   VARD_INITIAL_CLUSTER_TOKEN: compose

@@ -1,6 +1,6 @@
-"""Ask a member whether it is healthy; status 0 if so. For images, which have no curl.
+"""This script exits with status 0 if a member is healthy. Container images have no curl.
 
-The URL is the first argument, else $HEALTH_URL, else that of the image's own metrics listener.
+The URL is the first argument, or else $HEALTH_URL, or else the image's own metrics listener.
 """
 
 from __future__ import annotations
@@ -15,11 +15,13 @@ TIMEOUT_SECONDS = 2.0
 
 
 def main() -> int:
+    """Prints the response of /health and returns the exit status."""
     url = sys.argv[1] if len(sys.argv) > 1 else os.environ.get("HEALTH_URL", DEFAULT_URL)
+    # The member is local, so $http_proxy must not apply.
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     try:
-        with opener.open(url, timeout=TIMEOUT_SECONDS) as answer:
-            print(answer.read().decode())
+        with opener.open(url, timeout=TIMEOUT_SECONDS) as response:
+            print(response.read().decode())
     except urllib.error.HTTPError as error:
         print(f"{error.code} {error.read().decode()}")
         return 1

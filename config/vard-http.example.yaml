@@ -1,46 +1,46 @@
-# One member of a three-node cluster: vard-http --config-file vard-http.example.yaml
+# This file configures one of three members: vard-http --config-file vard-http.example.yaml
 #
-# Keys are the names of the flags (vard-http --help says more of each); lists are comma-separated.
-# With a configuration file, all other flags and all ETCD_* and VARD_* variables are ignored.
-# The other two members have the same file with their own name and addresses.
+# The keys are the names of the flags, which vard-http --help describes. Lists are comma-separated.
+# With a configuration file, all other flags and all ETCD_* and VARD_* variables are ignored. The
+# other two members use the same file with their own names and addresses.
 #
-# Every setting that has an effect is here. Those that are commented out show their defaults, or an
-# example where that is nothing.
+# Every setting that has an effect is listed. Commented-out settings show their defaults, or an
+# example if the default is empty.
 
 # Member
 
-# Unique in the cluster; the key of this member in initial-cluster.
+# The name must be unique in the cluster, and must match this member's entry in initial-cluster.
 name: node1
 
-# One SQLite file with the log and the snapshots. On a local disk, never on a network file system.
+# One SQLite file holds the log and the snapshots. Use a local disk, never a network file system.
 data-dir: /var/lib/vard-http/node1
 
-# Where to listen. Hosts are IP addresses or localhost; 0.0.0.0 is every address.
+# The host of a listen URL is an IP address or localhost. 0.0.0.0 means all addresses.
 listen-peer-urls: http://10.0.0.1:2380
 listen-client-urls: http://10.0.0.1:2379,http://127.0.0.1:2379
 
-# For clients that speak vard's own protocol, which knows no passwords; nobody is served by default.
+# This listener serves vard's own protocol, which has no authentication. It is off by default.
 # listen-vard-urls: tcp://127.0.0.1:8000
 
-# Milliseconds. The heartbeat is about the round trip between members; the election timeout is at
-# least five times that, and the same on all members.
+# Both are in milliseconds. Set the heartbeat to about the round-trip time between members. The
+# election timeout must be at least five times that, and the same on all members.
 heartbeat-interval: 100
 election-timeout: 1000
 # initial-election-tick-advance: true
 
-# Committed transactions between two snapshots.
+# A snapshot is taken after this many committed transactions.
 snapshot-count: 100000
 
-# Limits. Bytes of stored data of each API, 0 is 2 GiB for v3 and none for v2, negative is none;
-# bytes of one request; connections of clients, 0 is what the limit of open files allows; watches
-# that may wait, 0 is any number.
+# These limit the stored bytes of each API (0 is 2 GiB for v3 and no limit for v2; negative is no
+# limit), the bytes in one request, the client connections (0 is as many as the open file limit
+# allows) and the concurrent watches (0 is no limit).
 # quota-backend-bytes: 0
 # max-request-bytes: 1572864
 # max-connections: 0
 # max-watchers: 0
 
-# The v3 API: operations in a transaction; how often clients may ping, when silent ones are pinged, and
-# how long they may take to answer; JSON below /v3/; how often idle watches are told how far they are.
+# These settings of the v3 API control the operations per transaction, gRPC keepalive pings, the
+# JSON gateway under /v3/, and the interval of progress notifications for idle watches.
 # max-txn-ops: 128
 # grpc-keepalive-min-time: 5s
 # grpc-keepalive-interval: 2h
@@ -48,69 +48,70 @@ snapshot-count: 100000
 # enable-grpc-gateway: true
 # experimental-watch-progress-notify-interval: 10m
 
-# When the leader compares the members' v3 data: after starts, after compactions, and at an interval.
+# The leader can compare the members' v3 data after starts, after compactions, and at an interval.
 # experimental-initial-corrupt-check: true
 # experimental-compact-hash-check-enabled: true
 # experimental-corrupt-check-time: 0s
 
-# The version of etcd that clients are told. With 3.5.13 Kubernetes reads from its caches, as it should.
+# Clients see this etcd version. With 3.5.13, Kubernetes serves reads from its caches.
 # claim-version: 3.4.23
 
-# How much of its history is kept: 1h with "periodic", 1000 with "revision"; 0 is all.
+# This much v3 history is retained, such as 1h with "periodic" or 1000 with "revision". 0 is all.
 # auto-compaction-mode: periodic
 # auto-compaction-retention: 0
 
 # Clustering
 
-# What the others are told; they must be able to connect to these.
+# Other members and clients must be able to connect to these advertised URLs.
 initial-advertise-peer-urls: http://10.0.0.1:2380
 advertise-client-urls: http://10.0.0.1:2379
 
-# Read only when data-dir is empty. All members have the same three lines, but for a member that
-# joins a running cluster: add it with POST /v2/members first, then start it with state "existing".
+# These are read only if data-dir is empty, and are the same on all initial members. To join a
+# running cluster, add the member with POST /v2/members first, then start it with state "existing".
 initial-cluster: node1=http://10.0.0.1:2380,node2=http://10.0.0.2:2380,node3=http://10.0.0.3:2380
 initial-cluster-state: new
 initial-cluster-token: example-cluster-1
 
-# In place of initial-cluster: a discovery service, or SRV records of a domain.
+# A discovery service or a domain's SRV records can replace initial-cluster.
 # discovery: http://10.0.0.9:2379/v2/keys/discovery/my-cluster
 # discovery-fallback: proxy
 # discovery-proxy: http://10.0.0.8:3128
 # discovery-srv: example.com
 # discovery-srv-name: my-cluster
 
-# Refuse membership changes that would cost the quorum.
+# Reject membership changes that would lose the quorum.
 strict-reconfig-check: true
 
-# A member that was cut off asks before it forces an election.
+# With pre-vote, a partitioned member does not force an election when it reconnects.
 pre-vote: true
 
-# Off: everything below /v2 is 404.
+# If false, everything under /v2 returns 404.
 # enable-v2: true
 
-# Serve the v2 API from the keys that v3 has below /legacy. Alike on all members.
+# Serve the v2 API from the v3 keys under /legacy. Use the same value on all members.
 # v2-data: v3:/legacy
 
-# Who changed which key and when, and what it was before: so many bytes, for so long. 0: nothing.
+# Key history records each change with its author, time and old value. These limit its size and age;
+# 0 disables it.
 # history-bytes: 67108864
 # history-retention: 720h
 
-# Of the keys that begin with one of these prefixes no history is kept.
+# No history is recorded for keys with one of these prefixes.
 # history-exclude: /registry/secrets/
 
-# The page that shows the cluster, at /ui. Off: /ui is 404.
+# Serve the web UI at /ui. If false, /ui returns 404.
 # enable-ui: true
 
 # Security
 
-# What users of the v3 API get when they log in: simple tokens, or JWTs, signed with a key that all members have.
+# v3 users get simple tokens or JWTs when they log in. All members need the same JWT signing key.
 # auth-token: jwt,sign-method=ES256,priv-key=/etc/vard-http/jwt-key.pem,ttl=5m
 
-# Seconds that a simple token is good for after it was used last.
+# A simple token expires after this many seconds without use.
 # auth-token-ttl: 300
 
-# TLS between clients and members: https in listen-client-urls and advertise-client-urls, and these
-# files. client-cert-auth asks clients for a certificate of trusted-ca-file.
+# For client TLS, use https in listen-client-urls and advertise-client-urls, and set these files.
+# client-cert-auth requires clients to present a certificate signed by trusted-ca-file.
 # client-transport-security:
 #   cert-file: /etc/vard-http/server.pem
 #   key-file: /etc/vard-http/server-key.pem
@@ -120,7 +121,7 @@ pre-vote: true
 # client-crl-file: /etc/vard-http/crl.pem
 # client-cert-allowed-hostname: client.example.com
 
-# The same among members: https in listen-peer-urls and initial-advertise-peer-urls.
+# For peer TLS, use https in listen-peer-urls and initial-advertise-peer-urls.
 # peer-transport-security:
 #   cert-file: /etc/vard-http/peer.pem
 #   key-file: /etc/vard-http/peer-key.pem
@@ -132,13 +133,13 @@ pre-vote: true
 # peer-cert-allowed-hostname: member.example.com
 # experimental-peer-skip-client-san-verification: false
 
-# Go's names of cipher suites; empty is the library's choice.
+# Cipher suites use Go's names. If the list is empty, the TLS library chooses.
 # cipher-suites: TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256
 
-# Browsers: which origins may read answers. "*" is all; "http://ui.example.com:80" is one.
+# Browsers let these origins read responses. "*" allows all; "http://ui.example.com:80" allows one.
 cors: "*"
 
-# Which Host headers plain-HTTP requests may have; name them against DNS rebinding.
+# Plain HTTP requests must have one of these Host headers. List them to prevent DNS rebinding.
 host-whitelist: "*"
 
 # Logging and monitoring
@@ -149,10 +150,10 @@ log-level: info
 log-outputs: [stderr]
 # debug: false
 
-# /metrics and /health on an address of their own, apart from the clients'.
+# Serve /metrics and /health on a separate address too.
 listen-metrics-urls: http://127.0.0.1:2381
 
-# Proxy: no member, but forwards to those that are. Times are milliseconds.
+# A proxy is not a member; it forwards requests to the members. Times are in milliseconds.
 # proxy: "off"
 # proxy-failure-wait: 5000
 # proxy-refresh-interval: 30000
@@ -160,6 +161,6 @@ listen-metrics-urls: http://127.0.0.1:2381
 # proxy-write-timeout: 5000
 # proxy-read-timeout: 0
 
-# In need: one member of a cluster that lost its quorum for good begins a new one with its data. For
-# one start only.
+# For disaster recovery after a permanent loss of quorum, this starts a new one-member cluster from
+# this member's data. Set it for one start only.
 # force-new-cluster: false

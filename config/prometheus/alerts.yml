@@ -1,5 +1,5 @@
-# Alerts after etcd's mixin, for the metrics of vard_http. What to do about each one is in
-# docs/runbooks.md, under its name.
+# These alerts adapt etcd's monitoring mixin to the metrics of vard_http. docs/runbooks.md explains
+# how to respond to each one, under the alert's name.
 groups:
   - name: vard-http
     rules:
@@ -24,7 +24,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} knows no leader."
+          summary: "{{ $labels.instance }} has no leader."
 
       - alert: VardManyLeaderChanges
         expr: >
@@ -42,7 +42,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The slowest hundredth of messages to {{ $labels.To }} takes {{ $value | humanizeDuration }}."
+          summary: "The p99 round-trip time to {{ $labels.To }} is {{ $value | humanizeDuration }}."
 
       - alert: VardLostMessages
         expr: rate(etcd_network_peer_sent_failures_total{job="vard-http"}[2m]) > 0.01
@@ -58,21 +58,21 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has applied {{ $value }} entries less than are committed."
+          summary: "{{ $labels.instance }} is {{ $value }} entries behind the commit index."
 
       - alert: VardFailedProposals
         expr: rate(etcd_server_proposals_failed_total{job="vard-http"}[15m]) > 0.01
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Proposals fail on {{ $labels.instance }}: {{ $value }} a second."
+          summary: "Proposals fail on {{ $labels.instance }}: {{ $value }} per second."
 
       - alert: VardPendingProposals
         expr: etcd_server_proposals_pending{job="vard-http"} > 1000
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} writes wait on {{ $labels.instance }}."
+          summary: "{{ $value }} proposals are pending on {{ $labels.instance }}."
 
       - alert: VardSlowFsync
         expr: >
@@ -81,7 +81,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The slowest hundredth of syncs on {{ $labels.instance }} takes {{ $value | humanizeDuration }}."
+          summary: "The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardVerySlowFsync
         expr: >
@@ -90,7 +90,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "The slowest hundredth of syncs on {{ $labels.instance }} takes {{ $value | humanizeDuration }}."
+          summary: "The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardSlowCheckpoints
         expr: >
@@ -99,7 +99,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Checkpoints of the database of {{ $labels.instance }} take {{ $value | humanizeDuration }}."
+          summary: "The p99 database checkpoint time on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardFailedRequests
         expr: >
@@ -117,19 +117,19 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The slowest hundredth of requests to {{ $labels.instance }} takes {{ $value | humanizeDuration }}."
+          summary: "The p99 request latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardNoSpace
         expr: vard_nospace_alarm{job="vard-http"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses writes: the quota is reached or the disk is full."
+          summary: "{{ $labels.instance }} rejects writes: the quota is reached or the disk is full."
 
       - alert: VardCorrupt
         expr: max by (member) (vard_corrupt_alarm{job="vard-http"}) == 1
         labels: {severity: critical}
         annotations:
-          summary: "The v3 data of member {{ $labels.member }} differ from the others': v3 writes are refused."
+          summary: "The v3 data of member {{ $labels.member }} differs from the others': v3 writes are rejected."
 
       - alert: VardQuotaLow
         expr: >
@@ -138,7 +138,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} holds {{ $value | humanize1024 }}B, nine tenths of its quota."
+          summary: "{{ $labels.instance }} holds {{ $value | humanize1024 }}B, over 90% of its quota."
 
       - alert: VardDiskLow
         expr: >
@@ -163,7 +163,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open files."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open file limit."
 
       - alert: VardMixedVersions
         expr: count without (instance, version) (count without (instance) (vard_build_info{job="vard-http"})) > 1

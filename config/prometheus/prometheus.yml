@@ -1,5 +1,5 @@
-# Scrapes the three nodes of ../compose.yaml. Elsewhere, name your own nodes under `targets`, and keep
-# the job's name: the alerts and the dashboard ask for it.
+# This configuration scrapes the three members of ../compose.yaml. For another cluster, change
+# `targets` but keep the job name, because the alerts and the dashboard select by it.
 global:
   scrape_interval: 5s
   evaluation_interval: 5s

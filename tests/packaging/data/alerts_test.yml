@@ -35,7 +35,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n1, severity: critical}
-            exp_annotations: {summary: n1 knows no leader.}
+            exp_annotations: {summary: n1 has no leader.}
 
   - name: a leader a minute
     interval: 1m
@@ -66,7 +66,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n1, severity: critical}
             exp_annotations:
-              summary: "The slowest hundredth of syncs on n1 takes 2.038s."
+              summary: "The p99 fsync latency on n1 is 2.038s."
 
   - name: one quota is nearly reached, the other one has no limit
     interval: 1m
@@ -80,7 +80,7 @@ tests:
         eval_time: 8m
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n1, severity: warning}
-            exp_annotations: {summary: "n1 holds 950B, nine tenths of its quota."}
+            exp_annotations: {summary: "n1 holds 950B, over 90% of its quota."}
 
   - name: a member is left behind
     interval: 1m
@@ -94,7 +94,7 @@ tests:
         eval_time: 3m
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n2, severity: warning}
-            exp_annotations: {summary: n2 has applied 30000 entries less than are committed.}
+            exp_annotations: {summary: n2 is 30000 entries behind the commit index.}
 
   - name: one request in five fails for the server's fault, none for the client's
     interval: 1m
