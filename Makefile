@@ -162,7 +162,7 @@ screenshots: $(VENV)/.dev
 	@command -v chromium >/dev/null || $(call debian,chromium)
 	@$(BIN)/python -m scripts.screenshots
 	@$(BIN)/python -m scripts.ui_walkthroughs
-	@$(BIN)/python -m tests.ctl.jobs
+	@$(BIN)/python -m scripts.terminal_images
 	@$(BIN)/python -m loadtest.picture
 
 unit: $(VENV)/.dev

@@ -1,0 +1,1 @@
+"""This package tests vardctl, mostly against real members."""

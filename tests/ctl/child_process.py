@@ -1,9 +1,11 @@
-"""`vardctl` as a process of its own, for what signals and deaths do to it."""
+"""This module runs vardctl as a separate process, for tests of signals and terminals."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import pty
+import re
 import select
 import signal
 import subprocess
@@ -16,12 +18,12 @@ from tests.harness.timeouts import PATIENCE
 
 
 class Process:
-    """A running `vardctl`, in a session of its own and so without a terminal."""
+    """Runs vardctl in its own session, so that it has no controlling terminal."""
 
     def __init__(
         self, server: Server, *arguments: str, ignored: Sequence[signal.Signals] = ()
     ) -> None:
-        def in_child() -> None:
+        def set_signal_handlers() -> None:
             for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
                 signal.signal(number, signal.SIG_IGN if number in ignored else signal.SIG_DFL)
 
@@ -32,24 +34,24 @@ class Process:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             start_new_session=True,
-            preexec_fn=in_child,
+            preexec_fn=set_signal_handlers,
         )
         self._unread = b""
 
     def line(self) -> str:
-        """The next line that it prints."""
+        """Returns the next line of its standard output."""
         assert self._process.stdout is not None
         while b"\n" not in self._unread:
             ready, _, _ = select.select([self._process.stdout], [], [], PATIENCE)
-            more = os.read(self._process.stdout.fileno(), 4096) if ready else b""
-            if not more:
+            chunk = os.read(self._process.stdout.fileno(), 4096) if ready else b""
+            if not chunk:
                 raise AssertionError(f"no line, but {self._unread!r}; {self.kill()}")
-            self._unread += more
+            self._unread += chunk
         line, _, self._unread = self._unread.partition(b"\n")
         return line.decode()
 
     def signal_another_thread(self, number: signal.Signals) -> None:
-        """Linux gives a signal for a process to the thread that is named, if that takes it."""
+        """Signals a non-main thread. Linux delivers a signal to the thread whose ID is given."""
         threads = set(map(int, os.listdir(f"/proc/{self._process.pid}/task")))
         os.kill(min(threads - {self._process.pid}), number)
 
@@ -57,17 +59,17 @@ class Process:
         self._process.send_signal(number)
 
     def end(self) -> tuple[int, str]:
-        """Waits for its end; the status, and what it printed as errors."""
+        """Waits for the process to exit, and returns its status and standard error."""
         _, err = self._process.communicate(timeout=PATIENCE)
         return self._process.returncode, err.decode()
 
     def kill(self) -> tuple[int, str]:
-        """SIGKILL."""
+        """Sends SIGKILL and returns the result of `end`."""
         self._process.kill()
         return self.end()
 
     def close(self) -> None:
-        """Ends all that was started, whatever became of it."""
+        """Kills the whole process group, whatever state it is in."""
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self._process.pid, signal.SIGKILL)
         with contextlib.suppress(ValueError):  # the pipes are closed: it was waited for
@@ -78,9 +80,9 @@ class Process:
 def vardctl(
     server: Server, *arguments: str, ignored: Sequence[signal.Signals] = ()
 ) -> Iterator[Process]:
-    """Runs `vardctl ARGUMENTS` for the length of a `with` block.
+    """Runs `vardctl ARGUMENTS` for the duration of a `with` block.
 
-    SIGINT, SIGTERM and SIGHUP do what they do by default, whatever they do here, or are `ignored`.
+    SIGINT, SIGTERM and SIGHUP get their default handlers, unless they are in `ignored`.
     """
     process = Process(server, *arguments, ignored=ignored)
     try:
@@ -90,7 +92,7 @@ def vardctl(
 
 
 def wait_until_gone(pid: int) -> None:
-    """Waits for the end of a process that is not our child. Raises TimeoutError."""
+    """Waits for a process that is not our child to exit. Raises TimeoutError."""
     deadline = time.monotonic() + PATIENCE
     try:
         descriptor = os.pidfd_open(pid)
@@ -101,4 +103,41 @@ def wait_until_gone(pid: int) -> None:
     finally:
         os.close(descriptor)
     if not ready:
-        raise TimeoutError(f"process {pid} goes on")
+        raise TimeoutError(f"process {pid} is still running")
+
+
+class PtyProcess:
+    """Runs `vardctl ARGUMENTS` on a pseudo-terminal for the duration of a `with` block."""
+
+    def __init__(self, server: Server, *arguments: str) -> None:
+        self._master, slave = pty.openpty()
+        url = server.endpoint.client_url
+        self._process = subprocess.Popen(
+            [sys.executable, "-m", "vard_http.ctl", "--endpoints", url, *arguments],
+            stdin=slave,
+            stdout=slave,
+            stderr=slave,
+            env={**os.environ, "TERM": "xterm", "COLUMNS": "100"},
+        )
+        os.close(slave)
+        self.output = ""
+
+    def __enter__(self) -> PtyProcess:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._process.kill()
+        self._process.wait()
+        os.close(self._master)
+
+    def wait_for_line(self, pattern: str) -> str:
+        """Reads until a line matches `pattern`, and returns that line."""
+        deadline = time.monotonic() + PATIENCE
+        while not (match := re.search(f"^{pattern}\r?$", self.output, re.MULTILINE)):
+            if not select.select([self._master], [], [], max(0, deadline - time.monotonic()))[0]:
+                raise AssertionError(f"no {pattern} in {self.output!r}")
+            try:
+                self.output += os.read(self._master, 4096).decode()
+            except OSError:  # Linux raises EIO once the process has exited
+                raise AssertionError(f"no {pattern} in {self.output!r}") from None
+        return match[0].rstrip("\r")

@@ -1,4 +1,4 @@
-"""Running `vardctl` in the tests' own process, which is some hundred times faster."""
+"""This module runs vardctl inside the test process, which is far faster than starting a new one."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from vard_http.ctl.main import main
 
 @dataclass(frozen=True)
 class RunResult:
-    """How a command ended, and what it printed."""
+    """Holds a command's exit status and output."""
 
     status: int
     out: str
@@ -22,14 +22,14 @@ class RunResult:
 
 
 def run(server: Server, *arguments: str, stdin: bytes = b"") -> RunResult:
-    """Runs `vardctl ARGUMENTS` on a server; `stdin` is its input."""
+    """Runs `vardctl ARGUMENTS` against a server, with `stdin` as its input."""
     return _run(["--endpoints", server.endpoint.client_url, *arguments], _pipe(stdin))
 
 
 def run_with_environment(
     arguments: Sequence[str], environ: Mapping[str, str], stdin: bytes = b""
 ) -> RunResult:
-    """Runs `vardctl ARGUMENTS` with these variables and no others; the user has no contexts."""
+    """Runs `vardctl ARGUMENTS` with only these environment variables and no saved contexts."""
     with mock.patch.dict("os.environ", {"XDG_CONFIG_HOME": "/none", **environ}, clear=True):
         return _run(arguments, _pipe(stdin))
 
@@ -45,8 +45,8 @@ def _pipe(content: bytes = b"") -> io.TextIOWrapper:
     return io.TextIOWrapper(io.BytesIO(content), encoding="utf-8", write_through=True)
 
 
-def _stdin(given: io.TextIOWrapper) -> mock._patch[io.TextIOWrapper]:
-    return mock.patch("sys.stdin", given)
+def _stdin(stream: io.TextIOWrapper) -> mock._patch[io.TextIOWrapper]:
+    return mock.patch("sys.stdin", stream)
 
 
 def _text(pipe: io.TextIOWrapper) -> str:

@@ -1,7 +1,7 @@
-"""Every command line of etcdctl's that the tests know, with `vardctl` (contract 18).
+"""These tests run the same command lines with etcdctl and vardctl (v2 contract 18).
 
-The commands of a table run in order with etcdctl on one fresh member and with `vardctl` on another;
-status, stdout and stderr must be the same, but for what `comparable` names.
+The commands of a table run in order, each client against its own fresh member. Exit status, stdout
+and stderr must be equal, apart from the intended differences that `comparable` removes.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from tests.harness.timeouts import PATIENCE
 
 pytestmark = pytest.mark.etcd
 
-# How Go's flag package and urfave/cli read command lines.
+# These steps exercise the parsing rules of Go's flag package and urfave/cli.
 FLAGS: list[Step] = [
     ctl("-debug=false -output simple set x 1"),
     ctl("set x -5"),
@@ -81,10 +81,10 @@ FLAGS: list[Step] = [
     ctl("member add n2 http://a:x"),
 ]
 
-# Two of them, for servers take longer to start than commands to run.
+# There are only two tables, because each needs its own servers, which are slow to start.
 TABLES = {"all": [*KEYS, *FLAGS, *AUTH, *MEMBER], "watches": WATCHES}
 
-# A few of every kind, on etcd itself.
+# This sample of every kind of command runs against etcd itself.
 ON_ETCD: list[Step] = [
     ctl("set foo bar"),
     ctl("-o json set --ttl 900 --swap-with-value bar foo baz"),
@@ -111,7 +111,7 @@ ON_ETCD: list[Step] = [
 
 @pytest.fixture(scope="module")
 def pair_for() -> Iterator[Callable[[str], tuple[Etcdctl, Etcdctl]]]:
-    """etcdctl and `vardctl`, each with a fresh member, the same ones for all steps of a table."""
+    """Yields a function that returns etcdctl and vardctl for a table, each with its own member."""
     pairs: dict[str, tuple[Etcdctl, Etcdctl]] = {}
     with ExitStack() as stack:
 
@@ -126,8 +126,8 @@ def pair_for() -> Iterator[Callable[[str], tuple[Etcdctl, Etcdctl]]]:
 
 def _outcomes(clients: Sequence[Etcdctl], step: Step) -> list[Outcome]:
     return [
-        comparable(each.run(step) if isinstance(step, Command) else each.follow(step))
-        for each in clients
+        comparable(client.run(step) if isinstance(step, Command) else client.follow(step))
+        for client in clients
     ]
 
 
@@ -136,7 +136,7 @@ def _outcomes(clients: Sequence[Etcdctl], step: Step) -> list[Outcome]:
     [(table, step) for table, steps in TABLES.items() for step in steps],
     ids=str,
 )
-def test_command(
+def test_command_matches_etcdctl(
     pair_for: Callable[[str], tuple[Etcdctl, Etcdctl]], table: str, step: Step
 ) -> None:
     etcdctl, vardctl = _outcomes(pair_for(table), step)
@@ -144,19 +144,19 @@ def test_command(
 
 
 def _agree(clients: Sequence[Etcdctl], command: Command) -> bool:
-    """Members may answer the first in another way than the second: they notice who is gone."""
+    """Returns whether both clients print the same. They can differ while members detect a death."""
     etcdctl, vardctl = _outcomes(clients, command)
     return vardctl == etcdctl
 
 
-def test_on_etcd_itself() -> None:
+def test_commands_match_etcdctl_against_etcd() -> None:
     with start_server("etcd") as theirs, start_server("etcd") as ours:
         for step in ON_ETCD:
             etcdctl, vardctl = _outcomes((Etcdctl([theirs]), Vardctl([ours])), step)
             assert vardctl == etcdctl, step
 
 
-def test_members_of_three_and_one_that_dies() -> None:
+def test_commands_match_etcdctl_on_three_members_and_after_a_kill() -> None:
     with (
         running_cluster("vard", 3, [UNGUARDED]) as theirs,
         running_cluster("vard", 3, [UNGUARDED]) as ours,
@@ -168,10 +168,10 @@ def test_members_of_three_and_one_that_dies() -> None:
         ours.servers[1].kill()
         same = Etcdctl(ours.servers), Vardctl(ours.servers)
         for command in (ctl("get none"), ctl("cluster-health", any_order=True)):
-            wait_until(lambda command=command: _agree(same, command), str(command), PATIENCE)  # type: ignore[misc]  # mypy cannot type the default
+            wait_until(lambda command=command: _agree(same, command), str(command), PATIENCE)
 
 
-def test_a_process_of_its_own_reads_its_arguments_input_and_variables(
+def test_subprocess_reads_arguments_stdin_and_environment(
     pair_for: Callable[[str], tuple[Etcdctl, Etcdctl]],
 ) -> None:
     vardctl = VardctlProcess(pair_for("watches")[1].servers)
@@ -181,8 +181,8 @@ def test_a_process_of_its_own_reads_its_arguments_input_and_variables(
     assert failed.stderr[0].startswith("Error:  100: Key not found (/none)")
 
 
-def test_what_cannot_be_written_is_told_in_one_line() -> None:
+def test_failed_write_to_stdout_is_reported_in_one_line() -> None:
     command = [sys.executable, "-m", "vard_http.ctl", "--version"]
     with open("/dev/full", "w") as full:
-        ran = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True)
-    assert (ran.returncode, ran.stderr) == (1, "Error:  [Errno 28] No space left on device\n")
+        result = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True)
+    assert (result.returncode, result.stderr) == (1, "Error:  [Errno 28] No space left on device\n")

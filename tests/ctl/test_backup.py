@@ -1,4 +1,4 @@
-"""`vardctl backup`, on a running node and on stopped members."""
+"""These tests run `vardctl backup` against a running member and on stopped data directories."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ def server() -> Iterator[Server]:
         yield running
 
 
-def test_a_running_node_is_backed_up_to_a_file(server: Server, tmp_path: Path) -> None:
+def test_running_member_is_backed_up_to_a_file(server: Server, tmp_path: Path) -> None:
     run(server, "set", "k", "1")
     file = tmp_path / "backup"
-    ran = run(server, "backup", str(file))
-    assert (ran.status, ran.out) == (0, "")
-    assert f"index {read_backup(file).store.index}," in ran.err
+    result = run(server, "backup", str(file))
+    assert (result.status, result.out) == (0, "")
+    assert f"index {read_backup(file).store.index}," in result.err
 
 
-def test_a_data_directory_begins_another_cluster(tmp_path: Path) -> None:
+def test_copied_data_directory_starts_a_new_cluster(tmp_path: Path) -> None:
     cluster = Cluster("vard", 1)
     try:
         with start_server("vard") as server:
@@ -41,8 +41,8 @@ def test_a_data_directory_begins_another_cluster(tmp_path: Path) -> None:
             flags = ["backup", "--data-dir", str(source), "--backup-dir", str(target)]
             assert "in use by process" in run_with_environment(flags, {}).err
             server.terminate()
-            ran = run_with_environment(flags, {})
-            assert (ran.status, ran.out) == (0, "")
+            result = run_with_environment(flags, {})
+            assert (result.status, result.out) == (0, "")
             assert read_member(target).cluster_id != read_member(source).cluster_id
         cluster.start()
         assert run(only(cluster), "get", "k").out == "1\n"
@@ -50,14 +50,14 @@ def test_a_data_directory_begins_another_cluster(tmp_path: Path) -> None:
         cluster.close()
 
 
-def test_a_data_directory_of_etcd_becomes_one_of_ours(tmp_path: Path) -> None:
+def test_etcd_data_directory_is_converted(tmp_path: Path) -> None:
     source, target = unpack("single", tmp_path / "etcd"), tmp_path / "made"
-    ran = run_with_environment(
+    result = run_with_environment(
         ["backup", "--data-dir", str(source), "--backup-dir", str(target)], {}
     )
-    assert (ran.status, ran.out) == (0, "")
-    there = read_data_directory(source).store
-    assert tree_json(read_member(target).store) == tree_json(there)
+    assert (result.status, result.out) == (0, "")
+    original = read_data_directory(source).store
+    assert tree_json(read_member(target).store) == tree_json(original)
 
 
 @pytest.mark.parametrize(
@@ -68,12 +68,12 @@ def test_a_data_directory_of_etcd_becomes_one_of_ours(tmp_path: Path) -> None:
         (["f", "--data-dir", "a", "--backup-dir", "b"], "Give a FILE"),
         (
             ["--data-dir", "a", "--backup-dir", "b", "--backup-wal-dir", "c"],
-            "--backup-wal-dir is not for",
+            "--backup-wal-dir is not supported",
         ),
         (["--data-dir", "/none", "--backup-dir", "b"], "/none"),
     ],
 )
-def test_what_backup_refuses(arguments: list[str], reason: str) -> None:
-    ran = run_with_environment(["backup", *arguments], {})
-    assert (ran.status, ran.out) == (1, "")
-    assert reason in ran.err
+def test_invalid_arguments_are_rejected(arguments: list[str], reason: str) -> None:
+    result = run_with_environment(["backup", *arguments], {})
+    assert (result.status, result.out) == (1, "")
+    assert reason in result.err

@@ -1,4 +1,4 @@
-"""`vardctl` with certificates, beside etcdctl on one member that wants them."""
+"""These tests compare vardctl with etcdctl on a member that requires client certificates."""
 
 from __future__ import annotations
 
@@ -35,23 +35,27 @@ def server(authority: Authority) -> Iterator[HttpsServer]:
 
 
 @pytest.mark.parametrize(("line", "status"), COMMANDS)
-def test_as_etcdctl(server: HttpsServer, files: dict[str, str], line: str, status: int) -> None:
+def test_tls_flags_match_etcdctl(
+    server: HttpsServer, files: dict[str, str], line: str, status: int
+) -> None:
     command = ctl(line.format(**files))
     etcdctl, vardctl = (
         client([server], server.https_url).run(command) for client in (Etcdctl, Vardctl)
     )
-    assert _told(vardctl) == _told(etcdctl)
+    assert _comparable(vardctl) == _comparable(etcdctl)
     assert vardctl.status == status
 
 
-def _told(outcome: Outcome) -> tuple[int, tuple[str, ...], tuple[str, ...]]:
-    """What OpenSSL says of a handshake is not what Go says."""
+def _comparable(outcome: Outcome) -> tuple[int, tuple[str, ...], tuple[str, ...]]:
+    """Drops the message of a failed handshake, which OpenSSL and Go word differently."""
     handshake = any("is unavailable" in line or "[SSL" in line for line in outcome.stderr)
     return outcome.status, outcome.stdout, () if handshake else outcome.stderr
 
 
-def test_variables_name_the_files(server: HttpsServer, files: dict[str, str]) -> None:
+def test_tls_files_can_come_from_environment_variables(
+    server: HttpsServer, files: dict[str, str]
+) -> None:
     for tool in ("VARDCTL", "ETCDCTL"):
         environ = {f"{tool}_{name.upper()}_FILE": path for name, path in files.items()}
-        ran = run_with_environment(["ls"], {**environ, f"{tool}_ENDPOINTS": server.https_url})
-        assert (ran.status, ran.err) == (0, "")
+        result = run_with_environment(["ls"], {**environ, f"{tool}_ENDPOINTS": server.https_url})
+        assert (result.status, result.err) == (0, "")

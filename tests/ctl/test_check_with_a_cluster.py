@@ -1,4 +1,4 @@
-"""`check` with real members, which also die and stand still."""
+"""These tests run `vardctl check` against real members, some of which are paused or killed."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ from tests.cluster.client import wait_until
 from tests.ctl.in_process import RunResult, run, run_with_environment
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import PATIENCE
 from vard_http.client import Client, ClientError
 
-BUSY = {"disk", "leader", "term"}
-"""What a slow machine may fail in: its fsyncs take long, and there may be an election."""
+LOAD_SENSITIVE_CHECKS = {"disk", "leader", "term"}
+"""A busy machine may fail these checks, because of slow fsyncs or an election."""
 
 
 @pytest.fixture(scope="module")
@@ -30,22 +31,27 @@ def environment(cluster: Cluster) -> dict[str, str]:
     return {"VARDCTL_ENDPOINTS": urls, "PATH": os.environ["PATH"], "TERM": "xterm"}
 
 
-def on(cluster: Cluster, *arguments: str) -> RunResult:
-    """Runs `vardctl ARGUMENTS` with all members as endpoints."""
-    return run_with_environment(["--timeout", "1s", *arguments], environment(cluster))
+def check(cluster: Cluster, *arguments: str, timeout: float = PATIENCE) -> RunResult:
+    """Runs `vardctl check` with all members as endpoints."""
+    timeouts = ["--timeout", f"{timeout}s", "--total-timeout", f"{10 * timeout}s"]
+    return run_with_environment([*timeouts, "check", *arguments], environment(cluster))
 
 
-def bad(ran: RunResult) -> set[tuple[str, str, str]]:
-    """Level, check and member of all that is not ok."""
-    findings = json.loads(ran.out)["findings"]
-    found = [one for one in findings if one["level"] != "ok" and one["check"] not in BUSY]
-    assert all(one["advice"] for one in found)
-    return {(one["level"], one["check"], one["member"]) for one in found}
+def problems(result: RunResult) -> set[tuple[str, str, str]]:
+    """Returns the level, check and member of every finding that is not ok."""
+    findings = json.loads(result.out)["findings"]
+    reported = [
+        finding
+        for finding in findings
+        if finding["level"] != "ok" and finding["check"] not in LOAD_SENSITIVE_CHECKS
+    ]
+    assert all(finding["advice"] for finding in reported)
+    return {(finding["level"], finding["check"], finding["member"]) for finding in reported}
 
 
 @contextlib.contextmanager
 def paused(cluster: Cluster, *servers: Server) -> Iterator[None]:
-    """They stand still; afterwards all is well again."""
+    """Pauses the members during the block, and afterwards waits until the cluster is healthy."""
     for server in servers:
         server.pause()
     try:
@@ -58,7 +64,7 @@ def paused(cluster: Cluster, *servers: Server) -> Iterator[None]:
 
 @contextlib.contextmanager
 def dead(cluster: Cluster, server: Server) -> Iterator[None]:
-    """It is gone; afterwards all is well again."""
+    """Kills the member, and after the block restarts it and waits until the cluster is healthy."""
     server.kill()
     try:
         yield
@@ -68,7 +74,7 @@ def dead(cluster: Cluster, server: Server) -> Iterator[None]:
 
 
 def all_are_healthy(cluster: Cluster) -> bool:
-    """Each can have a read agreed on."""
+    """Returns whether every member can serve a quorum read."""
     with Client(cluster.servers[0].endpoint.client_url) as client:
         try:
             urls = [server.endpoint.client_url for server in cluster.servers]
@@ -77,39 +83,39 @@ def all_are_healthy(cluster: Cluster) -> bool:
             return False
 
 
-def test_a_healthy_cluster_passes_the_check(cluster: Cluster) -> None:
-    ran = on(cluster, "check", "-o", "json")
-    assert bad(ran) == set()
-    checks = {one["check"] for one in json.loads(ran.out)["findings"]}
+def test_healthy_cluster_passes(cluster: Cluster) -> None:
+    result = check(cluster, "-o", "json")
+    assert problems(result) == set()
+    checks = {finding["check"] for finding in json.loads(result.out)["findings"]}
     assert {"health", "quorum", "leader", "term", "lag", "peers", "members", "urls"} <= checks
     assert {"version", "clock", "space", "files"} <= checks
-    levels = {one["level"] for one in json.loads(ran.out)["findings"]}
-    assert ran.status == (2 if "fail" in levels else 1 if "warn" in levels else 0)
+    levels = {finding["level"] for finding in json.loads(result.out)["findings"]}
+    assert result.status == (2 if "fail" in levels else 1 if "warn" in levels else 0)
 
 
-def test_a_paused_member_is_found(cluster: Cluster) -> None:
+def test_paused_member_is_reported(cluster: Cluster) -> None:
     follower = cluster.followers()[0]
     with paused(cluster, follower):
-        ran = on(cluster, "check", "-o", "json")
-    assert bad(ran) == {("fail", "health", follower.endpoint.name), ("warn", "quorum", "")}
-    assert "no answer within 1 s" in ran.out
-    assert ran.status == 2
+        result = check(cluster, "-o", "json", timeout=2)
+    assert problems(result) == {("fail", "health", follower.endpoint.name), ("warn", "quorum", "")}
+    assert "no response within 2 s" in result.out
+    assert result.status == 2
 
 
-def test_a_dead_member_is_found(cluster: Cluster) -> None:
+def test_dead_member_is_reported(cluster: Cluster) -> None:
     follower = cluster.followers()[0]
     with dead(cluster, follower):
-        ran = on(cluster, "check", "-o", "json")
-    assert bad(ran) == {("fail", "health", follower.endpoint.name), ("warn", "quorum", "")}
-    assert ran.status == 2
+        result = check(cluster, "-o", "json")
+    assert problems(result) == {("fail", "health", follower.endpoint.name), ("warn", "quorum", "")}
+    assert result.status == 2
 
 
-def test_without_a_quorum_the_check_says_so(cluster: Cluster) -> None:
+def test_lost_quorum_is_reported(cluster: Cluster) -> None:
     with paused(cluster, *cluster.followers()):
-        ran = on(cluster, "check")
-    assert "FAIL  quorum" in ran.out
-    assert "nothing can be written" in ran.out
-    assert ran.status == 2
+        result = check(cluster, timeout=2)
+    assert "FAIL  quorum" in result.out
+    assert "nothing can be written" in result.out
+    assert result.status == 2
 
 
 @pytest.fixture(scope="module")
@@ -119,7 +125,7 @@ def etcd() -> Iterator[Server]:
 
 
 @pytest.mark.etcd
-def test_an_etcd_passes_the_check(etcd: Server) -> None:
-    ran = run(etcd, "check", "-o", "json")
-    assert bad(ran) == set()
-    assert "all run etcd 3.4.23, cluster version 3.4" in ran.out
+def test_etcd_passes(etcd: Server) -> None:
+    result = run(etcd, "--timeout", "60s", "--total-timeout", "60s", "check", "-o", "json")
+    assert problems(result) == set()
+    assert "all run etcd 3.4.23, cluster version 3.4" in result.out

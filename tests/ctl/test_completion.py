@@ -1,4 +1,4 @@
-"""What shells complete on a line of `vardctl`, with keys of a real member."""
+"""These tests check shell completion of vardctl's commands, flags and a real member's keys."""
 
 from __future__ import annotations
 
@@ -44,20 +44,21 @@ def member() -> Iterator[Server]:
         ("role get r", []),
     ],
 )
-def test_commands_flags_and_keys_are_offered(
+def test_commands_flags_and_keys_are_completed(
     member: Server, line: str, expected: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("VARDCTL_ENDPOINTS", member.endpoint.client_url)
+    monkeypatch.setattr("vard_http.ctl.completion.COMPLETION_TIMEOUT_SECONDS", PATIENCE)
     *args, incomplete = line.split(" ")
     bash = BashComplete(vardctl, {}, "vardctl", "_VARDCTL_COMPLETE")
     assert [item.value for item in bash.get_completions(args, incomplete)] == expected
 
 
-def test_bash_completes_by_the_script(member: Server, tmp_path: Path) -> None:
+def test_bash_completion_script_works(member: Server, tmp_path: Path) -> None:
     program = tmp_path / "vardctl"
     program.write_text(f'#!/bin/sh\nexec {sys.executable} -m vard_http.ctl "$@"\n')
     program.chmod(0o755)
-    ran = subprocess.run(
+    result = subprocess.run(
         [
             *("bash", "-c"),
             "source <(vardctl completion bash); COMP_WORDS=(vardctl get /di) COMP_CWORD=2;"
@@ -72,4 +73,4 @@ def test_bash_completes_by_the_script(member: Server, tmp_path: Path) -> None:
         timeout=PATIENCE,
         check=True,
     )
-    assert (ran.stdout, ran.stderr) == (b"/dir/one /dir/two\n", b"")
+    assert (result.stdout, result.stderr) == (b"/dir/one /dir/two\n", b"")

@@ -1,4 +1,4 @@
-"""`vardctl context`: which cluster is asked where contexts, variables and flags name some."""
+"""These tests check `vardctl context`, and the precedence of contexts, variables and flags."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ import pytest
 
 from tests.ctl.in_process import RunResult, run_with_environment
 
-PROD, OTHER = "http://prod:1", "http://other:1"
+OTHER = "http://other:1"
 
 
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
-    """With the contexts `prod`, which is in use, and `spare`."""
+    """Returns a configuration directory with the contexts `prod` (the default) and `spare`."""
     saved = ["--cluster", "prod:1", "--ca-file", "ca.pem", "-u", "ann:secret", "context", "save"]
     for arguments in ([*saved, "prod"], ["context", "save", "spare"], ["context", "use", "prod"]):
         assert vardctl(tmp_path, *arguments) == RunResult(0, "", "")
@@ -25,14 +25,14 @@ def vardctl(home: Path, *arguments: str, **environ: str) -> RunResult:
     return run_with_environment(arguments, {"XDG_CONFIG_HOME": str(home), **environ})
 
 
-def asked(home: Path, *arguments: str, **environ: str) -> str:
-    """The cluster that a command would ask, as the next context that is saved has it."""
-    assert vardctl(home, *arguments, "context", "save", "asked", **environ).status == 0
-    kept = json.loads((home / "vardctl" / "contexts.json").read_text())["kept"]["asked"]
-    return str(kept["endpoints"])
+def effective_endpoints(home: Path, *arguments: str, **environ: str) -> str:
+    """Returns the endpoints that a command would use, by saving them as a new context."""
+    assert vardctl(home, *arguments, "context", "save", "probe", **environ).status == 0
+    saved = json.loads((home / "vardctl" / "contexts.json").read_text())["kept"]["probe"]
+    return str(saved["endpoints"])
 
 
-def test_a_context_keeps_the_cluster_and_no_password(home: Path) -> None:
+def test_context_saves_the_cluster_but_not_the_password(home: Path) -> None:
     listed = vardctl(home, "context", "list").out.splitlines()
     assert listed == [
         "* prod  prod:1  as ann",
@@ -54,17 +54,17 @@ def test_a_context_keeps_the_cluster_and_no_password(home: Path) -> None:
         ([], {"VARDCTL_CONTEXT": "prod", "VARDCTL_ENDPOINTS": OTHER}, "prod:1"),
     ],
 )
-def test_a_named_context_is_before_variables_and_the_one_in_use_behind_them(
+def test_named_context_overrides_variables_but_the_default_context_does_not(
     home: Path, arguments: list[str], environ: dict[str, str], endpoints: str
 ) -> None:
-    assert asked(home, *arguments, **environ) == endpoints
+    assert effective_endpoints(home, *arguments, **environ) == endpoints
 
 
-def test_one_that_is_removed_is_no_longer_in_use(home: Path) -> None:
+def test_removed_context_is_no_longer_the_default(home: Path) -> None:
     vardctl(home, "context", "remove", "prod")
     assert vardctl(home, "context", "list").out.startswith("  spare")
-    gone = vardctl(home, "--context", "prod", "get", "x")
-    assert (gone.status, gone.err) == (
+    result = vardctl(home, "--context", "prod", "get", "x")
+    assert (result.status, result.err) == (
         1,
-        "Error:  there is no context prod; there are: spare\n",
+        "Error:  unknown context prod; known contexts: spare\n",
     )

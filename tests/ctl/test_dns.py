@@ -1,4 +1,4 @@
-"""`vardctl` that looks up its endpoints in DNS."""
+"""This test checks that vardctl discovers its endpoints in DNS SRV records."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.compat.test_etcdctl_dns import COMMANDS, finding, may_mount
 from tests.ctl.vardctl import VardctlProcess
 
 
-def test_endpoints_in_dns(tmp_path: Path) -> None:
+def test_endpoints_are_discovered_in_dns(tmp_path: Path) -> None:
     if not may_mount():
         pytest.skip("only root may give vardctl another /etc/resolv.conf, and not everywhere")
     with ExitStack() as stack:

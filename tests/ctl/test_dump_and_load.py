@@ -1,4 +1,4 @@
-"""`vardctl dump` and `load` against one member: what was dumped is there again after a load."""
+"""These tests run `vardctl dump` and `vardctl load` against a real member."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.harness.processes import Server, start_server
 from vard_http.backup.tree import Tree, TreeEntry, move_subtree
 from vard_http.client import Client
 from vard_http.ctl.dump_format import read_document
-from vard_http.ctl.subtrees import read_subtree
+from vard_http.ctl.subtree import read_subtree
 
 
 @pytest.fixture(scope="module")
@@ -26,7 +26,7 @@ def server() -> Iterator[Server]:
 
 @pytest.fixture
 def client(server: Server) -> Iterator[Client]:
-    """A client on a store that is empty again afterwards, hidden nodes too."""
+    """Yields a client, and afterwards empties the store, including hidden nodes."""
     with Client(server.endpoint.client_url) as client:
         yield client
         for path in read_subtree(client, b"/").tree:
@@ -46,8 +46,8 @@ def _fill(client: Client) -> None:
     client.set("/app/fleeting/key", "y")
 
 
-def _at(client: Client, key: bytes) -> Tree:
-    """What is there, with TTLs to the nearest 100 s and without indexes."""
+def _stored_tree(client: Client, key: bytes) -> Tree:
+    """Returns the subtree without indexes, and with TTLs rounded to the nearest 100 s."""
     return {
         path: TreeEntry(entry.value, None if entry.ttl is None else round(entry.ttl, -2))
         for path, entry in read_subtree(client, key, source="backup").tree.items()
@@ -55,11 +55,9 @@ def _at(client: Client, key: bytes) -> Tree:
 
 
 @pytest.mark.parametrize("name", ["dump.json", "dump.yaml"])
-def test_a_subtree_comes_back_whole(
-    server: Server, client: Client, tmp_path: Path, name: str
-) -> None:
+def test_subtree_round_trips(server: Server, client: Client, tmp_path: Path, name: str) -> None:
     _fill(client)
-    before = _at(client, b"/app")
+    before = _stored_tree(client, b"/app")
     file = tmp_path / name
 
     dumped = run(server, "dump", "/app", "-o", str(file))
@@ -68,13 +66,15 @@ def test_a_subtree_comes_back_whole(
 
     assert (dumped.status, dumped.err) == (0, f"{file}: 12 nodes of /app\n")
     assert (loaded.status, loaded.out) == (0, "")
-    assert loaded.err.endswith("0 to change, 0 to remove, 0 there already\n9 done\n")
-    assert _at(client, b"/app") == before
+    assert loaded.err.endswith("0 to change, 0 to remove, 0 unchanged\n9 done\n")
+    assert _stored_tree(client, b"/app") == before
     assert before[b"/app/bytes \xff\n?"] == TreeEntry(b"\xfe\x00")
     assert before[b"/app/lease"].ttl == 500
 
 
-def test_a_dump_is_for_its_owners_eyes(server: Server, client: Client, tmp_path: Path) -> None:
+def test_dump_file_is_readable_only_by_its_owner(
+    server: Server, client: Client, tmp_path: Path
+) -> None:
     client.set("/app", "x")
     file = tmp_path / "dump"
     run(server, "dump", "/app", "-o", str(file))
@@ -83,16 +83,18 @@ def test_a_dump_is_for_its_owners_eyes(server: Server, client: Client, tmp_path:
     assert read_document(file.read_bytes()).tree[b"/app"].value == b"x"
 
 
-def test_a_dump_goes_through_a_pipe_to_another_key(server: Server, client: Client) -> None:
+def test_dump_can_be_piped_to_another_key(server: Server, client: Client) -> None:
     _fill(client)
     dumped = run(server, "dump", "app")
     loaded = run(server, "load", "--to", "/copy/of", stdin=dumped.out.encode())
 
     assert loaded.status == 0
-    assert _at(client, b"/copy/of") == move_subtree(_at(client, b"/app"), b"/app", b"/copy/of")
+    assert _stored_tree(client, b"/copy/of") == move_subtree(
+        _stored_tree(client, b"/app"), b"/app", b"/copy/of"
+    )
 
 
-def test_a_listing_says_what_it_lacks(server: Server, client: Client) -> None:
+def test_dump_from_a_listing_warns_about_missing_data(server: Server, client: Client) -> None:
     _fill(client)
     dumped = run(server, "dump", "/app", "--source", "listing", "--hidden", "/app/_hidden")
 
@@ -101,19 +103,19 @@ def test_a_listing_says_what_it_lacks(server: Server, client: Client) -> None:
     assert "/app/_hidden/_deeper" not in keys
     assert json.loads(dumped.out)["exact"] is False
     assert dumped.err == (
-        "Not exact, as only a listing was asked for: hidden nodes, whose names begin with _, are"
-        " missing but for those named with --hidden\n"
+        "The dump is not exact, because a listing was requested: hidden nodes, whose names start"
+        " with _, are missing unless named with --hidden\n"
         "1 node holds U+FFFD, which servers show for bytes that are not UTF-8:"
         " /app/bytes \ufffd\\n?\n"
     )
 
 
-def test_a_hidden_node_elsewhere_is_no_part_of_a_dump(server: Server) -> None:
-    ran = run(server, "dump", "/app", "--hidden", "/_other")
-    assert (ran.status, ran.err) == (1, "Error:  --hidden /_other is not below /app\n")
+def test_hidden_node_outside_the_subtree_is_rejected(server: Server) -> None:
+    result = run(server, "dump", "/app", "--hidden", "/_other")
+    assert (result.status, result.err) == (1, "Error:  --hidden /_other is not below /app\n")
 
 
-def test_a_subtree_is_drawn(server: Server, client: Client) -> None:
+def test_tree_draws_a_subtree(server: Server, client: Client) -> None:
     _fill(client)
     drawn = run(server, "tree", "app")
 
@@ -134,9 +136,7 @@ def test_a_subtree_is_drawn(server: Server, client: Client) -> None:
     )
 
 
-def test_what_is_there_and_different_keeps_create_from_writing(
-    server: Server, client: Client
-) -> None:
+def test_create_mode_writes_nothing_if_a_node_conflicts(server: Server, client: Client) -> None:
     client.set("/app/a", "1")
     client.set("/app/b", "2")
     dumped = run(server, "dump", "/app").out.encode()
@@ -147,18 +147,21 @@ def test_what_is_there_and_different_keeps_create_from_writing(
 
     assert loaded.status == 4
     assert loaded.err == (
-        "in the way: /app/a has another value\n"
-        "1 to create, 0 to change, 0 to remove, 1 there already\n"
-        "Error:  1 node is in the way, nothing written; --mode overwrite changes values and TTLs\n"
+        "conflict: /app/a has another value\n"
+        "1 to create, 0 to change, 0 to remove, 1 unchanged\n"
+        "Error:  1 conflict, nothing written; --mode overwrite changes values and TTLs\n"
     )
-    assert _at(client, b"/app") == {b"/app": TreeEntry(None), b"/app/a": TreeEntry(b"other")}
+    assert _stored_tree(client, b"/app") == {
+        b"/app": TreeEntry(None),
+        b"/app/a": TreeEntry(b"other"),
+    }
 
 
 @pytest.mark.parametrize(
     ("mode", "left"),
     [("overwrite", {b"/app/a", b"/app/d/k", b"/app/d", b"/app/new"}), ("replace", {b"/app/a"})],
 )
-def test_modes_differ_in_what_they_leave(
+def test_only_replace_mode_removes_extra_nodes(
     server: Server, client: Client, mode: str, left: set[bytes]
 ) -> None:
     client.set("/app/a", "1")
@@ -167,14 +170,14 @@ def test_modes_differ_in_what_they_leave(
     client.set("/app/new", "x")
     client.set("/app/d/k", "x")
 
-    said = run(server, "load", "--mode", mode, "--dry-run", stdin=dumped)
-    assert _at(client, b"/app")[b"/app/a"].value == b"other"
+    dry_run = run(server, "load", "--mode", mode, "--dry-run", stdin=dumped)
+    assert _stored_tree(client, b"/app")[b"/app/a"].value == b"other"
     loaded = run(server, "load", "--mode", mode, stdin=dumped)
 
-    assert "change /app/a\n" in said.out
-    assert ("remove /app/d\n" in said.out) == (mode == "replace")
+    assert "change /app/a\n" in dry_run.out
+    assert ("remove /app/d\n" in dry_run.out) == (mode == "replace")
     assert loaded.status == 0
-    assert _at(client, b"/app") == {
+    assert _stored_tree(client, b"/app") == {
         b"/app": TreeEntry(None),
         **dict.fromkeys(left, TreeEntry(b"x")),
         b"/app/a": TreeEntry(b"1"),
@@ -182,9 +185,7 @@ def test_modes_differ_in_what_they_leave(
     }
 
 
-def test_replace_keeps_hidden_nodes_that_the_file_cannot_know(
-    server: Server, client: Client
-) -> None:
+def test_replace_keeps_hidden_nodes_if_the_dump_is_inexact(server: Server, client: Client) -> None:
     client.set("/app/a", "1")
     client.set("/app/d/_hidden", "secret")
     dumped = run(server, "dump", "/app", "--source", "listing").out.encode()
@@ -193,11 +194,11 @@ def test_replace_keeps_hidden_nodes_that_the_file_cannot_know(
     loaded = run(server, "load", "--mode", "replace", stdin=dumped)
 
     assert loaded.status == 0
-    assert "Hidden nodes that the file does not name stay" in loaded.err
-    assert set(_at(client, b"/app")) == {b"/app", b"/app/a", b"/app/d", b"/app/d/_hidden"}
+    assert "Hidden nodes that are not in the file are not removed" in loaded.err
+    assert set(_stored_tree(client, b"/app")) == {b"/app", b"/app/a", b"/app/d", b"/app/d/_hidden"}
 
 
-def test_each_failure_is_told_and_the_others_are_written(server: Server, client: Client) -> None:
+def test_failed_write_is_reported_and_the_others_succeed(server: Server, client: Client) -> None:
     client.set("/file", "x")
     text = json.dumps(
         {
@@ -215,7 +216,7 @@ def test_each_failure_is_told_and_the_others_are_written(server: Server, client:
     assert client.get("/fine").node.value == "1"
 
 
-def test_one_key_cannot_become_the_root(server: Server, client: Client) -> None:
+def test_single_key_cannot_be_loaded_as_the_root(server: Server, client: Client) -> None:
     client.set("/one", "x")
     dumped = run(server, "dump", "/one").out.encode()
 
@@ -227,14 +228,14 @@ def test_one_key_cannot_become_the_root(server: Server, client: Client) -> None:
     )
 
 
-def test_a_key_that_is_not_there_cannot_be_dumped(server: Server, client: Client) -> None:
+def test_dump_of_a_missing_key_fails(server: Server, client: Client) -> None:
     dumped = run(server, "dump", "/none")
 
     assert (dumped.status, dumped.out) == (4, "")
     assert dumped.err.startswith("Error:  100: Key not found (/none)")
 
 
-def test_thousands_of_keys_come_back(server: Server, client: Client) -> None:
+def test_thousands_of_keys_round_trip(server: Server, client: Client) -> None:
     nodes = [{"key": f"/many/{n % 100:02}/{n:04}", "value": f"value {n}"} for n in range(2_000)]
     head = {"format": "vardctl-dump", "version": 1, "key": "/many"}
     loaded = run(server, "load", stdin=json.dumps({**head, "nodes": nodes}).encode())
@@ -243,28 +244,28 @@ def test_thousands_of_keys_come_back(server: Server, client: Client) -> None:
     assert len(read_document(run(server, "dump", "/many").out.encode()).tree) == 2_101
 
 
-def test_a_dump_that_cannot_be_written_is_told(server: Server, client: Client) -> None:
+def test_unwritable_output_file_is_reported(server: Server, client: Client) -> None:
     client.set("/app", "x")
-    ran = run(server, "dump", "/app", "-o", "/no/such/directory/file")
+    result = run(server, "dump", "/app", "-o", "/no/such/directory/file")
 
-    assert (ran.status, ran.err) == (
+    assert (result.status, result.err) == (
         1,
         "Error:  /no/such/directory/file: No such file or directory\n",
     )
 
 
 @pytest.mark.etcd
-def test_etcd_takes_all_and_tells_what_it_lists() -> None:
+def test_etcd_is_dumped_from_a_listing_and_loaded() -> None:
     with start_server("etcd") as server, Client(server.endpoint.client_url) as client:
         _fill(client)
         dumped = run(server, "dump", "/app", "--hidden", "/app/_hidden/_deeper")
         loaded = run(server, "load", "--to", "/copy", stdin=dumped.out.encode())
         again = run(server, "load", "--to", "/copy", "--mode", "replace", stdin=dumped.out.encode())
 
-        assert dumped.err.startswith("Not exact, as the server is no vard_http: hidden nodes")
+        assert dumped.err.startswith("The dump is not exact, because the server is not vard_http")
         assert (loaded.status, loaded.err.splitlines()[-1]) == (0, "9 done")
         assert again.err == (
-            "0 to create, 0 to change, 0 to remove, 11 there already\n"
-            "Hidden nodes that the file does not name stay: the server is no vard_http\n"
+            "0 to create, 0 to change, 0 to remove, 11 unchanged\n"
+            "Hidden nodes that are not in the file are not removed: the server is not vard_http\n"
         )
         assert client.get("/copy/_hidden/_deeper/key").node.value == "secret"

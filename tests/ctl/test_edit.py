@@ -1,4 +1,7 @@
-"""`vardctl edit` with editors that are scripts: no text is lost, and no foreign write either."""
+"""These tests run `vardctl edit` with scripts as editors.
+
+Neither the edited text nor a concurrent write by another client may be lost.
+"""
 
 from __future__ import annotations
 
@@ -28,8 +31,8 @@ def client(server: Server) -> Iterator[Client]:
         yield client
 
 
-class _Desk:
-    """Somebody who edits /conf/app.yaml, and where the files are that they edit."""
+class _Editor:
+    """Runs `vardctl edit` with a Python script as $EDITOR, and tracks its temporary files."""
 
     def __init__(self, server: Server, directory: Path, patch: pytest.MonkeyPatch) -> None:
         self._server = server
@@ -41,14 +44,14 @@ class _Desk:
         patch.delenv("VISUAL", raising=False)
 
     def edit(self, script: str, *arguments: str) -> RunResult:
-        """Edits with a script, whose `text` and `path` are the file's, `others` a foreign write."""
+        """Edits with a script that can use `path`, `text` and `concurrent_write`."""
         self._script.write_text(_PREAMBLE.format(url=self._server.endpoint.client_url) + script)
         self._patch.setenv("EDITOR", shlex.join([sys.executable, "-IS", str(self._script)]))
         key = arguments or ("/conf/app.yaml",)
         return run(self._server, "edit", *key)
 
-    def kept(self) -> list[str]:
-        """What the files hold that are left."""
+    def saved_texts(self) -> list[str]:
+        """Returns the contents of the temporary files that were left behind."""
         return [path.read_text() for path in sorted(self._files.iterdir())]
 
 
@@ -57,7 +60,7 @@ import sys, pathlib, urllib.request
 path = pathlib.Path(sys.argv[1])
 text = path.read_text()
 
-def others(method, value):
+def concurrent_write(method, value):
     target = "{url}/v2/keys/conf/app.yaml?value=" + value
     urllib.request.urlopen(urllib.request.Request(target, method=method)).read()
 
@@ -65,160 +68,164 @@ def others(method, value):
 
 
 @pytest.fixture
-def desk(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> _Desk:
-    return _Desk(server, tmp_path, monkeypatch)
+def editor(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> _Editor:
+    return _Editor(server, tmp_path, monkeypatch)
 
 
-def test_what_was_edited_is_written(client: Client, desk: _Desk) -> None:
+def test_edited_value_is_written(client: Client, editor: _Editor) -> None:
     before = client.get("/conf/app.yaml").node
 
-    ran = desk.edit("path.write_text(text.replace('1', '2'))")
+    result = editor.edit("path.write_text(text.replace('1', '2'))")
 
     after = client.get("/conf/app.yaml").node
-    assert (ran.status, ran.err) == (0, "")
-    assert ran.out == f"/conf/app.yaml: written, index {after.modified_index}\n"
+    assert (result.status, result.err) == (0, "")
+    assert result.out == f"/conf/app.yaml: written, index {after.modified_index}\n"
     assert after.value == "port: 2\nhost: a"
-    assert (after.created_index, desk.kept()) == (before.created_index, [])
+    assert (after.created_index, editor.saved_texts()) == (before.created_index, [])
 
 
-def test_what_was_not_edited_is_not_written(client: Client, desk: _Desk) -> None:
+def test_unchanged_value_is_not_written(client: Client, editor: _Editor) -> None:
     before = client.get("/conf/app.yaml").node
 
-    ran = desk.edit("path.write_text(text)")
+    result = editor.edit("path.write_text(text)")
 
-    assert (ran.status, ran.out) == (0, "/conf/app.yaml: not changed, nothing written\n")
+    assert (result.status, result.out) == (0, "/conf/app.yaml: not changed, nothing written\n")
     assert client.get("/conf/app.yaml").node == before
-    assert desk.kept() == []
+    assert editor.saved_texts() == []
 
 
-def test_the_file_is_named_as_the_key_for_editors_that_look_at_names(
-    client: Client, desk: _Desk
-) -> None:
-    desk.edit("path.write_text(path.suffix)")
+def test_file_has_the_extension_of_the_key(client: Client, editor: _Editor) -> None:
+    editor.edit("path.write_text(path.suffix)")
 
     assert client.get("/conf/app.yaml").node.value == ".yaml"
 
 
-def test_a_key_that_is_not_there_is_created(client: Client, desk: _Desk) -> None:
+def test_missing_key_is_created(client: Client, editor: _Editor) -> None:
     client.delete("/conf", recursive=True)
 
-    ran = desk.edit("path.write_text('new' + text)")
+    result = editor.edit("path.write_text('new' + text)")
 
-    assert ran.out.startswith("/conf/app.yaml: created, index ")
+    assert result.out.startswith("/conf/app.yaml: created, index ")
     assert client.get("/conf/app.yaml").node.value == "new"
 
 
-def test_a_new_key_left_empty_is_not_created(client: Client, desk: _Desk) -> None:
+def test_missing_key_left_empty_is_not_created(client: Client, editor: _Editor) -> None:
     client.delete("/conf", recursive=True)
 
-    assert desk.edit("pass").out == "/conf/app.yaml: not changed, nothing written\n"
+    assert editor.edit("pass").out == "/conf/app.yaml: not changed, nothing written\n"
     with pytest.raises(KeyNotFound):
         client.get("/conf/app.yaml")
 
 
-def test_a_ttl_goes_on_running_down(client: Client, desk: _Desk) -> None:
-    client.set("/conf/app.yaml", "x", ttl=500)
+def test_ttl_is_preserved_unless_a_new_one_is_given(client: Client, editor: _Editor) -> None:
+    client.set("/conf/app.yaml", "x", ttl=50_000)
 
-    desk.edit("path.write_text('y')")
-    assert 490 <= (client.get("/conf/app.yaml").node.ttl or 0) <= 500
-    desk.edit("path.write_text('z')", "--ttl", "50", "/conf/app.yaml")
-    assert 40 <= (client.get("/conf/app.yaml").node.ttl or 0) <= 50
-
-
-def test_a_foreign_write_is_not_lost_and_neither_is_the_text(client: Client, desk: _Desk) -> None:
-    ran = desk.edit("others('PUT', 'theirs'); path.write_text('mine')")
-
-    assert ran.status == 4
-    assert "/conf/app.yaml: somebody else changed it meanwhile (101: Compare failed" in ran.err
-    assert "Your text is kept in " in ran.err
-    assert client.get("/conf/app.yaml").node.value == "theirs"
-    assert desk.kept() == ["mine"]
+    editor.edit("path.write_text('y')")
+    assert 49_000 <= (client.get("/conf/app.yaml").node.ttl or 0) <= 50_000
+    editor.edit("path.write_text('z')", "--ttl", "5000", "/conf/app.yaml")
+    assert 4000 <= (client.get("/conf/app.yaml").node.ttl or 0) <= 5000
 
 
-def test_a_key_that_somebody_else_removed_or_created_is_a_conflict_too(
-    client: Client, desk: _Desk
+def test_conflict_preserves_the_concurrent_write_and_the_edited_text(
+    client: Client, editor: _Editor
 ) -> None:
-    ran = desk.edit("others('DELETE', ''); path.write_text('mine')")
-    assert (ran.status, "100: Key not found" in ran.err) == (4, True)
-    ran = desk.edit("others('PUT', 'theirs'); path.write_text('mine')")
-    assert (ran.status, "105: Key already exists" in ran.err) == (4, True)
-    assert desk.kept() == ["mine", "mine"]
+    result = editor.edit("concurrent_write('PUT', 'theirs'); path.write_text('mine')")
+
+    assert result.status == 4
+    assert (
+        "/conf/app.yaml: changed by another client in the meantime (101: Compare failed"
+        in result.err
+    )
+    assert "Your text is saved in " in result.err
+    assert client.get("/conf/app.yaml").node.value == "theirs"
+    assert editor.saved_texts() == ["mine"]
 
 
-def test_what_interrupts_the_editor_does_not_end_the_edit(client: Client, desk: _Desk) -> None:
+def test_concurrent_delete_or_create_is_a_conflict(client: Client, editor: _Editor) -> None:
+    result = editor.edit("concurrent_write('DELETE', ''); path.write_text('mine')")
+    assert (result.status, "100: Key not found" in result.err) == (4, True)
+    result = editor.edit("concurrent_write('PUT', 'theirs'); path.write_text('mine')")
+    assert (result.status, "105: Key already exists" in result.err) == (4, True)
+    assert editor.saved_texts() == ["mine", "mine"]
+
+
+def test_ctrl_c_in_the_editor_does_not_abort_the_edit(client: Client, editor: _Editor) -> None:
     script = """
 import os, signal
 signal.signal(signal.SIGINT, lambda *_: path.write_text("interrupted"))
 os.kill(os.getppid(), signal.SIGINT)
 os.kill(os.getpid(), signal.SIGINT)
 """
-    assert desk.edit(script).status == 0
+    assert editor.edit(script).status == 0
     assert client.get("/conf/app.yaml").node.value == "interrupted"
 
 
-def test_an_editor_that_fails_writes_nothing_and_loses_nothing(client: Client, desk: _Desk) -> None:
-    ran = desk.edit("path.write_text('mine'); sys.exit(3)")
+def test_failing_editor_writes_nothing_and_saves_the_text(client: Client, editor: _Editor) -> None:
+    result = editor.edit("path.write_text('mine'); sys.exit(3)")
 
-    assert ran.status == 1
-    assert "Editing failed" in ran.err
+    assert result.status == 1
+    assert "Editing failed" in result.err
     assert client.get("/conf/app.yaml").node.value == "port: 1\nhost: a"
-    assert desk.kept() == ["mine"]
+    assert editor.saved_texts() == ["mine"]
 
 
-def test_an_editor_that_is_not_there_leaves_nothing(
-    client: Client, desk: _Desk, server: Server, monkeypatch: pytest.MonkeyPatch
+def test_missing_editor_leaves_no_file(
+    client: Client, editor: _Editor, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("EDITOR", "/no/such/editor -w")
 
-    ran = run(server, "edit", "/conf/app.yaml")
+    result = run(server, "edit", "/conf/app.yaml")
 
-    assert ran.status == 1
-    assert ran.err.startswith("Error:  /no/such/editor -w: Editing failed")
-    assert desk.kept() == []
+    assert result.status == 1
+    assert result.err.startswith("Error:  /no/such/editor -w: Editing failed")
+    assert editor.saved_texts() == []
 
 
-def test_a_refused_write_keeps_the_text(client: Client, desk: _Desk) -> None:
-    ran = desk.edit("path.write_text('m' * 11_000_000)")
+def test_rejected_write_saves_the_text(client: Client, editor: _Editor) -> None:
+    result = editor.edit("path.write_text('m' * 11_000_000)")
 
-    assert ran.status == 4
-    assert "210: Invalid POST form (http: POST too large)" in ran.err
-    assert [len(text) for text in desk.kept()] == [11_000_000]
+    assert result.status == 4
+    assert "210: Invalid POST form (http: POST too large)" in result.err
+    assert [len(text) for text in editor.saved_texts()] == [11_000_000]
 
 
 @pytest.mark.parametrize("key", ["/conf", "/"])
-def test_a_directory_has_nothing_to_edit(client: Client, desk: _Desk, key: str) -> None:
-    ran = desk.edit("", key)
+def test_directory_cannot_be_edited(client: Client, editor: _Editor, key: str) -> None:
+    result = editor.edit("", key)
 
-    assert ran.err == f"Error:  {key} is a directory, which has no value to edit\n"
+    assert result.err == f"Error:  {key} is a directory, which has no value to edit\n"
 
 
-def test_bytes_that_would_be_lost_are_not_edited_unasked(client: Client, desk: _Desk) -> None:
+def test_value_with_invalid_utf8_requires_force(client: Client, editor: _Editor) -> None:
     client.set("/conf/app.yaml", "a\udcff")
 
-    ran = desk.edit("path.write_text('x')")
-    assert (ran.status, "U+FFFD" in ran.err) == (4, True)
-    ran = desk.edit("path.write_text('x')", "--force", "/conf/app.yaml")
-    assert (ran.status, client.get("/conf/app.yaml").node.value) == (0, "x")
+    result = editor.edit("path.write_text('x')")
+    assert (result.status, "U+FFFD" in result.err) == (4, True)
+    result = editor.edit("path.write_text('x')", "--force", "/conf/app.yaml")
+    assert (result.status, client.get("/conf/app.yaml").node.value) == (0, "x")
 
 
-def test_a_key_of_v3_keeps_its_lease_and_a_foreign_write(server: Server, desk: _Desk) -> None:
+def test_v3_edit_preserves_the_lease_and_detects_conflicts(server: Server, editor: _Editor) -> None:
     with v3.Client(server.endpoint.client_url) as client:
         lease = client.grant(600)
         client.put("conf/port", "1", lease=lease)
 
-        edited = desk.edit("path.write_text(text.replace('1', '2'))", "--v3", "conf/port")
-        found = client.get("conf/port")
-        assert found is not None
-        assert (found.text, found.lease) == ("2", lease)
-        assert (edited.status, edited.out) == (0, f"conf/port: written, index {found.revision}\n")
+        edited = editor.edit("path.write_text(text.replace('1', '2'))", "--v3", "conf/port")
+        key_value = client.get("conf/port")
+        assert key_value is not None
+        assert (key_value.text, key_value.lease) == ("2", lease)
+        assert (edited.status, edited.out) == (
+            0,
+            f"conf/port: written, index {key_value.revision}\n",
+        )
 
         body = '{"key": "Y29uZi9wb3J0", "value": "Mw=="}'
         url = f"{server.endpoint.client_url}/v3/kv/put"
-        foreign = f"urllib.request.urlopen({url!r}, {body.encode()!r}).read()"
-        refused = desk.edit(f"{foreign}; path.write_text('4')", "--v3", "conf/port")
-        assert refused.status == 4
-        assert "somebody else changed it meanwhile" in refused.err
-        found = client.get("conf/port")
-        assert found is not None
-        assert found.text == "3"
-    assert desk.kept() == ["4"]
+        concurrent_put = f"urllib.request.urlopen({url!r}, {body.encode()!r}).read()"
+        rejected = editor.edit(f"{concurrent_put}; path.write_text('4')", "--v3", "conf/port")
+        assert rejected.status == 4
+        assert "changed by another client in the meantime" in rejected.err
+        key_value = client.get("conf/port")
+        assert key_value is not None
+        assert key_value.text == "3"
+    assert editor.saved_texts() == ["4"]

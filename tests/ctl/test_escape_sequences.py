@@ -1,4 +1,4 @@
-"""Text that others wrote never controls the terminal, and arrives unchanged in a pipe."""
+"""These tests check that untrusted text cannot control the terminal and is unchanged in a pipe."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 import vard_http
 from tests.ctl.in_process import run
 from tests.harness.processes import Server, start_server
-from vard_http import backup
+from vard_http.backup.status import print_status
 from vard_http.client import Client
 from vard_http.ctl.console import console
 from vard_http.ctl.main import main
@@ -24,13 +24,15 @@ HOSTILE = "\x1b]0;title\x07\x9b2J\u202e"
 
 
 class Screen(io.TextIOWrapper):
+    """Captures output while claiming to be a terminal."""
+
     def __init__(self) -> None:
         super().__init__(io.BytesIO(), encoding="utf-8", write_through=True)
 
     def isatty(self) -> bool:
         return True
 
-    def shown(self) -> str:
+    def text(self) -> str:
         return self.buffer.getvalue().decode(errors="replace")
 
 
@@ -40,12 +42,12 @@ def on_a_terminal(server: Server, *arguments: str) -> str:
     with contextlib.redirect_stdout(screen), contextlib.redirect_stderr(screen):
         main(["--endpoints", server.endpoint.client_url, *arguments])
     console.cache_clear()
-    return screen.shown()
+    return screen.text()
 
 
-def assert_escaped(shown: str) -> None:
-    assert "title" in shown
-    assert not [part for part in ("\x1b]", "\x07", "\x9b", "\u202e") if part in shown], shown
+def assert_escaped(output: str) -> None:
+    assert "title" in output
+    assert not [part for part in ("\x1b]", "\x07", "\x9b", "\u202e") if part in output], output
 
 
 @pytest.fixture(scope="module")
@@ -83,13 +85,13 @@ def server() -> Iterator[Server]:
         "role list",
     ],
 )
-def test_commands_escape_what_others_wrote(server: Server, line: str) -> None:
+def test_commands_escape_untrusted_text(server: Server, line: str) -> None:
     with Client(server.endpoint.client_url) as client:
         second = client.get("/app/v").node.modified_index
     assert_escaped(on_a_terminal(server, *line.format(first=second - 1, second=second).split()))
 
 
-def test_names_of_members_are_escaped() -> None:
+def test_member_names_are_escaped() -> None:
     name = HOSTILE.replace(";", "")
     with start_server("vard") as server:
         server.terminate()
@@ -99,14 +101,14 @@ def test_names_of_members_are_escaped() -> None:
             assert_escaped(on_a_terminal(server, *line.split()))
 
 
-def test_messages_of_backup_and_import_are_escaped() -> None:
+def test_backup_and_import_messages_are_escaped() -> None:
     with contextlib.redirect_stderr(Screen()) as screen:
-        backup.say(f"user {HOSTILE}")
-    assert_escaped(screen.shown())
+        print_status(f"user {HOSTILE}")
+    assert_escaped(screen.text())
 
 
 @pytest.mark.parametrize(
-    ("text", "shown"),
+    ("text", "output"),
     [
         ("grüße\t世界\r\nnext\n", "grüße\t世界\r\nnext\n"),
         ("true\rfalse\b\x7f", r"true\x0dfalse\x08\x7f"),
@@ -114,11 +116,11 @@ def test_messages_of_backup_and_import_are_escaped() -> None:
     ],
     ids=["ordinary text", "overwriting", "not UTF-8"],
 )
-def test_only_what_controls_a_terminal_is_escaped(text: str, shown: str) -> None:
-    assert escape_controls(text) == shown
+def test_only_control_characters_are_escaped(text: str, output: str) -> None:
+    assert escape_controls(text) == output
 
 
-def test_a_pipe_gets_values_unchanged(server: Server) -> None:
+def test_pipe_gets_values_unchanged(server: Server) -> None:
     assert run(server, "get", "/app/v").out == f"{HOSTILE}\n"
     assert run(server, "lock", "--who", "l").out == f"{HOSTILE}\n"
     assert f"+{HOSTILE}\n" in run(server, "diff", "/app/v@4").out
@@ -141,4 +143,4 @@ def test_no_command_prints_except_through_the_escaping_functions() -> None:
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Call) and ast.unparse(node.func) in direct
     }
-    assert files == {"backup/__init__.py"}, "which calls `escaped` itself"
+    assert files == {"backup/status.py"}, "only this file calls escape_controls itself"

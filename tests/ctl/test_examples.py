@@ -1,4 +1,4 @@
-"""The examples of the help pages: every command has some, and they do what they are there for."""
+"""These tests check that every help page has an example, and that the examples succeed."""
 
 from __future__ import annotations
 
@@ -13,34 +13,33 @@ from tests.ctl.in_process import run_with_environment
 from tests.harness.processes import start_server
 from vard_http.ctl import main
 
-LINES = Path(main.__file__).with_name("examples.txt").read_text().splitlines()
-# They wait for what does not come, or need members that are not there.
-ONLY_READ = (
+EXAMPLES_FILE = Path(main.__file__).with_name("examples.txt")
+EXAMPLES = [line for line in EXAMPLES_FILE.read_text().splitlines() if not line.startswith("#")]
+# These commands would block, or need members or files that do not exist.
+NOT_RUN = (
     *("watch", "exec-watch", "elect", "status --watch", "--context", "check", "import"),
     *("member add", "member update", "member remove"),
 )
 
 
 def pages(ctx: click.Context, command: click.Command, path: str) -> Iterator[tuple[str, str]]:
-    """Each command's words and help page."""
+    """Yields the full name and the help page of a command and all its subcommands."""
     yield path, command.get_help(click.Context(command, ctx, info_name=path))
     if isinstance(command, click.Group):
         for name in command.list_commands(ctx):
-            if below := command.get_command(ctx, name):
-                yield from pages(ctx, below, f"{path} {name}")
+            if subcommand := command.get_command(ctx, name):
+                yield from pages(ctx, subcommand, f"{path} {name}")
 
 
 def test_every_help_page_has_an_example() -> None:
     top = click.Context(main.vardctl)
-    found = dict(pages(top, main.vardctl, "vardctl"))
-    assert len(found) > 50
-    without = {path for path, page in found.items() if "\n    vardctl " not in page}
-    assert without == {"vardctl"}, "which says where they are"
+    all_pages = dict(pages(top, main.vardctl, "vardctl"))
+    assert len(all_pages) > 50
+    without = {path for path, page in all_pages.items() if "\n    vardctl " not in page}
+    assert without == {"vardctl"}, "only the main page has no example"
 
 
-def test_examples_can_be_typed_in_their_order(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_examples_succeed_in_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     with start_server("vard") as server:
         environ = {
@@ -50,12 +49,12 @@ def test_examples_can_be_typed_in_their_order(
             "XDG_CONFIG_HOME": str(tmp_path),
         }
         failed = {}
-        for line in LINES:
+        for line in EXAMPLES:
             _, *arguments = shlex.split(line, comments=True)
             text = " ".join(arguments)
-            if text.startswith(ONLY_READ):
+            if text.startswith(NOT_RUN):
                 continue
-            ran = run_with_environment(arguments, environ, stdin=b"pw\n")
-            if ran.status:
-                failed[text] = ran
+            result = run_with_environment(arguments, environ, stdin=b"pw\n")
+            if result.status:
+                failed[text] = result
     assert failed == {}

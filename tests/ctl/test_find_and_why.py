@@ -1,4 +1,4 @@
-"""`vardctl find` and `why`, which ask both APIs."""
+"""These tests run `vardctl find` and `vardctl why`, which query both APIs."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ CONF = '{\n  "host": "db1",\n  "Port": 5432\n}'
 def server() -> Iterator[Server]:
     with start_server("vard") as running:
         url = running.endpoint.client_url
-        with Client(url) as client, v3.Client(url) as other:
+        with Client(url) as client, v3.Client(url) as v3_client:
             client.set("/app/port", "8080")
             client.set("/app/conf", CONF)
             client.set("/app/long", "x" * 500 + "needle" + "x" * 500)
             client.set("/other/empty", "")
-            other.put("app/port", "8081")
+            v3_client.put("app/port", "8081")
         yield running
 
 
 @pytest.mark.parametrize(
-    ("arguments", "shown"),
+    ("arguments", "expected"),
     [
         (["808"], ["v2  /app/port = 8080", "v3  app/port = 8081"]),
         (["PORT"], ['v2  /app/conf = "Port": 5432', "v2  /app/port = 8080", "v3  app/port = 8081"]),
@@ -38,32 +38,34 @@ def server() -> Iterator[Server]:
         (["empty"], ["v2  /other/empty = "]),
     ],
 )
-def test_names_and_values_are_found(server: Server, arguments: list[str], shown: list[str]) -> None:
-    ran = run(server, "find", *arguments)
-    assert (ran.status, ran.out.splitlines(), ran.err) == (0, shown, "")
+def test_find_matches_names_and_values(
+    server: Server, arguments: list[str], expected: list[str]
+) -> None:
+    result = run(server, "find", *arguments)
+    assert (result.status, result.out.splitlines(), result.err) == (0, expected, "")
 
 
-def test_what_was_sought_is_seen_in_a_long_line(server: Server) -> None:
+def test_find_shows_the_match_in_a_long_line(server: Server) -> None:
     (line,) = run(server, "find", "needle").out.splitlines()
     assert "needle" in line
     assert len(line) <= 100
 
 
-def test_as_json_a_value_is_whole(server: Server) -> None:
+def test_find_prints_the_whole_value_as_json(server: Server) -> None:
     (line,) = run(server, "-o", "json", "find", "5432").out.splitlines()
     assert json.loads(line) == {"api": "v2", "key": "/app/conf", "value": CONF}
 
 
-def test_nothing_found_is_status_4(server: Server) -> None:
+def test_find_exits_4_without_a_match(server: Server) -> None:
     assert run(server, "find", "none").status == 4
 
 
 @pytest.fixture(scope="module")
-def guarded() -> Iterator[Server]:
-    """A member that wants to know who asks, in both APIs."""
+def auth_server() -> Iterator[Server]:
+    """Yields a member with auth enabled in both APIs."""
     with start_server("vard") as running:
         url = running.endpoint.client_url
-        with Client(url) as client, v3.Client(url) as other:
+        with Client(url) as client, v3.Client(url) as v3_client:
             client.add_user("root", "pw")
             client.add_user("ann", "pw")
             client.add_role("ops", read=["/app/*", "/all"], write=["/app/port"])
@@ -77,8 +79,8 @@ def guarded() -> Iterator[Server]:
                 ("user/grant", {"user": "root", "role": "root"}),
                 ("user/grant", {"user": "ann", "role": "dev"}),
                 *(
-                    ("role/grant", {"name": "dev", "perm": {"permType": kind} | of})
-                    for kind, of in (
+                    ("role/grant", {"name": "dev", "perm": {"permType": kind} | keys})
+                    for kind, keys in (
                         ("READ", {"key": to_base64(b"app/"), "range_end": to_base64(b"app0")}),
                         ("WRITE", {"key": to_base64(b"app/port")}),
                         ("READWRITE", {"key": to_base64(b"x"), "range_end": to_base64(b"\0")}),
@@ -87,7 +89,7 @@ def guarded() -> Iterator[Server]:
                 ("enable", {}),
             ]
             for method, message in calls:
-                other.call(rpc_call(f"auth/{method}", message))
+                v3_client.call(rpc_call(f"auth/{method}", message))
         yield running
 
 
@@ -126,21 +128,21 @@ def guarded() -> Iterator[Server]:
         ),
     ],
 )
-def test_the_rule_is_named(
-    guarded: Server, key: str, user: str, v2: list[str], v3: list[str]
+def test_why_names_the_matching_permission(
+    auth_server: Server, key: str, user: str, v2: list[str], v3: list[str]
 ) -> None:
-    ran = run(guarded, "-u", "root:pw", "why", key, "--user", user)
+    result = run(auth_server, "-u", "root:pw", "why", key, "--user", user)
     expected = [f"v2  {line}" for line in v2] + [f"v3  {line}" for line in v3]
-    assert (ran.status, ran.out.splitlines(), ran.err) == (0, expected, "")
+    assert (result.status, result.out.splitlines(), result.err) == (0, expected, "")
 
 
-def test_a_wrong_password_tells_nothing(guarded: Server) -> None:
-    ran = run(guarded, "-u", "root:no", "why", "/app/port", "--user", "ann")
-    assert ran.status == 4
-    assert "ops" not in ran.out
+def test_why_reveals_nothing_with_a_wrong_password(auth_server: Server) -> None:
+    result = run(auth_server, "-u", "root:no", "why", "/app/port", "--user", "ann")
+    assert result.status == 4
+    assert "ops" not in result.out
 
 
-def test_without_auth_everybody_may(server: Server) -> None:
-    ran = run(server, "why", "/app/port", "--user", "ann")
-    everybody = "yes  auth is off, so everybody may do everything"
-    assert (ran.status, ran.out) == (0, f"v2  {everybody}\nv3  {everybody}\n")
+def test_why_reports_that_auth_is_disabled(server: Server) -> None:
+    result = run(server, "why", "/app/port", "--user", "ann")
+    verdict = "yes  auth is disabled, so all clients have full access"
+    assert (result.status, result.out) == (0, f"v2  {verdict}\nv3  {verdict}\n")

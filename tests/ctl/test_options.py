@@ -1,4 +1,4 @@
-"""The global options, and the variables that stand for them."""
+"""These tests check vardctl's global options, their environment variables, and flag parsing."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.ctl.in_process import run_with_environment
 from vard_http.ctl.main import vardctl
 from vard_http.ctl.session import DEFAULT_ENDPOINTS, Options, Session
 
-ALL = {
+ENDPOINT_VARIABLES = {
     name: f"http://{name}"
     for name in (
         *("VARDCTL_ENDPOINTS", "VARD_CLUSTER"),
@@ -27,21 +27,21 @@ def options(arguments: list[str], environ: dict[str, str]) -> Options:
 
 
 @pytest.mark.parametrize("flag", ["--endpoints", "--cluster", "--endpoint", "--peers", "-C"])
-def test_flags_name_the_endpoints_before_any_variable(flag: str) -> None:
-    assert options([flag, "http://flag:1"], ALL).endpoints == "http://flag:1"
+def test_endpoint_flags_override_all_variables(flag: str) -> None:
+    assert options([flag, "http://flag:1"], ENDPOINT_VARIABLES).endpoints == "http://flag:1"
 
 
-def test_variables_name_the_endpoints_ours_first() -> None:
-    left = dict(ALL)
-    for name in ALL:
-        assert options([], left).endpoints == f"http://{name}"
-        del left[name]
-    assert Session(options([], left)).endpoints == tuple(DEFAULT_ENDPOINTS.split(","))
+def test_endpoint_variables_apply_in_order_of_precedence() -> None:
+    environ = dict(ENDPOINT_VARIABLES)
+    for name in ENDPOINT_VARIABLES:
+        assert options([], environ).endpoints == f"http://{name}"
+        del environ[name]
+    assert Session(options([], environ)).endpoints == tuple(DEFAULT_ENDPOINTS.split(","))
 
 
-def test_vards_form_of_a_cluster_has_no_scheme() -> None:
-    given = options(["--cluster", "10.0.0.1:2379,10.0.0.2:2379"], {})
-    assert Session(given).endpoints == ("http://10.0.0.1:2379", "http://10.0.0.2:2379")
+def test_endpoints_default_to_http() -> None:
+    parsed = options(["--cluster", "10.0.0.1:2379,10.0.0.2:2379"], {})
+    assert Session(parsed).endpoints == ("http://10.0.0.1:2379", "http://10.0.0.2:2379")
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_vards_form_of_a_cluster_has_no_scheme() -> None:
         ("DISCOVERY_SRV_NAME", "discovery_srv_name", "blue"),
     ],
 )
-def test_variables_ours_before_etcdctls_and_flags_before_both(
+def test_flags_override_vardctl_variables_which_override_etcdctl_variables(
     variable: str, option: str, value: str
 ) -> None:
     environ = {f"VARDCTL_{variable}": value, f"ETCDCTL_{variable}": "other"}
@@ -66,37 +66,39 @@ def test_variables_ours_before_etcdctls_and_flags_before_both(
     assert getattr(options([flag, "flag"], environ), option) == "flag"
 
 
-def test_flags_are_found_behind_a_switch_and_an_argument_too() -> None:
-    """Not so with etcdctl, which ignores what follows `-p /` here."""
-    ran = run_with_environment(["ls", "-p", "/", "-unknown=1"], {})
-    assert ran.status == 2  # -unknown is an argument: another came before
+def test_flags_are_parsed_after_a_boolean_flag_and_an_argument() -> None:
+    """etcdctl differs: it ignores what follows `-p /`."""
+    result = run_with_environment(["ls", "-p", "/", "-unknown=1"], {})
+    assert result.status == 2  # -unknown is positional here, so vardctl tries to connect
     assert run_with_environment(["ls", "-p", "/", "-r=x"], {}).out.startswith(
         'Incorrect Usage: invalid boolean value "x" for -r: parse error'
     )
 
 
-def test_a_flag_without_its_value_is_told() -> None:
-    """etcdctl takes an argument for the value."""
-    ran = run_with_environment(["set", "x", "5", "--ttl"], {})
-    assert ran.out.startswith("Incorrect Usage: flag needs an argument: -ttl")
+def test_flag_without_a_value_is_rejected() -> None:
+    """etcdctl differs: it uses a positional argument as the value."""
+    result = run_with_environment(["set", "x", "5", "--ttl"], {})
+    assert result.out.startswith("Incorrect Usage: flag needs an argument: -ttl")
 
 
-def test_a_name_that_is_no_endpoint_is_told() -> None:
-    ran = run_with_environment(["--endpoints", "ftp://a:1", "get", "x"], {})
-    assert (ran.status, ran.out) == (1, "")
-    assert "ftp://a:1" in ran.err
+def test_invalid_endpoint_is_rejected() -> None:
+    result = run_with_environment(["--endpoints", "ftp://a:1", "get", "x"], {})
+    assert (result.status, result.out) == (1, "")
+    assert "ftp://a:1" in result.err
 
 
-def test_what_is_slow_to_import_is_not_imported_for_a_key() -> None:
+def test_get_does_not_import_slow_libraries() -> None:
     script = (
         "import sys; from vard_http.ctl.main import main\n"
         "main(['--endpoints', 'http://127.0.0.1:1', 'get', 'x'])\n"
         "print(sorted({'aiohttp', 'dns', 'rich', 'yaml', 'uvloop'} & {*sys.modules}))"
     )
-    ran = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
-    assert ran.stdout == "[]\n"
+    result = subprocess.run(
+        [sys.executable, "-c", script], capture_output=True, text=True, check=True
+    )
+    assert result.stdout == "[]\n"
 
 
-def test_debug_shows_each_request_that_of_the_members_too() -> None:
-    ran = run_with_environment(["--debug", "--endpoints", "http://127.0.0.1:1", "get", "x"], {})
-    assert ran.err.startswith('cURL Command: curl -X GET "http://127.0.0.1:1/v2/members"\n')
+def test_debug_prints_the_member_list_request_too() -> None:
+    result = run_with_environment(["--debug", "--endpoints", "http://127.0.0.1:1", "get", "x"], {})
+    assert result.err.startswith('cURL Command: curl -X GET "http://127.0.0.1:1/v2/members"\n')

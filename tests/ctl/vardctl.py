@@ -1,4 +1,4 @@
-"""`vardctl` in the place of etcdctl, and where it may print something else."""
+"""This module lets vardctl stand in for etcdctl in the compatibility tests' command tables."""
 
 from __future__ import annotations
 
@@ -12,41 +12,40 @@ from tests.ctl.in_process import run_with_environment
 
 _HELP = re.compile(r"(NAME|Usage):")
 _NO_HEALTH = re.compile(r"(failed to check the health of .* on .*?): .*")
-_NO_ANSWER = re.compile(r"unavailable or misconfigured|dial tcp|no endpoint responded|code 500")
-_OWN = re.compile(r"stty: |cURL Command: |start to sync|got endpoints|Cluster-Endpoints")
+_NO_RESPONSE = re.compile(r"unavailable or misconfigured|dial tcp|no endpoint responded|code 500")
+_DIAGNOSTICS = re.compile(r"stty: |cURL Command: |start to sync|got endpoints|Cluster-Endpoints")
 _VERSION = re.compile(r"\w+ctl version: [\w.]+")
 
 
 class VardctlProcess(Etcdctl):
-    """A client of one cluster that is started for every command."""
+    """Starts a vardctl process for every command."""
 
     def _program(self) -> Sequence[str]:
         return [sys.executable, "-m", "vard_http.ctl"]
 
 
 class Vardctl(VardctlProcess):
-    """The same, but only what waits for events is a process of its own, for it takes 0.1 s."""
+    """Runs commands in the test process to save 0.1 s each. Only watches get a process."""
 
     def run(self, command: Command) -> Outcome:
-        ran = run_with_environment(
+        result = run_with_environment(
             self.arguments(command), self._environment(), command.stdin.encode()
         )
-        return self._outcome(command, ran.status, ran.out, ran.err)
+        return self._outcome(command, result.status, result.out, result.err)
 
 
 def comparable(outcome: Outcome) -> Outcome:
-    """Without what `vardctl` prints in another way than etcdctl, on purpose.
+    """Removes the output in which vardctl intentionally differs from etcdctl.
 
-    Help pages are its own: it has more commands and another name. So is its version, what it says
-    with --debug, and why a member gives no answer. It does not run stty to turn off the echo of
-    what is no terminal, and so has no complaints of stty.
+    vardctl has its own help pages, version, --debug output and messages for unreachable members. It
+    also does not run stty to disable echo, so it never prints stty's errors.
     """
-    shown = [_VERSION.sub("<version>", line) for line in outcome.stdout]
-    page = next((at for at, line in enumerate(shown) if _HELP.match(line)), None)
-    if page is not None:
-        shown[page:] = ["<help>\n"]
-    shown = [_NO_HEALTH.sub(r"\1", line) for line in shown]
-    told = [line for line in outcome.stderr if not _OWN.match(line)]
-    if any(map(_NO_ANSWER.search, told)):
-        told = ["<no answer>"]
-    return replace(outcome, stdout=tuple(shown), stderr=tuple(told))
+    stdout = [_VERSION.sub("<version>", line) for line in outcome.stdout]
+    help_start = next((at for at, line in enumerate(stdout) if _HELP.match(line)), None)
+    if help_start is not None:
+        stdout[help_start:] = ["<help>\n"]
+    stdout = [_NO_HEALTH.sub(r"\1", line) for line in stdout]
+    stderr = [line for line in outcome.stderr if not _DIAGNOSTICS.match(line)]
+    if any(map(_NO_RESPONSE.search, stderr)):
+        stderr = ["<no response>"]
+    return replace(outcome, stdout=tuple(stdout), stderr=tuple(stderr))

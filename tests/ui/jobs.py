@@ -13,7 +13,7 @@ from typing import Final
 
 from playwright.sync_api import Browser, Page, expect
 
-from tests.ctl.jobs import shop
+from tests.ctl.scenarios import shop
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
 from tests.ui.browser import expect_healthy, open_page
@@ -47,8 +47,8 @@ def check_health(browser: Browser, cluster: Cluster) -> Steps:
             findings = page.locator(".findings")
             expect(page.locator("#state")).to_have_text("not healthy")
             expect(findings).to_contain_text(f"{victim.endpoint.name}: unreachable")
-            expect(findings).to_contain_text("the next loss stops all writes")
-            expect(findings).to_contain_text("Start it, or look at its process")
+            expect(findings).to_contain_text("the next failure stops all writes")
+            expect(findings).to_contain_text("Start it, or check its process")
             yield page, "A member has died: Health says which, what that means, and what to do"
         finally:
             victim.start()

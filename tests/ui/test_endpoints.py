@@ -385,7 +385,7 @@ def test_the_health_check_reaches_members_that_use_tls(tmp_path: Path, automatic
         with servers[0].connect() as connection:
             report = json.loads(connection.request("GET", "/ui/check").body)
     found = [finding["finding"] for finding in report["findings"] if finding["check"] == "health"]
-    assert found == ["all of 2 are healthy"]
+    assert found == ["all 2 members are healthy"]
 
 
 def test_only_browsers_are_redirected_from_the_root() -> None:

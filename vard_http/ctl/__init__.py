@@ -1,1 +1,5 @@
-"""`vardctl`: etcdctl's commands of the v2 API with etcdctl's output, and vard_http's own."""
+"""This package implements `vardctl`, the command-line client.
+
+It has all v2 commands of etcdctl, with the same output, and some commands of its own. `main.py`
+lists the commands and the module that defines each one.
+"""

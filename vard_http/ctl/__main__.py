@@ -1,4 +1,4 @@
-"""`python -m vard_http.ctl`."""
+"""This module runs vardctl as `python -m vard_http.ctl`."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""The results of `vardctl bench`, as JSON and as a table."""
+"""This module collects the results of `vardctl bench` and formats them as JSON or as a table."""
 
 import math
 from array import array
@@ -8,28 +8,32 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Any, Final
 
-from vard_http.health import metrics
+from vard_http.backup.tree import pluralize
+from vard_http.ctl.formatting import column_widths
+from vard_http.health.units import UNKNOWN, format_seconds
 
 _PERCENTILES: Final = (50, 90, 99, 99.9)
 
-_HISTOGRAM_SECONDS: Final = (
+_BUCKET_BOUNDS_SECONDS: Final = (
     *(0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005),
     *(0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0),
 )
 
-_SATURATED_CPU: Final = 0.9
-"""From this share of a processor on, the figures show the limit of the load generator."""
+_MAX_LISTED_ERRORS: Final = 10
+
+_SATURATED_CPU_FRACTION: Final = 0.9
+"""Above this CPU usage, the results show the limit of the load generator, not of the cluster."""
 
 
 class Results:
-    """Latencies in seconds and failures, by kind of request."""
+    """Collects the latencies in seconds and the failures for each kind of request."""
 
     def __init__(self, targets: Sequence[str], kinds: Iterable[str]) -> None:
         self.targets = targets
         self.latencies = {kind: array("d") for kind in kinds}
         self.failed: Counter[str] = Counter()
         self.errors: Counter[str] = Counter()
-        """How often each error text came."""
+        """Counts the occurrences of each error message."""
         self.seconds = 0.0
         self.cpu_seconds = 0.0
 
@@ -41,8 +45,8 @@ class Results:
 def build_report(
     results: Results, *, connections: int, keys: int, value_size: int
 ) -> dict[str, Any]:
-    """Return the report for JSON; times are in seconds."""
-    everything = sorted(chain(*results.latencies.values()))
+    """Returns the report as a JSON document. Times are in seconds."""
+    all_latencies = sorted(chain(*results.latencies.values()))
     return {
         "seconds": results.seconds,
         "targets": list(results.targets),
@@ -50,17 +54,19 @@ def build_report(
         "keys": keys,
         "valueSize": value_size,
         "generatorCpu": results.cpu_seconds / results.seconds,
-        "total": _summary(everything, results.failed.total(), results.seconds),
+        "total": _summary(all_latencies, results.failed.total(), results.seconds),
         "kinds": {
             kind: _summary(sorted(latencies), results.failed[kind], results.seconds)
             for kind, latencies in results.latencies.items()
         },
-        "histogram": _histogram(everything),
+        "histogram": _histogram(all_latencies),
         "errors": dict(results.errors.most_common()),
     }
 
 
 def _summary(ordered: Sequence[float], failed: int, seconds: float) -> dict[str, Any]:
+    """Returns the counts, rate and percentiles for a sorted list of latencies."""
+
     def percentile(percent: float) -> float | None:
         return ordered[math.ceil(percent * len(ordered) / 100) - 1] if ordered else None
 
@@ -77,39 +83,53 @@ def _summary(ordered: Sequence[float], failed: int, seconds: float) -> dict[str,
 
 
 def _histogram(ordered: Sequence[float]) -> list[dict[str, float]]:
-    """Return the buckets from that of the fastest request to that of the slowest."""
+    """Returns the buckets from that of the fastest request to that of the slowest."""
     buckets: list[dict[str, float]] = []
     counted = 0
-    for bound in (*_HISTOGRAM_SECONDS, *ordered[-1:]):
-        if counted < len(ordered) and (within := bisect_right(ordered, bound)):
-            buckets.append({"upTo": bound, "count": within - counted})
-            counted = within
+    # The slowest latency is the last bound, so that no request is left over.
+    for bound in (*_BUCKET_BOUNDS_SECONDS, *ordered[-1:]):
+        cumulative = bisect_right(ordered, bound)
+        if cumulative and counted < len(ordered):
+            buckets.append({"upTo": bound, "count": cumulative - counted})
+            counted = cumulative
     return buckets
 
 
 def format_report(report: Mapping[str, Any]) -> str:
-    """Return a `document` as a table with a row for each kind of request."""
+    """Formats the result of `build_report` as a table with a row for each kind of request."""
+    members = pluralize(len(report["targets"]), "member", "members")
+    lines = [
+        f"{report['seconds']:.1f} s, {report['connections']} connections to {members},"
+        f" {report['keys']} keys, values of {report['valueSize']} bytes",
+        "",
+        *_table_lines(report),
+    ]
+    errors = list(report["errors"].items())[:_MAX_LISTED_ERRORS]
+    if errors:
+        lines += ["", "failures", *(f"{count:>8}  {error}" for error, count in errors)]
+    if report["generatorCpu"] >= _SATURATED_CPU_FRACTION:
+        lines += [
+            "",
+            f"vardctl used {report['generatorCpu']:.0%} of a CPU, so it is the bottleneck."
+            " Run several instances in parallel to find the cluster's limit.",
+        ]
+    return "\n".join(lines)
+
+
+def _table_lines(report: Mapping[str, Any]) -> list[str]:
     summaries = dict(report["kinds"])
     if len(summaries) > 1:
         summaries["all"] = report["total"]
     rows = [["", "REQUESTS", "FAILED", "PER SECOND", *map(str.upper, report["total"]["latency"])]]
     for kind, summary in summaries.items():
-        counts = (f"{summary[name]:.0f}" for name in ("requests", "failed", "perSecond"))
-        times = summary["latency"].values()
-        rows.append(
-            [kind, *counts, *(metrics.format_seconds(one) if one else "-" for one in times)]
-        )
-    first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
-    members = "1 member" if len(report["targets"]) == 1 else f"{len(report['targets'])} members"
-    lines = [
-        f"{report['seconds']:.1f} s, {report['connections']} connections to {members},"
-        f" {report['keys']} keys, values of {report['valueSize']} bytes",
-        "",
-        *("  ".join([kind.ljust(first), *map(str.rjust, rest, widths)]) for kind, *rest in rows),
+        counts = [f"{summary[name]:.0f}" for name in ("requests", "failed", "perSecond")]
+        latencies = [
+            format_seconds(seconds) if seconds else UNKNOWN
+            for seconds in summary["latency"].values()
+        ]
+        rows.append([kind, *counts, *latencies])
+    kind_width, *number_widths = column_widths(rows)
+    return [
+        "  ".join([kind.ljust(kind_width), *map(str.rjust, numbers, number_widths)])
+        for kind, *numbers in rows
     ]
-    if errors := list(report["errors"].items())[:10]:
-        lines += ["", "failures", *(f"{number:>8}  {error}" for error, number in errors)]
-    if report["generatorCpu"] >= _SATURATED_CPU:
-        used = f"This program used {report['generatorCpu']:.0%} of a processor"
-        lines += ["", f"{used}: the cluster can do more. Run several at once to see how much."]
-    return "\n".join(lines)

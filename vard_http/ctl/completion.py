@@ -1,4 +1,4 @@
-"""Completion in a shell, by click's own machinery and scripts: commands, flags and keys."""
+"""This module completes commands, flags and keys in a shell, using click's completion scripts."""
 
 import contextlib
 from dataclasses import replace
@@ -15,7 +15,7 @@ from vard_http.ctl.goflags import GoCommand
 from vard_http.ctl.session import Session
 
 COMPLETION_TIMEOUT_SECONDS: Final = 1.0
-"""Seconds; nobody waits longer at a prompt."""
+"""Keeps an unreachable cluster from blocking the user's prompt."""
 
 
 @click.command(cls=GoCommand)
@@ -29,42 +29,45 @@ def completion(ctx: click.Context, shell: str) -> None:
     zsh:   source <(vardctl completion zsh)       in ~/.zshrc, after compinit
     fish:  vardctl completion fish | source       in ~/.config/fish/config.fish
     """
-    kind = get_completion_class(shell)
-    assert kind is not None
-    echo(kind(ctx.find_root().command, {}, "vardctl", "_VARDCTL_COMPLETE").source(), end="")
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None
+    echo(
+        completion_class(ctx.find_root().command, {}, "vardctl", "_VARDCTL_COMPLETE").source(),
+        end="",
+    )
 
 
 def complete_key(
     ctx: click.Context, parameter: click.Parameter, incomplete: str
 ) -> list[CompletionItem[str]]:
-    """The keys that begin with `incomplete`, as far as its last slash.
+    """Returns the v2 keys that start with `incomplete`, up to the next path segment.
 
-    Of several arguments only the first is a key. There are none if the cluster that the line or the
-    environment names does not answer soon, or a password would have to be asked for.
+    Only the first positional argument is a key. The result is empty if the cluster does not respond
+    in time, or if the user would have to be prompted for a password.
     """
     name = parameter.name or ""
-    by_hand = ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE
-    if isinstance(parameter, click.Argument) and by_hand and ctx.params.get(name):
+    on_command_line = ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE
+    if isinstance(parameter, click.Argument) and on_command_line and ctx.params.get(name):
         return []
-    found: list[str] = []
-    with contextlib.suppress(Exception):  # nobody to tell
-        written = resolve_options(ctx.find_root())  # as far as the line is
-        if written.username and ":" not in written.username:
+    keys: list[str] = []
+    with contextlib.suppress(Exception):  # a message would garble the user's command line
+        options = resolve_options(ctx.find_root())
+        if options.username and ":" not in options.username:
             return []
         options = replace(
-            written, timeout=COMPLETION_TIMEOUT_SECONDS, total_timeout=COMPLETION_TIMEOUT_SECONDS
+            options, timeout=COMPLETION_TIMEOUT_SECONDS, total_timeout=COMPLETION_TIMEOUT_SECONDS
         )
         with Session(options).client as client:
-            found = _keys(client, "/" + incomplete.lstrip("/"))
-            if len(found) == 1 and found[0].endswith("/"):
-                # Behind a single match shells put a space, but here the key goes on.
-                found = _keys(client, found[0]) or found
-    slash = not incomplete or incomplete.startswith("/")
-    return [CompletionItem(key if slash else key[1:]) for key in found]
+            keys = _list_keys(client, "/" + incomplete.lstrip("/"))
+            if len(keys) == 1 and keys[0].endswith("/"):
+                # Shells add a space after a single match, so offer the directory's contents.
+                keys = _list_keys(client, keys[0]) or keys
+    with_leading_slash = not incomplete or incomplete.startswith("/")
+    return [CompletionItem(key if with_leading_slash else key[1:]) for key in keys]
 
 
-def _keys(client: Client, beginning: str) -> list[str]:
-    """What is in the directory of `beginning` and begins with it; directories have a slash."""
-    nodes = client.get(beginning.rpartition("/")[0] or "/", sorted=True).node.nodes
-    keys = (node.key + "/" * node.dir for node in nodes)
-    return [key for key in keys if key.startswith(beginning) and key.isprintable()]
+def _list_keys(client: Client, prefix: str) -> list[str]:
+    """Returns the keys in `prefix`'s directory that start with it. Directories end in a slash."""
+    nodes = client.get(prefix.rpartition("/")[0] or "/", sorted=True).node.nodes
+    keys = (f"{node.key}/" if node.dir else node.key for node in nodes)
+    return [key for key in keys if key.startswith(prefix) and key.isprintable()]

@@ -1,7 +1,8 @@
-"""What a command says, what it asks for, and how it fails, with etcdctl's exit statuses."""
+"""This module handles the output, prompts, errors and exit statuses of vardctl's commands."""
 
 import contextlib
 import getpass
+import json
 import sys
 from collections.abc import Iterator
 from enum import IntEnum
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class ExitCode(IntEnum):
-    """etcdctl's exit statuses."""
+    """Lists the exit statuses that vardctl shares with etcdctl."""
 
     SUCCESS = 0
     BAD_ARGUMENTS = 1
@@ -29,7 +30,7 @@ class ExitCode(IntEnum):
 
 
 class CommandError(Exception):
-    """Ends the command: `message` is a line for standard error, `status` is for the shell."""
+    """Ends the command with exit status `status`, and prints `message` to standard error."""
 
     def __init__(self, status: int, message: str | None = None) -> None:
         super().__init__(message)
@@ -38,44 +39,47 @@ class CommandError(Exception):
 
 
 def command_error(status: int, reason: object) -> CommandError:
-    """A failure that is told as etcdctl tells it: `Error:  100: Key not found (/a) [7]`."""
+    """Returns an error in etcdctl's format, such as `Error:  100: Key not found (/a) [7]`."""
     return CommandError(status, f"Error:  {reason}")
 
 
 def from_client_error(
     error: ClientError, unavailable_status: int = ExitCode.BAD_CONNECTION
 ) -> CommandError:
-    """The failure that an error of the client is; with status `unavailable_status` if nobody
-    answered.
-
-    A full disk is told in more words than the server has for it.
-    """
+    """Converts a client error. The exit status is `unavailable_status` if no member responded."""
     reason = str(error)
     if isinstance(error, RaftInternal) and "space exceeded" in error.cause:
+        # The server's message says neither what causes this nor what still works.
         reason += (
-            ": there is no room for writes, as the disk is nearly full or holds as much as"
-            " --quota-backend-bytes allows; reads and deletes go on"
+            ": out of space, because the disk is nearly full or --quota-backend-bytes is reached;"
+            " reads and deletes still work"
         )
-    return command_error(
-        unavailable_status if isinstance(error, ClusterUnavailable) else ExitCode.SERVER_ERROR,
-        reason,
-    )
+    status = unavailable_status if isinstance(error, ClusterUnavailable) else ExitCode.SERVER_ERROR
+    return command_error(status, reason)
 
 
 def echo(text: str = "", *, end: str = "\n", err: bool = False) -> None:
-    """A line on standard output, or on standard error.
+    """Prints a line to standard output, or with `err` to standard error.
 
-    A terminal gets control characters escaped; a pipe gets all bytes as they were.
+    Control characters are escaped on a terminal. A pipe gets the bytes unchanged.
     """
     write(text, end=end, err=err)
 
 
 def echo_error(text: str) -> None:
+    """Prints a line to standard error."""
     echo(text, err=True)
 
 
+def echo_json(value: object, *, indent: int | None = None, ensure_ascii: bool = True) -> None:
+    """Prints `value` as JSON."""
+    # orjson cannot produce this output byte for byte: it has no spaces after separators, no ASCII
+    # escapes, and it rejects the surrogates that stand for bytes which are not UTF-8.
+    echo(json.dumps(value, indent=indent, ensure_ascii=ensure_ascii))
+
+
 def prompt_password(prompt: str) -> str:
-    """One line: from the terminal, where it does not show, or from standard input."""
+    """Reads a password from the terminal without echoing it, or as a line of standard input."""
     if sys.stdin.isatty():
         return getpass.getpass(prompt)
     echo(prompt, end="")
@@ -86,7 +90,7 @@ def prompt_password(prompt: str) -> str:
 
 @contextlib.contextmanager
 def interruptible() -> Iterator[None]:
-    """For what goes on until Ctrl-C: that is how one ends it, and no failure."""
+    """Makes Ctrl-C exit with status 0, for commands that run until they are interrupted."""
     try:
         yield
     except KeyboardInterrupt:
@@ -95,15 +99,15 @@ def interruptible() -> Iterator[None]:
 
 @cache
 def console(*, stderr: bool = False) -> "Console":
-    """Standard output, or standard error, for rich's texts."""
+    """Returns the rich console for standard output or standard error."""
     from vard_http.ctl.rich_console import EscapingConsole  # rich is slow to import
 
     return EscapingConsole(stderr=stderr, highlight=False, soft_wrap=True, markup=False)
 
 
 def spinner(text: str) -> "Status":
-    """Show `text` on standard error, if that is a terminal, for the length of a `with` block."""
+    """Shows `text` and a spinner during a `with` block, if standard error is a terminal."""
     from rich.text import Text
 
-    # A spinner reads a plain string as markup, whatever its console's settings are.
+    # A spinner parses a plain string as markup, regardless of the console's settings.
     return console(stderr=True).status(Text(text))

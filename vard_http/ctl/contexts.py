@@ -1,6 +1,6 @@
-"""`vardctl context`: clusters by name, each with what the global options say of it."""
+"""This module implements `vardctl context`, which saves connection options under a name."""
 
-import json
+import json  # orjson rejects the surrogates in file names that are not UTF-8
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -12,24 +12,28 @@ from vard_http.ctl.console import ExitCode, command_error, echo
 from vard_http.ctl.goflags import GoGroup
 from vard_http.ctl.session import DEFAULT_ENDPOINTS, Options, Session, pass_session
 
-_FILES: Final = ("cert_file", "key_file", "ca_file")
-_CLUSTER: Final = ("endpoints", "discovery_srv", "discovery_srv_name", "insecure_discovery")
+_FILE_OPTIONS: Final = ("cert_file", "key_file", "ca_file")
+_CLUSTER_OPTIONS: Final = ("endpoints", "discovery_srv", "discovery_srv_name", "insecure_discovery")
 
 
 @dataclass
 class Contexts:
-    """Those of this user: global options by name, and the name of the one in use, if any."""
+    """Holds the user's contexts.json. The field names are the keys in that file.
+
+    `kept` maps each context's name to its options, and `in_use` names the default context, if any.
+    """
 
     kept: dict[str, dict[str, Any]] = field(default_factory=dict)
     in_use: str = ""
 
     @staticmethod
     def path() -> Path:
+        """Returns the location of the file in the user's configuration directory."""
         return Path(click.get_app_dir("vardctl"), "contexts.json")
 
     @classmethod
     def read(cls) -> "Contexts":
-        """Raises Failed for a file that is not ours."""
+        """Reads the file, which may be missing. Raises CommandError if it is invalid."""
         try:
             return cls(**json.loads(cls.path().read_text()))
         except FileNotFoundError:
@@ -38,38 +42,43 @@ class Contexts:
             raise command_error(ExitCode.BAD_ARGUMENTS, f"{cls.path()}: {error}") from error
 
     def write(self) -> None:
+        """Writes the file, and creates its directory if necessary."""
         self.path().parent.mkdir(parents=True, exist_ok=True)
         self.path().write_text(json.dumps(vars(self), indent=2) + "\n")
 
     def find(self, name: str) -> dict[str, Any]:
-        """Raises Failed."""
+        """Returns the options of a context. Raises CommandError if there is no such context."""
         if name not in self.kept:
             known = ", ".join(sorted(self.kept)) or "none"
             raise command_error(
-                ExitCode.BAD_ARGUMENTS, f"there is no context {name}; there are: {known}"
+                ExitCode.BAD_ARGUMENTS, f"unknown context {name}; known contexts: {known}"
             )
         return self.kept[name]
 
 
 def resolve_options(ctx: click.Context) -> Options:
-    """The global options of a command line. Raises Failed for a context that is not kept.
+    """Merges the global options with the selected context. Raises CommandError if it is unknown.
 
-    A context overrides variables, but not flags. The one in use applies only if neither a flag
-    nor a variable names a cluster.
+    A context overrides environment variables, but not flags. The default context applies only if
+    neither a flag nor a variable names a cluster.
     """
-    said = {name: ctx.get_parameter_source(name) for name in ctx.params}
+    sources = {option: ctx.get_parameter_source(option) for option in ctx.params}
     name = ctx.params["context"]
     contexts = Contexts.read()
-    if not name and {said["endpoints"], said["discovery_srv"]} == {ParameterSource.DEFAULT}:
+    if not name and {sources["endpoints"], sources["discovery_srv"]} == {ParameterSource.DEFAULT}:
         name = contexts.in_use
-    kept = contexts.find(name) if name else {}
-    own = {each: kept[each] for each in kept if said[each] is not ParameterSource.COMMANDLINE}
-    return Options(**{**ctx.params, **own})
+    saved = contexts.find(name) if name else {}
+    overrides = {
+        option: value
+        for option, value in saved.items()
+        if sources[option] is not ParameterSource.COMMANDLINE
+    }
+    return Options(**{**ctx.params, **overrides})
 
 
 context = GoGroup(
     "context",
-    help="Keep clusters under names, for `vardctl --context NAME` or for all that follows.",
+    help="Save connection settings under a name, for --context NAME or as the default.",
 )
 
 
@@ -77,26 +86,28 @@ context = GoGroup(
 @click.argument("name")
 @pass_session
 def save(session: Session, name: str) -> None:
-    """Keep the global options that say which cluster it is, and who asks, as NAME.
+    """Save the cluster, TLS and user options as NAME.
 
-    A password is not kept, but asked for.
+    The password is not saved; commands prompt for it.
     """
     options = session.options
-    kept = {each: getattr(options, each) for each in _CLUSTER}
-    kept["endpoints"] = options.endpoints or ("" if options.discovery_srv else DEFAULT_ENDPOINTS)
-    for each in _FILES:
-        file = getattr(options, each)
-        kept[each] = str(Path(file).absolute()) if file else ""
-    kept["username"] = options.username.partition(":")[0]
+    saved = {option: getattr(options, option) for option in _CLUSTER_OPTIONS}
+    if not options.endpoints and not options.discovery_srv:
+        saved["endpoints"] = DEFAULT_ENDPOINTS
+    for option in _FILE_OPTIONS:
+        # The context may be used from another working directory.
+        file = getattr(options, option)
+        saved[option] = str(Path(file).absolute()) if file else ""
+    saved["username"] = options.username.partition(":")[0]
     contexts = Contexts.read()
-    contexts.kept[name] = kept
+    contexts.kept[name] = saved
     contexts.write()
 
 
 @context.command("use")
 @click.argument("name", default="")
 def use(name: str) -> None:
-    """Ask the cluster NAME from now on where nothing else is said; without NAME, none."""
+    """Make NAME the default context. Without NAME, clear the default."""
     contexts = Contexts.read()
     if name:
         contexts.find(name)
@@ -105,21 +116,23 @@ def use(name: str) -> None:
 
 
 @context.command("list")
-def list_() -> None:
-    """List them; a star is before the one in use."""
+def list_contexts() -> None:
+    """List the contexts. A star marks the default."""
     contexts = Contexts.read()
-    for name, kept in sorted(contexts.kept.items()):
-        who = f"  as {kept['username']}" if kept["username"] else ""
-        where = kept["discovery_srv"] or kept["endpoints"]
-        echo(f"{'*' if name == contexts.in_use else ' '} {name}  {where}{who}")
+    for name, saved in sorted(contexts.kept.items()):
+        marker = "*" if name == contexts.in_use else " "
+        cluster = saved["discovery_srv"] or saved["endpoints"]
+        user = f"  as {saved['username']}" if saved["username"] else ""
+        echo(f"{marker} {name}  {cluster}{user}")
 
 
 @context.command("remove")
 @click.argument("name")
 def remove(name: str) -> None:
-    """Forget NAME."""
+    """Remove the context NAME."""
     contexts = Contexts.read()
     contexts.find(name)
     del contexts.kept[name]
-    contexts.in_use = "" if contexts.in_use == name else contexts.in_use
+    if contexts.in_use == name:
+        contexts.in_use = ""
     contexts.write()

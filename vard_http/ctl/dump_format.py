@@ -1,4 +1,4 @@
-"""The file that `vardctl dump` writes and `vardctl load` reads, as JSON or YAML."""
+"""This module encodes and decodes the JSON and YAML files of `vardctl dump` and `vardctl load`."""
 
 import base64
 from typing import Any, Final, Literal
@@ -20,20 +20,22 @@ FileFormat = Literal["json", "yaml"]
 FORMAT: Final = "vardctl-dump"
 VERSION: Final = 1
 
+_MAX_TTL_SECONDS: Final = (1 << 63) - 1
+
 _UNSET: Final = msgspec.UNSET
 _OptionalText = str | msgspec.UnsetType
 _OptionalBase64 = bytes | msgspec.UnsetType
 
 
 class DocumentError(Exception):
-    """A file is no dump, or one that cannot be loaded. The text says where and why."""
+    """The file is not a valid dump. The message says where and why."""
 
 
 class Document(msgspec.Struct, frozen=True):
-    """A subtree, the key at its top, and where it comes from.
+    """Holds a dump: the subtree `tree` with its root at `key`.
 
-    `index` is the etcd index at which it was read, `taken` the time (RFC 3339). `exact` is False if
-    the server could only list: hidden nodes, and bytes that are not UTF-8, may be missing.
+    `index` is the etcd index at which it was read, and `taken` the time (RFC 3339). `exact` is
+    False if it came from a listing, which may lack hidden nodes and bytes that are not UTF-8.
     """
 
     key: bytes
@@ -43,24 +45,25 @@ class Document(msgspec.Struct, frozen=True):
     exact: bool = True
 
 
-def write_document(document: Document, form: FileFormat) -> bytes:
-    """The file, UTF-8 text with one node after the other, parents first."""
-    head = {"format": FORMAT, "version": VERSION, **_encode_field("key", document.key)}
-    head |= {"index": document.index, "taken": document.taken, "exact": document.exact}
+def write_document(document: Document, file_format: FileFormat) -> bytes:
+    """Returns the file as UTF-8 text. It lists the nodes in order, parents first."""
+    header = {"format": FORMAT, "version": VERSION, **_encode_field("key", document.key)}
+    header |= {"index": document.index, "taken": document.taken, "exact": document.exact}
     nodes = [_encode_node(path, document.tree[path]) for path in sorted(document.tree)]
-    if form == "yaml":
+    if file_format == "yaml":
         return yaml.dump(
-            {**head, "nodes": nodes},
+            {**header, "nodes": nodes},
             Dumper=_Dumper,
             sort_keys=False,
             allow_unicode=True,
             encoding="utf-8",
             width=100,
         )
-    # A node a line, so that files can be compared and searched line by line.
+    # Each node gets its own line, so that diff and grep work on the file.
     lines = b",\n".join(map(msgspec.json.encode, nodes))
-    between = b"\n" if lines else b""
-    return msgspec.json.encode(head)[:-1] + b',"nodes":[' + between + lines + between + b"]}\n"
+    newline = b"\n" if lines else b""
+    open_header = msgspec.json.encode(header).removesuffix(b"}")
+    return open_header + b',"nodes":[' + newline + lines + newline + b"]}\n"
 
 
 def _encode_node(path: bytes, entry: TreeEntry) -> dict[str, Any]:
@@ -70,7 +73,7 @@ def _encode_node(path: bytes, entry: TreeEntry) -> dict[str, Any]:
 
 
 def _encode_field(name: str, content: bytes) -> dict[str, Any]:
-    """A field with a text, or with the Base64 of what is not UTF-8."""
+    """Returns the field as a string, or as `NAME_base64` if the content is not UTF-8."""
     try:
         return {name: content.decode()}
     except UnicodeDecodeError:
@@ -78,13 +81,16 @@ def _encode_field(name: str, content: bytes) -> dict[str, Any]:
 
 
 class _Dumper(_SafeDumper):
-    """Writes texts of several lines as such."""
+    """Writes multi-line strings as YAML block scalars."""
 
 
 def _represent_text(dumper: _Dumper, text: str) -> yaml.ScalarNode:
     lines = text.split("\n")
-    # Where there is more than plain text, only escapes bring it back with every implementation.
-    style = '"' if not all(map(str.isprintable, lines)) else "|" if len(lines) > 1 else None
+    style = None
+    if not all(map(str.isprintable, lines)):
+        style = '"'  # only escapes round-trip such characters through every YAML implementation
+    elif len(lines) > 1:
+        style = "|"
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
 
 
@@ -92,11 +98,15 @@ _Dumper.add_representer(str, _represent_text)
 
 
 class _KeyFields(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """Declares the key of a file or node. Exactly one of the two fields must be present."""
+
     key: _OptionalText = _UNSET
     key_base64: _OptionalBase64 = _UNSET
 
 
 class _Node(_KeyFields):
+    """Declares the fields of a node in the file."""
+
     dir: bool = False
     value: _OptionalText = _UNSET
     value_base64: _OptionalBase64 = _UNSET
@@ -104,6 +114,8 @@ class _Node(_KeyFields):
 
 
 class _File(_KeyFields):
+    """Declares the top-level fields of the file."""
+
     format: str
     version: int
     index: int = 0
@@ -112,41 +124,44 @@ class _File(_KeyFields):
     nodes: list[_Node] = msgspec.field(default_factory=list)
 
 
-def read_document(text: bytes, form: FileFormat | None = None) -> Document:
-    """The content of a file; without a `form` its first character tells JSON from YAML.
+def read_document(text: bytes, file_format: FileFormat | None = None) -> Document:
+    """Parses a dump. Without `file_format`, the first character decides between JSON and YAML.
 
-    In YAML every plain scalar is taken as text, so that `value: 8080` means those four characters.
-    Raises DocumentError.
+    Plain YAML scalars are read as strings, so `value: 8080` means those four characters. Raises
+    DocumentError.
     """
-    if form is None:
-        form = "json" if text.lstrip()[:1] == b"{" else "yaml"
+    if file_format is None:
+        file_format = "json" if text.lstrip()[:1] == b"{" else "yaml"
     try:
-        if form == "json":
+        if file_format == "json":
             file = msgspec.json.decode(text, type=_File)
         else:
             file = msgspec.convert(yaml.load(text, Loader=_BaseLoader), _File, strict=False)
     except (msgspec.MsgspecError, yaml.YAMLError, UnicodeDecodeError, RecursionError) as error:
-        raise DocumentError(f"not a dump in {form.upper()}: {error}") from error
+        raise DocumentError(f"not a dump in {file_format.upper()}: {error}") from error
     if file.format != FORMAT:
         raise DocumentError(f"not a dump: its format is {file.format!r}, not {FORMAT!r}")
     if file.version != VERSION:
-        raise DocumentError(f"of version {file.version}; this program knows version {VERSION}")
+        raise DocumentError(f"unsupported version {file.version}; expected {VERSION}")
     key = _decode_path("the file", file)
     return Document(key, _build_tree(key, file.nodes), file.index, file.taken, file.exact)
 
 
-def _build_tree(top: bytes, nodes: list[_Node]) -> Tree:
+def _build_tree(root: bytes, nodes: list[_Node]) -> Tree:
+    """Returns the nodes as a tree. Raises DocumentError if they do not form one below `root`."""
     tree: Tree = {}
     for number, node in enumerate(nodes, 1):
         path = _decode_path(f"node {number}", node)
-        where = f"node {number}, {printable_path(path)},"
+        location = f"node {number}, {printable_path(path)},"
         if path == b"/":
-            raise DocumentError(f"{where} is the root, which is always there: leave it out")
-        if not is_within(path, top):
-            raise DocumentError(f"{where} is not below {printable_path(top)}, the key of the file")
+            raise DocumentError(f"{location} is the root, which always exists: leave it out")
+        if not is_within(path, root):
+            raise DocumentError(
+                f"{location} is not below {printable_path(root)}, the key of the file"
+            )
         if path in tree:
-            raise DocumentError(f"{where} is there twice")
-        tree[path] = _decode_entry(where, node)
+            raise DocumentError(f"{location} is a duplicate")
+        tree[path] = _decode_entry(location, node)
     for path in tree:
         for parent in parents(path):
             if parent in tree and not tree[parent].is_directory:
@@ -154,32 +169,38 @@ def _build_tree(top: bytes, nodes: list[_Node]) -> Tree:
     return tree
 
 
-def _decode_path(where: str, record: _KeyFields) -> bytes:
-    key = _decode_field(where, "key", record.key, record.key_base64)
+def _decode_path(location: str, record: _KeyFields) -> bytes:
+    key = _decode_field(location, "key", record.key, record.key_base64)
     if key is None:
-        raise DocumentError(f"{where} has no key")
-    if (path := clean_path(key)) != key:
-        shown = f"{printable_path(key)}, which is not written as keys are: {printable_path(path)}"
-        raise DocumentError(f"{where} has the key {shown}")
+        raise DocumentError(f"{location} has no key")
+    path = clean_path(key)
+    if path != key:
+        raise DocumentError(
+            f"{location} has the key {printable_path(key)},"
+            f" whose canonical form is {printable_path(path)}"
+        )
     return path
 
 
-def _decode_entry(where: str, node: _Node) -> TreeEntry:
-    value = _decode_field(where, "value", node.value, node.value_base64)
+def _decode_entry(location: str, node: _Node) -> TreeEntry:
+    value = _decode_field(location, "value", node.value, node.value_base64)
     if node.dir and value is not None:
-        raise DocumentError(f"{where} is a directory with a value")
+        raise DocumentError(f"{location} is a directory with a value")
     if not node.dir and value is None:
-        raise DocumentError(f"{where} has no value; a directory has `dir: true`")
-    if node.ttl is not None and not 0 < node.ttl < 1 << 63:
-        raise DocumentError(f"{where} has a TTL of {node.ttl} s; whole seconds from 1 on are meant")
+        raise DocumentError(f"{location} has no value; a directory has `dir: true`")
+    if node.ttl is not None and not 0 < node.ttl <= _MAX_TTL_SECONDS:
+        raise DocumentError(
+            f"{location} has a TTL of {node.ttl} s; it must be at least 1 and fit in int64"
+        )
     return TreeEntry(value, node.ttl)
 
 
 def _decode_field(
-    where: str, name: str, text: _OptionalText, base64: _OptionalBase64
+    location: str, name: str, text: _OptionalText, base64: _OptionalBase64
 ) -> bytes | None:
+    """Returns the bytes of whichever of `NAME` and `NAME_base64` is present, or None."""
     if text is not _UNSET and base64 is not _UNSET:
-        raise DocumentError(f"{where} has both {name} and {name}_base64")
+        raise DocumentError(f"{location} has both {name} and {name}_base64")
     if base64 is not _UNSET:
         return base64
     return None if text is _UNSET else text.encode()

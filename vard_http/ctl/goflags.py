@@ -1,11 +1,11 @@
-"""Command lines by the rules of Go's flag package, and of urfave/cli 1.22 where it has its own.
+"""This module makes click parse command lines as etcdctl does: like Go's flag and urfave/cli 1.22.
 
-A flag has one dash or two, its value follows or stands behind `=`, and a flag without a value may
-be given one (`--sort=false`). The first argument that is no flag ends the flags; but a command
-finds its flags anywhere before `--`, so that `set key value --ttl 5` works. What begins with a dash
-and is no flag of the command is an argument if another one came before: `set key -5`.
+A flag has one dash or two. Its value is the next argument or follows `=`, and a boolean flag may
+have a value too (`--sort=false`). In a group, the first positional argument ends the flags. A
+command accepts its flags anywhere before `--`, so that `set key value --ttl 5` works. An unknown
+flag that follows a positional argument is positional too, as in `set key -5`.
 
-What is read here becomes a line that click reads: `--flag=value ... -- argument ...`.
+The arguments are rewritten as `--flag=value ... -- argument ...` and then passed to click.
 """
 
 import difflib
@@ -20,28 +20,31 @@ from vard_http.gocompat.govalues import parse_bool, parse_duration, parse_signed
 
 T = TypeVar("T")
 
-_NO_SUCH_TOPIC = 3
+_NO_HELP_TOPIC_EXIT_CODE = 3  # urfave/cli's status for an unknown command
+_NANOSECONDS_PER_SECOND = 1e9
 
 
 class GoCommand(click.Command):
-    """A command of etcdctl's: flags come before its arguments or after them."""
+    """Parses its arguments by Go's rules, so flags may precede or follow positional arguments."""
 
     @property
-    def keeps_dashes(self) -> bool:
-        """Whether a `--` behind an argument stays one: where the usage shows it there."""
-        return any(" -- " in (one.metavar or "") for one in self.params)
+    def keeps_double_dash(self) -> bool:
+        """Returns whether a `--` after an argument reaches the command. It does if the usage has
+        one.
+        """
+        return any(" -- " in (param.metavar or "") for param in self.params)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
-            args = _for_click(self, ctx, list(args))
+            args = _translate_args(self, ctx, list(args))
         except ValueError as error:
-            if not ctx.resilient_parsing:  # a line that a shell completes may be unfinished
+            if not ctx.resilient_parsing:  # shell completion passes unfinished lines
                 raise click.UsageError(str(error), ctx) from error
         return super().parse_args(ctx, args)
 
 
 class GoGroup(GoCommand, click.Group):
-    """A command that others are below, read by Go's rules; one of them is `help`, or `h`."""
+    """Groups subcommands, and adds etcdctl's `help` subcommand with its alias `h`."""
 
     command_class = GoCommand
 
@@ -60,29 +63,29 @@ class GoGroup(GoCommand, click.Group):
 @click.argument("topic", nargs=-1, metavar="[COMMAND]...")
 @click.pass_context
 def _help(ctx: click.Context, topic: tuple[str, ...]) -> None:
-    """Show the commands, or the page of one."""
-    shown = ctx.parent
-    assert shown is not None
+    """List the commands, or show the help for one command."""
+    context = ctx.parent
+    assert context is not None
     for name in topic:
-        group = shown.command
-        command = group.get_command(shown, name) if isinstance(group, click.Group) else None
+        group = context.command
+        command = group.get_command(context, name) if isinstance(group, click.Group) else None
         if command is None:
-            raise _no_help_topic(name, group, shown)
-        shown = click.Context(command, info_name=name, parent=shown)
-    echo(shown.get_help())
+            raise _no_help_topic(name, group, context)
+        context = click.Context(command, info_name=name, parent=context)
+    echo(context.get_help())
 
 
 def _no_help_topic(name: str, group: click.Command, ctx: click.Context) -> CommandError:
-    """On a terminal with the command that may have been meant."""
+    """Returns the error for an unknown command. On a terminal, it suggests a similar one."""
     message = f"No help topic for '{name}'"
     if isinstance(group, click.Group) and sys.stderr.isatty():
-        near = difflib.get_close_matches(name, group.list_commands(ctx), n=1)
-        message += f"\nDid you mean {near[0]}?" if near else ""
-    return CommandError(_NO_SUCH_TOPIC, message)
+        matches = difflib.get_close_matches(name, group.list_commands(ctx), n=1)
+        message += f"\nDid you mean {matches[0]}?" if matches else ""
+    return CommandError(_NO_HELP_TOPIC_EXIT_CODE, message)
 
 
 class GoValue(click.ParamType[T]):
-    """A value that `parse` reads, which raises ValueError with Go's reason."""
+    """Converts a flag's value with `parse`, which raises ValueError with Go's message."""
 
     def __init__(self, name: str, parse: Callable[[str], T]) -> None:
         self.name = name
@@ -90,7 +93,7 @@ class GoValue(click.ParamType[T]):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> T:
         if not isinstance(value, str):
-            return value  # type: ignore[no-any-return]  # the default
+            return value  # type: ignore[no-any-return]  # an already typed default
         try:
             return self._parse(value)
         except ValueError as error:
@@ -99,54 +102,69 @@ class GoValue(click.ParamType[T]):
             raise click.UsageError(reason, ctx) from error
 
 
+def parse_seconds(text: str) -> float:
+    """Converts a Go duration, such as `1m30s` or `500ms`, to seconds. Raises ValueError."""
+    return parse_duration(text) / _NANOSECONDS_PER_SECOND
+
+
 GO_INT = GoValue("integer", parse_signed)
-"""A whole number as Go writes it: `10`, `0x0a`, `-1`."""
+"""Accepts an integer in Go's syntax, such as `10`, `0x0a` or `-1`."""
 
-GO_DURATION = GoValue("duration", lambda text: parse_duration(text) / 1e9)
-"""A duration as Go writes it, such as `1m30s` or `500ms`; becomes seconds."""
+GO_DURATION = GoValue("duration", parse_seconds)
+"""Accepts a duration in Go's syntax and converts it to seconds."""
 
 
-def _for_click(command: GoCommand, ctx: click.Context, rest: list[str]) -> list[str]:
-    """The same command line as click reads it. Raises ValueError with Go's reason."""
-    options = [one for one in command.get_params(ctx) if isinstance(one, click.Option)]
+def _translate_args(command: GoCommand, ctx: click.Context, remaining: list[str]) -> list[str]:
+    """Rewrites Go-style arguments for click. Raises ValueError with Go's message."""
+    options = [param for param in command.get_params(ctx) if isinstance(param, click.Option)]
     known = {name.lstrip("-"): (name, option) for option in options for name in option.opts}
-    values: list[str] = []
-    switches: dict[str, bool] = {}
-    names: dict[click.Option, str] = {}
+    value_flags: list[str] = []
+    boolean_flags: dict[str, bool] = {}
+    used_names: dict[click.Option, str] = {}
     arguments: list[str] = []
-    while rest:
-        text = rest.pop(0)
+    while remaining:
+        text = remaining.pop(0)
         if text == "--":
-            arguments += ["--", *rest] if command.keeps_dashes and arguments else rest
+            if command.keeps_double_dash and arguments:
+                arguments.append("--")
+            arguments += remaining
             break
         body = text[2:] if text.startswith("--") else text[1:]
         name, equals, value = body.partition("=")
-        if len(text) < 2 or text[0] != "-" or (arguments and name not in known):
+        looks_like_flag = text.startswith("-") and text != "-"
+        # After the first argument, an unknown flag such as `-5` is an argument too.
+        if not looks_like_flag or (arguments and name not in known):
             arguments.append(text)
-            if not isinstance(command, GoGroup):
-                continue
-            arguments += rest
-            break
+            if isinstance(command, GoGroup):
+                arguments += remaining  # the rest belongs to the subcommand
+                break
+            continue
         if not body or body[0] in "-=":
             raise ValueError(f"bad flag syntax: {text}")
         if name not in known:
             raise ValueError(f"flag provided but not defined: -{name}")
-        spelling, flag = known[name]
-        if names.setdefault(flag, name) != name:
-            second, first = flag.opts[1].lstrip("-"), flag.opts[0].lstrip("-")
-            raise ValueError(f"Cannot use two forms of the same flag: {second} {first}")
-        if flag.is_flag:
-            switches[spelling] = not equals or _is_on(name, value)
-        elif not equals and not rest:
-            raise ValueError(f"flag needs an argument: -{name}")
-        else:
-            value = value if equals else rest.pop(0)
-            values.append(f"{spelling}{'=' * spelling.startswith('--')}{value}")
-    on = [spelling for spelling, is_on in switches.items() if is_on]
-    return [*values, *on, *(["--", *arguments] if arguments else [])]
+        spelling, option = known[name]
+        if used_names.setdefault(option, name) != name:
+            long_name = option.opts[0].lstrip("-")
+            alias = option.opts[1].lstrip("-")
+            raise ValueError(f"Cannot use two forms of the same flag: {alias} {long_name}")
+        if option.is_flag:
+            boolean_flags[spelling] = not equals or _parse_boolean_flag(name, value)
+            continue
+        if not equals:
+            if not remaining:
+                raise ValueError(f"flag needs an argument: -{name}")
+            value = remaining.pop(0)
+        # click reads `--name=value`, but `-nvalue` for a short option.
+        separator = "=" if spelling.startswith("--") else ""
+        value_flags.append(f"{spelling}{separator}{value}")
+    translated = value_flags + [spelling for spelling, enabled in boolean_flags.items() if enabled]
+    if arguments:
+        translated += ["--", *arguments]
+    return translated
 
 
-def _is_on(name: str, value: str) -> bool:
+def _parse_boolean_flag(name: str, value: str) -> bool:
     try:
         return parse_bool(value)
     except ValueError as error:

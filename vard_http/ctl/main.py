@@ -1,12 +1,11 @@
-"""The command `vardctl`: its global options, which commands there are, and how a run ends.
+"""This module is the entry point of `vardctl`.
 
-A module is imported when one of its commands is asked for, so that one command does not wait for
-what others need.
+It defines the global options, lists the commands and turns errors into exit statuses. A command's
+module is imported only when the command is used, which keeps start-up fast.
 """
 
 import contextlib
 import importlib
-import keyword
 import os
 import re
 import sys
@@ -20,114 +19,255 @@ from vard_http import __version__
 from vard_http.client import ClientError
 from vard_http.ctl.console import CommandError, ExitCode, echo, echo_error, from_client_error
 from vard_http.ctl.contexts import resolve_options
-from vard_http.ctl.goflags import GoCommand, GoGroup
-from vard_http.ctl.options import options
-from vard_http.ctl.session import Session
+from vard_http.ctl.goflags import GO_DURATION, GoCommand, GoGroup
+from vard_http.ctl.session import DEFAULT_ENDPOINTS, Options, Session
 
-_INTERRUPTED = 130
+_INTERRUPTED_EXIT_CODE: Final = 130  # 128 + SIGINT, as shells report it
+_SHORT_HELP_COLUMNS: Final = 100
 
 SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "Keys": {
-        "keys": "get set put mk update rm ls mkdir setdir updatedir rmdir",
-        "watching": "watch exec-watch",
-        "finding": "find",
-        "purging": "history",
-        "values": "diff restore",
+        "get": "keys:get",
+        "set": "keys:set_key",
+        "put": "keys:set_key",  # vard's name for `set`
+        "mk": "keys:mk",
+        "update": "keys:update",
+        "rm": "keys:rm",
+        "ls": "keys:ls",
+        "mkdir": "keys:mkdir",
+        "setdir": "keys:setdir",
+        "updatedir": "keys:updatedir",
+        "rmdir": "keys:rmdir",
+        "watch": "watch:watch",
+        "exec-watch": "watch:exec_watch",
+        "find": "find:find",
+        "history": "history:history",
+        "diff": "diff:diff",
+        "restore": "restore:restore",
     },
-    "Cluster": {"members": "cluster-health member backup", "importing": "import"},
-    "Access": {"access": "user role auth why"},
-    "Subtrees and values": {"drawing": "tree", "subtrees": "dump load", "values": "edit"},
-    "Locks and elections": {"locking": "lock elect"},
-    "The cluster as it runs": {"status": "status check", "top": "top", "bench": "bench"},
-    "Shell": {"contexts": "context", "completion": "completion"},
+    "Cluster": {
+        "cluster-health": "cluster_health:cluster_health",
+        "member": "members:member",
+        "backup": "backup:backup",
+        "import": "import_snapshot:import_snapshot",
+    },
+    "Access": {"user": "auth:user", "role": "auth:role", "auth": "auth:auth", "why": "why:why"},
+    "Subtrees and values": {
+        "tree": "tree:tree",
+        "dump": "dump:dump",
+        "load": "load:load",
+        "edit": "edit:edit",
+    },
+    "Locks and elections": {"lock": "lock:lock", "elect": "lock:elect"},
+    "Monitoring": {
+        "status": "status:status",
+        "check": "check:check",
+        "top": "top:top",
+        "bench": "bench:bench",
+    },
+    "Shell": {"context": "contexts:context", "completion": "completion:completion"},
 }
-"""The commands of each module, which has them under their names, with `_` for `-` and behind a
-keyword of Python."""
+"""Maps each heading of the help page to its commands, and each command to `module:attribute`."""
 
-_MODULES: Final[Mapping[str, str]] = {
-    name: module
-    for modules in SECTIONS.values()
-    for module, names in modules.items()
-    for name in names.split()
+_COMMAND_LOCATIONS: Final[Mapping[str, str]] = {
+    name: location for commands in SECTIONS.values() for name, location in commands.items()
 }
 
 
 class LazyGroup(GoGroup):
-    """The commands of `SECTIONS`."""
+    """Imports the commands in `SECTIONS` on demand, and lists them by section in the help page."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(_MODULES)
+        return list(_COMMAND_LOCATIONS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in _MODULES:
+        if cmd_name not in _COMMAND_LOCATIONS:
             return super().get_command(ctx, cmd_name)
-        module = importlib.import_module(f"vard_http.ctl.{_MODULES[cmd_name]}")
-        command = getattr(module, cmd_name.replace("-", "_") + "_" * keyword.iskeyword(cmd_name))
-        assert isinstance(command, click.Command)
-        return _with_examples(command, cmd_name)
+        return _load_command(cmd_name)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        for section, modules in SECTIONS.items():
-            names = " ".join(modules.values()).split()
-            commands = [(name, self.get_command(ctx, name)) for name in names]
-            with formatter.section(section):
-                formatter.write_dl(
-                    [(name, each.get_short_help_str(100)) for name, each in commands if each]
-                )
+        for heading, names in SECTIONS.items():
+            rows = [
+                (name, _load_command(name).get_short_help_str(_SHORT_HELP_COLUMNS))
+                for name in names
+            ]
+            with formatter.section(heading):
+                formatter.write_dl(rows)
 
 
-def _with_examples(command: click.Command, name: str) -> click.Command:
-    """Ends its help page, and those of what is below it, with command lines to copy."""
-    lines = Path(__file__).with_name("examples.txt").read_text().splitlines()
-    own = [f"  {line}" for line in lines if re.match(rf"vardctl (-\S+ \S+ )*{name}\b", line)]
-    command.epilog = "\n".join(["\b", "Examples:", *own])
-    for below, each in command.commands.items() if isinstance(command, click.Group) else ():
-        _with_examples(each, f"{name} {below}")
+def _load_command(name: str) -> click.Command:
+    module, _, attribute = _COMMAND_LOCATIONS[name].partition(":")
+    command = getattr(importlib.import_module(f"vard_http.ctl.{module}"), attribute)
+    assert isinstance(command, click.Command)
+    _add_examples(command, name)
     return command
 
 
+def _add_examples(command: click.Command, name: str) -> None:
+    """Appends the matching lines of examples.txt to the help of a command and its subcommands."""
+    lines = Path(__file__).with_name("examples.txt").read_text().splitlines()
+    pattern = rf"vardctl (-\S+ \S+ )*{name}\b"  # global options may precede the command's name
+    examples = [f"  {line}" for line in lines if re.match(pattern, line)]
+    # click does not rewrap a paragraph that starts with \b.
+    command.epilog = "\n".join(["\b", "Examples:", *examples])
+    if isinstance(command, click.Group):
+        for subcommand_name, subcommand in command.commands.items():
+            _add_examples(subcommand, f"{name} {subcommand_name}")
+
+
+# click uses the first variable that is set, so VARDCTL_* takes precedence over ETCDCTL_*.
 @click.group(
     cls=LazyGroup,
-    params=options("vardctl"),
     context_settings={"help_option_names": ["--help", "-h"]},
-    epilog="To begin: `vardctl check`, `vardctl tree`, `vardctl find TEXT`. The page of each"
-    " command has examples: `vardctl help COMMAND`.",
+    epilog="Start with `vardctl check`, `vardctl tree` or `vardctl find TEXT`."
+    " `vardctl help COMMAND` shows examples for each command.",
+)
+@click.option(
+    "--context",
+    metavar="NAME",
+    default=Options.context,
+    envvar="VARDCTL_CONTEXT",
+    help="Use the cluster that `vardctl context save` stored under this name.",
+)
+@click.option(
+    "--debug", is_flag=True, default=Options.debug, help="Print each request as a cURL command."
+)
+@click.option(
+    "--no-sync",
+    is_flag=True,
+    default=Options.no_sync,
+    help="Use the endpoints as given, without fetching the member list first.",
+)
+@click.option(
+    "--output",
+    "-o",
+    metavar="FORMAT",
+    default=Options.output,
+    show_default=True,
+    help="Output format: simple, extended or json.",
+)
+@click.option(
+    "--endpoints",
+    "--cluster",
+    "--endpoint",
+    "--peers",
+    "-C",
+    metavar="URL,...",
+    default=Options.endpoints,
+    envvar=[
+        "VARDCTL_ENDPOINTS",
+        "VARD_CLUSTER",
+        "ETCDCTL_ENDPOINTS",
+        "ETCDCTL_ENDPOINT",
+        "ETCDCTL_PEERS",
+    ],
+    help="Client URLs of the cluster, or HOST:PORT,... as in vard. The aliases come from vard's"
+    f" vardctl and older versions of etcdctl. [default: {DEFAULT_ENDPOINTS}]",
+)
+@click.option(
+    "--discovery-srv",
+    "-D",
+    metavar="DOMAIN",
+    default=Options.discovery_srv,
+    envvar=["VARDCTL_DISCOVERY_SRV", "ETCDCTL_DISCOVERY_SRV"],
+    help="Look up the endpoints in the SRV records of this domain.",
+)
+@click.option(
+    "--discovery-srv-name",
+    metavar="NAME",
+    default=Options.discovery_srv_name,
+    envvar=["VARDCTL_DISCOVERY_SRV_NAME", "ETCDCTL_DISCOVERY_SRV_NAME"],
+    help="Suffix of the service name in the SRV records.",
+)
+@click.option(
+    "--insecure-discovery",
+    is_flag=True,
+    default=Options.insecure_discovery,
+    envvar=["VARDCTL_INSECURE_DISCOVERY", "ETCDCTL_INSECURE_DISCOVERY"],
+    help="Also accept SRV records of endpoints without TLS.",
+)
+@click.option(
+    "--cert-file",
+    type=click.Path(),
+    metavar="FILE",
+    default=Options.cert_file,
+    envvar=["VARDCTL_CERT_FILE", "ETCDCTL_CERT_FILE"],
+    help="TLS client certificate.",
+)
+@click.option(
+    "--key-file",
+    type=click.Path(),
+    metavar="FILE",
+    default=Options.key_file,
+    envvar=["VARDCTL_KEY_FILE", "ETCDCTL_KEY_FILE"],
+    help="Private key of the client certificate.",
+)
+@click.option(
+    "--ca-file",
+    type=click.Path(),
+    metavar="FILE",
+    default=Options.ca_file,
+    envvar=["VARDCTL_CA_FILE", "ETCDCTL_CA_FILE"],
+    help="CA certificates to trust.",
+)
+@click.option(
+    "--username",
+    "-u",
+    metavar="NAME[:PASSWORD]",
+    default=Options.username,
+    envvar=["VARDCTL_USERNAME", "ETCDCTL_USERNAME"],
+    help="Authenticate as this user. Prompts for the password if it is omitted.",
+)
+@click.option(
+    "--timeout",
+    type=GO_DURATION,
+    metavar="DURATION",
+    default=Options.timeout,
+    help="Timeout for a request to one member. [default: 2s]",
+)
+@click.option(
+    "--total-timeout",
+    type=GO_DURATION,
+    metavar="DURATION",
+    default=Options.total_timeout,
+    help="Timeout for a request across all members that are tried. [default: 5s]",
 )
 @click.version_option(
     __version__, "--version", "-v", message="vardctl version: %(version)s\nAPI version: 2"
 )
 @click.pass_context
 def vardctl(ctx: click.Context, /, **_: Any) -> None:
-    """Asks and changes a cluster of vard_http, or of etcd with its v2 API."""
+    """Inspect and change a vard_http cluster, or an etcd cluster through its v2 API."""
     ctx.obj = Session(resolve_options(ctx))
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Runs one command line, given without the program's name; returns the exit status."""
+    """Runs one command line, given without the program name, and returns the exit status."""
     try:
         return _run(argv)
     except (click.Abort, KeyboardInterrupt):
-        return _INTERRUPTED
+        return _INTERRUPTED_EXIT_CODE
     except OSError as error:
         if not isinstance(error, BrokenPipeError):
             echo_error(f"Error:  {error}")
-        # Drop what could not be written, or Python complains of it at its end.
-        with contextlib.suppress(OSError):  # standard output may have no descriptor
+        # Discard buffered output, or Python reports the same error when it flushes at exit.
+        with contextlib.suppress(OSError):  # standard output may have no file descriptor
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return ExitCode.BAD_ARGUMENTS
 
 
 def _run(argv: Sequence[str] | None) -> int:
+    """Runs the command and prints its errors the way etcdctl does."""
     try:
         status = vardctl.main(argv, prog_name="vardctl", standalone_mode=False)
     except click.exceptions.NoArgsIsHelpError as error:
         echo(error.ctx.get_help())
         return ExitCode.SUCCESS
     except click.UsageError as error:
-        # etcdctl's commands show their help page with a command line that cannot be read.
+        # etcdctl prints the command's help page when it cannot parse the command line.
         if error.ctx is not None and isinstance(error.ctx.command, GoCommand):
-            mark = "." if isinstance(error.ctx.command, GoGroup) else ":"
-            echo(f"Incorrect Usage{mark} {error.message}\n\n{error.ctx.get_help()}")
+            punctuation = "." if isinstance(error.ctx.command, GoGroup) else ":"
+            echo(f"Incorrect Usage{punctuation} {error.message}\n\n{error.ctx.get_help()}")
             echo_error(error.message)
         else:
             error.show()

@@ -1,4 +1,7 @@
-"""A command as a child process: it ends when we do, and gets the signals that we get."""
+"""This module runs the command of `vardctl lock` as a child process.
+
+The child receives the signals that vardctl receives, and it is killed if vardctl dies.
+"""
 
 import contextlib
 import ctypes
@@ -16,144 +19,155 @@ import click
 
 from vard_http.client.sync import SIGNAL_CHECK_INTERVAL_SECONDS
 
-FORWARDED_SIGNALS: Final = (
-    *(signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT),
-    *(signal.SIGUSR1, signal.SIGUSR2),
-)
-"""What is passed on. The first four end processes, and go to all that the command started."""
+TERMINATING_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
+"""These are forwarded to the child and to all its descendants."""
 
-TERMINATING_SIGNALS: Final = FORWARDED_SIGNALS[:4]
-_TYPED: Final = (signal.SIGINT, signal.SIGQUIT)
+FORWARDED_SIGNALS: Final = (*TERMINATING_SIGNALS, signal.SIGUSR1, signal.SIGUSR2)
 
+_KEYBOARD_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT)
+
+_SIGNAL_EXIT_BASE: Final = 128
+"""Shells report death by a signal as this number plus the signal's number."""
+
+# Options of prctl(2).
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 
 class ChildProcess:
-    """A command that runs; it is killed when this process dies, however that comes about.
+    """Runs a command that the kernel kills when this process dies, for whatever reason.
 
-    What it started becomes our child when its parent ends, and so stays known.
+    This process becomes a subreaper, so orphaned descendants of the command can still be found.
     """
 
     def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
-        """Starts it. Raises OSError."""
-        parent = os.getpid()
+        """Starts the command. Raises OSError."""
+        parent_pid = os.getpid()
 
-        def in_child() -> None:  # other threads may hold locks at the fork: this takes none
+        def die_with_parent() -> None:
+            # This must not take locks: other threads may have held them at the fork.
             _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-            if os.getppid() != parent:  # it died before that
+            if os.getppid() != parent_pid:  # the parent died before prctl took effect
                 os._exit(1)
 
         _LIBC.prctl(_PR_SET_CHILD_SUBREAPER, 1)
-        self._process = subprocess.Popen(command, env=environment, preexec_fn=in_child)
-        self._descriptor = os.pidfd_open(self._process.pid)
-        self._told: list[int] = []
+        self._process = subprocess.Popen(command, env=environment, preexec_fn=die_with_parent)
+        self._pidfd = os.pidfd_open(self._process.pid)
+        self._signalled_pidfds: list[int] = []
 
     def wait(self, grace: float) -> int:
-        """Waits for its end, then `grace` seconds for what else a signal was passed on to.
+        """Waits for the command to exit, then up to `grace` seconds for signalled descendants.
 
-        Returns the status as shells tell it: 128 and the number of a signal that ended it.
+        Returns the exit status as a shell would report it.
         """
+        # Short waits let Python run the handler of a signal that another thread received.
         while (status := self._process.poll()) is None:
-            _all_end([self._descriptor], SIGNAL_CHECK_INTERVAL_SECONDS)
-        _all_end(self._told, grace)
-        return status if status >= 0 else 128 - status
+            _wait_for_exit([self._pidfd], SIGNAL_CHECK_INTERVAL_SECONDS)
+        _wait_for_exit(self._signalled_pidfds, grace)
+        # Popen reports death by a signal as the negated signal number.
+        return status if status >= 0 else _SIGNAL_EXIT_BASE - status
 
     def forward_signal(self, number: int) -> None:
-        """Sends it a signal that we were sent."""
-        if number in _TYPED and _is_foreground():
-            return  # the terminal has sent it to the command too
+        """Sends the command a signal that this process has received."""
+        if number in _KEYBOARD_SIGNALS and _is_foreground():
+            return  # the terminal has already sent it to the whole process group
         if number in TERMINATING_SIGNALS:
-            self._tell_all(number)
+            self._signal_descendants(number)
         else:
             self._process.send_signal(number)
 
     def terminate(self, grace: float) -> None:
-        """SIGTERM to it and to all that it started, and after `grace` seconds SIGKILL."""
-        self._tell_all(signal.SIGTERM)
-        if not _all_end(self._told, grace):
-            self._tell_all(signal.SIGKILL)
+        """Sends SIGTERM to the command and its descendants, and SIGKILL after `grace` seconds."""
+        self._signal_descendants(signal.SIGTERM)
+        if not _wait_for_exit(self._signalled_pidfds, grace):
+            self._signal_descendants(signal.SIGKILL)
 
-    def _tell_all(self, number: int) -> None:
+    def _signal_descendants(self, number: int) -> None:
         for pid in descendants(os.getpid()):
-            with contextlib.suppress(ProcessLookupError):  # it has ended
-                descriptor = os.pidfd_open(pid)
-                self._told.append(descriptor)
-                signal.pidfd_send_signal(descriptor, number)
+            with contextlib.suppress(ProcessLookupError):  # it has already exited
+                pidfd = os.pidfd_open(pid)
+                self._signalled_pidfds.append(pidfd)
+                signal.pidfd_send_signal(pidfd, number)
 
 
-def _all_end(descriptors: Sequence[int], seconds: float) -> bool:
-    """Whether the processes of all these pidfds end within `seconds`."""
-    deadline = time.monotonic() + seconds
-    for descriptor in list(descriptors):
+def _wait_for_exit(pidfds: Sequence[int], timeout: float) -> bool:
+    """Returns whether all these processes exit within `timeout` seconds."""
+    deadline = time.monotonic() + timeout
+    for pidfd in list(pidfds):  # a signal handler may append to the original
         poll = select.poll()
-        poll.register(descriptor, select.POLLIN)
-        if not poll.poll(max(0.0, deadline - time.monotonic()) * 1000):
+        poll.register(pidfd, select.POLLIN)
+        remaining_ms = max(0.0, deadline - time.monotonic()) * 1000
+        if not poll.poll(remaining_ms):
             return False
     return True
 
 
 def descendants(pid: int, proc: Path = Path("/proc")) -> list[int]:
-    """All that a process has started, and those have, as far as they run."""
+    """Returns the IDs of all running descendants of a process."""
     children: dict[int, list[int]] = {}
     for directory in proc.iterdir():
         if directory.name.isdigit():
-            with contextlib.suppress(OSError):  # it has ended
+            with contextlib.suppress(OSError):  # it has exited during the scan
+                # The format is "pid (name) state ppid ...", and the name may contain ")".
                 stat = (directory / "stat").read_bytes()
-                parent = int(stat[stat.rindex(b")") + 1 :].split()[1])
-                children.setdefault(parent, []).append(int(directory.name))
-    found = [pid]
-    for each in found:
-        found += children.get(each, [])
-    return found[1:]
+                parent_pid = int(stat[stat.rindex(b")") + 1 :].split()[1])
+                children.setdefault(parent_pid, []).append(int(directory.name))
+    queue = [pid]
+    for current in queue:  # a breadth-first search, which extends the list as it iterates
+        queue += children.get(current, [])
+    return queue[1:]
 
 
 class Signalled(click.exceptions.Exit):
-    """A signal that ends processes has come, and there is no command to pass it on to."""
+    """A terminating signal has arrived, and there is no child to forward it to."""
 
 
 class SignalForwarder:
-    """Takes signals during a `with` block: they go to the command, or raise Signalled."""
+    """Forwards signals to the child during a `with` block, or raises Signalled if there is none."""
 
     def __init__(self) -> None:
-        self._command: ChildProcess | None = None
-        self._waiting: list[int] | None = None
+        self._child: ChildProcess | None = None
+        self._deferred: list[int] | None = None
+        """Collects the signals that arrive while the child is being started."""
 
     def __enter__(self) -> Self:
-        # What was ignored when we were started, as with nohup, stays ignored.
-        heard = (each for each in FORWARDED_SIGNALS if signal.getsignal(each) != signal.SIG_IGN)
-        self._before = {number: signal.signal(number, self._take) for number in heard}
+        # A signal that was ignored at start-up, as under nohup, stays ignored.
+        self._previous_handlers = {
+            number: signal.signal(number, self._handle)
+            for number in FORWARDED_SIGNALS
+            if signal.getsignal(number) != signal.SIG_IGN
+        }
         return self
 
     def __exit__(self, *_: object) -> None:
-        for number, handler in self._before.items():
+        for number, handler in self._previous_handlers.items():
             signal.signal(number, handler)
 
     def start(self, arguments: Sequence[str], environment: Mapping[str, str]) -> ChildProcess:
-        """Start a command that gets the signals from then on. Raises OSError."""
-        # Blocking them would not do: another thread would take them.
-        waiting: list[int] = []
-        self._waiting = waiting
+        """Starts the child that receives all further signals. Raises OSError."""
+        # Signals are deferred instead of blocked, because another thread would receive them.
+        deferred: list[int] = []
+        self._deferred = deferred
         try:
-            self._command = command = ChildProcess(arguments, environment)
+            self._child = ChildProcess(arguments, environment)
         finally:
-            self._waiting = None
-            for number in waiting:
-                self._take(number)
-        return command
+            self._deferred = None
+            for number in deferred:
+                self._handle(number)
+        return self._child
 
-    def _take(self, number: int, _: FrameType | None = None) -> None:
-        if self._waiting is not None:
-            self._waiting.append(number)
-        elif self._command is not None:
-            self._command.forward_signal(number)
+    def _handle(self, number: int, _: FrameType | None = None) -> None:
+        if self._deferred is not None:
+            self._deferred.append(number)
+        elif self._child is not None:
+            self._child.forward_signal(number)
         elif number in TERMINATING_SIGNALS:
-            raise Signalled(128 + number)
+            raise Signalled(_SIGNAL_EXIT_BASE + number)
 
 
 def _is_foreground() -> bool:
-    """Whether what is typed at a terminal comes to us."""
+    """Returns whether this process is in the terminal's foreground process group."""
     try:
         with open("/dev/tty", "rb", buffering=0) as terminal:
             return os.tcgetpgrp(terminal.fileno()) == os.getpgrp()

@@ -1,4 +1,4 @@
-"""rich's console for tables and progress, with the escaping of `vard_http.terminal`."""
+"""This module makes rich's tables and progress bars escape text as `vard_http.terminal` does."""
 
 from collections.abc import Iterable
 
@@ -9,7 +9,7 @@ from vard_http.terminal import escape_controls
 
 
 class EscapingConsole(Console):
-    """On a terminal, only rich's own control codes are written as they are."""
+    """Escapes control characters on a terminal, except for rich's own control codes."""
 
     def render(
         self, renderable: RenderableType, options: ConsoleOptions | None = None

@@ -1,4 +1,4 @@
-"""What a command works with: the options of this run, and the client that is made of them."""
+"""This module holds the global options of a vardctl run and builds API clients from them."""
 
 import errno
 import math
@@ -18,17 +18,22 @@ from vard_http.gocompat.govalues import quote
 
 DEFAULT_ENDPOINTS: Final = "http://127.0.0.1:2379,http://127.0.0.1:4001"
 
-_OF_THE_SYSTEM: Final = frozenset(map(os.strerror, errno.errorcode))
-"""Reasons such as `Connection refused`."""
+_ALL_HTTP_STATUSES: Final = range(600)
+
+_OS_ERROR_MESSAGES: Final = frozenset(map(os.strerror, errno.errorcode))
+"""Holds the message of every errno, such as `Connection refused`."""
+
+_SRV_SERVICES: Final = (("etcd-client-ssl", "https"), ("etcd-client", "http"))
+"""Pairs each DNS SRV service with the URL scheme of its endpoints."""
 
 T = TypeVar("T")
 
 
 @dataclass(frozen=True)
 class Options:
-    """What holds for every command, by the names of the flags; texts are empty if nothing is said.
+    """Holds the global options under the names of their flags. A string is empty if it is unset.
 
-    `endpoints` are separated by commas. Times are in seconds; 0 is no limit for `timeout`.
+    `endpoints` is comma-separated. Timeouts are in seconds, and a `timeout` of 0 means no limit.
     """
 
     context: str = ""
@@ -48,24 +53,28 @@ class Options:
 
 
 class Session:
-    """One run of `vardctl`. Nothing is looked up, asked for or opened before it is needed."""
+    """Gives a command its options and clients.
+
+    DNS lookups, password prompts and connections happen only when a command needs them.
+    """
 
     def __init__(self, options: Options) -> None:
         self.options = options
 
     @cached_property
     def endpoints(self) -> tuple[str, ...]:
-        """The client URLs that were given, or found in DNS. Raises Failed."""
-        found = tuple(_discovered(self.options)) if self.options.discovery_srv else ()
-        given = [each.strip() for each in self.options.endpoints.split(",")]
-        listed = list(filter(None, given)) or DEFAULT_ENDPOINTS.split(",")
-        return found or tuple(
-            (each if "://" in each else f"http://{each}").rstrip("/") for each in listed
-        )
+        """Returns the client URLs from DNS, or else from the options. Raises CommandError."""
+        if self.options.discovery_srv:
+            discovered = tuple(_discover_endpoints(self.options))
+            if discovered:
+                return discovered
+        stripped = [endpoint.strip() for endpoint in self.options.endpoints.split(",")]
+        endpoints = list(filter(None, stripped)) or DEFAULT_ENDPOINTS.split(",")
+        return tuple(map(_normalize_endpoint, endpoints))
 
     @cached_property
     def credentials(self) -> tuple[str, str] | None:
-        """Who asks, and the password, which may have to be typed."""
+        """Returns the user name and password, and prompts for the password if necessary."""
         name, colon, password = self.options.username.partition(":")
         if name and not colon:
             password = prompt_password("Password: ")
@@ -73,56 +82,74 @@ class Session:
 
     @cached_property
     def client(self) -> Client:
-        """The client of the v2 API. Raises Failed."""
+        """Returns the v2 client. Raises CommandError."""
         return self.new_client(_DebugClient if self.options.debug else Client)
 
     @cached_property
     def v3(self) -> v3.Client:
-        """The same for the v3 API."""
+        """Returns the v3 client. Raises CommandError."""
         return self.new_client(v3.Client)
 
     @cached_property
     def cluster(self) -> Client:
-        """The same for etcdctl's commands, which ask the members for their URLs first."""
+        """Returns the v2 client after syncing its endpoints with the member list, like etcdctl."""
         if not self.options.no_sync:
             try:
                 self.client.sync()
             except ClusterUnavailable as error:
-                # etcdctl ends here for want of connections, and else lets the command find out.
-                if _OF_THE_SYSTEM.issuperset(error.errors.values()):
+                # etcdctl exits here only if it cannot connect. Other failures are left to the
+                # command's own request.
+                if _OS_ERROR_MESSAGES.issuperset(error.errors.values()):
                     raise command_error(ExitCode.BAD_CONNECTION, error) from error
-            except ValueError as error:
+            except ValueError as error:  # a member advertises a URL that the client cannot use
                 raise command_error(ExitCode.SERVER_ERROR, f"{error}; try --no-sync") from error
             except ClientError:
-                pass  # it lists no members, but may have keys
+                pass  # a server without a member list may still serve keys
         return self.client
 
-    def admin_call(self, call: Call[T], told: Container[int] = range(600), what: str = "") -> T:
-        """What the cluster answers to a question about members, users and roles.
+    def wants_json(self, command_output: str | None = None) -> bool:
+        """Returns whether to print JSON. A command's own `--output` overrides the global one."""
+        return (command_output or self.options.output) == "json"
 
-        Raises Failed with status 1, and with the server's words if the answer's status is `told`;
-        `what` stands before them.
+    def admin_call(
+        self,
+        call: Call[T],
+        detailed_statuses: Container[int] = _ALL_HTTP_STATUSES,
+        error_prefix: str = "",
+    ) -> T:
+        """Sends a members or auth request and returns the result.
+
+        Raises CommandError with exit status 1. Like etcdctl, it shows the server's message only for
+        the HTTP statuses in `detailed_statuses`, and the bare status code for the others.
         """
         try:
             return self.cluster.call(call)
         except ClientError as error:
-            reason = str(error)
-            if isinstance(error, ApiError):
-                unexpected = f"unexpected status code {error.status}"
-                reason = error.message if error.status in told else unexpected
-            raise CommandError(ExitCode.BAD_ARGUMENTS, what + reason) from error
+            if not isinstance(error, ApiError):
+                reason = str(error)
+            elif error.status in detailed_statuses:
+                reason = error.message
+            else:
+                reason = f"unexpected status code {error.status}"
+            raise CommandError(ExitCode.BAD_ARGUMENTS, error_prefix + reason) from error
 
-    def new_client(self, kind: Callable[..., T]) -> T:
-        """With this run's endpoints, credentials and certificates. Raises Failed."""
-        options = self.options
-        endpoints, tls = self.endpoints, _tls(options)
-        name, password = self.credentials or (None, None)
-        # All of them may have to be asked within the whole time.
-        limit = min(options.timeout or math.inf, options.total_timeout / len(endpoints))
-        limits = {"timeout": limit, "connect_timeout": limit}
+    def new_client(self, client_class: Callable[..., T]) -> T:
+        """Builds a client with this run's endpoints, credentials and TLS. Raises CommandError."""
+        endpoints = self.endpoints
+        tls = _tls_settings(self.options)
+        username, password = self.credentials or (None, None)
+        # Every endpoint may have to be tried within the total timeout.
+        timeout = min(self.options.timeout or math.inf, self.options.total_timeout / len(endpoints))
         try:
-            return kind(endpoints, username=name, password=password, tls=tls, **limits)
-        except (OSError, ValueError) as error:  # the files of TLS; URLs
+            return client_class(
+                endpoints,
+                username=username,
+                password=password,
+                tls=tls,
+                timeout=timeout,
+                connect_timeout=timeout,
+            )
+        except (OSError, ValueError) as error:  # an unreadable TLS file or an invalid URL
             reason = str(error)
             if isinstance(error, OSError) and error.filename:
                 reason = f"open {error.filename}: {(error.strerror or reason).lower()}"
@@ -130,10 +157,11 @@ class Session:
 
 
 class _DebugClient(Client):
-    """Shows each request as a cURL command."""
+    """Prints each request as a cURL command."""
 
     def _exchange(self, call: Call[T]) -> Operation[T]:
-        request, endpoint = call.request, call.endpoint or self.endpoints[0]
+        request = call.request
+        endpoint = call.endpoint or self.endpoints[0]
         line = f"cURL Command: curl -X {request.method} {quote(endpoint + request.target)}"
         if request.body is not None:
             line += f" -d {quote(request.body.decode(errors='replace'))}"
@@ -142,30 +170,36 @@ class _DebugClient(Client):
 
 
 pass_session = click.make_pass_decorator(Session)
-"""Gives a command its Session as first argument."""
+"""Passes the Session to a command as its first argument."""
 
 
-def _tls(options: Options) -> Tls | None:
-    ca, cert, key = options.ca_file, options.cert_file, options.key_file
+def _normalize_endpoint(endpoint: str) -> str:
+    url = endpoint if "://" in endpoint else f"http://{endpoint}"
+    return url.rstrip("/")
+
+
+def _tls_settings(options: Options) -> Tls | None:
+    cert = options.cert_file
+    key = options.key_file
     if bool(cert) != bool(key):
         reason = f"KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
         raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
-    if not (ca or cert):
+    if not (options.ca_file or cert):
         return None  # loading the system's certificates takes longer than most commands
-    return Tls(ca or None, cert or None, key or None)
+    return Tls(options.ca_file or None, cert or None, key or None)
 
 
-def _discovered(options: Options) -> Iterator[str]:
-    """The client URLs in DNS: the SRV records `_etcd-client-ssl._tcp` and `_etcd-client._tcp`.
+def _discover_endpoints(options: Options) -> Iterator[str]:
+    """Yields the client URLs in the SRV records `_etcd-client-ssl._tcp` and `_etcd-client._tcp`.
 
-    Only those with TLS unless plain ones will do. Raises Failed if neither service is there.
+    URLs without TLS need `--insecure-discovery`. Raises CommandError if both lookups fail.
     """
-    import dns.exception  # DNS is rarely asked, and slow to import
+    import dns.exception  # dnspython is slow to import and rarely needed
     import dns.resolver
 
     suffix = f"-{options.discovery_srv_name}" if options.discovery_srv_name else ""
     failures: list[str] = []
-    for service, scheme in (("etcd-client-ssl", "https"), ("etcd-client", "http")):
+    for service, scheme in _SRV_SERVICES:
         name = f"_{service}{suffix}._tcp.{options.discovery_srv}"
         try:
             records = list(dns.resolver.resolve(name, "SRV"))
@@ -178,7 +212,5 @@ def _discovered(options: Options) -> Iterator[str]:
                 yield url
             else:
                 echo_error(f"ignoring discovered insecure endpoint {quote(url)}")
-    if len(failures) == 2:
-        raise CommandError(
-            ExitCode.BAD_ARGUMENTS, f"dns lookup errors: {failures[0]} and {failures[1]}"
-        )
+    if len(failures) == len(_SRV_SERVICES):
+        raise CommandError(ExitCode.BAD_ARGUMENTS, f"dns lookup errors: {' and '.join(failures)}")

@@ -1,88 +1,93 @@
-"""`vardctl top` is `status --watch` with the options, JSON and exit statuses of release 0.1."""
+"""This module implements `vardctl top`, a variant of `status --watch`.
 
-import asyncio
-import json
+It preserves the options, JSON fields and exit statuses that the command had in release 0.1.
+"""
+
 from dataclasses import replace
 from typing import Any, Final
 
 import click
 
-from vard_http.client import AsyncClient
-from vard_http.ctl import status
-from vard_http.ctl.console import ExitCode, command_error, console, echo
-from vard_http.ctl.options import go_command
-from vard_http.ctl.session import Session
-from vard_http.health.poll import Observer, Prober
+from vard_http.ctl.console import ExitCode, command_error, console, echo_json
+from vard_http.ctl.goflags import GO_DURATION, GoCommand
+from vard_http.ctl.options import no_arguments, output_option
+from vard_http.ctl.probe import poll_once
+from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.status import UNREACHABLE, format_table, status
 from vard_http.health.snapshot import ClusterSnapshot, Sample
 
-_SHORTEST_INTERVAL_SECONDS: Final = 0.1
+_MIN_INTERVAL_SECONDS: Final = 0.1
 
-_NOT_MEASURED: Final = (
+_UNMEASURED_FIELDS: Final = (
     *("writes", "reads", "quorum_reads", "refused", "watchers", "round_trip", "memory", "cpu"),
     *("request_p50", "request_p99", "fsync_p50", "fsync_p99", "slow_fsyncs"),
 )
-"""Fields of a member in the JSON that are always null, which stands for an unknown figure."""
+"""These JSON fields of a member are always null, which means unknown."""
 
 
-@go_command("top")
+@click.command(cls=GoCommand)
+@click.option("--once", is_flag=True, help="Print one table and exit, as in a pipe.")
+@click.option(
+    "--interval",
+    type=GO_DURATION,
+    metavar="DURATION",
+    default=2.0,
+    help="Refresh interval. [default: 2s]",
+)
+@output_option
+@no_arguments
+@pass_session
 def top(session: Session, once: bool, interval: float, output: str | None) -> None:
-    """Show the members until Ctrl-C, as `status --watch` does.
+    """Show the members until Ctrl-C, like `status --watch`.
 
-    In a pipe, with --once or as JSON they are shown once. The status is 2 if no member answers.
-    Rates and latencies are on the page at /ui and in /metrics.
+    In a pipe, with --once or as JSON, they are printed once. The exit status is 2 if no member
+    responds. Rates and latencies are in the web UI at /ui and in /metrics.
     """
-    if interval < _SHORTEST_INTERVAL_SECONDS:
-        raise command_error(
-            ExitCode.BAD_ARGUMENTS, f"an interval is at least {_SHORTEST_INTERVAL_SECONDS:g}s"
-        )
-    as_json = (output or session.options.output) == "json"
+    if interval < _MIN_INTERVAL_SECONDS:
+        reason = f"--interval must be at least {_MIN_INTERVAL_SECONDS:g}s"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+    as_json = session.wants_json(output)
     if not (once or as_json) and console().is_terminal and not console().is_dumb_terminal:
         context = click.get_current_context()
+        # `status` reads only the global --output, which this command's own option may override.
         context.obj = Session(replace(session.options, output="simple"))
-        context.invoke(status.status, watch=True, interval=interval)
+        context.invoke(status, watch=True, interval=interval)
         return
-    snapshot = asyncio.run(_poll(session))
-    if snapshot.unreachable_message:
-        raise command_error(ExitCode.BAD_CONNECTION, snapshot.unreachable_message)
+    snapshot = poll_once(session)
     if as_json:
-        members = [_member(snapshot, member.id) for member in snapshot.members]
-        echo(json.dumps({"cluster": _cluster(snapshot), "members": members}, indent=2))
+        members = [_member_json(snapshot, member.id) for member in snapshot.members]
+        echo_json({"cluster": _cluster_json(snapshot), "members": members}, indent=2)
     else:
-        console().print(status.format_table(snapshot))
+        console().print(format_table(snapshot))
 
 
-async def _poll(session: Session) -> ClusterSnapshot:
-    timeout = session.options.timeout or session.options.total_timeout
-    async with session.new_client(AsyncClient) as client:
-        return await Observer(Prober(client, timeout), session.endpoints).poll()
-
-
-def _cluster(snapshot: ClusterSnapshot) -> dict[str, Any]:
-    answered = [figures for _, figures in snapshot.named_metrics()]
-    voters = len(snapshot.members) - sum(figures.role == "learner" for figures in answered)
-    oldest = min(answered, key=lambda figures: figures.started or 0.0, default=None)
+def _cluster_json(snapshot: ClusterSnapshot) -> dict[str, Any]:
+    responding = [metrics for _, metrics in snapshot.named_metrics()]
+    voters = len(snapshot.members) - sum(metrics.role == "learner" for metrics in responding)
+    # The member that has been running longest has seen the most elections.
+    oldest = min(responding, key=lambda metrics: metrics.started or 0.0, default=None)
     return {
         "cluster_id": snapshot.cluster_id,
         "leader": snapshot.name(snapshot.leader),
         "term": snapshot.term,
         "elections": None if oldest is None else int(oldest.leader_changes or 0),
-        "answering": len(answered),
+        "answering": len(responding),
         "members": len(snapshot.members),
         "quorum": voters // 2 + 1,
     }
 
 
-def _member(snapshot: ClusterSnapshot, member_id: str) -> dict[str, Any]:
-    answer = snapshot.results[member_id]
-    figures = answer.metrics if isinstance(answer, Sample) else None
+def _member_json(snapshot: ClusterSnapshot, member_id: str) -> dict[str, Any]:
+    result = snapshot.results[member_id]
+    metrics = result.metrics if isinstance(result, Sample) else None
     return {
         "name": snapshot.name(member_id),
-        "role": figures.role if figures else status.UNREACHABLE,
-        "reason": "" if isinstance(answer, Sample) else answer.reason,
-        "term": figures and figures.term,
-        "commit": figures and figures.commit,
-        "applied": figures and figures.applied,
-        "lag": figures and snapshot.lag(figures),
-        "database": figures and figures.database,
-        **dict.fromkeys(_NOT_MEASURED),
+        "role": metrics.role if metrics else UNREACHABLE,
+        "reason": "" if isinstance(result, Sample) else result.reason,
+        "term": metrics.term if metrics else None,
+        "commit": metrics.commit if metrics else None,
+        "applied": metrics.applied if metrics else None,
+        "lag": snapshot.lag(metrics) if metrics else None,
+        "database": metrics.database if metrics else None,
+        **dict.fromkeys(_UNMEASURED_FIELDS),
     }

@@ -1,1 +1,5 @@
-"""A cluster from outside: what its members tell, what is wrong, and what to do about it."""
+"""This package diagnoses a cluster from outside, for `vardctl check` and the web UI.
+
+`poll.py` queries the members, `snapshot.py` holds the results, and `rules.py` turns them into
+findings, whose texts are in `findings.toml`.
+"""

@@ -1,67 +1,74 @@
-"""The figures of one member at one moment, out of its /metrics and /debug/vars.
+"""This module parses a member's /metrics and /debug/vars into the values that the rules need.
 
-vard_http and etcd tell them under the same names; what one does not tell is None.
+vard_http and etcd use the same names. A value that a server does not export is None.
 """
 
-import json
 import math
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Final, Literal, Self
 
+import orjson
 from prometheus_client.parser import text_string_to_metric_families
 
 MIN_HISTOGRAM_SAMPLES: Final = 20
-"""With fewer observations the 99th percentile means nothing."""
+"""A 99th percentile of fewer observations is meaningless."""
 
 
 class Exposition:
-    """The lines of `text`, each its labels and its value, by the name they begin with."""
+    """Indexes the samples of a document in Prometheus's text format by metric name."""
 
     def __init__(self, text: str) -> None:
         """Raises ValueError if `text` is not in Prometheus's format."""
-        self._lines: defaultdict[str, list[tuple[Mapping[str, str], float]]] = defaultdict(list)
-        # Three lines in four count calls of gRPC, which no check reads.
+        self._samples: defaultdict[str, list[tuple[Mapping[str, str], float]]] = defaultdict(list)
+        # Three quarters of the lines are gRPC metrics, which no rule uses and are slow to parse.
         wanted = (line for line in text.split("\n") if not line.startswith("grpc_server_"))
         for family in text_string_to_metric_families("\n".join(wanted)):
             for sample in family.samples:
-                self._lines[sample.name].append((sample.labels, sample.value))
+                self._samples[sample.name].append((sample.labels, sample.value))
 
     def value(self, *names: str) -> float | None:
-        """The sum of the lines of the first of `names` that is there."""
+        """Returns the sum over all labels of the first metric in `names` that exists."""
         for name in names:
-            if name in self._lines:
-                return sum(value for _, value in self._lines[name])
+            if name in self._samples:
+                return sum(value for _, value in self._samples[name])
         return None
 
     def sums_by_label(self, name: str, label: str) -> dict[str, float]:
-        """The sums of the lines by what `label` says in them."""
+        """Returns the sum of the metric's samples for each value of `label`."""
         sums: defaultdict[str, float] = defaultdict(float)
-        for labels, value in self._lines.get(name, ()):
+        for labels, value in self._samples.get(name, ()):
             sums[labels.get(label, "")] += value
         return dict(sums)
 
     def label(self, name: str, label: str) -> str:
-        """What `label` says in the one line of `name`; empty without that."""
+        """Returns the value of `label` in a metric with one sample, or "" if it is missing."""
         return next(iter(self.sums_by_label(name, label)), "")
 
     def p99(self, name: str) -> float | None:
-        """The 99th percentile of the histogram `name`, by Prometheus's rule; see FSYNCS."""
+        """Returns a histogram's 99th percentile, or None if it has too few observations.
+
+        It interpolates within the bucket, like Prometheus's `histogram_quantile`.
+        """
         counts = self.sums_by_label(f"{name}_bucket", "le")
         buckets = sorted((float(bound), count) for bound, count in counts.items())
         if not buckets or buckets[-1][1] < MIN_HISTOGRAM_SAMPLES:
             return None
         rank = 0.99 * buckets[-1][1]
-        place = next(place for place, (_, count) in enumerate(buckets) if count >= rank)
-        (low, before), (high, count) = buckets[place - 1] if place else (0.0, 0.0), buckets[place]
-        return low if math.isinf(high) else low + (high - low) * (rank - before) / (count - before)
+        position = next(position for position, (_, count) in enumerate(buckets) if count >= rank)
+        upper_bound, upper_count = buckets[position]
+        lower_bound, lower_count = buckets[position - 1] if position else (0.0, 0.0)
+        if math.isinf(upper_bound):
+            return lower_bound
+        bucket_width = upper_bound - lower_bound
+        return lower_bound + bucket_width * (rank - lower_count) / (upper_count - lower_count)
 
 
 Role = Literal["leader", "follower", "candidate", "learner"]
 
 NO_LEADER = ""
-"""The leader's id while there is none."""
+"""Stands for the leader's ID while there is no leader."""
 
 _ROLES: Mapping[str, Role] = {
     "StateLeader": "leader",
@@ -72,7 +79,7 @@ _ROLES: Mapping[str, Role] = {
 
 @dataclass(frozen=True)
 class RaftStatus:
-    """`raft.status` of /debug/vars; ids are hexadecimal, `match` is known to the leader only."""
+    """Holds `raft.status` from /debug/vars. IDs are hexadecimal; only the leader has `match`."""
 
     id: str
     term: int
@@ -84,10 +91,10 @@ class RaftStatus:
 
     @classmethod
     def parse(cls, text: str | bytes) -> Self | None:
-        """None if a member has no status yet. Raises ValueError for anything but /debug/vars."""
-        document = json.loads(text)
+        """Parses /debug/vars. Returns None if the member has no status yet. Raises ValueError."""
+        document = orjson.loads(text)
         if not isinstance(document, dict):
-            raise ValueError("/debug/vars is no JSON object")
+            raise ValueError("/debug/vars is not a JSON object")
         status = document.get("raft.status")
         if not (status and isinstance(status, dict)):
             return None
@@ -100,7 +107,7 @@ class RaftStatus:
                 applied=int(status["applied"]),
                 leader=NO_LEADER if status["lead"] == "0" else status["lead"],
                 role=_ROLES.get(status["raftState"], "follower"),
-                match={id: int(one["match"]) for id, one in progress.items()},
+                match={id: int(peer["match"]) for id, peer in progress.items()},
             )
         except (KeyError, TypeError) as error:
             raise ValueError(f"raft.status without {error}") from error
@@ -108,9 +115,9 @@ class RaftStatus:
 
 @dataclass(frozen=True)
 class MemberMetrics(RaftStatus):
-    """With those of /metrics: bytes, seconds, and counts since the process started.
+    """Adds values from /metrics to the Raft status, in bytes, seconds or counts since start-up.
 
-    `fsync_seconds` is what 99 % of them take at most; `connected` is by the id of the other member.
+    `fsync_seconds` is the p99 fsync latency. `connected` is keyed by the peer's ID.
     """
 
     leader_changes: float | None
@@ -126,23 +133,21 @@ class MemberMetrics(RaftStatus):
     max_files: float | None
     version: str
     cluster_version: str
-    """Without the patch, such as 3.4."""
+    """Holds the major and minor version, such as 3.4."""
     connected: Mapping[str, bool]
     corrupt: tuple[str, ...] = ()
-    """The ids of the members that have a CORRUPT alarm; "0" if it is not known which is wrong."""
+    """Lists the IDs of the members with a CORRUPT alarm. "0" means that the member is unknown."""
     equal_members: int = 0
     different_members: int = 0
     compared_revision: int = 0
-    """These three are the outcome of a leader's last comparison of the members' v3 data."""
+    """The last three fields give the outcome of a leader's latest comparison of v3 data."""
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
-    """Raft's status together with the metrics."""
+    """Combines a member's Raft status with its metrics."""
     if metrics.value("etcd_server_is_learner"):
         raft = replace(raft, role="learner")
     peers = metrics.sums_by_label("etcd_network_active_peers", "Remote")
-    own = metrics.label("vard_build_info", "version")
-    etcd = metrics.label("etcd_server_version", "server_version")
     compared = metrics.sums_by_label("vard_hash_check_members", "result")
     return MemberMetrics(
         **vars(raft),
@@ -157,7 +162,7 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         no_space=bool(metrics.value("vard_nospace_alarm")),
         open_files=metrics.value("process_open_fds"),
         max_files=metrics.value("process_max_fds"),
-        version=f"vard_http {own}" if own else f"etcd {etcd}" if etcd else "",
+        version=_server_version(metrics),
         cluster_version=metrics.label("etcd_cluster_version", "cluster_version"),
         connected={id: bool(active) for id, active in peers.items()},
         corrupt=tuple(metrics.sums_by_label("vard_corrupt_alarm", "member")),
@@ -167,31 +172,14 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
     )
 
 
+def _server_version(metrics: Exposition) -> str:
+    # vard_http exports both metrics, so its own is checked first.
+    if version := metrics.label("vard_build_info", "version"):
+        return f"vard_http {version}"
+    if version := metrics.label("etcd_server_version", "server_version"):
+        return f"etcd {version}"
+    return ""
+
+
 def _count(value: float | None) -> int:
     return int(value) if value is not None and math.isfinite(value) else 0
-
-
-UNKNOWN: Final = "-"
-
-_SIZES: Final = "BKMGTP"
-
-
-def format_seconds(value: float) -> str:
-    """`0.21ms`, `3.4ms`, `120ms`, `1.5s`."""
-    return f"{_three(value * 1000)}ms" if value < 0.9995 else f"{_three(value)}s"
-
-
-def format_size(value: float | None) -> str:
-    """Bytes in binary units: `512B`, `1.5K`, `24M`."""
-    if value is None:
-        return UNKNOWN
-    for unit in _SIZES[:-1]:
-        if value < 1000:
-            return f"{value:.0f}{unit}" if unit == "B" else f"{_three(value)}{unit}"
-        value /= 1024
-    return f"{_three(value)}{_SIZES[-1]}"
-
-
-def _three(value: float) -> str:
-    """At most three figures, without zeros at the end of a fraction."""
-    return f"{value:.0f}" if value >= 99.95 else f"{value:.3g}"

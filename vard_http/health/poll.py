@@ -1,16 +1,17 @@
-"""Asking all members at once, each for a limited time, for all that `check` judges."""
+"""This module polls all members concurrently for their metrics, health, member lists and clocks."""
 
 import asyncio
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from email.utils import parsedate_to_datetime
+from http import HTTPStatus
 from typing import Final, Protocol
 
 from vard_http.client import ClientError, ClusterUnavailable, Health, Member, Response, cluster
+from vard_http.health.clock import ClockOffset
 from vard_http.health.metrics import Exposition, RaftStatus, build_member_metrics
 from vard_http.health.snapshot import (
-    ClockOffset,
     ClusterSnapshot,
     MemberList,
     Observation,
@@ -20,26 +21,27 @@ from vard_http.health.snapshot import (
 )
 
 CLUSTER_ID_HEADER = "x-etcd-cluster-id"
+
 MAX_SAMPLE_BYTES = 512 << 10
-"""Of what a member says of itself; reading that takes 60 ms, and others may wait meanwhile."""
+"""Limits a member's responses in one poll. Parsing this much blocks the event loop for 60 ms."""
 
 CLOCK_PROBES: Final = 20
 CLOCK_PROBE_INTERVAL_SECONDS: Final = 0.105
-"""Clocks are asked so often and so far apart: within two seconds at 20 places of a second, which
-tells an offset to some 50 ms."""
+"""The probes take two seconds and hit 20 different phases of a second, which bounds a clock offset
+to about 50 ms."""
 
 
 class HttpRequester(Protocol):
-    """What an AsyncClient has for requests without a method of their own."""
+    """Sends a raw request to one endpoint. AsyncClient implements this."""
 
     async def request(self, method: str, path: str, *, endpoint: str | None = None) -> Response: ...
 
 
 @dataclass(frozen=True, slots=True)
 class Prober:
-    """What one member can be asked; no question waits longer than `patience` seconds.
+    """Sends GET requests to individual members, and waits at most `timeout` seconds for each.
 
-    `offsets` is what its answers tell of the clock at an URL.
+    Every response also narrows the clock offset for its URL in `offsets`.
     """
 
     client: HttpRequester
@@ -47,160 +49,179 @@ class Prober:
     offsets: dict[str, ClockOffset] = field(default_factory=dict)
 
     async def get(self, address: str, path: str) -> Response | PollFailure:
-        """The answer to a GET, or why there is none."""
+        """Returns the response to a GET, or the reason why there is none."""
         sent = time.time()
         try:
             async with asyncio.timeout(self.timeout):
-                answer = await self.client.request("GET", path, endpoint=address)
+                response = await self.client.request("GET", path, endpoint=address)
         except TimeoutError:
-            return PollFailure(f"no answer within {self.timeout:g} s")
+            return PollFailure(f"no response within {self.timeout:g} s")
         except ClusterUnavailable as error:
             return PollFailure(error.errors.get(address) or str(error))
-        except (ClientError, OSError, ValueError) as error:  # ValueError: an URL of another kind
+        except (ClientError, OSError, ValueError) as error:  # ValueError: an unsupported scheme
             return PollFailure(str(error))
         try:
-            date = parsedate_to_datetime(answer.headers.get("date", "")).timestamp()
+            date = parsedate_to_datetime(response.headers.get("date", "")).timestamp()
         except ValueError:
-            return answer
-        known = self.offsets.get(address, ClockOffset())
-        self.offsets[address] = known.narrowed(sent, time.time(), date)
-        return answer
+            return response
+        offset = self.offsets.get(address, ClockOffset())
+        self.offsets[address] = offset.narrowed(sent, time.time(), date)
+        return response
 
     async def samples(self, addresses: Iterable[str]) -> dict[str, PollResult]:
-        """What the members say that answer at `addresses`."""
-        asked = list(dict.fromkeys(addresses))
-        answers = await asyncio.gather(*(self.sample(address) for address in asked))
-        return dict(zip(asked, answers, strict=True))
+        """Samples all addresses concurrently, each only once."""
+        unique = list(dict.fromkeys(addresses))
+        results = await asyncio.gather(*(self.sample(address) for address in unique))
+        return dict(zip(unique, results, strict=True))
 
     async def sample(self, address: str) -> PollResult:
-        """The figures of the member that answers at `address`, and whom it lists."""
-        answers = []
+        """Fetches the Raft status, the metrics and the member list from one address."""
+        responses = []
         for path in ("/debug/vars", "/metrics", "/v2/members"):
-            answer = await self.get(address, path)
-            if isinstance(answer, PollFailure):
-                return answer
-            answers.append(answer)
-        status, metrics, members = answers
-        if sum(len(answer.body) for answer in answers) > MAX_SAMPLE_BYTES:
-            return PollFailure("it tells too much")
-        for path, answer in (("/debug/vars", status), ("/metrics", metrics)):
-            if answer.status != 200:
-                return PollFailure(f"{path} is answered with status {answer.status}")
+            response = await self.get(address, path)
+            if isinstance(response, PollFailure):
+                return response
+            responses.append(response)
+        status, metrics, members = responses
+        if sum(len(response.body) for response in responses) > MAX_SAMPLE_BYTES:
+            return PollFailure("response too large")
+        # /v2/members may fail, because the v2 API can be disabled.
+        for path, response in (("/debug/vars", status), ("/metrics", metrics)):
+            if response.status != HTTPStatus.OK:
+                return PollFailure(f"{path} returned status {response.status}")
         try:
             exposition = Exposition(metrics.body.decode(errors="replace"))
             raft = RaftStatus.parse(status.body)
         except ValueError as error:
-            return PollFailure(f"not understood: {error}")
+            return PollFailure(f"invalid response: {error}")
         if raft is None:
-            return PollFailure("it has only just started")
-        return Sample(
-            time.time(), address, build_member_metrics(exposition, raft), _listing(members)
-        )
+            return PollFailure("still starting")
+        member_metrics = build_member_metrics(exposition, raft)
+        return Sample(time.time(), address, member_metrics, _parse_member_list(members))
 
 
-def _listing(answer: Response) -> MemberList | None:
+def _parse_member_list(response: Response) -> MemberList | None:
     try:
-        listed = cluster.members().read(answer)
+        listed = cluster.members().read(response)
     except ClientError:
         return None
-    members = (
-        replace(one, client_urls=tuple(u.rstrip("/") for u in one.client_urls)) for one in listed
-    )
-    # The server's order is that of ids; those without a name come last here.
-    by_name = sorted(members, key=lambda one: (not one.name, one.name, one.id))
-    return MemberList(answer.headers.get(CLUSTER_ID_HEADER, ""), tuple(by_name))
+    members = [
+        replace(member, client_urls=tuple(url.rstrip("/") for url in member.client_urls))
+        for member in listed
+    ]
+    # The server sorts by ID. Sort by name instead, with unnamed members last.
+    members.sort(key=lambda member: (not member.name, member.name, member.id))
+    return MemberList(response.headers.get(CLUSTER_ID_HEADER, ""), tuple(members))
 
 
 class Observer:
-    """Follows the members of the cluster that `endpoints` belong to.
+    """Polls the cluster behind `endpoints` repeatedly, and remembers its members between polls.
 
-    They are asked at the URLs they advertise, and at `endpoints`.
+    It queries both `endpoints` and the client URLs that the members advertise.
     """
 
     def __init__(self, prober: Prober, endpoints: Sequence[str]) -> None:
-        self._found: Mapping[str, PollResult] = {}
-        """What came of the last look, by URL."""
-        self._questions = prober
+        self._prober = prober
         self._endpoints = endpoints
-        self._known = MemberList("", ())
-        self._before: ClusterSnapshot | None = None
+        self._member_list = MemberList("", ())
+        self._results_by_url: Mapping[str, PollResult] = {}
+        self._previous: ClusterSnapshot | None = None
 
     async def poll(self) -> ClusterSnapshot:
-        """Ask all members; their list is taken from the one with the highest commit index."""
-        at = time.monotonic()
-        known = _urls(self._known.members)
-        found = await self._questions.samples([*self._endpoints, *known])
-        told = [one for one in found.values() if isinstance(one, Sample) and one.member_list]
-        if told:
-            self._known = max(told, key=lambda one: one.metrics.commit).member_list or self._known
-            more = [url for url in _urls(self._known.members) if url not in found]
-            found |= await self._questions.samples(more)
-        self._found = found
-        members = self._known.members
-        samples = {one.metrics.id: one for one in found.values() if isinstance(one, Sample)}
-        answers = {
-            one.id: samples.get(one.id) or _silence(one.client_urls, found) for one in members
+        """Samples all members. The member list comes from the one with the highest commit index."""
+        started = time.monotonic()
+        known_urls = _client_urls(self._member_list.members)
+        by_url = await self._prober.samples([*self._endpoints, *known_urls])
+        with_list = [sample for sample in _successful(by_url) if sample.member_list]
+        if with_list:
+            newest = max(with_list, key=lambda sample: sample.metrics.commit)
+            self._member_list = newest.member_list or self._member_list
+            new_urls = [url for url in _client_urls(self._member_list.members) if url not in by_url]
+            by_url |= await self._prober.samples(new_urls)
+        self._results_by_url = by_url
+        members = self._member_list.members
+        # Samples are matched by ID, because a member may respond at a URL it does not advertise.
+        by_id = {sample.metrics.id: sample for sample in _successful(by_url)}
+        results = {
+            member.id: by_id.get(member.id) or _explain_absence(member, by_url)
+            for member in members
         }
-        nobody_at = {
-            url: answer.reason if isinstance(answer, PollFailure) else "it does not list members"
-            for url, answer in found.items()
-            if not members
-        }
-        return ClusterSnapshot(at, self._known.cluster_id, members, answers, nobody_at)
+        endpoint_errors = {}
+        if not members:
+            endpoint_errors = {
+                url: result.reason if isinstance(result, PollFailure) else "no member list"
+                for url, result in by_url.items()
+            }
+        cluster_id = self._member_list.cluster_id
+        return ClusterSnapshot(started, cluster_id, members, results, endpoint_errors)
 
     async def observe(self) -> Observation:
-        """Everything there is to judge, as it is now and as it was at the look before."""
+        """Polls the members and their /health, and pairs the result with the previous call's."""
         after = await self.poll()
-        before, self._before = self._before or after, after
-        questions, there = self._questions, after.samples()
-        health = await asyncio.gather(*(_health(questions, one.address) for one in there.values()))
-        clocks = {id: questions.offsets.get(one.address) for id, one in there.items()}
+        before = self._previous or after
+        self._previous = after
+        samples = after.samples()
+        health = await asyncio.gather(
+            *(_fetch_health(self._prober, sample.address) for sample in samples.values())
+        )
+        offsets = self._prober.offsets
         return Observation(
             endpoints=self._endpoints,
             before=before,
             after=after,
-            health=dict(zip(there, health, strict=True)),
-            member_lists={id: one.member_list for id, one in there.items() if one.member_list},
-            offsets={id: one for id, one in clocks.items() if one},
-            urls=self._found,
+            health=dict(zip(samples, health, strict=True)),
+            member_lists={
+                id: sample.member_list for id, sample in samples.items() if sample.member_list
+            },
+            offsets={
+                id: offsets[sample.address]
+                for id, sample in samples.items()
+                if sample.address in offsets
+            },
+            urls=self._results_by_url,
         )
 
 
-def _urls(members: Iterable[Member]) -> list[str]:
-    return sorted({url for one in members for url in one.client_urls})
+def _successful(results: Mapping[str, PollResult]) -> list[Sample]:
+    return [result for result in results.values() if isinstance(result, Sample)]
 
 
-def _silence(places: Sequence[str], found: Mapping[str, PollResult]) -> PollFailure:
-    """Why the member that should be at one of `places` is not."""
-    for url in places:
-        answer = found.get(url)
-        if isinstance(answer, PollFailure):
-            return answer
-        if answer is not None:
-            return PollFailure(f"another member answers at {url}")
+def _client_urls(members: Iterable[Member]) -> list[str]:
+    return sorted({url for member in members for url in member.client_urls})
+
+
+def _explain_absence(member: Member, results_by_url: Mapping[str, PollResult]) -> PollFailure:
+    """Returns why none of a member's client URLs gave a sample of that member."""
+    for url in member.client_urls:
+        result = results_by_url.get(url)
+        if isinstance(result, PollFailure):
+            return result
+        if result is not None:
+            return PollFailure(f"another member responds at {url}")
     return PollFailure("has not started yet")
 
 
 async def observe_cluster(prober: Prober, endpoints: Sequence[str]) -> Observation:
-    """Everything there is to judge, and the clocks to some milliseconds; takes some two seconds.
+    """Observes the cluster twice and measures the clocks in between. Takes about two seconds.
 
-    To look repeatedly, keep an `Observer`.
+    Use an `Observer` to observe a cluster repeatedly.
     """
     observer = Observer(prober, endpoints)
-    members = (await observer.observe()).after.samples().values()
-    begun = time.monotonic()
-    for number in range(CLOCK_PROBES if members else 0):
-        await asyncio.gather(*(prober.get(one.address, "/version") for one in members))
-        await asyncio.sleep(begun + (number + 1) * CLOCK_PROBE_INTERVAL_SECONDS - time.monotonic())
+    samples = (await observer.observe()).after.samples().values()
+    if samples:
+        started = time.monotonic()
+        for probe in range(1, CLOCK_PROBES + 1):
+            await asyncio.gather(*(prober.get(sample.address, "/version") for sample in samples))
+            await asyncio.sleep(started + probe * CLOCK_PROBE_INTERVAL_SECONDS - time.monotonic())
     return await observer.observe()
 
 
-async def _health(questions: Prober, url: str) -> Health:
-    answer = await questions.get(url, "/health")
-    if isinstance(answer, PollFailure):
-        return Health(False, answer.reason)
+async def _fetch_health(prober: Prober, url: str) -> Health:
+    response = await prober.get(url, "/health")
+    if isinstance(response, PollFailure):
+        return Health(False, response.reason)
     try:
-        told = cluster.health().read(answer)
-        return Health(told.healthy, told.reason or "/health says so")
+        health = cluster.health().read(response)
     except ClientError:
-        return Health(False, f"/health is answered with status {answer.status}")
+        return Health(False, f"/health returned status {response.status}")
+    return Health(health.healthy, health.reason or "/health gives no reason")

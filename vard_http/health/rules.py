@@ -1,6 +1,6 @@
-"""What is wrong with a cluster, and what to do about it: the rules of `check`.
+"""This module holds the rules of `vardctl check`, which turn an Observation into findings.
 
-They are about what the members have to agree on, about the list of members, and about the machines.
+The rules cover consensus, membership and the members' hosts. findings.toml has their texts.
 """
 
 import math
@@ -10,50 +10,72 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from vard_http.health import metrics as shown
+from vard_http.health.clock import largest_skew
 from vard_http.health.metrics import NO_LEADER, MemberMetrics
-from vard_http.health.snapshot import Observation, PollFailure, Sample, largest_skew
-
-LAG_WARN_ENTRIES: Final = 1000
-"""A member that lacks more entries than this is behind."""
-
-LAG_FAIL_ENTRIES: Final = 5000
-"""A member that lacks more than this may need a whole snapshot: so many entries are kept for it."""
-
-MAX_LEADER_CHANGES: Final = 3
-MAX_LEADER_CHANGES_PER_HOUR: Final = 3.0
-"""More changes of leader than both, for a member's whole life, are no accidents any more."""
-
-SKEW_THRESHOLDS_SECONDS: Final = (0.5, 5.0)
-"""An expiry is set by the clock of the member that is asked and carried out by the leader's, so
-TTLs are wrong by as much as the clocks differ."""
-
-FSYNC_THRESHOLDS_SECONDS: Final = (0.010, 0.100)
-"""etcd's guide wants 99 % of the fsyncs below 10 ms; 100 ms is a whole heartbeat interval."""
-
-USAGE_THRESHOLDS: Final = (0.8, 0.95)
-"""Parts of a limit (quota, open files)."""
-
-RESERVE_BYTES: Final = 32 << 20
-"""vard_http refuses writes if the disk has less free than this and a snapshot."""
-
-_UNKNOWN_MEMBER: Final = "0"
-"""The member of a CORRUPT alarm when no majority tells which one is wrong."""
+from vard_http.health.snapshot import Observation, PollFailure, Sample
+from vard_http.health.units import format_seconds, format_size
 
 
 class Level(IntEnum):
-    """How bad a finding is; the exit status of `check` is that of its worst."""
+    """Ranks the severity of a finding. The worst level is the exit status of `vardctl check`."""
 
     OK = 0
     WARN = 1
     FAIL = 2
 
 
+class Thresholds(NamedTuple):
+    """Holds the values above which a measurement is a warning or a failure."""
+
+    warn: float
+    fail: float
+
+    def level(self, value: float) -> Level:
+        """Returns the severity of a measurement."""
+        if value > self.fail:
+            return Level.FAIL
+        return Level.WARN if value > self.warn else Level.OK
+
+
+LAG_WARN_ENTRIES: Final = 1000
+
+LAG_FAIL_ENTRIES: Final = 5000
+"""The leader retains this many entries, so a member that lacks more may need a snapshot."""
+
+MAX_LEADER_CHANGES: Final = 3
+MAX_LEADER_CHANGES_PER_HOUR: Final = 3.0
+"""Leader changes are reported if they exceed both limits over a member's uptime."""
+
+SKEW_THRESHOLDS_SECONDS: Final = Thresholds(warn=0.5, fail=5.0)
+"""The member that receives a write sets the expiry time, and the leader enforces it. TTLs are
+therefore off by the skew between their clocks."""
+
+FSYNC_THRESHOLDS_SECONDS: Final = Thresholds(warn=0.010, fail=0.100)
+"""etcd recommends a p99 fsync latency below 10 ms, and 100 ms is a whole heartbeat interval."""
+
+USAGE_THRESHOLDS: Final = Thresholds(warn=0.8, fail=0.95)
+"""These fractions apply to the storage quota and to the limit on open files."""
+
+RESERVE_BYTES: Final = 32 << 20
+"""vard_http rejects writes if free disk space is below this plus the size of a snapshot."""
+
+_DISK_WARN_FACTOR: Final = 4
+"""Free disk space below this multiple of the required space is a warning."""
+
+_UNKNOWN_MEMBER: Final = "0"
+"""A CORRUPT alarm has this member ID if no majority shows which member is wrong."""
+
+_SECONDS_PER_HOUR: Final = 3600
+
+
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """`member` is a name, empty if it concerns the cluster; `advice` is empty if all is well."""
+    """Holds one result of a check.
+
+    `member` is a member's name, or empty for the whole cluster. `advice` is empty at level OK.
+    """
 
     level: Level
     check: str
@@ -62,310 +84,357 @@ class Finding:
     member: str = ""
 
 
-_TABLE = tomllib.loads(Path(__file__).with_name("findings.toml").read_text("utf-8"))
+_TEMPLATES = tomllib.loads(Path(__file__).with_name("findings.toml").read_text("utf-8"))
 
 
 def make_finding(
-    check: str, what: str, member: str = "", /, level: Level | None = None, **facts: object
+    check: str, outcome: str, member: str = "", /, level: Level | None = None, **values: object
 ) -> Finding:
-    """A finding of findings.toml with its `facts`; `level` stands in place of the table's."""
-    usual, text, advice = _TABLE[check][what]
-    level = Level[usual.upper()] if level is None else level
-    return Finding(level, check, text.format(**facts), advice.format(**facts), member)
+    """Fills in the template `check.outcome` of findings.toml. `level` overrides its level."""
+    template = _TEMPLATES[check][outcome]
+    if level is None:
+        level = Level[template["level"].upper()]
+    text = template["text"].format(**values)
+    advice = template.get("advice", "").format(**values)
+    return Finding(level, check, text, advice, member)
 
 
 def worst_level(findings: Iterable[Finding]) -> Level:
-    """The level of the whole; OK without findings."""
-    return max((one.level for one in findings), default=Level.OK)
+    """Returns the highest level among the findings, or OK if there are none."""
+    return max((finding.level for finding in findings), default=Level.OK)
 
 
 def findings_to_json(findings: Sequence[Finding]) -> dict[str, Any]:
+    """Returns the document that `vardctl check -o json` prints and the web UI receives."""
     return {
         "level": worst_level(findings).name.lower(),
         "findings": [
             {
-                "level": one.level.name.lower(),
-                "check": one.check,
-                "member": one.member,
-                "finding": one.text,
-                "advice": one.advice,
+                "level": finding.level.name.lower(),
+                "check": finding.check,
+                "member": finding.member,
+                "finding": finding.text,
+                "advice": finding.advice,
             }
-            for one in findings
+            for finding in findings
         ],
     }
 
 
-def check_health(seen: Observation) -> Iterator[Finding]:
-    """Each member answers, and can have a read agreed on."""
-    if seen.after.unreachable_message:
-        yield make_finding("health", "nobody", reason=seen.after.unreachable_message)
+def check_health(observation: Observation) -> Iterator[Finding]:
+    """Checks that every member responds and can serve a quorum read."""
+    snapshot = observation.after
+    if snapshot.unreachable_message:
+        yield make_finding("health", "no-members", reason=snapshot.unreachable_message)
         return
-    sick = []
-    for member in seen.after.members:
-        name, answer = seen.after.name(member.id), seen.after.results[member.id]
-        told = seen.health.get(member.id)
-        if not member.client_urls:
-            sick.append(make_finding("health", "not-started", name))
-        elif isinstance(answer, PollFailure):
-            sick.append(make_finding("health", "unreachable", name, reason=answer.reason))
-        elif told is None or not told.healthy:
-            reason = told.reason if told else "no answer to /health"
-            sick.append(make_finding("health", "sick", name, reason=reason))
-    yield from sick or [make_finding("health", "all", count=len(seen.after.members))]
+    problems = []
+    for member in snapshot.members:
+        name = snapshot.name(member.id)
+        result = snapshot.results[member.id]
+        health = observation.health.get(member.id)
+        if not member.client_urls:  # a member publishes its client URLs when it first starts
+            problems.append(make_finding("health", "not-started", name))
+        elif isinstance(result, PollFailure):
+            problems.append(make_finding("health", "unreachable", name, reason=result.reason))
+        elif health is None or not health.healthy:
+            reason = health.reason if health else "no response from /health"
+            problems.append(make_finding("health", "unhealthy", name, reason=reason))
+    yield from problems or [make_finding("health", "ok", count=len(snapshot.members))]
 
 
-def check_quorum(seen: Observation) -> Iterator[Finding]:
-    """How many voters may still be lost."""
-    samples = seen.after.samples()
-    learners = {id for id, one in samples.items() if one.metrics.role == "learner"}
-    voters = [one.id for one in seen.after.members if one.id not in learners]
+def check_quorum(observation: Observation) -> Iterator[Finding]:
+    """Checks how many more voters can fail before the cluster loses its quorum."""
+    snapshot = observation.after
+    samples = snapshot.samples()
+    learners = {id for id, sample in samples.items() if sample.metrics.role == "learner"}
+    voters = [member.id for member in snapshot.members if member.id not in learners]
     if not voters:
         return
     needed = len(voters) // 2 + 1
-    # A member that answers here but does not follow the leader may be cut off from it.
+    # A member that responds to us but does not follow the leader may be partitioned from it.
     followed = [samples[id].metrics.leader for id in voters if id in samples]
-    here = sum(seen.after.leader in (NO_LEADER, one) for one in followed)
-    margin = here - needed
-    what = "lost" if margin < 0 else "bare" if margin == 0 and len(voters) > 1 else "there"
-    yield make_finding("quorum", what, here=here, voters=len(voters), needed=needed, margin=margin)
+    active = sum(snapshot.leader in (NO_LEADER, leader) for leader in followed)
+    margin = active - needed
+    if margin < 0:
+        outcome = "lost"
+    elif margin == 0 and len(voters) > 1:  # a single member is not expected to have a margin
+        outcome = "no-margin"
+    else:
+        outcome = "ok"
+    yield make_finding(
+        "quorum", outcome, active=active, voters=len(voters), needed=needed, margin=margin
+    )
 
 
-def check_leader(seen: Observation) -> Iterator[Finding]:
-    """All who answer follow the same leader."""
-    shot = seen.after
-    followed = {id: one.metrics.leader for id, one in shot.samples().items()}
+def check_leader(observation: Observation) -> Iterator[Finding]:
+    """Checks that all responding members follow the same leader."""
+    snapshot = observation.after
+    followed = {id: sample.metrics.leader for id, sample in snapshot.samples().items()}
     if not followed:
         return
-    if shot.leader == NO_LEADER:
+    if snapshot.leader == NO_LEADER:
         yield make_finding("leader", "none")
         return
-    name = shot.name(shot.leader)
-    others = {id: one for id, one in followed.items() if one != shot.leader}
-    for id, other in others.items():
-        told = shot.name(other) if other else "nobody"
-        yield make_finding("leader", "other", shot.name(id), other=told, leader=name)
-    if not others:
-        yield make_finding("leader", "one" if shot.leader in followed else "silent", leader=name)
+    leader_name = snapshot.name(snapshot.leader)
+    dissenters = {id: leader for id, leader in followed.items() if leader != snapshot.leader}
+    for id, leader in dissenters.items():
+        other = snapshot.name(leader) if leader else "no leader"
+        yield make_finding("leader", "differs", snapshot.name(id), other=other, leader=leader_name)
+    if not dissenters:
+        outcome = "ok" if snapshot.leader in followed else "unreachable"
+        yield make_finding("leader", outcome, leader=leader_name)
 
 
-def check_term(seen: Observation) -> Iterator[Finding]:
-    """The term is one and stays; elections are rare."""
-    terms = {id: one.metrics.term for id, one in seen.after.samples().items()}
+def check_term(observation: Observation) -> Iterator[Finding]:
+    """Checks that all members have the same, stable term, and that elections are rare."""
+    snapshot = observation.after
+    terms = {id: sample.metrics.term for id, sample in snapshot.samples().items()}
     if not terms:
         return
-    before, latest, seconds = seen.before.term, seen.after.term, seen.after.at - seen.before.at
-    if before not in (None, latest):
-        yield make_finding("term", "moved", before=before, term=latest, seconds=seconds)
+    before = observation.before.term
+    seconds = snapshot.at - observation.before.at
+    if before not in (None, snapshot.term):
+        yield make_finding("term", "changed", before=before, term=snapshot.term, seconds=seconds)
     elif len(set(terms.values())) > 1:
-        told = ", ".join(f"{seen.after.name(id)} {value}" for id, value in terms.items())
-        yield make_finding("term", "differs", terms=told)
+        listed = ", ".join(f"{snapshot.name(id)} {term}" for id, term in terms.items())
+        yield make_finding("term", "differs", terms=listed)
     else:
-        yield make_finding("term", "stays", term=latest, seconds=seconds)
-    for id, one in seen.after.samples().items():
-        changes, started = one.metrics.leader_changes, one.metrics.started
-        if changes is None or started is None:
+        yield make_finding("term", "ok", term=snapshot.term, seconds=seconds)
+    for id, sample in snapshot.samples().items():
+        changes = sample.metrics.leader_changes
+        if changes is None or sample.metrics.started is None:
             continue
-        hours = max(one.time - started, 1.0) / 3600
+        hours = max(sample.time - sample.metrics.started, 1.0) / _SECONDS_PER_HOUR
         if changes > MAX_LEADER_CHANGES and changes / hours > MAX_LEADER_CHANGES_PER_HOUR:
-            yield make_finding(
-                "term", "elections", seen.after.name(id), changes=changes, hours=hours
-            )
+            yield make_finding("term", "elections", snapshot.name(id), changes=changes, hours=hours)
 
 
-def check_lag(seen: Observation) -> Iterator[Finding]:
-    """Who answers has nearly all of the leader's log, and has applied what is committed."""
-    most = 0
-    for name, one in seen.after.named_metrics():
-        missing, unapplied = seen.after.lag(one), one.commit - one.applied
-        most = max(most, missing, unapplied)
+def check_lag(observation: Observation) -> Iterator[Finding]:
+    """Checks that each member has nearly all of the leader's log and applies it promptly."""
+    snapshot = observation.after
+    max_lag = 0
+    for name, metrics in snapshot.named_metrics():
+        missing = snapshot.lag(metrics)
+        unapplied = metrics.commit - metrics.applied
+        max_lag = max(max_lag, missing, unapplied)
         if missing > LAG_WARN_ENTRIES:
             level = Level.FAIL if missing > LAG_FAIL_ENTRIES else Level.WARN
-            yield make_finding("lag", "lacks", name, level=level, missing=missing)
+            yield make_finding("lag", "behind", name, level=level, missing=missing)
         if unapplied > LAG_WARN_ENTRIES:
             yield make_finding("lag", "unapplied", name, unapplied=unapplied)
-    if seen.after.samples() and most <= LAG_WARN_ENTRIES:
-        yield make_finding("lag", "small", most=most)
+    if snapshot.samples() and max_lag <= LAG_WARN_ENTRIES:
+        yield make_finding("lag", "ok", entries=max_lag)
 
 
-def check_peers(seen: Observation) -> Iterator[Finding]:
-    """Members that answer here are connected to each other."""
-    name, answering = seen.after.name, seen.after.samples()
-    pairs = {
-        (id, other): connected
-        for id, one in answering.items()
-        for other, connected in one.metrics.connected.items()
-        if other != id and other in answering
+def check_peers(observation: Observation) -> Iterator[Finding]:
+    """Checks that the responding members are connected to each other."""
+    snapshot = observation.after
+    samples = snapshot.samples()
+    links = {
+        (id, peer): connected
+        for id, sample in samples.items()
+        for peer, connected in sample.metrics.connected.items()
+        if peer != id and peer in samples
     }
-    for (id, other), connected in pairs.items():
+    for (id, peer), connected in links.items():
         if not connected:
-            yield make_finding("peers", "cut", name(id), other=name(other))
-    if pairs and all(pairs.values()):
-        yield make_finding("peers", "all")
+            yield make_finding("peers", "disconnected", snapshot.name(id), peer=snapshot.name(peer))
+    if links and all(links.values()):
+        yield make_finding("peers", "ok")
 
 
-def check_data(seen: Observation) -> Iterator[Finding]:
-    """No member has a CORRUPT alarm, and the leader has found the members' v3 data equal."""
-    shot = seen.after
-    # The leader's alarms are current; a member that lags may still have one that was disarmed.
-    leading = shot.samples().get(shot.leader)
-    told = [leading.metrics] if leading else [one for _, one in shot.named_metrics()]
-    alarmed = sorted({id for one in told for id in one.corrupt})
-    for id in alarmed:
+def check_data(observation: Observation) -> Iterator[Finding]:
+    """Checks that there is no CORRUPT alarm and that the leader found the v3 data equal."""
+    snapshot = observation.after
+    leader = snapshot.samples().get(snapshot.leader)
+    # The leader's alarms are current. A lagging member may still have one that was disarmed.
+    reporters = [leader] if leader else list(snapshot.samples().values())
+    alarmed_ids = sorted({id for sample in reporters for id in sample.metrics.corrupt})
+    for id in alarmed_ids:
         if id == _UNKNOWN_MEMBER:
             yield make_finding("data", "no-majority")
-        elif id in shot.results:
-            name = shot.name(id)
-            urls = next(",".join(one.peer_urls) for one in shot.members if one.id == id)
+        elif id in snapshot.results:
+            name = snapshot.name(id)
+            member = next(member for member in snapshot.members if member.id == id)
+            urls = ",".join(member.peer_urls)
             yield make_finding("data", "corrupt", name, id=id, name=name, urls=urls)
         else:
-            yield make_finding("data", "removed", id=id)
-    if leading and not alarmed:
-        last = leading.metrics
-        if last.different_members:
-            yield make_finding("data", "undecided", revision=last.compared_revision)
-        elif last.equal_members > 1:
-            equal, count = last.equal_members, len(shot.members)
-            yield make_finding(
-                "data", "equal", equal=equal, count=count, revision=last.compared_revision
-            )
+            yield make_finding("data", "removed-member", id=id)
+    if leader and not alarmed_ids:
+        revision = leader.metrics.compared_revision
+        equal = leader.metrics.equal_members
+        if leader.metrics.different_members:
+            yield make_finding("data", "undecided", revision=revision)
+        elif equal > 1:  # the count includes the leader itself
+            count = len(snapshot.members)
+            yield make_finding("data", "ok", equal=equal, count=count, revision=revision)
 
 
-def check_member_lists(seen: Observation) -> Iterator[Finding]:
-    """All members list the same members, of the same cluster."""
-    ids = Counter(one.cluster_id for one in seen.member_lists.values() if one.cluster_id)
-    views = Counter(one.members for one in seen.member_lists.values())
-    if not views:
+def check_member_lists(observation: Observation) -> Iterator[Finding]:
+    """Checks that all members report the same cluster ID and members, with unique names."""
+    member_lists = observation.member_lists
+    if not member_lists:
         return
-    usual_id = ids.most_common(1)[0][0] if ids else ""
-    usual = views.most_common(1)[0][0]
-    wrong = []
-    for id, listing in seen.member_lists.items():
-        name, cluster = seen.after.name(id), listing.cluster_id
-        if cluster and cluster != usual_id:
-            wrong.append(make_finding("members", "foreign", name, cluster=cluster, usual=usual_id))
-        elif listing.members != usual:
-            level = Level.FAIL if cluster != usual_id else Level.WARN
-            wrong.append(make_finding("members", "others", name, level=level))
-    for name, count in Counter(one.name for one in usual if one.name).items():
-        if count > 1:
-            wrong.append(make_finding("members", "namesakes", count=count, name=name))
-    yield from wrong or [make_finding("members", "same", count=len(usual))]
-
-
-def check_urls(seen: Observation) -> Iterator[Finding]:
-    """Each advertised client URL leads to its member."""
-    wrong = []
-    for member in seen.after.members:
-        name, answering = seen.after.name(member.id), seen.after.samples().get(member.id)
-        for url in member.client_urls:
-            answer = seen.urls.get(url)
-            if isinstance(answer, Sample) and answer.metrics.id != member.id:
-                other = seen.after.name(answer.metrics.id) or "something else"
-                wrong.append(make_finding("urls", "elsewhere", name, url=url, other=other))
-            elif isinstance(answer, PollFailure) and answering is not None:
-                reason, address = answer.reason, answering.address
-                wrong.append(
-                    make_finding("urls", "silent", name, url=url, reason=reason, address=address)
+    id_counts = Counter(listed.cluster_id for listed in member_lists.values() if listed.cluster_id)
+    list_counts = Counter(listed.members for listed in member_lists.values())
+    majority_id = id_counts.most_common(1)[0][0] if id_counts else ""
+    majority_members = list_counts.most_common(1)[0][0]
+    problems = []
+    for id, listed in member_lists.items():
+        name = observation.after.name(id)
+        if listed.cluster_id and listed.cluster_id != majority_id:
+            problems.append(
+                make_finding(
+                    "members",
+                    "other-cluster",
+                    name,
+                    cluster=listed.cluster_id,
+                    majority=majority_id,
                 )
-    for url in seen.endpoints:
-        answer = seen.urls.get(url)
-        if isinstance(answer, Sample) and answer.metrics.id not in seen.after.results:
-            wrong.append(make_finding("urls", "stranger", url=url))
-    yield from wrong
-    if seen.after.samples() and not wrong:
-        yield make_finding("urls", "right")
+            )
+        elif listed.members != majority_members:
+            # With the same cluster ID, the member may only be lagging.
+            level = Level.FAIL if listed.cluster_id != majority_id else Level.WARN
+            problems.append(make_finding("members", "differs", name, level=level))
+    for name, count in Counter(member.name for member in majority_members if member.name).items():
+        if count > 1:
+            problems.append(make_finding("members", "duplicate-name", count=count, name=name))
+    yield from problems or [make_finding("members", "ok", count=len(majority_members))]
 
 
-def check_learners(seen: Observation) -> Iterator[Finding]:
-    """Nobody stays a learner."""
-    for name, one in seen.after.named_metrics():
-        if one.role == "learner":
+def check_urls(observation: Observation) -> Iterator[Finding]:
+    """Checks that each advertised client URL reaches its member, and each endpoint a member."""
+    snapshot = observation.after
+    problems = []
+    for member in snapshot.members:
+        name = snapshot.name(member.id)
+        sample = snapshot.samples().get(member.id)
+        for url in member.client_urls:
+            result = observation.urls.get(url)
+            if isinstance(result, Sample) and result.metrics.id != member.id:
+                other = snapshot.name(result.metrics.id) or "something else"
+                problems.append(make_finding("urls", "wrong-member", name, url=url, other=other))
+            elif isinstance(result, PollFailure) and sample is not None:
+                # The member is up, so the URL is at fault. check_health reports a dead member.
+                problems.append(
+                    make_finding(
+                        "urls",
+                        "unreachable",
+                        name,
+                        url=url,
+                        reason=result.reason,
+                        address=sample.address,
+                    )
+                )
+    for url in observation.endpoints:
+        result = observation.urls.get(url)
+        if isinstance(result, Sample) and result.metrics.id not in snapshot.results:
+            problems.append(make_finding("urls", "not-a-member", url=url))
+    yield from problems
+    if snapshot.samples() and not problems:
+        yield make_finding("urls", "ok")
+
+
+def check_learners(observation: Observation) -> Iterator[Finding]:
+    """Reports members that are still learners."""
+    for name, metrics in observation.after.named_metrics():
+        if metrics.role == "learner":
             yield make_finding("members", "learner", name)
 
 
-def check_versions(seen: Observation) -> Iterator[Finding]:
-    """All run the same version."""
-    told = [(name, one) for name, one in seen.after.named_metrics() if one.version]
-    if len({one.version for _, one in told}) > 1:
-        mix = sorted(f"{name} {one.version}" for name, one in told)
-        yield make_finding("version", "differs", mix=", ".join(mix))
-    elif told:
-        _, one = told[0]
-        yield make_finding("version", "same", version=one.version, cluster=one.cluster_version)
+def check_versions(observation: Observation) -> Iterator[Finding]:
+    """Checks that all members run the same version."""
+    members = [
+        (name, metrics) for name, metrics in observation.after.named_metrics() if metrics.version
+    ]
+    if len({metrics.version for _, metrics in members}) > 1:
+        versions = sorted(f"{name} {metrics.version}" for name, metrics in members)
+        yield make_finding("version", "differs", versions=", ".join(versions))
+    elif members:
+        _, first = members[0]
+        yield make_finding("version", "ok", version=first.version, cluster=first.cluster_version)
 
 
-def check_clocks(seen: Observation) -> Iterator[Finding]:
-    """The members' clocks agree."""
-    skew = largest_skew(seen.offsets)
-    if skew is not None:
-        level = _level(skew.minimum, SKEW_THRESHOLDS_SECONDS)
-        yield make_finding(
-            *("clock", "apart" if level else "together"),
-            level=level,
-            one=seen.after.name(skew.first),
-            other=seen.after.name(skew.second),
-            estimate=shown.format_seconds(skew.estimate),
-            error=shown.format_seconds(skew.error),
-        )
+def check_clocks(observation: Observation) -> Iterator[Finding]:
+    """Checks the skew between the members' clocks."""
+    skew = largest_skew(observation.offsets)
+    if skew is None:
+        return
+    level = SKEW_THRESHOLDS_SECONDS.level(skew.minimum)
+    yield make_finding(
+        "clock",
+        "ok" if level is Level.OK else "skewed",
+        level=level,
+        first=observation.after.name(skew.first),
+        second=observation.after.name(skew.second),
+        estimate=format_seconds(skew.estimate),
+        error=format_seconds(skew.error),
+    )
 
 
-def check_disk(seen: Observation) -> Iterator[Finding]:
-    """The log becomes durable fast."""
-    told = seen.after.named_metrics()
-    fsyncs = sorted((p99, name) for name, one in told if (p99 := one.fsync_seconds) is not None)
-    for p99, name in fsyncs:
-        if level := _level(p99, FSYNC_THRESHOLDS_SECONDS):
-            yield make_finding("disk", "slow", name, level=level, time=shown.format_seconds(p99))
-    if fsyncs and not _level(fsyncs[-1][0], FSYNC_THRESHOLDS_SECONDS):
-        p99, name = fsyncs[-1]
-        yield make_finding("disk", "fast", time=shown.format_seconds(p99), name=name)
+def check_disk(observation: Observation) -> Iterator[Finding]:
+    """Checks each member's p99 fsync latency."""
+    latencies = sorted(
+        (metrics.fsync_seconds, name)
+        for name, metrics in observation.after.named_metrics()
+        if metrics.fsync_seconds is not None
+    )
+    if not latencies:
+        return
+    for p99, name in latencies:
+        if level := FSYNC_THRESHOLDS_SECONDS.level(p99):
+            yield make_finding("disk", "slow", name, level=level, latency=format_seconds(p99))
+    p99, name = latencies[-1]
+    if FSYNC_THRESHOLDS_SECONDS.level(p99) is Level.OK:
+        yield make_finding("disk", "ok", latency=format_seconds(p99), name=name)
 
 
-def check_space(seen: Observation) -> Iterator[Finding]:
-    """There is room for more data, in the quota and on the disk."""
-    told = seen.after.named_metrics()
-    wanting = [finding for name, one in told for finding in _room(one, name)]
-    yield from wanting
-    if told and not wanting:
-        most = max((one.stored for _, one in told if one.stored is not None), default=None)
-        yield make_finding("space", "left", stored=shown.format_size(most))
+def check_space(observation: Observation) -> Iterator[Finding]:
+    """Checks that each member has space for more data, both in its quota and on its disk."""
+    members = observation.after.named_metrics()
+    problems = [finding for name, metrics in members for finding in _space_problems(metrics, name)]
+    yield from problems
+    if members and not problems:
+        sizes = [metrics.stored for _, metrics in members if metrics.stored is not None]
+        yield make_finding("space", "ok", stored=format_size(max(sizes, default=None)))
 
 
-def _room(one: MemberMetrics, name: str) -> Iterator[Finding]:
-    if one.no_space:
-        yield make_finding("space", "none", name)
-    elif one.quota and one.quota_used is not None:
-        part = one.quota_used / one.quota
-        if level := _level(part, USAGE_THRESHOLDS):
-            told, quota = f"{part:.0%}", shown.format_size(one.quota)
-            yield make_finding("space", "quota", name, level=level, part=told, quota=quota)
-    if one.disk_free is not None:
-        needed = RESERVE_BYTES + (one.stored or 0.0)
-        if one.disk_free < 4 * needed:
-            level = Level.FAIL if one.disk_free < needed else Level.WARN
-            free, least = shown.format_size(one.disk_free), shown.format_size(needed)
-            yield make_finding("space", "disk", name, level=level, free=free, least=least)
+def _space_problems(metrics: MemberMetrics, name: str) -> Iterator[Finding]:
+    if metrics.no_space:
+        yield make_finding("space", "alarm", name)
+    elif metrics.quota and metrics.quota_used is not None:
+        usage = metrics.quota_used / metrics.quota
+        if level := USAGE_THRESHOLDS.level(usage):
+            quota = format_size(metrics.quota)
+            yield make_finding("space", "quota", name, level=level, usage=usage, quota=quota)
+    if metrics.disk_free is not None:
+        required = RESERVE_BYTES + (metrics.stored or 0.0)
+        if metrics.disk_free < _DISK_WARN_FACTOR * required:
+            yield make_finding(
+                "space",
+                "disk",
+                name,
+                level=Level.FAIL if metrics.disk_free < required else Level.WARN,
+                free=format_size(metrics.disk_free),
+                required=format_size(required),
+            )
 
 
-def check_open_files(seen: Observation) -> Iterator[Finding]:
-    """There are file descriptors left for connections."""
-    parts = []
-    for name, one in seen.after.named_metrics():
-        if one.open_files is not None and one.max_files:
-            parts.append(one.open_files / one.max_files)
-            if level := _level(parts[-1], USAGE_THRESHOLDS):
-                yield make_finding("files", "many", name, level=level, part=f"{parts[-1]:.0%}")
-    most = max(parts, default=0.0)
-    if parts and not _level(most, USAGE_THRESHOLDS):
-        yield make_finding("files", "few", most=math.ceil(most * 100))
+def check_open_files(observation: Observation) -> Iterator[Finding]:
+    """Checks that each member has file descriptors left for new connections."""
+    usages = []
+    for name, metrics in observation.after.named_metrics():
+        if metrics.open_files is not None and metrics.max_files:
+            usage = metrics.open_files / metrics.max_files
+            usages.append(usage)
+            if level := USAGE_THRESHOLDS.level(usage):
+                yield make_finding("files", "near-limit", name, level=level, usage=usage)
+    if usages and USAGE_THRESHOLDS.level(max(usages)) is Level.OK:
+        yield make_finding("files", "ok", percent=math.ceil(max(usages) * 100))
 
 
-def _level(value: float, bounds: tuple[float, float]) -> Level:
-    warn, fail = bounds
-    return Level.FAIL if value > fail else Level.WARN if value > warn else Level.OK
-
-
-_OF_AGREEMENT: Final = (
+RULES: Final = (
+    # Consensus
     check_health,
     check_quorum,
     check_leader,
@@ -373,11 +442,19 @@ _OF_AGREEMENT: Final = (
     check_lag,
     check_peers,
     check_data,
+    # Membership
+    check_member_lists,
+    check_learners,
+    check_urls,
+    check_versions,
+    # Hosts
+    check_clocks,
+    check_disk,
+    check_space,
+    check_open_files,
 )
-_OF_MEMBERS: Final = (check_member_lists, check_learners, check_urls, check_versions)
-_OF_MACHINES: Final = (check_clocks, check_disk, check_space, check_open_files)
-RULES: Final = (*_OF_AGREEMENT, *_OF_MEMBERS, *_OF_MACHINES)
 
 
-def run_checks(seen: Observation) -> list[Finding]:
-    return [finding for rule in RULES for finding in rule(seen)]
+def run_checks(observation: Observation) -> list[Finding]:
+    """Returns the findings of all rules, in the order in which they are shown."""
+    return [finding for rule in RULES for finding in rule(observation)]

@@ -1,65 +1,17 @@
-"""The cluster at one moment, as far as its members answered.
+"""This module defines the results of polling a cluster, which the health rules evaluate."""
 
-How far a member's clock is from ours is known from the Date of its answers.
-Date has whole seconds, yet it tells more: the second changes at one moment. An answer whose Date is
-D, asked for at `sent` and here at `received`, was written when the member's clock was at D or after
-it and before D + 1; so the offset lies between D - received and D + 1 - sent. Many answers, some
-just before and some just after a change, narrow that down.
-"""
-
-import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import combinations
-from typing import NamedTuple
 
 from vard_http.client import Health, Member
+from vard_http.health.clock import ClockOffset
 from vard_http.health.metrics import NO_LEADER, MemberMetrics
 
 
 @dataclass(frozen=True, slots=True)
-class ClockOffset:
-    """The member's clock minus ours, in seconds, is between `low` and `high`."""
-
-    low: float = -math.inf
-    high: float = math.inf
-
-    def narrowed(self, sent: float, received: float, date: float) -> "ClockOffset":
-        """With what one more answer tells; all in seconds since 1970, `date` whole.
-
-        If the answers contradict each other, as when a clock was set meanwhile, the new one counts.
-        """
-        low, high = date - received, date + 1 - sent
-        if low > self.high or high < self.low:
-            return ClockOffset(low, high)
-        return ClockOffset(max(low, self.low), min(high, self.high))
-
-
-class ClockSkew(NamedTuple):
-    """Two members' clocks are `least` seconds apart for certain, by estimate so many ± `error`."""
-
-    minimum: float
-    estimate: float
-    error: float
-    first: str
-    second: str
-
-
-def largest_skew(offsets: Mapping[str, ClockOffset]) -> ClockSkew | None:
-    """Of the two members that are furthest apart for certain, or else by estimate."""
-    found = []
-    for one, other in combinations(sorted(offsets), 2):
-        low = offsets[one].low - offsets[other].high
-        high = offsets[one].high - offsets[other].low
-        least = max(0.0, low, -high)
-        found.append(ClockSkew(least, abs(low + high) / 2, (high - low) / 2, one, other))
-    return max(found, key=lambda skew: skew[:2], default=None)
-
-
-@dataclass(frozen=True, slots=True)
 class MemberList:
-    """The members as one of them lists them, by name, and the id of its cluster."""
+    """Holds the cluster ID and the members, sorted by name, as one member reports them."""
 
     cluster_id: str
     members: tuple[Member, ...]
@@ -67,9 +19,9 @@ class MemberList:
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """What a member told at the URL `address`; `listing` is None if it lists no members.
+    """Holds what the member at the URL `address` reported at the Unix time `time`.
 
-    `time` is when, in seconds since 1970.
+    `member_list` is None if the member did not return one.
     """
 
     time: float
@@ -80,7 +32,7 @@ class Sample:
 
 @dataclass(frozen=True, slots=True)
 class PollFailure:
-    """Why there is no sample of a member."""
+    """Records why a member could not be sampled."""
 
     reason: str
 
@@ -90,9 +42,10 @@ PollResult = Sample | PollFailure
 
 @dataclass(frozen=True, slots=True)
 class ClusterSnapshot:
-    """`answers` has one for the id of each of `members`; `cluster_id` is empty if nobody said.
+    """Holds one poll of all members, which started at the monotonic time `at`.
 
-    While no members are known, `endpoint_errors` has why nobody answers, by URL.
+    `results` has an entry for the ID of every member. `cluster_id` is empty if no member reported
+    it. While no members are known, `endpoint_errors` maps each URL to the reason why it failed.
     """
 
     at: float
@@ -102,45 +55,46 @@ class ClusterSnapshot:
     endpoint_errors: Mapping[str, str] = field(default_factory=dict)
 
     def samples(self) -> dict[str, Sample]:
-        """Of the members that answered, by id, in their order."""
-        return {id: answer for id, answer in self.results.items() if isinstance(answer, Sample)}
+        """Returns the samples of the responding members by ID, in the order of `members`."""
+        return {id: result for id, result in self.results.items() if isinstance(result, Sample)}
 
     def named_metrics(self) -> list[tuple[str, MemberMetrics]]:
-        """The name and the figures of each member that answered."""
-        return [(self.name(id), one.metrics) for id, one in self.samples().items()]
+        """Returns the name and the metrics of each responding member."""
+        return [(self.name(id), sample.metrics) for id, sample in self.samples().items()]
 
     def name(self, id: str) -> str:
-        """What to call the member `id`: its name, or its id before it has one."""
-        return next((one.name for one in self.members if one.id == id and one.name), id)
+        """Returns a member's name, or its ID if it has no name yet."""
+        return next((member.name for member in self.members if member.id == id and member.name), id)
 
     @property
     def unreachable_message(self) -> str:
-        """That nobody answers, and why; empty if members are known."""
-        places = "; ".join(f"{url}: {reason}" for url, reason in self.endpoint_errors.items())
-        return f"nobody answers at {places}" if places else ""
+        """Returns why no endpoint responds, or an empty string if the members are known."""
+        errors = "; ".join(f"{url}: {reason}" for url, reason in self.endpoint_errors.items())
+        return f"no member responds at {errors}" if errors else ""
 
     @property
     def term(self) -> int | None:
-        """The highest that a member told."""
-        return max((one.metrics.term for one in self.samples().values()), default=None)
+        """Returns the highest term that any member reported."""
+        return max((sample.metrics.term for sample in self.samples().values()), default=None)
 
     @property
     def leader(self) -> str:
-        """The id of the leader of the highest term; NOBODY if no member knows one.
+        """Returns the ID of the leader in the highest term, or NO_LEADER.
 
-        That is the member that says it leads, else the one that most others follow.
+        That is the member that reports being the leader, or else the one that most others follow.
         """
-        newest = [one for _, one in self.named_metrics() if one.term == self.term]
-        for figures in newest:
-            if figures.role == "leader":
-                return figures.id
-        named = Counter(figures.leader for figures in newest if figures.leader)
-        return named.most_common(1)[0][0] if named else NO_LEADER
+        current = [metrics for _, metrics in self.named_metrics() if metrics.term == self.term]
+        for metrics in current:
+            if metrics.role == "leader":
+                return metrics.id
+        followed = Counter(metrics.leader for metrics in current if metrics.leader)
+        return followed.most_common(1)[0][0] if followed else NO_LEADER
 
     def lag(self, member: MemberMetrics) -> int:
-        """How many committed entries a member lacks; 0 if no leader answered.
+        """Returns how many committed entries a member lacks, or 0 if the leader did not respond.
 
-        The leader's count is preferred to the member's own: then both numbers are of one moment.
+        It prefers the leader's match index to the member's own commit index, because both numbers
+        then come from the same moment.
         """
         leader = self.samples().get(self.leader)
         if leader is None or member.id == self.leader:
@@ -150,10 +104,10 @@ class ClusterSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class Observation:
-    """Two looks at the cluster, and what its members said beside.
+    """Holds everything that the health rules evaluate: two polls and some further results.
 
-    `health`, `listings` and `offsets` are by member id, without those that did not
-    answer; `urls` are the answers at each advertised client URL and at each of `endpoints`.
+    `health`, `member_lists` and `offsets` are keyed by the IDs of the responding members. `urls`
+    has the result for each advertised client URL and each of `endpoints`.
     """
 
     endpoints: Sequence[str]

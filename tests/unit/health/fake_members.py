@@ -1,4 +1,4 @@
-"""Members that answer from a table, for tests of what asks them."""
+"""This module fakes the HTTP endpoints of members, for tests of the polling code."""
 
 from __future__ import annotations
 
@@ -11,52 +11,52 @@ from vard_http.client import ClusterUnavailable, Member, Response
 
 
 def response(body: str | bytes, status: int = 200, **headers: str) -> Response:
-    """An answer; underscores in the names of headers are dashes."""
+    """Returns a response. Underscores in header names become dashes."""
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     return Response(status, named, body.encode() if isinstance(body, str) else body)
 
 
 def metrics(id: str) -> Response:
-    """The least that a member says of itself."""
+    """Returns a minimal /metrics response."""
     return response(f'etcd_server_id{{server_id="{id}"}} 1\nprocess_start_time_seconds 1\n')
 
 
 def variables(id: str, **status: Any) -> Response:
-    """/debug/vars of a follower."""
-    plain = {"id": id, "term": 5, "commit": 9, "applied": 9, "lead": "1a"}
-    told = {**plain, "raftState": "StateFollower", **status}
-    return response(json.dumps({"raft.status": told}))
+    """Returns the /debug/vars response of a follower."""
+    default = {"id": id, "term": 5, "commit": 9, "applied": 9, "lead": "1a"}
+    raft_status = {**default, "raftState": "StateFollower", **status}
+    return response(json.dumps({"raft.status": raft_status}))
 
 
 def members(*listed: Member) -> Response:
-    """/v2/members."""
+    """Returns a /v2/members response."""
     body = [
         {
-            "id": one.id,
-            "name": one.name,
-            "peerURLs": list(one.peer_urls),
-            "clientURLs": list(one.client_urls),
+            "id": entry.id,
+            "name": entry.name,
+            "peerURLs": list(entry.peer_urls),
+            "clientURLs": list(entry.client_urls),
         }
-        for one in listed
+        for entry in listed
     ]
     return response(json.dumps({"members": body}), x_etcd_cluster_id=CLUSTER)
 
 
 class FakeMembers:
-    """Answers by URL and path; what is not in the table refuses the connection.
+    """Serves canned responses by URL and path. Anything else fails with "connection refused".
 
-    `asked` are the URLs of all requests so far.
+    `requested_urls` records the endpoint of every request.
     """
 
-    def __init__(self, answers: Mapping[str, Mapping[str, Response]]) -> None:
-        self.responses = {url: dict(paths) for url, paths in answers.items()}
+    def __init__(self, responses: Mapping[str, Mapping[str, Response]]) -> None:
+        self.responses = {url: dict(paths) for url, paths in responses.items()}
         self.requested_urls: list[str] = []
 
     async def request(self, method: str, path: str, *, endpoint: str | None = None) -> Response:
         assert method == "GET"
         assert endpoint is not None
         self.requested_urls.append(endpoint)
-        answer = self.responses.get(endpoint, {}).get(path)
-        if answer is None:
+        reply = self.responses.get(endpoint, {}).get(path)
+        if reply is None:
             raise ClusterUnavailable({endpoint: "connection refused"})
-        return answer
+        return reply

@@ -1,4 +1,4 @@
-"""What a healthy cluster of three looks like to `check`, to be spoilt by tests."""
+"""This module builds Observations of a healthy cluster, which tests then modify."""
 
 from __future__ import annotations
 
@@ -7,29 +7,30 @@ from typing import Any
 
 from tests.unit.health.snapshots import CLUSTER, healthy_metrics, snapshot
 from vard_http.client import Health
+from vard_http.health.clock import ClockOffset
 from vard_http.health.metrics import MemberMetrics
-from vard_http.health.snapshot import ClockOffset, ClusterSnapshot, MemberList, Observation
+from vard_http.health.snapshot import ClusterSnapshot, MemberList, Observation
 
 ENDPOINTS = ("http://n1:2379", "http://n2:2379", "http://n3:2379")
 
 
-def observed(*answers: MemberMetrics | str, **changes: Any) -> Observation:
-    """Three members that say `answers` at both looks (default: all is well)."""
-    answers = answers or (healthy_metrics(1), healthy_metrics(2), healthy_metrics(3))
-    seen = observation_from(snapshot(*answers, at=0.0), snapshot(*answers, at=2.0))
-    return replace(seen, **changes)
+def observed(*results: MemberMetrics | str, **changes: Any) -> Observation:
+    """Returns an observation with the same results in both polls. By default, three are healthy."""
+    results = results or (healthy_metrics(1), healthy_metrics(2), healthy_metrics(3))
+    observation = observation_from(snapshot(*results, at=0.0), snapshot(*results, at=2.0))
+    return replace(observation, **changes)
 
 
 def observation_from(before: ClusterSnapshot, after: ClusterSnapshot) -> Observation:
-    """What follows from two looks."""
-    there = after.samples()
+    """Returns an observation of two polls, in which everything else is healthy."""
+    samples = after.samples()
     return Observation(
         endpoints=ENDPOINTS,
         before=before,
         after=after,
-        health=dict.fromkeys(there, Health(True)),
-        member_lists=dict.fromkeys(there, MemberList(CLUSTER, after.members)),
-        offsets=dict.fromkeys(there, ClockOffset(-0.005, 0.005)),
+        health=dict.fromkeys(samples, Health(True)),
+        member_lists=dict.fromkeys(samples, MemberList(CLUSTER, after.members)),
+        offsets=dict.fromkeys(samples, ClockOffset(-0.005, 0.005)),
         urls={
             url: after.results[member.id] for member in after.members for url in member.client_urls
         },

@@ -1,4 +1,4 @@
-"""Clusters as tests want them, without a process."""
+"""This module builds members, metrics and ClusterSnapshots for tests that start no server."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ HOUR = 3600.0
 
 
 def member(number: int, **changes: Any) -> Member:
-    """n1 with the id 1a, and so on."""
+    """Returns the member n1 with the ID 1a, n2 with 2a, and so on."""
     name = f"n{number}"
-    plain = Member(f"{number}a", name, (f"http://{name}:2380",), (f"http://{name}:2379",))
-    return replace(plain, **changes)
+    default = Member(f"{number}a", name, (f"http://{name}:2380",), (f"http://{name}:2379",))
+    return replace(default, **changes)
 
 
 def healthy_metrics(number: int, **changes: Any) -> MemberMetrics:
-    """What a healthy member says; the first one leads."""
-    plain = MemberMetrics(
+    """Returns the metrics of a healthy member. Member 1 is the leader."""
+    default = MemberMetrics(
         id=f"{number}a",
         role="leader" if number == 1 else "follower",
         term=5,
@@ -47,19 +47,19 @@ def healthy_metrics(number: int, **changes: Any) -> MemberMetrics:
         cluster_version="3.4",
         connected={f"{other}a": True for other in (1, 2, 3) if other != number},
     )
-    return replace(plain, **changes)
+    return replace(default, **changes)
 
 
 def sample(figures: MemberMetrics, *, at: float = 0.0) -> Sample:
-    """From where n1, n2, ... advertise that they are."""
+    """Returns a sample taken at the member's advertised URL."""
     return Sample(START + HOUR + at, f"http://n{figures.id[0]}:2379", figures)
 
 
-def snapshot(*answers: MemberMetrics | str, at: float = 0.0) -> ClusterSnapshot:
-    """n1, n2, ... answer with figures, or not for the reason given."""
-    members = tuple(member(number) for number in range(1, len(answers) + 1))
-    found: Mapping[str, PollResult] = {
-        one.id: PollFailure(answer) if isinstance(answer, str) else sample(answer, at=at)
-        for one, answer in zip(members, answers, strict=True)
+def snapshot(*results: MemberMetrics | str, at: float = 0.0) -> ClusterSnapshot:
+    """Returns a snapshot of n1, n2, ... A string stands for a failed poll with that reason."""
+    members = tuple(member(number) for number in range(1, len(results) + 1))
+    by_id: Mapping[str, PollResult] = {
+        entry.id: PollFailure(result) if isinstance(result, str) else sample(result, at=at)
+        for entry, result in zip(members, results, strict=True)
     }
-    return ClusterSnapshot(at, CLUSTER, members, found)
+    return ClusterSnapshot(at, CLUSTER, members, by_id)

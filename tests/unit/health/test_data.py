@@ -1,4 +1,4 @@
-"""What `check` finds about the members' v3 data."""
+"""These tests cover the rule that reports differences between the members' v3 data."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ from vard_http.health import rules
 from vard_http.health.rules import Finding, Level
 
 
-def findings(**of_leader: Any) -> list[Finding]:
+def findings(**leader_metrics: Any) -> list[Finding]:
     return list(
         rules.check_data(
             replace(
                 observed(),
                 after=snapshot(
-                    healthy_metrics(1, **of_leader), healthy_metrics(2), healthy_metrics(3)
+                    healthy_metrics(1, **leader_metrics), healthy_metrics(2), healthy_metrics(3)
                 ),
             )
         )
     )
 
 
-def test_nothing_is_said_before_a_comparison() -> None:
+def test_no_finding_before_the_first_comparison() -> None:
     assert findings() == []
 
 
@@ -37,7 +37,7 @@ def test_equal_members_are_counted() -> None:
 
 
 @pytest.mark.parametrize(
-    ("figures", "member", "advice"),
+    ("leader_metrics", "member", "advice"),
     [
         ({"corrupt": ("3a",)}, "n3", "`vardctl member add n3 http://n3:2380`"),
         ({"corrupt": ("0",)}, "", "Choose the member to keep"),
@@ -45,7 +45,9 @@ def test_equal_members_are_counted() -> None:
         ({"different_members": 2}, "", "Start or upgrade"),
     ],
 )
-def test_a_difference_fails_with_advice(figures: dict[str, Any], member: str, advice: str) -> None:
-    (finding,) = findings(**figures)
+def test_difference_fails_with_advice(
+    leader_metrics: dict[str, Any], member: str, advice: str
+) -> None:
+    (finding,) = findings(**leader_metrics)
     assert (finding.level, finding.member) == (Level.FAIL, member)
     assert advice in finding.advice

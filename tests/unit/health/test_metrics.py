@@ -1,4 +1,4 @@
-"""What members say, vard_http's and etcd's, becomes figures."""
+"""These tests check how /metrics and /debug/vars of vard_http and etcd are parsed."""
 
 from __future__ import annotations
 
@@ -54,11 +54,11 @@ def read(metrics: str = METRICS, **changes: Any) -> MemberMetrics:
     return build_member_metrics(Exposition(metrics), status)
 
 
-def test_raft_is_as_its_status_says() -> None:
-    told = read()
-    assert (told.id, told.role, told.leader) == ("1a", "leader", "1a")
-    assert (told.term, told.commit, told.applied) == (7, 44, 43)
-    assert told.match == {"1a": 44, "2a": 40}
+def test_raft_status_is_parsed() -> None:
+    metrics = read()
+    assert (metrics.id, metrics.role, metrics.leader) == ("1a", "leader", "1a")
+    assert (metrics.term, metrics.commit, metrics.applied) == (7, 44, 43)
+    assert metrics.match == {"1a": 44, "2a": 40}
 
 
 @pytest.mark.parametrize(
@@ -70,20 +70,20 @@ def test_raft_is_as_its_status_says() -> None:
         ("StateLeader", "leader"),
     ],
 )
-def test_roles_have_one_word(state: str, role: str) -> None:
+def test_raft_states_map_to_roles(state: str, role: str) -> None:
     assert read(raftState=state).role == role
 
 
-def test_a_learner_is_one_whatever_its_state() -> None:
+def test_learner_metric_overrides_the_role() -> None:
     assert read(METRICS + "etcd_server_is_learner 1\n", raftState="StateFollower").role == "learner"
 
 
-def test_nobody_leads_during_an_election() -> None:
+def test_leader_id_zero_means_no_leader() -> None:
     assert read(lead="0").leader == NO_LEADER
 
 
 @pytest.mark.parametrize(
-    ("counts", "slowest"),
+    ("counts", "expected"),
     [
         ((100,), 0.00099),
         ((0, 100), 0.00199),
@@ -93,10 +93,10 @@ def test_nobody_leads_during_an_election() -> None:
         ((), None),
     ],
 )
-def test_the_slowest_in_a_hundred_is_in_its_bucket(
-    counts: tuple[int, ...], slowest: float | None
+def test_p99_is_interpolated_within_its_bucket(
+    counts: tuple[int, ...], expected: float | None
 ) -> None:
-    """Of the buckets up to 1, 2, 4 and 8 ms; what is summed over labels is one histogram."""
+    """The buckets end at 1, 2, 4 and 8 ms. Samples with different labels are summed."""
     bounds = ("0.001", "0.002", "0.004", "0.008", "+Inf")
     filled = [*counts, *[counts[-1]] * (len(bounds) - len(counts))] if counts else []
     lines = [
@@ -104,11 +104,11 @@ def test_the_slowest_in_a_hundred_is_in_its_bucket(
         for half in "ab"
         for bound, count in zip(bounds, filled, strict=False)
     ]
-    told = Exposition("# TYPE h histogram\n" + "".join(lines)).p99("h")
-    assert told == (slowest and pytest.approx(slowest, rel=0.01))
+    p99 = Exposition("# TYPE h histogram\n" + "".join(lines)).p99("h")
+    assert p99 == (expected and pytest.approx(expected, rel=0.01))
 
 
-def test_peers_are_connected_or_not() -> None:
+def test_peer_connections_are_parsed() -> None:
     assert read().connected == {"2a": True, "3a": False}
 
 
@@ -116,34 +116,34 @@ def test_peers_are_connected_or_not() -> None:
     ("more", "version"),
     [("", "etcd 3.4.23"), ('vard_build_info{version="0.1.0"} 1\n', "vard_http 0.1.0")],
 )
-def test_the_version_is_that_of_the_program(more: str, version: str) -> None:
+def test_version_names_the_server(more: str, version: str) -> None:
     assert read(METRICS + more).version == version
 
 
-def test_what_is_not_told_is_not_known() -> None:
-    told = read("")
-    assert (told.fsync_seconds, told.quota, told.version) == (None, None, "")
+def test_missing_metrics_are_unknown() -> None:
+    metrics = read("")
+    assert (metrics.fsync_seconds, metrics.quota, metrics.version) == (None, None, "")
 
 
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("", "Expecting value"),
-        ("[]", "no JSON object"),
-        ('{"raft.status":', "Expecting value"),
+        ("", "line 1 column 1"),
+        ("[]", "not a JSON object"),
+        ('{"raft.status":', "line 1 column 16"),
         ('{"raft.status":{"id":"1a"}}', "raft.status without 'term'"),
     ],
 )
-def test_other_documents_are_refused(text: str, reason: str) -> None:
+def test_invalid_debug_vars_are_rejected(text: str, reason: str) -> None:
     with pytest.raises(ValueError, match=reason):
         RaftStatus.parse(text)
 
 
 @pytest.mark.parametrize("text", ["{}", '{"raft.status":{}}', '{"raft.status":null}'])
-def test_a_member_may_have_no_status_yet(text: str) -> None:
+def test_member_may_have_no_status_yet(text: str) -> None:
     assert RaftStatus.parse(text) is None
 
 
-def test_metrics_that_are_none_are_refused() -> None:
+def test_invalid_metrics_are_rejected() -> None:
     with pytest.raises(ValueError, match="html"):
         Exposition("<html>no metrics</html>")

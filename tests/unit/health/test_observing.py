@@ -1,4 +1,4 @@
-"""Asking what `check` judges."""
+"""These tests check how an Observation, the input of the health rules, is collected."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from vard_http.health.snapshot import PollFailure
 N1 = "http://n1:2379"
 
 
-class Clock(FakeMembers):
-    """One member, whose clock is `ahead` seconds ahead of ours."""
+class MemberWithClock(FakeMembers):
+    """Fakes one member whose clock is `ahead` seconds ahead of the local one."""
 
     def __init__(self, ahead: float) -> None:
         super().__init__(
@@ -35,56 +35,57 @@ class Clock(FakeMembers):
         self._ahead = ahead
 
     async def request(self, method: str, path: str, *, endpoint: str | None = None) -> Response:
-        answer = await super().request(method, path, endpoint=endpoint)
+        reply = await super().request(method, path, endpoint=endpoint)
         date = formatdate(math.floor(time.time() + self._ahead), usegmt=True)
-        return Response(answer.status, {**answer.headers, "date": date}, answer.body)
+        return Response(reply.status, {**reply.headers, "date": date}, reply.body)
 
 
-async def test_all_is_asked_of_a_member() -> None:
-    seen = await observe_cluster(Prober(Clock(ahead=7.0), timeout=1.0), [N1, "http://nowhere:1"])
-    assert seen.health["1a"].healthy
-    assert seen.member_lists["1a"].members == (member(1),)
-    assert seen.offsets["1a"].low <= 7.0 <= seen.offsets["1a"].high
-    assert seen.offsets["1a"].high - seen.offsets["1a"].low < 1
-    assert seen.after.at > seen.before.at
-    assert set(seen.urls) == {N1, "http://nowhere:1"}
+async def test_observation_has_health_member_list_and_clock() -> None:
+    observation = await observe_cluster(
+        Prober(MemberWithClock(ahead=7.0), timeout=1.0), [N1, "http://nowhere:1"]
+    )
+    assert observation.health["1a"].healthy
+    assert observation.member_lists["1a"].members == (member(1),)
+    assert observation.offsets["1a"].low <= 7.0 <= observation.offsets["1a"].high
+    assert observation.offsets["1a"].high - observation.offsets["1a"].low < 1
+    assert observation.after.at > observation.before.at
+    assert set(observation.urls) == {N1, "http://nowhere:1"}
 
 
-async def test_who_does_not_answer_is_asked_once_a_look() -> None:
+async def test_unreachable_member_is_tried_once_per_poll() -> None:
     n2 = "http://n2:2379"
-    one = Clock(ahead=0.0)
-    one.responses[N1]["/v2/members"] = members(member(1), member(2))
-    observer = Observer(Prober(one, timeout=1.0), [N1])
+    fake = MemberWithClock(ahead=0.0)
+    fake.responses[N1]["/v2/members"] = members(member(1), member(2))
+    observer = Observer(Prober(fake, timeout=1.0), [N1])
     await observer.observe()
-    one.requested_urls.clear()
-    seen = await observer.observe()
-    assert isinstance(seen.urls[n2], PollFailure)
-    assert one.requested_urls.count(n2) == 1
+    fake.requested_urls.clear()
+    observation = await observer.observe()
+    assert isinstance(observation.urls[n2], PollFailure)
+    assert fake.requested_urls.count(n2) == 1
 
 
-async def test_nobody_is_observed_at_once() -> None:
-    seen = await observe_cluster(Prober(FakeMembers({}), timeout=1.0), [N1])
-    assert (seen.after.members, seen.health, seen.offsets) == ((), {}, {})
+async def test_unreachable_cluster_gives_an_empty_observation() -> None:
+    observation = await observe_cluster(Prober(FakeMembers({}), timeout=1.0), [N1])
+    assert (observation.after.members, observation.health, observation.offsets) == ((), {}, {})
 
 
 @pytest.mark.parametrize("date", ["", "yesterday"])
-async def test_without_a_date_nothing_is_known_of_a_clock(date: str) -> None:
-    questions = Prober(FakeMembers({N1: {"/version": response("{}", date=date)}}), timeout=1.0)
-    await questions.get(N1, "/version")
-    assert not questions.offsets
+async def test_invalid_date_gives_no_clock_offset(date: str) -> None:
+    prober = Prober(FakeMembers({N1: {"/version": response("{}", date=date)}}), timeout=1.0)
+    await prober.get(N1, "/version")
+    assert not prober.offsets
 
 
 @pytest.mark.parametrize(
-    ("answer", "reason"),
+    ("reply", "reason"),
     [
         (response('{"health":"false","reason":"NOSPACE"}', status=503), "NOSPACE"),
-        (response('{"health":"false"}', status=503), "/health says so"),
-        (response("oops", status=500), "/health is answered with status 500"),
+        (response('{"health":"false"}', status=503), "/health gives no reason"),
+        (response("oops", status=500), "/health returned status 500"),
     ],
 )
-async def test_a_member_says_why_it_is_not_healthy(answer: Response, reason: str) -> None:
-    told = Clock(ahead=0.0)
-    told.responses[N1]["/health"] = answer
-    del told.responses[N1]["/version"]
-    seen = await observe_cluster(Prober(told, timeout=1.0), [N1])
-    assert (seen.health["1a"].healthy, seen.health["1a"].reason) == (False, reason)
+async def test_unhealthy_member_has_a_reason(reply: Response, reason: str) -> None:
+    fake = MemberWithClock(ahead=0.0)
+    fake.responses[N1]["/health"] = reply
+    observation = await Observer(Prober(fake, timeout=1.0), [N1]).observe()
+    assert (observation.health["1a"].healthy, observation.health["1a"].reason) == (False, reason)

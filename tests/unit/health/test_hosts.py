@@ -1,4 +1,4 @@
-"""What `check` finds about clocks, disks, room and open files."""
+"""These tests cover the rules for clocks, fsync latency, disk space and open files."""
 
 from __future__ import annotations
 
@@ -9,21 +9,23 @@ import pytest
 from tests.unit.health.observations import observed
 from tests.unit.health.snapshots import healthy_metrics
 from vard_http.health import rules
+from vard_http.health.clock import ClockOffset
 from vard_http.health.rules import Level, worst_level
-from vard_http.health.snapshot import ClockOffset
 
-OK, WARN, FAIL = Level.OK, Level.WARN, Level.FAIL
+OK = Level.OK
+WARN = Level.WARN
+FAIL = Level.FAIL
 GIB = 1 << 30
 
 
-def test_all_is_well() -> None:
+def test_healthy_cluster_passes() -> None:
     chosen = (rules.check_clocks, rules.check_disk, rules.check_space, rules.check_open_files)
     findings = [finding for rule in chosen for finding in rule(observed())]
-    assert [(one.level, one.check, one.text) for one in findings] == [
-        (OK, "clock", "n1 and n2 are 0ms apart, give or take 10ms"),
-        (OK, "disk", "99 % of fsyncs take 1ms on the slowest member, n3"),
-        (OK, "space", "no alarm; 1K stored, with room for more"),
-        (OK, "files", "at most 1% of the files allowed are open"),
+    assert [(finding.level, finding.check, finding.text) for finding in findings] == [
+        (OK, "clock", "n1 and n2 differ by 0ms (+/- 10ms)"),
+        (OK, "disk", "p99 fsync latency is 1ms on the slowest member, n3"),
+        (OK, "space", "no alarm; 1K stored, with space for more"),
+        (OK, "files", "at most 1% of the open file limit is used"),
     ]
     assert worst_level(findings) == OK
 
@@ -31,7 +33,7 @@ def test_all_is_well() -> None:
 @pytest.mark.parametrize(
     ("ahead", "level"), [(0.4, OK), (0.505, OK), (0.52, WARN), (4.9, WARN), (5.1, FAIL), (-6, FAIL)]
 )
-def test_a_skew_counts_as_far_as_it_is_certain(ahead: float, level: Level) -> None:
+def test_only_certain_skew_counts(ahead: float, level: Level) -> None:
     offsets = {"1a": ClockOffset(-0.005, 0.005), "2a": ClockOffset(ahead - 0.005, ahead + 0.005)}
     (finding,) = rules.check_clocks(observed(offsets=offsets))
     assert finding.level == level
@@ -41,7 +43,7 @@ def test_a_skew_counts_as_far_as_it_is_certain(ahead: float, level: Level) -> No
 @pytest.mark.parametrize(
     ("seconds", "level"), [(0.009, OK), (0.011, WARN), (0.11, FAIL), (None, OK)]
 )
-def test_slow_fsyncs_are_told(seconds: float | None, level: Level) -> None:
+def test_slow_fsyncs_are_reported(seconds: float | None, level: Level) -> None:
     findings = list(rules.check_disk(observed(healthy_metrics(1, fsync_seconds=seconds))))
     assert worst_level(findings) == level
 
@@ -60,10 +62,10 @@ def test_slow_fsyncs_are_told(seconds: float | None, level: Level) -> None:
         ({"stored": GIB, "disk_free": 3 * GIB}, WARN),
     ],
 )
-def test_room_runs_out(changes: dict[str, Any], level: Level) -> None:
+def test_low_space_is_reported(changes: dict[str, Any], level: Level) -> None:
     findings = list(rules.check_space(observed(healthy_metrics(1), healthy_metrics(2, **changes))))
     assert worst_level(findings) == level
-    assert [one.member for one in findings] == (["n2"] if level else [""])
+    assert [finding.member for finding in findings] == (["n2"] if level else [""])
 
 
 @pytest.mark.parametrize(
@@ -76,7 +78,7 @@ def test_room_runs_out(changes: dict[str, Any], level: Level) -> None:
         ({"max_files": None}, OK),
     ],
 )
-def test_files_run_out(changes: dict[str, Any], level: Level) -> None:
+def test_many_open_files_are_reported(changes: dict[str, Any], level: Level) -> None:
     findings = list(
         rules.check_open_files(observed(healthy_metrics(1), healthy_metrics(2, **changes)))
     )

@@ -1,4 +1,4 @@
-"""What people come for, typed in tmux by somebody who has read nothing (tests/ctl/jobs.py)."""
+"""These tests type the everyday tasks from scenarios.py into a real terminal (tmux)."""
 
 from __future__ import annotations
 
@@ -8,25 +8,25 @@ import shutil
 
 import pytest
 
-from tests.ctl.jobs import typed
+from tests.ctl.scenarios import run_scenario
 
 pytestmark = pytest.mark.skipif(
     shutil.which("tmux") is None and not os.environ.get("CI"), reason="tmux is not installed"
 )
 
 
-def test_a_dead_member_is_named_with_what_to_do() -> None:
-    with typed("well") as (terminal, (status, checked)):
+def test_dead_member_is_named_with_advice() -> None:
+    with run_scenario("well") as (terminal, (status, checked)):
         (dead,) = set(re.findall(r"(n\d)\b.*unreachable", status))
-        told = " ".join(checked.split())
-        assert re.search(f"{dead}:? unreachable", told)
-        assert "the next loss stops all writes" in told
-        assert "Start it, or look at its process" in told
+        output = " ".join(checked.split())
+        assert re.search(f"{dead}:? unreachable", output)
+        assert "the next failure stops all writes" in output
+        assert "Start it, or check its process" in output
         assert int(terminal.type("echo $?")) > 0
 
 
-def test_one_setting_is_found_and_changed() -> None:
-    with typed("change") as (_, (found, edited, now)):
+def test_setting_is_found_and_changed() -> None:
+    with run_scenario("change") as (_, (found, edited, now)):
         assert found.splitlines() == [
             "v2  /shop/web/limits.yaml = timeout_ms: 800",
             "v2  /shop/web/timeout = 5",
@@ -35,8 +35,8 @@ def test_one_setting_is_found_and_changed() -> None:
         assert now == "45"
 
 
-def test_who_changed_it_is_told_and_the_old_value_put_back() -> None:
-    with typed("who") as (terminal, (misspelt, history, restored)):
+def test_author_of_a_change_is_shown_and_the_old_value_restored() -> None:
+    with run_scenario("who") as (terminal, (misspelt, history, restored)):
         assert "Did you mean history?" in misspelt
         _, bobs, anns = history.splitlines()
         assert re.search(r" bob@\S+ +set +5$", bobs)

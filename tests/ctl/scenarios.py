@@ -1,12 +1,11 @@
-"""What people want of a cluster, typed on a real terminal by somebody who has read nothing.
+"""This module types everyday vardctl tasks into a real terminal (tmux), as a new user would.
 
-`python -m tests.ctl.jobs` writes docs/images/terminal-*.svg from it.
+test_scenarios.py checks the output, and scripts/terminal_images.py renders it for the docs.
 """
 
 from __future__ import annotations
 
 import contextlib
-import io
 import re
 import subprocess
 import sys
@@ -15,19 +14,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from rich.console import Console
-from rich.terminal_theme import MONOKAI
-from rich.text import Text
-
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import PATIENCE
 from vard_http.client import Client
 
-IMAGES: Final = Path(__file__).parents[2] / "docs" / "images"
-WIDTH: Final = 100
+TERMINAL_COLUMNS: Final = 100
 
-JOBS: Final = {
+SCENARIOS: Final = {
     "well": ("vardctl status", "vardctl check"),
     "change": (
         "vardctl find timeout",
@@ -40,11 +34,11 @@ JOBS: Final = {
         "vardctl restore /shop/web/timeout@{index} --yes",
     ),
 }
-"""The lines that are typed for each job. The editor writes 45; `index` is that of the old value."""
+"""Maps each scenario to its command lines. The editor writes 45; `index` is the old value's."""
 
 
 class Terminal:
-    """A shell in tmux, where `vardctl` asks the server."""
+    """Runs a shell in tmux, in which vardctl is configured for `server`."""
 
     def __init__(self, server: Server, folder: Path) -> None:
         self._tmux = ["tmux", "-f", "/dev/null", "-S", str(folder / "tmux")]
@@ -59,27 +53,27 @@ class Terminal:
             "VARDCTL_ENDPOINTS": server.endpoint.client_url,
             "VARDCTL_USERNAME": "ann:pw",
         }
-        given = [f"{name}={value}" for name, value in variables.items()]
-        shell = ["env", *given, "bash", "--norc", "--noprofile"]
-        self._run("new-session", "-d", "-x", str(WIDTH), "-y", "60", *shell)
+        assignments = [f"{name}={value}" for name, value in variables.items()]
+        shell = ["env", *assignments, "bash", "--norc", "--noprofile"]
+        self._run("new-session", "-d", "-x", str(TERMINAL_COLUMNS), "-y", "60", *shell)
         self._run("wait-for", "ready")
 
     def _run(self, *command: str) -> str:
-        ran = subprocess.run(
+        result = subprocess.run(
             [*self._tmux, *command], capture_output=True, text=True, timeout=PATIENCE, check=True
         )
-        return ran.stdout
+        return result.stdout
 
     def type(self, line: str) -> str:
-        """Types a line, and waits for the next prompt; what is below the line then."""
+        """Types a line, waits for the next prompt, and returns the command's output."""
         self._run("send-keys", "-l", line)
         self._run("send-keys", "Enter")
         self._run("wait-for", "ready")
-        shown = self._run("capture-pane", "-p")
-        return shown.rpartition(f"$ {line}\n")[2].rstrip().removesuffix("$").rstrip()
+        screen = self._run("capture-pane", "-p")
+        return screen.rpartition(f"$ {line}\n")[2].rstrip().removesuffix("$").rstrip()
 
     def screen(self) -> str:
-        """All that is shown, with its colours, without the last prompt."""
+        """Returns the whole screen with its colour codes, without the last prompt."""
         return re.sub(r"\s*\$\s*$", "", self._run("capture-pane", "-p", "-e"))
 
     def close(self) -> None:
@@ -88,7 +82,10 @@ class Terminal:
 
 @contextlib.contextmanager
 def shop() -> Iterator[tuple[Server, int]]:
-    """The settings of a shop, whose time-out bob has just changed, and the index of ann's."""
+    """Starts a member with a web shop's settings, in which bob has overwritten ann's timeout.
+
+    Yields the member and the index of ann's write.
+    """
     with start_server("vard") as server:
         url = server.endpoint.client_url
         with Client(url) as client:
@@ -107,36 +104,19 @@ def shop() -> Iterator[tuple[Server, int]]:
 
 
 @contextlib.contextmanager
-def ailing() -> Iterator[tuple[Server, int]]:
-    """The leader of three members, of which one has died."""
+def cluster_with_dead_follower() -> Iterator[tuple[Server, int]]:
+    """Starts three members and kills a follower. Yields the leader and an unused index."""
     with running_cluster("vard", 3) as cluster:
         cluster.followers()[-1].kill()
         yield cluster.leader(), 0
 
 
 @contextlib.contextmanager
-def typed(job: str) -> Iterator[tuple[Terminal, list[str]]]:
-    """The terminal after ann has done a job, and what each of its lines printed."""
+def run_scenario(name: str) -> Iterator[tuple[Terminal, list[str]]]:
+    """Types a scenario as the user ann, and yields the terminal and each command's output."""
     with (
-        ailing() if job == "well" else shop() as (server, index),
+        cluster_with_dead_follower() if name == "well" else shop() as (server, index),
         tempfile.TemporaryDirectory() as folder,
         contextlib.closing(Terminal(server, Path(folder))) as terminal,
     ):
-        yield terminal, [terminal.type(line.format(index=index)) for line in JOBS[job]]
-
-
-def picture(screen: str) -> str:
-    """The screen as SVG, which needs no font of elsewhere."""
-    console = Console(record=True, width=WIDTH, file=io.StringIO(), force_terminal=True)
-    for line in screen.splitlines():
-        text = Text.from_ansi(line)
-        text.stylize("bold" if text.plain.startswith("$ ") else "")
-        console.print(text)
-    svg = console.export_svg(title="vardctl", theme=MONOKAI, unique_id="vardctl")
-    return re.sub(r"@font-face \{.*?\}", "", svg, flags=re.DOTALL)
-
-
-if __name__ == "__main__":
-    for job in JOBS:
-        with typed(job) as (terminal, _):
-            (IMAGES / f"terminal-{job}.svg").write_text(picture(terminal.screen()))
+        yield terminal, [terminal.type(line.format(index=index)) for line in SCENARIOS[name]]

@@ -1,4 +1,4 @@
-"""The file of `vardctl dump`: what it looks like, and that nothing gets lost in it."""
+"""These tests check the layout of dump files, their validation, and that they lose no data."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from vard_http.ctl.dump_format import (
     write_document,
 )
 
-FORMS: list[FileFormat] = ["json", "yaml"]
+FORMATS: list[FileFormat] = ["json", "yaml"]
 
 _SEGMENTS = st.one_of(st.binary(min_size=1, max_size=8), st.text(min_size=1).map(str.encode))
 _PATHS = st.lists(
@@ -46,16 +46,16 @@ _TREES = st.dictionaries(_PATHS, st.builds(TreeEntry, st.none() | _VALUES, _TTLS
 )
 
 
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("file_format", FORMATS)
 @settings(deadline=None)  # the machine may be busy
 @given(tree=_TREES)
-def test_what_is_written_is_read_again(form: FileFormat, tree: Tree) -> None:
+def test_any_tree_round_trips(file_format: FileFormat, tree: Tree) -> None:
     document = Document(b"/", tree, 17, "2026-11-28T12:00:00Z")
 
-    assert read_document(write_document(document, form), form) == document
+    assert read_document(write_document(document, file_format), file_format) == document
 
 
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("file_format", FORMATS)
 @pytest.mark.parametrize(
     "value",
     [
@@ -79,13 +79,13 @@ def test_what_is_written_is_read_again(form: FileFormat, tree: Tree) -> None:
         b"%" * 5000,
     ],
 )
-def test_awkward_values_come_back(form: FileFormat, value: bytes) -> None:
+def test_awkward_values_round_trip(file_format: FileFormat, value: bytes) -> None:
     document = Document(b"/a", {b"/a": TreeEntry(value)})
 
-    assert read_document(write_document(document, form)).tree == document.tree
+    assert read_document(write_document(document, file_format)).tree == document.tree
 
 
-def test_json_has_a_node_a_line() -> None:
+def test_json_has_one_node_per_line() -> None:
     tree = {
         b"/app": TreeEntry(None, ttl=60),
         b"/app/name": TreeEntry("Zoë".encode()),
@@ -105,7 +105,7 @@ def test_json_has_a_node_a_line() -> None:
     assert len(json.loads(text)["nodes"]) == 3
 
 
-def test_yaml_shows_lines_as_lines() -> None:
+def test_yaml_uses_block_scalars_for_multiline_values() -> None:
     tree = {b"/motd": TreeEntry(b"first\nsecond\n"), b"/port": TreeEntry(b"8080")}
     text = write_document(Document(b"/", tree, 9, "now"), "yaml").decode()
 
@@ -126,7 +126,7 @@ def test_yaml_shows_lines_as_lines() -> None:
     )
 
 
-def test_a_plain_scalar_in_yaml_is_the_text_that_stands_there() -> None:
+def test_plain_yaml_scalars_are_read_as_strings() -> None:
     text = b"""
 format: vardctl-dump
 version: 1
@@ -153,7 +153,7 @@ def _file(*nodes: object, **head: object) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         (b"", "not a dump in YAML"),
         (b"{", "not a dump in JSON"),
@@ -162,8 +162,8 @@ def _file(*nodes: object, **head: object) -> bytes:
         (b"\xff\xfe\x00", "not a dump in YAML"),
         (b"{" + b'"a":{' * 100_000, "not a dump in JSON"),
         (_file(format="backup"), "its format is 'backup'"),
-        (_file(version=2), "of version 2; this program knows version 1"),
-        (_file(key="a"), "the file has the key a, which is not written as keys are: /a"),
+        (_file(version=2), "unsupported version 2; expected 1"),
+        (_file(key="a"), "the file has the key a, whose canonical form is /a"),
         (_file({"value": "x"}), "node 1 has no key"),
         (_file({"key": "/a/b"}), "node 1, /a/b, has no value; a directory has `dir: true`"),
         (_file({"key": "/a/b", "value": 1}), "Expected `str`, got `int` - at `$.nodes[0].value`"),
@@ -174,17 +174,17 @@ def _file(*nodes: object, **head: object) -> bytes:
         (_file({"key": "/a", "key_base64": "", "value": ""}), "has both key and key_base64"),
         (_file({"key": "/b", "value": ""}), "node 1, /b, is not below /a, the key of the file"),
         (_file({"key": "/ab", "value": ""}), "node 1, /ab, is not below /a"),
-        (_file({"key": "/a/../b", "value": ""}), "is not written as keys are: /b"),
-        (_file({"key": "/a/", "value": ""}), "is not written as keys are: /a"),
+        (_file({"key": "/a/../b", "value": ""}), "whose canonical form is /b"),
+        (_file({"key": "/a/", "value": ""}), "whose canonical form is /a"),
         (_file({"key": "/", "dir": True}, key="/"), "is the root"),
-        (_file(*[{"key": "/a/b", "value": ""}] * 2), "node 2, /a/b, is there twice"),
+        (_file(*[{"key": "/a/b", "value": ""}] * 2), "node 2, /a/b, is a duplicate"),
         (
             _file({"key": "/a/b/c", "value": ""}, {"key": "/a", "value": ""}),
             "/a has a value, and nodes below it",
         ),
     ],
 )
-def test_what_cannot_be_loaded_is_named(text: bytes, said: str) -> None:
+def test_invalid_file_is_rejected_with_the_reason(text: bytes, message: str) -> None:
     with pytest.raises(DocumentError) as caught:
         read_document(text)
-    assert said in str(caught.value)
+    assert message in str(caught.value)

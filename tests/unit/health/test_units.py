@@ -1,10 +1,10 @@
-"""Figures are short and say no more than is known."""
+"""These tests check the formatting of durations and sizes."""
 
 from __future__ import annotations
 
 import pytest
 
-from vard_http.health import metrics as text
+from vard_http.health import units
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ from vard_http.health import metrics as text
     ],
 )
 def test_seconds(value: float, expected: str) -> None:
-    assert text.format_seconds(value) == expected
+    assert units.format_seconds(value) == expected
 
 
 @pytest.mark.parametrize(
@@ -36,4 +36,4 @@ def test_seconds(value: float, expected: str) -> None:
     ],
 )
 def test_sizes(value: float | None, expected: str) -> None:
-    assert text.format_size(value) == expected
+    assert units.format_size(value) == expected

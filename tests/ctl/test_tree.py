@@ -1,11 +1,12 @@
-"""The drawing of `vardctl tree`."""
+"""These tests check the lines that `vardctl tree` draws, and how it shortens values."""
 
 from __future__ import annotations
 
 import pytest
 
 from vard_http.backup.tree import Tree, TreeEntry
-from vard_http.ctl.drawing import draw, shorten
+from vard_http.ctl.formatting import shorten
+from vard_http.ctl.tree import draw
 
 TREE: Tree = {
     b"/app": TreeEntry(None, ttl=30),
@@ -17,15 +18,15 @@ TREE: Tree = {
 }
 
 
-def _shown(tree: Tree, top: bytes, depth: int | None = None) -> list[str]:
+def _lines(tree: Tree, top: bytes, depth: int | None = None) -> list[str]:
     return [
         f"{line.branches}{line.name}" + (f" +{line.omitted}" if line.omitted else "")
         for line in draw(tree, top, depth)
     ]
 
 
-def test_branches_lead_to_every_node() -> None:
-    assert _shown(TREE, b"/app") == [
+def test_every_node_is_drawn_with_its_branches() -> None:
+    assert _lines(TREE, b"/app") == [
         "/app",
         "├── db",
         "│   ├── host",
@@ -35,25 +36,25 @@ def test_branches_lead_to_every_node() -> None:
     ]
 
 
-def test_the_root_is_drawn_too() -> None:
-    assert _shown(TREE, b"/")[:3] == ["/", "└── app", "    ├── db"]
-    assert _shown({}, b"/") == ["/"]
+def test_root_is_drawn() -> None:
+    assert _lines(TREE, b"/")[:3] == ["/", "└── app", "    ├── db"]
+    assert _lines({}, b"/") == ["/"]
 
 
-def test_a_key_alone_is_one_line() -> None:
-    assert _shown({b"/a/b": TreeEntry(b"1")}, b"/a/b") == ["/a/b"]
+def test_single_key_is_one_line() -> None:
+    assert _lines({b"/a/b": TreeEntry(b"1")}, b"/a/b") == ["/a/b"]
 
 
 @pytest.mark.parametrize(
     ("depth", "lines"),
     [(0, ["/app +5"]), (1, ["/app", "├── db +2", "├── empty", "└── name"])],
 )
-def test_what_lies_deeper_is_counted(depth: int, lines: list[str]) -> None:
-    assert _shown(TREE, b"/app", depth) == lines
+def test_nodes_below_the_depth_limit_are_counted(depth: int, lines: list[str]) -> None:
+    assert _lines(TREE, b"/app", depth) == lines
 
 
-def test_names_stay_on_their_lines() -> None:
-    assert _shown({b"/a\nb": TreeEntry(b""), b"/\xff": TreeEntry(b"")}, b"/") == [
+def test_unprintable_names_are_escaped() -> None:
+    assert _lines({b"/a\nb": TreeEntry(b""), b"/\xff": TreeEntry(b"")}, b"/") == [
         "/",
         "├── a\\nb",
         "└── \\xff",
@@ -71,5 +72,5 @@ def test_names_stay_on_their_lines() -> None:
         (b"\xff" * 1000, "\\xff\\xf..."),
     ],
 )
-def test_values_are_cut_to_a_width(value: bytes, text: str) -> None:
+def test_values_are_shortened_to_the_width(value: bytes, text: str) -> None:
     assert shorten(value, 10) == text

@@ -1,10 +1,11 @@
-"""How `vardctl dump` reads and `vardctl load` writes, on clients that are made up."""
+"""These tests check, with fake clients, how `dump` reads a subtree and how `load` writes one."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable
 from email.utils import formatdate
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -26,14 +27,14 @@ from vard_http.client import (
     Result,
 )
 from vard_http.client.requests import Call
-from vard_http.ctl.subtrees import read_subtree
+from vard_http.ctl.subtree import read_subtree
 from vard_http.v2.store import Store
 
 SECOND = 1_000_000_000
 
 
-class _Server:
-    """A client of a server that answers one request for a backup, and lists `top`."""
+class _ReadingClient:
+    """Fakes a client that returns `backup` for a backup request and `top` for a listing."""
 
     def __init__(self, backup: Response, top: Node | ClientError) -> None:
         self._backup = backup
@@ -50,7 +51,7 @@ class _Server:
 
 
 def _client(backup: Response, top: Node | ClientError) -> Client:
-    return cast(Client, _Server(backup, top))
+    return cast(Client, _ReadingClient(backup, top))
 
 
 def _backup(store: Store, now: float) -> Response:
@@ -62,8 +63,12 @@ _LISTED = Node("/a", dir=True, nodes=(Node("/a/k", "v", modified_index=7),))
 
 
 @pytest.mark.parametrize("minutes_ahead", [0, 10])
-def test_ttls_are_reckoned_by_the_clock_of_the_server(minutes_ahead: int) -> None:
-    now = time.time() + 60 * minutes_ahead
+def test_ttls_are_computed_with_the_server_clock(
+    minutes_ahead: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    local_time = time.time()
+    monkeypatch.setattr("vard_http.ctl.subtree.time", SimpleNamespace(time=lambda: local_time))
+    now = local_time + 60 * minutes_ahead
     store = Store()
     store.set(b"/1/a/k", b"v", expires=int((now + 100) * SECOND), now=int(now * SECOND))
 
@@ -73,7 +78,7 @@ def test_ttls_are_reckoned_by_the_clock_of_the_server(minutes_ahead: int) -> Non
     assert 98 <= (tree[b"/a/k"].ttl or 0) <= 101
 
 
-def test_what_is_due_to_expire_is_left_out_with_all_below_it() -> None:
+def test_expired_nodes_and_their_children_are_omitted() -> None:
     now = time.time()
     past = int((now - 1) * SECOND)
     store = Store()
@@ -89,72 +94,72 @@ def test_what_is_due_to_expire_is_left_out_with_all_below_it() -> None:
 @pytest.mark.parametrize(
     ("status", "reason"),
     [
-        (401, "only a user with role root may have all of it"),
-        (404, "the server is no vard_http"),
-        (503, "the server answers 503: no quorum"),
+        (401, "a backup requires the root role"),
+        (404, "the server is not vard_http"),
+        (503, "the server returned 503: no quorum"),
     ],
 )
-def test_without_a_backup_it_takes_what_is_listed_and_says_why(status: int, reason: str) -> None:
+def test_listing_is_the_fallback_for_a_failed_backup(status: int, reason: str) -> None:
     client = _client(Response(status, {}, b"no quorum"), _LISTED)
 
-    reading = read_subtree(client, b"/a")
+    subtree = read_subtree(client, b"/a")
 
-    assert reading.inexact_reason == reason
-    assert reading.tree == {b"/a": TreeEntry(None), b"/a/k": TreeEntry(b"v", modified=7)}
+    assert subtree.inexact_reason == reason
+    assert subtree.tree == {b"/a": TreeEntry(None), b"/a/k": TreeEntry(b"v", modified=7)}
     with pytest.raises(ApiError):
         read_subtree(client, b"/a", source="backup")
 
 
-def test_a_key_that_no_backup_has_is_not_found() -> None:
+def test_key_missing_from_the_backup_raises_key_not_found() -> None:
     missing = KeyNotFound(100, "Key not found", "/none", 3)
     with pytest.raises(KeyNotFound):
         read_subtree(_client(_backup(Store(), time.time()), missing), b"/none")
 
 
-def test_doubtful_nodes_are_those_that_show_replacements() -> None:
+def test_nodes_with_replacement_characters_are_flagged() -> None:
     top = Node("/", dir=True, nodes=(Node("/\ufffd", "v"), Node("/a", "\ufffd"), Node("/b", "v")))
-    reading = read_subtree(_client(Response(404, {}, b""), top), b"/")
+    subtree = read_subtree(_client(Response(404, {}, b""), top), b"/")
 
-    assert sorted(possibly_mangled_paths(reading.tree)) == [b"/a", "/\ufffd".encode()]
+    assert sorted(possibly_mangled_paths(subtree.tree)) == [b"/a", "/\ufffd".encode()]
 
 
-def test_a_tree_of_an_answer_has_no_root() -> None:
+def test_tree_has_no_entry_for_the_root() -> None:
     assert tree_of(Node("/", dir=True)) == {}
 
 
-class _Written:
-    """A client that records writes; `refuse` may raise."""
+class _RecordingClient:
+    """Fakes a client that records writes. `before_write` may raise to make one fail."""
 
-    def __init__(self, refuse: Callable[[str], None] = lambda key: None) -> None:
+    def __init__(self, before_write: Callable[[str], None] = lambda key: None) -> None:
         self.calls: list[tuple[str, str, dict[str, Any]]] = []
-        self._refuse = refuse
+        self._before_write = before_write
 
-    def _do(self, kind: str, key: str, options: dict[str, Any]) -> Result:
+    def _record(self, kind: str, key: str, options: dict[str, Any]) -> Result:
         self.calls.append((kind, key, options))
-        self._refuse(key)
+        self._before_write(key)
         return Result("", Node(key))
 
     def set(self, key: str, value: str, **options: Any) -> Result:
-        return self._do("set", key, {"value": value, **options})
+        return self._record("set", key, {"value": value, **options})
 
     def make_directory(self, key: str, **options: Any) -> Result:
-        return self._do("make_directory", key, options)
+        return self._record("make_directory", key, options)
 
     def delete(self, key: str, **options: Any) -> Result:
-        return self._do("delete", key, options)
+        return self._record("delete", key, options)
 
 
-def _errors(client: _Written, *phases: list[Step]) -> dict[bytes, ClientError | None]:
-    """What came of the steps that were tried, by their paths."""
+def _errors(client: _RecordingClient, *phases: list[Step]) -> dict[bytes, ClientError | None]:
+    """Executes the phases and returns the error, or None, of each attempted step by path."""
     return {one.step.path: one.error for one in execute_phases(cast(Client, client), phases)}
 
 
-def _refusing(error: ClientError, *keys: str) -> Callable[[str], None]:
-    def refuse(key: str) -> None:
+def _failing_with(error: ClientError, *keys: str) -> Callable[[str], None]:
+    def before_write(key: str) -> None:
         if not keys or key in keys:
             raise error
 
-    return refuse
+    return before_write
 
 
 @pytest.mark.parametrize(
@@ -183,10 +188,8 @@ def _refusing(error: ClientError, *keys: str) -> Callable[[str], None]:
         (Step("remove", b"/d", TreeEntry(None), TreeEntry(None)), ("delete", "/d", {"dir": True})),
     ],
 )
-def test_each_write_is_made_only_over_what_was_compared(
-    step: Step, call: tuple[str, str, dict[str, Any]]
-) -> None:
-    client = _Written()
+def test_each_write_is_conditional(step: Step, call: tuple[str, str, dict[str, Any]]) -> None:
+    client = _RecordingClient()
     assert _errors(client, [step]) == {step.path: None}
     assert client.calls == [call]
 
@@ -195,8 +198,8 @@ def _creations(count: int) -> list[Step]:
     return [Step("create", b"/%d" % number, TreeEntry(b"")) for number in range(count)]
 
 
-def test_a_failure_does_not_keep_others_from_being_written() -> None:
-    client = _Written(_refusing(CompareFailed(101, "Compare failed"), "/3"))
+def test_failed_step_does_not_stop_the_others() -> None:
+    client = _RecordingClient(_failing_with(CompareFailed(101, "Compare failed"), "/3"))
 
     errors = _errors(client, _creations(100))
 
@@ -204,8 +207,8 @@ def test_a_failure_does_not_keep_others_from_being_written() -> None:
     assert [path for path, error in errors.items() if error] == [b"/3"]
 
 
-def test_when_the_cluster_is_gone_the_rest_is_not_tried() -> None:
-    client = _Written(_refusing(OutcomeUnknown({"http://a": "timed out"})))
+def test_remaining_steps_are_skipped_when_the_cluster_is_unavailable() -> None:
+    client = _RecordingClient(_failing_with(OutcomeUnknown({"http://a": "timed out"})))
 
     errors = _errors(client, _creations(1000), _creations(5))
 
@@ -213,15 +216,15 @@ def test_when_the_cluster_is_gone_the_rest_is_not_tried() -> None:
     assert all(errors.values())
 
 
-def test_what_somebody_else_removed_is_removed() -> None:
-    client = _Written(_refusing(KeyNotFound(100, "Key not found")))
+def test_removing_a_missing_key_succeeds() -> None:
+    client = _RecordingClient(_failing_with(KeyNotFound(100, "Key not found")))
     steps = [Step("remove", b"/k", TreeEntry(b"v", modified=7), TreeEntry(b"v", modified=7))]
 
     assert _errors(client, steps) == {b"/k": None}
 
 
-def test_phases_wait_for_one_another() -> None:
-    client = _Written()
+def test_phases_run_in_order() -> None:
+    client = _RecordingClient()
     first, second = _creations(50), [Step("remove", b"/x", TreeEntry(None), TreeEntry(None))]
 
     _errors(client, first, [], second)

@@ -1,4 +1,4 @@
-"""How errors of the client are told, and their exit statuses."""
+"""This test checks how client errors are converted to messages and exit statuses."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ FULL = RaftInternal(300, "Raft Internal Error", "etcdserver: mvcc: database spac
 
 
 @pytest.mark.parametrize(
-    ("error", "status", "told"),
+    ("error", "status", "message"),
     [
         (KeyNotFound(100, "Key not found", "/a", 7), ExitCode.SERVER_ERROR, "(/a) [7]"),
         (ClusterUnavailable({"http://a": "timed out"}), ExitCode.BAD_CONNECTION, "a: timed out"),
-        (FULL, ExitCode.SERVER_ERROR, "there is no room for writes, as the disk is nearly full"),
+        (FULL, ExitCode.SERVER_ERROR, "out of space, because the disk is nearly full"),
     ],
 )
-def test_a_failure_has_a_status_and_the_reason(
-    error: ClientError, status: ExitCode, told: str
+def test_client_error_maps_to_a_status_and_message(
+    error: ClientError, status: ExitCode, message: str
 ) -> None:
     failure = from_client_error(error)
     assert failure.status == status
-    assert told in (failure.message or "")
+    assert message in (failure.message or "")

@@ -1,0 +1,38 @@
+"""This module fits values and tables to the width of the output."""
+
+import shutil
+import sys
+from collections.abc import Sequence
+from typing import Final
+
+from vard_http.backup.tree import printable_path
+
+ELLIPSIS: Final = "..."
+
+_PIPE_COLUMNS: Final = 100
+_MAX_UTF8_CHARACTER_BYTES: Final = 4
+
+
+def output_width() -> int:
+    """Returns the width of the terminal, or a fixed width if standard output is redirected."""
+    return shutil.get_terminal_size().columns if sys.stdout.isatty() else _PIPE_COLUMNS
+
+
+def shorten(value: bytes, width: int) -> str:
+    """Returns `value` as one line of at most `width` characters, with an ellipsis if it was cut."""
+    # A value can have megabytes, so only a prefix that is sure to overflow the line is decoded.
+    max_bytes = _MAX_UTF8_CHARACTER_BYTES * (width + 1)
+    text = printable_path(value[:max_bytes])
+    if len(value) <= max_bytes and len(text) <= width:
+        return text
+    return text[: max(width - len(ELLIPSIS), 0)] + ELLIPSIS
+
+
+def column_widths(rows: Sequence[Sequence[str]]) -> list[int]:
+    """Returns the length of the longest cell in each column."""
+    return [max(map(len, column)) for column in zip(*rows, strict=True)]
+
+
+def format_row(row: Sequence[str], widths: Sequence[int]) -> str:
+    """Returns the cells left-aligned in their columns, two spaces apart."""
+    return "  ".join(map(str.ljust, row, widths)).rstrip()

@@ -1,0 +1,189 @@
+"""This module implements `vardctl load`, which writes the nodes of a dump to a cluster.
+
+It compares the dump with the cluster, builds a plan with `vard_http.backup.plan` and executes it.
+"""
+
+from collections import Counter
+from typing import BinaryIO, Final
+
+import click
+
+from vard_http.backup.execution import StepResult, execute_phases
+from vard_http.backup.plan import Mode, Plan, Step, make_plan
+from vard_http.backup.tree import (
+    Tree,
+    hidden_roots,
+    move_subtree,
+    parents,
+    path_of,
+    pluralize,
+    printable_path,
+)
+from vard_http.client import Client, KeyNotFound
+from vard_http.ctl.completion import complete_key
+from vard_http.ctl.console import (
+    CommandError,
+    ExitCode,
+    command_error,
+    console,
+    echo,
+    echo_error,
+    spinner,
+)
+from vard_http.ctl.dump_format import Document, DocumentError, FileFormat, read_document
+from vard_http.ctl.session import Session, pass_session
+from vard_http.ctl.subtree import Subtree, read_subtree
+
+_CONFLICT_ADVICE: Final = {
+    "create": "; --mode overwrite changes values and TTLs",
+    "overwrite": "; --mode replace removes conflicting nodes",
+}
+
+
+@click.command()
+@click.argument("file", type=click.File("rb"), default="-")
+@click.option(
+    "--to",
+    metavar="KEY",
+    shell_complete=complete_key,
+    help="Load the nodes under this key. [default: the key that was dumped]",
+)
+@click.option(
+    "--mode",
+    type=click.Choice(["create", "overwrite", "replace"]),
+    default="create",
+    show_default=True,
+    help="create: change no existing node, and write nothing if one differs. overwrite: also change"
+    " values and TTLs. replace: also remove nodes that are not in the file.",
+)
+@click.option(
+    "--format",
+    "-f",
+    "file_format",
+    type=click.Choice(["json", "yaml"]),
+    help="[default: detected from the first character of the file]",
+)
+@click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
+@pass_session
+def load(
+    session: Session,
+    file: BinaryIO,
+    to: str | None,
+    mode: Mode,
+    file_format: FileFormat | None,
+    dry_run: bool,
+) -> None:
+    """Load a FILE written by `vardctl dump` into the cluster.
+
+    Nodes that already match are skipped, so an interrupted load can be repeated. Each node is
+    written only if no other client has changed it since the comparison. TTLs restart from the
+    values in the file. The exit status is 0 only if the cluster ends up with everything in FILE.
+    """
+    try:
+        document = read_document(file.read(), file_format)
+    except DocumentError as error:
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"{file.name}: {error}") from error
+    root = document.key if to is None else path_of(to)
+    wanted = _relocate(document, root)
+    with spinner(f"reading {printable_path(root)}"):
+        try:
+            current = read_subtree(session.client, root, hidden=hidden_roots(wanted))
+        except KeyNotFound:
+            current = Subtree({}, 0)
+    existing = current.tree if document.exact else _without_unlisted_hidden(current.tree, wanted)
+    plan = make_plan(wanted, existing, mode)
+    _print_plan(plan, dry_run=dry_run)
+    if mode == "replace" and (current.inexact_reason or not document.exact):
+        reason = current.inexact_reason or "the file was made from a listing, which omits them"
+        echo_error(f"Hidden nodes that are not in the file are not removed: {reason}")
+    if plan.conflicts:
+        conflicts = pluralize(len(plan.conflicts), "conflict", "conflicts")
+        advice = _CONFLICT_ADVICE.get(mode, "")
+        raise command_error(ExitCode.SERVER_ERROR, f"{conflicts}, nothing written{advice}")
+    if not dry_run and any(plan.phases):
+        _execute_plan(session.client, plan)
+
+
+def _relocate(document: Document, root: bytes) -> Tree:
+    """Returns the document's nodes with their paths moved under `root`."""
+    root_entry = document.tree.get(document.key)
+    if root == b"/" and root_entry is not None:
+        if not root_entry.is_directory:
+            reason = "the file holds one key: --to must name a key"
+            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+        if root_entry.ttl is not None:
+            name = printable_path(document.key)
+            echo_error(f"The TTL of {name} is left out: the root cannot have one")
+    return move_subtree(document.tree, document.key, root)
+
+
+def _without_unlisted_hidden(existing: Tree, wanted: Tree) -> Tree:
+    """Hides from the plan the hidden nodes that an inexact dump cannot know, and their parents.
+
+    `--mode replace` would otherwise remove them.
+    """
+    protected = set()
+    for path, entry in existing.items():
+        if path not in wanted and hidden_roots({path: entry}):
+            protected.add(path)
+            protected.update(parents(path))
+    return {
+        path: entry for path, entry in existing.items() if path in wanted or path not in protected
+    }
+
+
+def _print_plan(plan: Plan, *, dry_run: bool) -> None:
+    """Prints the conflicts and a summary. A dry run also lists each step on standard output."""
+    if dry_run:
+        for step in plan.steps:
+            echo(_format_step(step))
+    for conflict in plan.conflicts:
+        echo_error(f"conflict: {printable_path(conflict.path)} {conflict.reason}")
+    counts = Counter(step.action for step in plan.steps)
+    summary = [f"{counts[action]} to {action}" for action in ("create", "change", "remove")]
+    summary.append(f"{len(plan.unchanged)} unchanged")
+    if plan.extra:
+        summary.append(f"{plan.extra} only in the cluster")
+    echo_error(", ".join(summary))
+
+
+def _execute_plan(client: Client, plan: Plan) -> None:
+    """Executes the plan with a progress bar. Raises CommandError unless every step succeeds."""
+    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeRemainingColumn
+
+    total = sum(map(len, plan.phases))
+    results: list[StepResult] = []
+    columns = (BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
+    stderr = console(stderr=True)
+    try:
+        with Progress(*columns, console=stderr, disable=not stderr.is_terminal) as progress:
+            task = progress.add_task("", total=total)
+            for result in execute_phases(client, plan.phases):
+                results.append(result)
+                progress.advance(task)
+    except KeyboardInterrupt:
+        echo_error("Interrupted; writes in flight may have been applied. Load again to continue")
+        raise
+    finally:
+        succeeded = _print_results(results, total)
+    if succeeded < total:
+        raise CommandError(ExitCode.SERVER_ERROR)
+
+
+def _print_results(results: list[StepResult], total: int) -> int:
+    """Prints each failure and a summary, and returns the number of steps that succeeded."""
+    failures = [result for result in results if result.error is not None]
+    for failure in failures:
+        echo_error(f"{_format_step(failure.step)}: {printable_path(str(failure.error).encode())}")
+    succeeded = len(results) - len(failures)
+    summary = f"{succeeded} done"
+    if failures:
+        summary += f", {len(failures)} failed"
+    if len(results) < total:
+        summary += f", {total - len(results)} not tried"
+    echo_error(summary)
+    return succeeded
+
+
+def _format_step(step: Step) -> str:
+    return f"{step.action} {printable_path(step.path)}"

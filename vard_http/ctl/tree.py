@@ -1,0 +1,107 @@
+"""This module implements `vardctl tree`, which draws a v2 subtree like the `tree` command."""
+
+import math
+import posixpath
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+import click
+
+from vard_http.backup.tree import (
+    Tree,
+    TreeEntry,
+    path_of,
+    pluralize,
+    printable_path,
+    text_of,
+    tree_of,
+)
+from vard_http.ctl.completion import complete_key
+from vard_http.ctl.formatting import output_width, shorten
+from vard_http.ctl.session import Session, pass_session
+from vard_http.terminal import Styled, write
+
+_MIN_VALUE_COLUMNS: Final = 10
+
+
+@click.command()
+@click.argument("key", default="/", shell_complete=complete_key)
+@click.option("--depth", "-L", type=click.IntRange(min=0), metavar="N", help="Draw only N levels.")
+@click.option("--values/--no-values", default=True, help="Show shortened values, or omit them.")
+@click.option(
+    "--quorum", is_flag=True, help="Read through a quorum, so that the result is not stale."
+)
+@pass_session
+def tree(session: Session, key: str, depth: int | None, values: bool, quorum: bool) -> None:
+    """Draw KEY and everything below it, with values and TTLs.
+
+    Servers do not list hidden nodes, whose names start with `_`, so one is shown only if KEY names
+    it.
+    """
+    root = path_of(key)
+    nodes = tree_of(session.client.get(text_of(root), recursive=True, quorum=quorum).node)
+    width = output_width() if values else None
+    for line in draw(nodes, root, depth):
+        write(*_style_line(line, width))
+    key_count = sum(not entry.is_directory for entry in nodes.values())
+    directory_count = sum(entry.is_directory for path, entry in nodes.items() if path != root)
+    directories = pluralize(directory_count, "directory", "directories")
+    keys = pluralize(key_count, "key", "keys")
+    write("\n", Styled(f"{directories}, {keys}", dim=True))
+
+
+class TreeLine(NamedTuple):
+    """Describes one line of the drawing.
+
+    `branches` are the box-drawing characters before the name. `omitted` counts the descendants that
+    the depth limit hides.
+    """
+
+    branches: str
+    name: str
+    entry: TreeEntry
+    omitted: int
+
+
+def draw(tree: Tree, root: bytes, depth: int | None = None) -> Iterator[TreeLine]:
+    """Yields lines for `root` and its descendants, sorted by name, down to `depth` levels."""
+    children: dict[bytes, list[bytes]] = defaultdict(list)
+    for path in sorted(tree.keys() - {root}):
+        children[posixpath.dirname(path)].append(path)
+
+    def count_descendants(path: bytes) -> int:
+        return sum(1 + count_descendants(child) for child in children[path])
+
+    def visit(path: bytes, branches: str, indent: str, levels: float) -> Iterator[TreeLine]:
+        name = printable_path(path if path == root else posixpath.basename(path))
+        entry = tree.get(path, TreeEntry(None))  # a Tree has no entry for "/"
+        if not levels:
+            yield TreeLine(branches, name, entry, omitted=count_descendants(path))
+            return
+        yield TreeLine(branches, name, entry, omitted=0)
+        for child in children[path][:-1]:
+            yield from visit(child, indent + "├── ", indent + "│   ", levels - 1)
+        for child in children[path][-1:]:
+            yield from visit(child, indent + "└── ", indent + "    ", levels - 1)
+
+    return visit(root, "", "", math.inf if depth is None else depth)
+
+
+def _style_line(line: TreeLine, width: int | None) -> Iterator[Styled]:
+    """Yields the styled pieces of a line. The value fills `width`, or is omitted for None."""
+    entry = line.entry
+    name = line.name
+    if entry.is_directory and not name.endswith("/"):
+        name += "/"
+    notes = ""
+    if line.omitted:
+        notes += f"  ({line.omitted} below)"
+    if entry.ttl is not None:
+        notes += f"  (ttl {entry.ttl}s)"
+    yield Styled(line.branches, dim=True)
+    yield Styled(name, "blue" if entry.is_directory else None, bold=True)
+    if width is not None and entry.value is not None:
+        free_columns = width - len(f"{line.branches}{name} = {notes}")
+        yield Styled(f" = {shorten(entry.value, max(free_columns, _MIN_VALUE_COLUMNS))}")
+    yield Styled(notes, "yellow")

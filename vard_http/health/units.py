@@ -1,0 +1,30 @@
+"""This module formats durations and sizes in a short, human-readable form."""
+
+from typing import Final
+
+UNKNOWN: Final = "-"
+
+_SIZE_UNITS: Final = "BKMGTP"
+
+
+def format_seconds(value: float) -> str:
+    """Returns a duration such as `0.21ms`, `3.4ms`, `120ms` or `1.5s`."""
+    if value < 0.9995:  # anything larger would round to 1000ms
+        return f"{_three_digits(value * 1000)}ms"
+    return f"{_three_digits(value)}s"
+
+
+def format_size(value: float | None) -> str:
+    """Returns a number of bytes in binary units, such as `512B`, `1.5K` or `24M`."""
+    if value is None:
+        return UNKNOWN
+    for unit in _SIZE_UNITS[:-1]:
+        if value < 1000:  # not 1024, so that there are at most three digits
+            return f"{value:.0f}{unit}" if unit == "B" else f"{_three_digits(value)}{unit}"
+        value /= 1024
+    return f"{_three_digits(value)}{_SIZE_UNITS[-1]}"
+
+
+def _three_digits(value: float) -> str:
+    """Rounds to three significant digits, without trailing zeros or an exponent for 1000 and up."""
+    return f"{value:.0f}" if value >= 99.95 else f"{value:.3g}"
