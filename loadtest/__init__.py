@@ -1,4 +1,6 @@
-"""Load tests: vard_http beside real etcd, the bench of vard, and a Locust mix.
+"""This package benchmarks vard_http against a real etcd.
 
-`python -m loadtest --help`; docs/benchmarks.md tells the method.
+compare.py runs the cases in cases/ on both servers, and report.py formats the results. bench.py
+reproduces the benchmark of the original vard, and locustfile.py simulates realistic users. Start
+with `python -m loadtest --help`; docs/benchmarks.md describes the method.
 """

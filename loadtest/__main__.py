@@ -1,4 +1,4 @@
-"""`python -m loadtest compare | report | setup | bench ...`"""
+"""This module dispatches `python -m loadtest compare | report | setup | bench`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from loadtest import bench, compare, report
 
 _USAGE = """usage: python -m loadtest COMMAND [--help] ...
   compare   vard_http and etcd side by side; python -m loadtest.compare
-  report    make a comparison's report again; python -m loadtest.report
+  report    regenerate a comparison's report; python -m loadtest.report
   setup     write the keys of vard's own bench
   bench     run vard's own bench; python -m loadtest.bench
 Locust's users: locust -f loadtest/locustfile.py --host http://127.0.0.1:2379"""

@@ -1,11 +1,11 @@
-"""The bench of vard (extraction/vard/bench of verdi-raft) with its options and output lines.
+r"""This command reproduces the options and output of verdi-raft's extraction/vard/bench.
 
     python -m loadtest.bench setup --service vard --keys 50 --cluster HOST:PORT,...
-    python -m loadtest.bench bench --service vard --keys 50 --cluster HOST:PORT,... \\
+    python -m loadtest.bench bench --service vard --keys 50 --cluster HOST:PORT,... \
         --threads 8 --requests 100 --put-percentage 50
 
-Without --cluster, three members of the service are started on this machine, set up, and ended
-afterwards. vard_http and etcd answer the same requests: with --cluster, --service is but a word.
+Without --cluster, it starts three local members of the service, writes the keys, and stops them
+afterwards. With --cluster, --service has no effect, since both servers accept the same requests.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _PROGRESS_SECONDS = 5.0
 
 
 class Sample(NamedTuple):
-    """One answered request: its thread, when the answer came (Unix time), and seconds it took."""
+    """A Sample records a request's thread, its end as a Unix time, and its latency in seconds."""
 
     thread: int
     time: float
@@ -39,17 +39,17 @@ class Sample(NamedTuple):
 
 
 class Client:
-    """One connection that is kept; GETs are linearizable (quorum=true), as vard's are."""
+    """A Client uses one persistent connection. Its GETs are linearizable, as those of vard are."""
 
     def __init__(self, host: str, port: int) -> None:
         self._connection = HTTPConnection(host, port, timeout=30)
 
     def get(self, key: str) -> None:
-        """Reads a key that may be missing. Raises RequestFailed."""
+        """Reads a key, which may be missing. Raises RequestFailed."""
         self._request("GET", f"/v2/keys/{key}?quorum=true", None, (200, 404))
 
     def put(self, key: str, value: str) -> None:
-        """Raises RequestFailed."""
+        """Writes a key. Raises RequestFailed."""
         self._request("PUT", f"/v2/keys/{key}", f"value={value}", (200, 201))
 
     def close(self) -> None:
@@ -58,17 +58,17 @@ class Client:
     def _request(self, method: str, target: str, body: str | None, wanted: Sequence[int]) -> None:
         try:
             self._connection.request(method, target, body, FORM if body is not None else {})
-            answer = self._connection.getresponse()
-            text = answer.read()
+            response = self._connection.getresponse()
+            text = response.read()
         except (OSError, HTTPException) as error:
             raise RequestFailed(f"{method} {target}: {error!r}") from error
-        if answer.status not in wanted:
-            raise RequestFailed(f"{method} {target}: {answer.status} {text[:200]!r}")
+        if response.status not in wanted:
+            raise RequestFailed(f"{method} {target}: {response.status} {text[:200]!r}")
 
 
 @dataclass
 class Load:
-    """What all threads do together: `requests` in all, not for each."""
+    """A Load sends requests from several threads. `requests` is the total for all of them."""
 
     leader: Address
     requests: int
@@ -81,7 +81,7 @@ class Load:
     _interrupted: threading.Event = field(default_factory=threading.Event)
 
     def run(self) -> float:
-        """Runs until enough answers are there or somebody interrupts; how many seconds it took."""
+        """Runs until all requests are done, or until Ctrl-C. Returns the elapsed seconds."""
         started = time.time()
         threads = [
             threading.Thread(target=self._thread, args=(n,), daemon=True)
@@ -99,22 +99,22 @@ class Load:
         return time.time() - started
 
     def _wait(self, threads: Sequence[threading.Thread]) -> None:
-        told = time.monotonic()
+        reported_at = time.monotonic()
         for thread in threads:
             while thread.ident is not None and thread.is_alive():
                 thread.join(0.05)
-                if time.monotonic() - told > _PROGRESS_SECONDS:
-                    told = time.monotonic()
+                if time.monotonic() - reported_at > _PROGRESS_SECONDS:
+                    reported_at = time.monotonic()
                     print(f"{len(self.samples)} of {self.requests} requests", file=sys.stderr)
 
     def _thread(self, number: int) -> None:
-        choose = random.Random(number)
+        rng = random.Random(number)
         client = Client(*self.leader)
         done = 0
         try:
             while len(self.samples) < self.requests and not self._interrupted.is_set():
                 done += 1
-                self.samples.append(self._request(client, number, choose, done))
+                self.samples.append(self._request(client, number, rng, done))
                 if self.debug:
                     print(f"Thread {number} Done with {done} requests")
         except RequestFailed as error:
@@ -122,9 +122,9 @@ class Load:
         finally:
             client.close()
 
-    def _request(self, client: Client, number: int, choose: random.Random, nth: int) -> Sample:
-        key = f"key{choose.randint(0, self.keys)}"
-        is_put = choose.random() * 100 < self.put_percentage
+    def _request(self, client: Client, number: int, rng: random.Random, nth: int) -> Sample:
+        key = f"key{rng.randint(0, self.keys)}"
+        is_put = rng.random() * 100 < self.put_percentage
         started = time.time()
         if is_put:
             client.put(key, str(nth))
@@ -135,7 +135,7 @@ class Load:
 
 
 def setup(leader: Address, keys: int) -> None:
-    """Writes key0, key1, ... Raises RequestFailed."""
+    """Writes key0, key1 and so on. Raises RequestFailed."""
     client = Client(*leader)
     for number in range(keys):
         client.put(f"key{number}", f"value{number}")
@@ -143,7 +143,7 @@ def setup(leader: Address, keys: int) -> None:
 
 
 def report(samples: Sequence[Sample], seconds: float) -> list[str]:
-    """The lines that vard's bench prints at its end."""
+    """Returns the lines that vard's benchmark prints at its end."""
     lines = ["Requests:"]
     lines += [f"REQUEST: THREAD {s.thread} TIME {s.time} LATENCY {s.latency}" for s in samples]
     lines.append(f"Total time: {seconds:f}")
@@ -156,6 +156,7 @@ def report(samples: Sequence[Sample], seconds: float) -> list[str]:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
+    """Runs `setup` or `bench` and returns the exit status."""
     options = _parser().parse_args(arguments)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:

@@ -1,4 +1,4 @@
-"""What a case is, and the hands it works with."""
+"""This module defines a benchmark `Case`, its report rows, and the `Bench` that measures it."""
 
 from __future__ import annotations
 
@@ -21,11 +21,12 @@ Axis = Literal["connections", "value bytes", "keys", "members"]
 
 @dataclass(frozen=True)
 class Row:
-    """One line of the report. `higher` tells whether more is better.
+    """A Row describes one line of the report, and its target. `higher` is true if more is better.
 
-    `limit` is the most that the value may be, `times` by how much it is to be better than etcd's,
-    `p99` how many times etcd's its p99 may be. A row with `of` and `versus` is not measured: it
-    compares two other rows of our own. `at` is the place in a chart: the axis, and where on it.
+    `limit` is an absolute maximum for the value. `times` is the factor by which the value should
+    beat etcd's, and `p99` the largest allowed ratio of our p99 latency to etcd's. A row with `of`
+    and `versus` is not measured, but compares two other rows of vard_http. `at` places the row in a
+    chart, as an axis and a position on it.
     """
 
     name: str
@@ -42,7 +43,7 @@ class Row:
 
 @dataclass(frozen=True)
 class Case:
-    """One start of a cluster that yields one or more rows."""
+    """A Case starts a cluster and measures one or more rows on it."""
 
     name: str
     rows: tuple[Row, ...]
@@ -52,9 +53,9 @@ class Case:
 
 @dataclass
 class Bench:
-    """One side in one round: starts its servers and measures them.
+    """A Bench starts and measures the servers of one side (vard_http or etcd) in one round.
 
-    `scale` makes the large cases smaller (0.01: 10,000 keys instead of a million).
+    `scale` shrinks the large cases: 0.01 gives 10,000 keys instead of a million.
     """
 
     side: Side
@@ -66,13 +67,15 @@ class Bench:
     attempts: int = 1
 
     def scaled(self, number: int) -> int:
+        """Returns `number` multiplied by the scale, but at least 10."""
         return max(int(number * self.scale), 10)
 
     def cell(self, row: str, value: float) -> Cell:
+        """Returns a result cell for this side and round."""
         return Cell(row=row, side=self.side, round=self.round, value=value)
 
     def cluster(self, size: int = 3, flags: Sequence[str] = ()) -> Cluster:
-        """Members that `with` starts and ends."""
+        """Returns a cluster that runs for the duration of a `with` block."""
         return Cluster(self.side, size, self.data, flags)
 
     def load(
@@ -84,9 +87,9 @@ class Bench:
         per_directory: int = 0,
         connections: int = wrk.LOAD_CONNECTIONS,
     ) -> None:
-        """Writes each key once, telling how far it is."""
+        """Writes each key once, and shows the progress."""
 
-        def tell(loaded: int) -> None:
+        def show_count(loaded: int) -> None:
             self.show_progress(f"{loaded:,} of {keys:,} keys")
 
         wrk.load(
@@ -96,7 +99,7 @@ class Bench:
             size,
             per_directory,
             connections=connections,
-            on_progress=tell,
+            on_progress=show_count,
         )
 
     def saturate(
@@ -109,7 +112,7 @@ class Bench:
         member: Member | None = None,
         headers: Sequence[str] = (),
     ) -> Cell:
-        """wrk against the leader, or against `member`, as a cell of good answers a second."""
+        """Runs wrk against the leader or `member`. Returns the successful responses per second."""
         port = (member or cluster.leader()).port
         load = partial(
             wrk.run, port, script, arguments,
@@ -118,53 +121,55 @@ class Bench:
         return self.measure(row, cluster, load)
 
     def measure(self, row: str, cluster: Cluster, load: Callable[[], wrk.LoadResult]) -> Cell:
-        """What `load` measures and what it costs members, as a cell of good answers a second.
+        """Runs `load` and returns its successful responses per second, with the resource usage.
 
-        It is repeated, up to `attempts` times in all, until the machine was quiet meanwhile. The
-        least disturbed attempt counts, whatever it shows.
+        It repeats the run, up to `attempts` times in all, until the hypervisor has stolen little
+        CPU time. The least disturbed attempt counts, whatever its result.
         """
         taken = []
         for _ in range(self.attempts):
-            with self.track_usage(cluster) as spent:
-                taken.append((spent, load()))
-            if spent.stolen <= MAX_STOLEN_SHARE:
+            with self.track_usage(cluster) as usage:
+                taken.append((usage, load()))
+            if usage.stolen <= MAX_STOLEN_SHARE:
                 break
-        spent, figures = min(taken, key=lambda attempt: attempt[0].stolen)
-        cell = self.cell(row, figures.rate)
-        cell.requests, cell.errors = figures.requests, figures.errors
-        cell.p50_ms, cell.p99_ms = figures.p50_ms, figures.p99_ms
-        spent.record_in(cell, figures.requests)
+        usage, result = min(taken, key=lambda attempt: attempt[0].stolen)
+        cell = self.cell(row, result.rate)
+        cell.requests = result.requests
+        cell.errors = result.errors
+        cell.p50_ms = result.p50_ms
+        cell.p99_ms = result.p99_ms
+        usage.record_in(cell, result.requests)
         return cell
 
     @contextmanager
     def track_usage(self, cluster: Cluster) -> Iterator[ResourceUsage]:
-        """Measures processor time and the disk's latency during the `with`."""
-        spent = ResourceUsage(os.getloadavg()[0])
+        """Measures the members' CPU time and the disk's fsync latency during a `with` block."""
+        usage = ResourceUsage(os.getloadavg()[0])
         before = [procfs.cpu_seconds(member.pid) for member in cluster.members]
-        began, stolen = time.monotonic(), procfs.stolen_seconds()
+        began = time.monotonic()
+        stolen = procfs.stolen_seconds()
         with FsyncProbe(cluster.directory) as probe:
-            yield spent
-        spent.stolen = (procfs.stolen_seconds() - stolen) / (time.monotonic() - began)
+            yield usage
+        usage.stolen = (procfs.stolen_seconds() - stolen) / (time.monotonic() - began)
         for member, start in zip(cluster.members, before, strict=True):
-            spent.cpu_seconds[member.name] = procfs.cpu_seconds(member.pid) - start
-        spent.fsync_ms = probe.percentile(50), probe.percentile(99)
+            usage.cpu_seconds[member.name] = procfs.cpu_seconds(member.pid) - start
+        usage.fsync_ms = probe.percentile(50), probe.percentile(99)
 
 
 @dataclass
 class ResourceUsage:
-    """What a measurement cost: processor seconds of each member, the disk's p50 and p99 in ms."""
+    """ResourceUsage holds the load average, each member's CPU time, and fsync's p50 and p99."""
 
     load: float
     cpu_seconds: dict[str, float] = field(default_factory=dict)
     fsync_ms: tuple[float | None, float | None] = (None, None)
     stolen: float = 0.0
-    """The share of a virtual machine's time that its host has kept from it."""
+    """This is the share of the virtual machine's CPU time that its hypervisor withheld."""
 
     def record_in(self, cell: Cell, requests: int) -> None:
-        """Notes it in a cell of so many requests."""
+        """Stores the usage in `cell`, with the CPU time divided by the number of `requests`."""
         cell.load = self.load
         cell.extra[STOLEN] = round(100 * self.stolen, 1)
         cell.fsync_p50_ms, cell.fsync_p99_ms = self.fsync_ms
         if requests:
-            each = {name: used / requests * 1e6 for name, used in self.cpu_seconds.items()}
-            cell.cpu_us = each
+            cell.cpu_us = {name: used / requests * 1e6 for name, used in self.cpu_seconds.items()}

@@ -1,4 +1,4 @@
-"""Charts of a comparison as SVG; needs matplotlib."""
+"""This module draws the results of a comparison as SVG charts. It needs matplotlib."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ _NAMES = {"vard": "vard_http", "etcd": "etcd"}
 _COLOURS = {"vard": "#3f51b5", "etcd": "#6b7280"}
 _STYLE = {"axes.spines.top": False, "axes.spines.right": False, "svg.fonttype": "none"}
 
-_LONGEST = 8.0
-"""A bar ends there, whatever its number says."""
+_MAX_BAR_RATIO = 8.0
+"""Bars are cut off at this ratio, although their label shows the real one."""
 
 
 def draw(results: Results, out: Path) -> list[Path]:
-    """One chart of all ratios, and one for each axis that has points; the SVG files."""
-    matplotlib.rcParams["svg.hashsalt"] = "vard_http"  # the same figures make the same file
+    """Draws a chart of all ratios and one for each measured axis. Returns the files."""
+    matplotlib.rcParams["svg.hashsalt"] = "vard_http"  # so that equal results give identical files
     matplotlib.rcParams.update(_STYLE)
     drawn = _ratios(results, out)
     axes = dict.fromkeys(row.at[0] for row in rows() if row.at)
@@ -51,7 +51,9 @@ def _ratios(results: Results, out: Path) -> list[Path]:
         return []
     figure, plot = pyplot.subplots(figsize=(9, 1.0 + 0.24 * len(bars)))
     colours = [_COLOURS["vard"] if times >= 1 else "#c2410c" for times in bars.values()]
-    drawn = plot.barh(list(bars), [min(times, _LONGEST) for times in bars.values()], color=colours)
+    drawn = plot.barh(
+        list(bars), [min(times, _MAX_BAR_RATIO) for times in bars.values()], color=colours
+    )
     labels = [f"{times:.{2 if times < 10 else 0}f}" for times in bars.values()]
     plot.bar_label(drawn, labels, padding=3, bbox={"color": "white", "pad": 0})
     plot.axvline(1, color="black", linewidth=1)
@@ -80,7 +82,7 @@ def _sweep(results: Results, axis: str, along: Sequence[Row], out: Path) -> list
 
 
 def _lines(plot: Any, results: Results, chosen: Sequence[Row], name: str) -> None:
-    """One figure of both sides at the places that were measured, with their names at the ends."""
+    """Plots the field `name` of both sides at the measured positions, and labels each line."""
     ends = []
     for side in SIDES:
         places, summaries = _points(results, chosen, side)

@@ -1,25 +1,28 @@
-"""One HTTP request at a time, for all that is not measured."""
+"""This module sends single HTTP requests, for the setup steps that are not measured."""
 
 from __future__ import annotations
 
-import json
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 from typing import Any, NamedTuple
+
+import orjson
 
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 
 
 class Response(NamedTuple):
+    """A Response holds the status and the body of an HTTP response."""
+
     status: int
     body: bytes
 
     def json(self) -> Any:
-        return json.loads(self.body)
+        return orjson.loads(self.body)
 
 
 class RequestFailed(RuntimeError):
-    """There was no answer, or not the one that was needed."""
+    """A request got no response, or an unexpected one."""
 
 
 def request(
@@ -31,7 +34,7 @@ def request(
     timeout: float = 10.0,
     host: str = "127.0.0.1",
 ) -> Response:
-    """Asks host:port on a new connection. Raises RequestFailed without an answer."""
+    """Sends a request on a new connection. Raises RequestFailed if there is no response."""
     with closing(HTTPConnection(host, port, timeout=timeout)) as connection:
         try:
             connection.request(method, target, body, headers or {})
@@ -48,8 +51,8 @@ def request_ok(
     body: str | None = None,
     headers: dict[str, str] | None = None,
 ) -> Response:
-    """As `request`; raises RequestFailed for a status of 300 or more, too."""
-    answer = request(port, method, target, body, headers)
-    if answer.status >= 300:
-        raise RequestFailed(f"{method} {target}: {answer.status} {answer.body[:200]!r}")
-    return answer
+    """Calls `request`, and also raises RequestFailed for a status of 300 or more."""
+    response = request(port, method, target, body, headers)
+    if response.status >= 300:
+        raise RequestFailed(f"{method} {target}: {response.status} {response.body[:200]!r}")
+    return response

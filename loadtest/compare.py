@@ -1,9 +1,9 @@
-"""Side by side: real etcd and vard_http, in turn, on this machine.
+"""This command measures vard_http and a real etcd alternately on this machine.
 
     python -m loadtest.compare --rounds 3 --duration 5 --rows put-1,put-64 --out DIR
 
-Every cell is on disk (DIR/results.json) as soon as it is measured. Ctrl-C ends the measuring and
-still writes the report; --resume goes on where it ended.
+Each result is saved to DIR/results.json as soon as it is measured. Ctrl-C stops the measurements
+but still writes the report, and --resume continues an interrupted run.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from loadtest.wrk import WrkFailed
 
 DEFAULT_OUT = Path("benchmarks.vard")
 
-# Every error of this package is a RuntimeError: one case may fail without spoiling the others.
+# All errors of this package are RuntimeErrors. A failed case does not stop the others.
 _FAILURES = (OSError, RuntimeError)
 
 
 @dataclass(frozen=True)
 class Step:
-    """One case on one side in one round."""
+    """A Step runs one case on one side in one round."""
 
     case: Case
     side: Side
@@ -45,19 +45,22 @@ class Step:
 
 
 def plan(cases: Sequence[Case], sides: Sequence[Side], rounds: int) -> list[Step]:
-    """All steps: sides alternate within a case, and a round ends before the next begins."""
+    """Returns all steps. Sides alternate within a case, and each round ends before the next."""
     numbers = range(1, rounds + 1)
-    return [Step(case, side, n) for n in numbers for case in cases for side in _of(case, sides)]
+    return [
+        Step(case, side, n) for n in numbers for case in cases for side in _sides_for(case, sides)
+    ]
 
 
-def _of(case: Case, sides: Sequence[Side]) -> Sequence[Side]:
-    """Those of `sides` on which a case is measured."""
+def _sides_for(case: Case, sides: Sequence[Side]) -> Sequence[Side]:
+    """Returns the sides on which a case is measured."""
     if case.group == "history":
         return [side for side in sides if side == "vard"]
     return [*sides, "other"] if OTHER_ETCD and case.group == "v3" and "etcd" in sides else sides
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
+    """Runs the comparison and returns the exit status."""
     options = _parser().parse_args(arguments)
     if options.list:
         print("\n".join(_catalogue()))
@@ -66,7 +69,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         cases = choose(options.rows.split(","))
         results = _results(options)
     except UnknownRow as error:
-        print(f"{error}; --list tells them", file=sys.stderr)
+        print(f"{error}; --list shows all rows", file=sys.stderr)
         return 2
     except WrkFailed as error:
         print(error, file=sys.stderr)
@@ -75,14 +78,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options.out.mkdir(parents=True, exist_ok=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     steps = plan(cases, options.sides, options.rounds)
-    whole = _measure(steps, results, options)
+    completed = _measure(steps, results, options)
     report.write(results, options.out, options.page)
     print(f"The report is in {options.out}/", file=sys.stderr)
-    return 0 if whole else 130
+    return 0 if completed else 130
 
 
 def _measure(steps: Sequence[Step], results: Results, options: argparse.Namespace) -> bool:
-    """Takes the steps that are still to take; False if somebody interrupted."""
+    """Runs the steps that have no results yet. Returns False if it was interrupted."""
     todo = [step for step in steps if not _done(step, results)]
     progress = Progress(len(todo))
     try:
@@ -97,7 +100,7 @@ def _measure(steps: Sequence[Step], results: Results, options: argparse.Namespac
                 progress.update,
             )
             bench.attempts = options.attempts
-            _take(step, bench, results, progress)
+            _run_step(step, bench, results, progress)
             results.save(options.out / "results.json")
     except KeyboardInterrupt:
         progress.end("interrupted")
@@ -106,7 +109,7 @@ def _measure(steps: Sequence[Step], results: Results, options: argparse.Namespac
     return True
 
 
-def _take(step: Step, bench: Bench, results: Results, progress: Progress) -> None:
+def _run_step(step: Step, bench: Bench, results: Results, progress: Progress) -> None:
     try:
         cells = step.case.run(bench)
     except _FAILURES as error:
@@ -126,10 +129,10 @@ def _done(step: Step, results: Results) -> bool:
 def _results(options: argparse.Namespace) -> Results:
     path = options.out / "results.json"
     if options.resume and path.exists():
-        kept = Results.load(path)
-        kept.missing = []
-        kept.rounds = max(kept.rounds, options.rounds)
-        return kept
+        previous = Results.load(path)
+        previous.missing = []
+        previous.rounds = max(previous.rounds, options.rounds)
+        return previous
     return Results(
         taken=now(),
         machine=describe_machine(options.data or Path(tempfile.gettempdir())),
@@ -146,15 +149,17 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--rows", default="main", help="rows, cases, groups or all; see --list")
     parser.add_argument("--rounds", default=3, type=int)
     parser.add_argument("--duration", default=5, type=int, help="seconds of each measurement")
-    parser.add_argument("--attempts", default=4, type=int, help="of each, until the host is quiet")
+    parser.add_argument(
+        "--attempts", default=4, type=int, help="maximum tries while the host is noisy"
+    )
     parser.add_argument("--sides", default=SIDES, type=_sides, help="vard,etcd or one of them")
     parser.add_argument("--out", default=DEFAULT_OUT, type=Path, help="where the report goes")
-    parser.add_argument("--page", type=Path, help="a Markdown page to put the tables into, too")
+    parser.add_argument("--page", type=Path, help="a Markdown page that also receives the tables")
     parser.add_argument("--data", type=Path, help="where servers keep their data: a real disk")
-    parser.add_argument("--note", default="", help="words for the report's head")
-    parser.add_argument("--scale", default=1.0, type=float, help="of the large cases, to try them")
-    parser.add_argument("--resume", action="store_true", help="keep what --out has already")
-    parser.add_argument("--list", action="store_true", help="tell the rows and end")
+    parser.add_argument("--note", default="", help="a remark for the report")
+    parser.add_argument("--scale", default=1.0, type=float, help="size factor for the large cases")
+    parser.add_argument("--resume", action="store_true", help="skip what --out already has")
+    parser.add_argument("--list", action="store_true", help="list the rows and exit")
     return parser
 
 

@@ -1,8 +1,11 @@
-"""Realistic users of an etcd v2 server, for Locust.
+"""This Locust file simulates realistic users of an etcd v2 server.
 
 With the web UI (http://localhost:8089):
+
     locust -f loadtest/locustfile.py --host http://127.0.0.1:2379
-Without:
+
+Without it:
+
     locust -f loadtest/locustfile.py --host http://127.0.0.1:2379 --headless -u 100 -r 50 -t 60s
 """
 
@@ -31,7 +34,7 @@ _numbers = count(1)
 
 @events.test_start.add_listener
 def write_config(environment: Any, **_: Any) -> None:
-    """The settings that config readers read."""
+    """Writes the settings that `ConfigReader` reads."""
     with requests.Session() as session:
         for application in range(APPLICATIONS):
             for setting in range(SETTINGS):
@@ -59,7 +62,7 @@ class ConfigReader(HttpUser):
 
 
 class ConfigWriter(HttpUser):
-    """Changes a setting; its value is the time, so that watchers know how late they hear of it."""
+    """Changes a setting to the current time, from which watchers compute their delay."""
 
     weight = 1
     wait_time = between(0.5, 1.5)
@@ -71,7 +74,7 @@ class ConfigWriter(HttpUser):
 
 
 class Service(HttpUser):
-    """Registers itself with a TTL and refreshes it; registers anew if the key has expired."""
+    """Registers itself with a TTL and refreshes it, and registers again if the key has expired."""
 
     weight = 5
     wait_time = between(1, 3)
@@ -93,15 +96,15 @@ class Service(HttpUser):
         form = {"refresh": "true", "prevExist": "true", "ttl": SERVICE_TTL}
         with self.client.put(
             self.path, data=form, name="service: refresh", catch_response=True
-        ) as answer:
-            if answer.status_code != 404:
+        ) as response:
+            if response.status_code != 404:
                 return
-            answer.success()
+            response.success()
         self.register()
 
 
 class Locker(HttpUser):
-    """Takes a lock if it is free, renews it by compare-and-swap, and gives it back."""
+    """Acquires a lock if it is free, renews it by compare-and-swap, and releases it."""
 
     weight = 3
     wait_time = between(0.2, 1)
@@ -115,11 +118,11 @@ class Locker(HttpUser):
         form = {"value": self.owner, "ttl": LOCK_TTL}
         with self.client.put(
             f"{path}?prevExist=false", data=form, name="lock: take", catch_response=True
-        ) as answer:
-            if answer.status_code == 412:
-                answer.success()  # somebody else has it
+        ) as response:
+            if response.status_code == 412:
+                response.success()  # another user holds the lock
                 return
-            if answer.status_code != 201:
+            if response.status_code != 201:
                 return
         mine = f"{path}?prevValue={self.owner}"
         self.client.put(mine, data=form, name="lock: renew (CAS)")
@@ -127,9 +130,9 @@ class Locker(HttpUser):
 
 
 class Watcher(HttpUser):
-    """Waits for changes of one application by long polls, going on where the last one ended.
+    """Long-polls for changes of one application, resuming after the last event.
 
-    What is counted is not how long it waited, but how old the change was when it arrived.
+    The reported latency is the age of the change when it arrived, not the duration of the poll.
     """
 
     weight = 5
@@ -150,21 +153,21 @@ class Watcher(HttpUser):
             query["waitIndex"] = self.next_index
         try:
             url = f"{self.host}{self.path}"
-            answer = self.session.get(url, params=query, timeout=(10, WATCH_SECONDS))
-            self._heard(answer)
+            response = self.session.get(url, params=query, timeout=(10, WATCH_SECONDS))
+            self._handle_response(response)
         except requests.RequestException as error:
             if _timed_out(error):
                 return  # nothing changed
             self._count(0.0, error)
             time.sleep(1)
 
-    def _heard(self, answer: Any) -> None:
-        if answer.status_code != 200:
+    def _handle_response(self, response: Any) -> None:
+        if response.status_code != 200:
             self.next_index = 0  # the history was cleared (code 401): start with what is new
-            if answer.status_code != 400:
-                self._count(0.0, RuntimeError(f"{answer.status_code} {answer.text[:100]}"))
+            if response.status_code != 400:
+                self._count(0.0, RuntimeError(f"{response.status_code} {response.text[:100]}"))
             return
-        node = answer.json()["node"]
+        node = response.json()["node"]
         self.next_index = node["modifiedIndex"] + 1
         self._count(max(time.time() - float(node["value"]), 0.0) * 1000, None)
 
@@ -180,7 +183,7 @@ class Watcher(HttpUser):
 
 
 class Dashboard(HttpUser):
-    """Lists all services, sorted, and asks how the server is."""
+    """Lists all services in order, and checks the server's health."""
 
     weight = 1
     wait_time = between(1, 2)
@@ -188,9 +191,9 @@ class Dashboard(HttpUser):
     @task(4)
     def services(self) -> None:
         path = f"{_KEYS}/services?recursive=true&sorted=true"
-        with self.client.get(path, name="dashboard: services", catch_response=True) as answer:
-            if answer.status_code == 404:
-                answer.success()  # no service has registered yet
+        with self.client.get(path, name="dashboard: services", catch_response=True) as response:
+            if response.status_code == 404:
+                response.success()  # no service has registered yet
 
     @task
     def health(self) -> None:
@@ -202,5 +205,5 @@ def _setting(application: int, setting: int) -> str:
 
 
 def _timed_out(error: Any) -> bool:
-    """requests tells of a time-out within the body as a ConnectionError with urllib3's own."""
+    """Detects a timeout, which requests reports as a ConnectionError if it occurs in the body."""
     return isinstance(error, requests.Timeout) or isinstance(error.args[0], ReadTimeoutError)

@@ -1,4 +1,4 @@
-"""python -m loadtest.picture: docs/images/speed.svg, from figures of docs/benchmarks.md."""
+"""`python -m loadtest.picture` draws docs/images/speed.svg from docs/benchmarks.md."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ BARS: Final = (
     ("v3", "write", "v3 Put, 64 at once, h2load"),
     ("v3", "read", "v3 linearizable Range, 64 at once, h2load"),
 )
-"""The API, what is done, and the row of the page that has both figures."""
+"""Each item names the API, the operation, and the table row with the throughput of both servers."""
 
 _HEAD: Final = """<svg xmlns="http://www.w3.org/2000/svg" role="img"
  width="600" viewBox="0 0 600 {height}">
@@ -35,7 +35,7 @@ text {{ fill: #e8eaf0 }} .paper {{ fill: #1e2129 }} .quiet {{ fill: #a3a9b8 }}
 
 
 def read_throughput(page: str, row: str) -> tuple[int, int]:
-    """Those of vard_http and of etcd, from the first table that has the row."""
+    """Returns the throughput of vard_http and of etcd from the first table that has the row."""
     found = re.search(rf"^\| {re.escape(row)} \|\D*([\d,]+)[^|]*\| ([\d,]+)", page, re.MULTILINE)
     assert found is not None, f"no row {row}"
     ours, theirs = (int(each.replace(",", "")) for each in found.groups())
@@ -43,15 +43,15 @@ def read_throughput(page: str, row: str) -> tuple[int, int]:
 
 
 def draw(page: str) -> str:
-    """Two bars for each of BARS, with how many times as much ours is."""
-    told = [(api, what, *read_throughput(page, row)) for api, what, row in BARS]
-    longest = max(max(ours, theirs) for _, _, ours, theirs in told)
+    """Returns an SVG with two bars for each item of BARS, labelled with their ratio."""
+    bars = [(api, what, *read_throughput(page, row)) for api, what, row in BARS]
+    longest = max(max(ours, theirs) for _, _, ours, theirs in bars)
     caption = "requests a second, three members, 64 clients"
     title = "; ".join(
-        f"{api} {what}: {ours:,}, etcd {theirs:,}" for api, what, ours, theirs in told
+        f"{api} {what}: {ours:,}, etcd {theirs:,}" for api, what, ours, theirs in bars
     )
-    parts = [_HEAD.format(height=82 + 60 * len(told), title=f"{caption}: {title}")]
-    for at, (api, what, ours, theirs) in enumerate(told):
+    parts = [_HEAD.format(height=82 + 60 * len(bars), title=f"{caption}: {title}")]
+    for at, (api, what, ours, theirs) in enumerate(bars):
         y = 62 + 60 * at + 16 * (api == "v3")
         if what == "write":
             parts.append(f'<text class="api" x="16" y="{y + 56}">{api}</text>')

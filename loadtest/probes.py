@@ -1,4 +1,4 @@
-"""Measurements taken from outside while something else goes on, each in a thread of its own."""
+"""This module has probes that measure disk latency and server pauses from background threads."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ class _Probe(ABC):
 
     @abstractmethod
     def _run(self) -> None:
-        """Measure until `_stop` is set."""
+        """Measures until `_stop` is set."""
 
 
 class FsyncProbe(_Probe):
-    """Writes 4 KiB and calls fdatasync ten times a second beside the servers' own data."""
+    """Times a 4 KiB write and fdatasync ten times a second, on the disk that the servers use."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__()
@@ -49,7 +49,7 @@ class FsyncProbe(_Probe):
         self.milliseconds: list[float] = []
 
     def percentile(self, percent: float) -> float | None:
-        """In ms; None if there was no time for one."""
+        """Returns a percentile of the latencies in ms, or None if there is no sample yet."""
         return percentile(self.milliseconds, percent) if self.milliseconds else None
 
     def _run(self) -> None:
@@ -62,13 +62,11 @@ class FsyncProbe(_Probe):
 
 
 class PauseProbe(_Probe):
-    """Sends one request each millisecond on one connection, and remembers the longest answer.
+    """Sends a request every millisecond on one connection, and records the longest latency.
 
-    It is a GET, or with a `body` a POST.
-
-    A server whose loop stands still for T ms answers the request of that time after about T ms.
-    What the kernel takes to run either side is in it, too: `late_ms` is how much later than asked
-    this probe itself was woken at worst.
+    The request is a GET, or a POST if there is a `body`. If the server's event loop stalls for T
+    ms, the request in flight takes about T ms. The result also includes the kernel's scheduling
+    delays; `late_ms` estimates those as the worst delay with which this probe itself was woken.
     """
 
     def __init__(self, port: int, path: str, body: str = "") -> None:
@@ -95,9 +93,9 @@ class PauseProbe(_Probe):
             connection.sendall(self._request)
             if not connection.recv(65536):
                 raise ConnectionResetError
-            answered = time.perf_counter()
+            responded = time.perf_counter()
             self.responses += 1
-            self.longest_ms = max(self.longest_ms, (answered - started) * 1000)
-            due = max(started + 0.001, answered)
-            time.sleep(due - answered)
+            self.longest_ms = max(self.longest_ms, (responded - started) * 1000)
+            due = max(started + 0.001, responded)
+            time.sleep(due - responded)
             self.late_ms = max(self.late_ms, (time.perf_counter() - due) * 1000)

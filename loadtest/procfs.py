@@ -1,4 +1,4 @@
-"""What Linux tells about a process and this machine: /proc."""
+"""This module reads the CPU and memory usage of processes, and machine details, from /proc."""
 
 from __future__ import annotations
 
@@ -9,33 +9,33 @@ _TICKS = os.sysconf("SC_CLK_TCK")
 
 
 def cpu_seconds(pid: int) -> float:
-    """User and system time of all threads so far, in steps of one clock tick (10 ms)."""
+    """Returns the user and system time of all threads, in steps of one clock tick (10 ms)."""
     return parse_cpu(Path(f"/proc/{pid}/stat").read_text())
 
 
 def parse_cpu(stat: str) -> float:
-    """utime + stime of a /proc/PID/stat line; the command in parentheses may hold anything."""
+    """Returns utime + stime from /proc/PID/stat, whose command name may contain any character."""
     fields = stat.rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / _TICKS
 
 
 def stolen_seconds() -> float:
-    """For how long the host of this virtual machine has kept one of its cores from it, so far."""
+    """Returns the CPU time per core that the hypervisor has withheld from this machine so far."""
     return int(Path("/proc/stat").read_text().split()[8]) / _TICKS / (os.cpu_count() or 1)
 
 
 def resident_mib(pid: int) -> float:
-    """Resident memory now, in MiB."""
+    """Returns the current resident memory in MiB."""
     return parse_memory(Path(f"/proc/{pid}/status").read_text(), "VmRSS")
 
 
 def peak_mib(pid: int) -> float:
-    """The most memory that was ever resident, in MiB."""
+    """Returns the peak resident memory in MiB."""
     return parse_memory(Path(f"/proc/{pid}/status").read_text(), "VmHWM")
 
 
 def parse_memory(status: str, field: str) -> float:
-    """A field of /proc/PID/status that is in kB, as MiB. Raises KeyError if it is missing."""
+    """Returns a field of /proc/PID/status, converted from kB to MiB. Raises KeyError if absent."""
     for line in status.splitlines():
         name, _, value = line.partition(":")
         if name == field:
@@ -44,7 +44,7 @@ def parse_memory(status: str, field: str) -> float:
 
 
 def filesystem(path: Path) -> str:
-    """The type of the filesystem that holds `path`, such as ext4."""
+    """Returns the type of the filesystem that holds `path`, such as ext4."""
     where = path.resolve()
     mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
     holding = [(point, kind) for _, point, kind, *_ in mounts if where.is_relative_to(point)]
@@ -52,7 +52,7 @@ def filesystem(path: Path) -> str:
 
 
 def cpu_model() -> str:
-    """The processor's name."""
+    """Returns the name of the CPU model."""
     for line in Path("/proc/cpuinfo").read_text().splitlines():
         if line.startswith("model name"):
             return line.partition(":")[2].strip()
@@ -60,5 +60,5 @@ def cpu_model() -> str:
 
 
 def memory_gib() -> float:
-    """Installed memory, in GiB."""
+    """Returns the installed memory in GiB."""
     return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / (1 << 30)

@@ -1,4 +1,4 @@
-"""What a long run is doing, on standard error."""
+"""This module shows the progress of a long benchmark run on standard error."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import time
 from datetime import timedelta
 from typing import TextIO
 
-_QUIET_SECONDS = 10.0
+_MIN_PRINT_INTERVAL_SECONDS = 10.0
 
 
 class Progress:
-    """Announces each of `steps` steps, tells how they go and how long the rest may take.
+    """Progress announces each step, its status, and an estimate of the remaining time.
 
-    A terminal sees every word on one line; a file gets a line at most every ten seconds.
+    On a terminal every update rewrites one line. A file gets an update at most every ten seconds.
     """
 
     def __init__(self, steps: int, stream: TextIO = sys.stderr) -> None:
@@ -22,24 +22,25 @@ class Progress:
         self._number = 0
         self._step = ""
         self._started = time.monotonic()
-        self._told = 0.0
+        self._printed_at = 0.0
 
     def begin(self, step: str) -> None:
+        """Announces the next step."""
         self._number += 1
         self._step = f"[{self._number}/{self._steps}] {step}"
-        self._told = time.monotonic()
+        self._printed_at = time.monotonic()
         self._rewrite("")
 
     def update(self, text: str) -> None:
-        """Something about the step under way."""
+        """Shows the status of the current step."""
         if self._stream.isatty():
             self._rewrite(text)
-        elif time.monotonic() - self._told > _QUIET_SECONDS:
-            self._told = time.monotonic()
+        elif time.monotonic() - self._printed_at > _MIN_PRINT_INTERVAL_SECONDS:
+            self._printed_at = time.monotonic()
             print(f"{self._step}: {text}", file=self._stream, flush=True)
 
     def end(self, text: str) -> None:
-        """How the step ended."""
+        """Prints the result of the current step."""
         self._rewrite("")
         print(f"{self._step}: {text}{self._rest()}", file=self._stream, flush=True)
 

@@ -1,4 +1,4 @@
-"""The report of a comparison, made from its results.json as often as one likes.
+"""This command generates the report of a comparison from its results.json, and can be repeated.
 
 python -m loadtest.report --out DIR [--page docs/benchmarks.md]
 """
@@ -30,29 +30,31 @@ _SECTIONS: Sequence[tuple[str, str, Side, tuple[str, str]]] = (
     ("The history of keys", "history", "vard", ("with it", "without")),
     ("Along one axis", "sweeps", "etcd", _BOTH),
 )
-"""Title, group of cases, the side beside ours, and what the two are called."""
+"""Each section has a title, a group of cases, the side to compare with, and two column names."""
 
-_HEAD = ("ratio", "as wanted", "p50 ms", "p99 ms", "CPU µs a request", "fsync ms")
+_HEAD = ("ratio", "meets target", "p50 ms", "p99 ms", "CPU µs a request", "fsync ms")
 _RULE = ["---", "---", *["---:"] * 3, "---", *["---:"] * 4]
-_SHORT = (0, 1, 2, 3, 4, 5, 7, 8)
-_COLUMNS = (
+_SHORT_COLUMNS = (0, 1, 2, 3, 4, 5, 7, 8)
+"""The short table has the columns with these indexes."""
+_CSV_HEADER = (
     "row,side,round,value,unit,p50_ms,p99_ms,requests,errors,cpu_us_per_request,"
     "fsync_p50_ms,fsync_p99_ms,load_average,extra\n"
 )
 
 
 class MarkersMissing(ValueError):
-    """The page has no pair of markers for the tables."""
+    """The Markdown page lacks the pair of markers between which the tables belong."""
 
 
 def write(results: Results, out: Path, page: Path | None = None) -> None:
-    """Writes report.md, results.csv and, if matplotlib is there, charts into `out`.
+    """Writes report.md, results.csv and, if matplotlib is installed, charts into `out`.
 
-    `page` gets the tables in short. Raises NoPlace if it has no place for them.
+    `page` receives the short tables. Raises MarkersMissing if it lacks the markers.
     """
     results.save(out / "results.json")
     write_csv(results, out / "results.csv")
-    text, drawn = markdown(results), _charts(results, out)
+    text = markdown(results)
+    drawn = _charts(results, out)
     (out / "report.md").write_text(f"# vard_http beside etcd\n\n{text}{_links(drawn, out)}")
     if page is not None:
         text = markdown(results, short=True) + _links(drawn, page.parent)
@@ -60,9 +62,9 @@ def write(results: Results, out: Path, page: Path | None = None) -> None:
 
 
 def markdown(results: Results, *, short: bool = False) -> str:
-    """A table for each of _SECTIONS, then where they were measured.
+    """Returns a table for each section, followed by a description of the machine.
 
-    In `short` there are fewer columns, and points along an axis are left to the charts.
+    With `short` the tables have fewer columns, and the sweeps are left to the charts.
     """
     parts = []
     for title, group, side, columns in _SECTIONS:
@@ -70,11 +72,11 @@ def markdown(results: Results, *, short: bool = False) -> str:
         lines = list(_lines(results, chosen, side))
         if lines and not (short and group == "sweeps"):
             table = [["", "unit", *columns, *_HEAD], _RULE, *lines]
-            shown = [[line[at] for at in _SHORT] if short else line for line in table]
+            shown = [[line[at] for at in _SHORT_COLUMNS] if short else line for line in table]
             title = title.format(results.machine.get("other etcd", "").replace(" Version:", ""))
             parts += [f"\n### {title}\n", *(f"| {' | '.join(line)} |" for line in shown)]
     if slower := _missed_targets(results):
-        parts.append("\nNot as wanted: " + "; ".join(slower) + ".")
+        parts.append("\nTargets missed: " + "; ".join(slower) + ".")
     for gap in results.missing:
         last = (gap.why.splitlines() or ["no reason given"])[-1]
         parts.append(f"\nNot measured: {gap.case}, {gap.side}, round {gap.round}: {last}")
@@ -84,7 +86,7 @@ def markdown(results: Results, *, short: bool = False) -> str:
 def summaries_to_compare(
     results: Results, row: Row, side: Side = "etcd"
 ) -> tuple[Summary | None, Summary | None]:
-    """Our figures, and what they are compared with: etcd's, or another row of our own."""
+    """Returns the result of vard_http and its baseline, which is etcd or another of our rows."""
     ours = results.summary(row.of or row.name, "vard")
     if row.versus is not None:
         return ours, results.summary(row.versus, "vard")
@@ -92,7 +94,7 @@ def summaries_to_compare(
 
 
 def meets_target(row: Row, ours: Summary | None, theirs: Summary | None) -> bool | None:
-    """Whether a row is within its limit, or as good beside etcd's as wanted; None if open."""
+    """Returns whether a row is within its limit or beats etcd as required; None if undecided."""
     if ours is None or row.versus is not None:
         return None
     if row.limit is not None:
@@ -101,21 +103,22 @@ def meets_target(row: Row, ours: Summary | None, theirs: Summary | None) -> bool
         return None
     if row.p99 and ours.p99_ms and theirs.p99_ms and ours.p99_ms > row.p99 * theirs.p99_ms:
         return False
-    better = (ours, theirs) if row.higher else (theirs, ours)
-    return better[0].value >= row.times * better[1].value
+    if row.higher:
+        return ours.value >= row.times * theirs.value
+    return theirs.value >= row.times * ours.value
 
 
 def write_csv(results: Results, path: Path) -> None:
-    """One line for each cell."""
+    """Writes one line for each cell."""
     units = {row.name: row.unit for row in rows()}
     with path.open("w", newline="") as file:
         lines = csv.writer(file, lineterminator="\n")
-        file.write(_COLUMNS)
+        file.write(_CSV_HEADER)
         lines.writerows(_csv_line(cell, units.get(cell.row, "")) for cell in results.cells)
 
 
 def between_markers(page: str, text: str) -> str:
-    """The page with `text` in place of what is between BEGIN and END. Raises NoPlace."""
+    """Returns the page with `text` between BEGIN and END. Raises MarkersMissing."""
     before, found, rest = page.partition(BEGIN)
     _, end, after = rest.partition(END)
     if not found or not end:
@@ -139,7 +142,7 @@ def _links(drawn: Sequence[Path], start: Path) -> str:
 def _preamble(results: Results) -> Iterator[str]:
     note = f" {results.note}" if results.note else ""
     if results.scale != 1:
-        note += f" Large cases at {results.scale:g} of the size that their titles tell."
+        note += f" Large cases at {results.scale:g} of the size in their titles."
     yield f"Taken {results.taken}; up to {results.rounds} rounds of {results.seconds} s.{note}\n"
     yield from (f"- {name}: {value}" for name, value in results.machine.items())
 
@@ -225,10 +228,11 @@ def _csv_map(values: dict[str, float]) -> str:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
+    """Regenerates the report and returns the exit status."""
     parser = argparse.ArgumentParser(prog="python -m loadtest.report", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.add_argument("--out", required=True, type=Path, help="the directory of results.json")
-    parser.add_argument("--page", type=Path, help="a Markdown page to put the tables into, too")
+    parser.add_argument("--page", type=Path, help="a Markdown page that also receives the tables")
     options = parser.parse_args(arguments)
     write(Results.load(options.out / "results.json"), options.out, options.page)
     return 0

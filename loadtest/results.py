@@ -1,4 +1,4 @@
-"""What was measured, as kept in results.json, and the summary of several rounds."""
+"""This module defines the format of results.json, and summarizes rounds by their medians."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from loadtest.stats import median
 
 STOLEN = "% stolen"
 MAX_STOLEN_SHARE = 0.03
-"""A virtual machine is not quiet while its host keeps a larger share of its time from it."""
+"""A measurement counts as disturbed if the hypervisor withheld a larger share of the CPU time."""
 
 
 class Cell(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """One row measured once on one side.
+    """A Cell holds one measurement of one row on one side.
 
-    `cpu_us` is the processor time of each member per request, in microseconds; `fsync_*` the
-    disk's own latency during the measurement; `load` the machine's load average before it.
+    `cpu_us` is each member's CPU time per request in microseconds. `fsync_*` is the disk's latency
+    during the measurement, and `load` the machine's load average before it.
     """
 
     row: str
@@ -46,7 +46,7 @@ class Cell(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class Missing(msgspec.Struct):
-    """A case that could not be measured, and why."""
+    """Missing records a case that could not be measured, and the reason."""
 
     case: str
     side: Side
@@ -55,7 +55,7 @@ class Missing(msgspec.Struct):
 
 
 class Results(msgspec.Struct, kw_only=True):
-    """All cells of a comparison, and what they were taken with."""
+    """Results holds all cells of a comparison, with the machine and the settings that were used."""
 
     taken: str
     machine: dict[str, str]
@@ -67,21 +67,22 @@ class Results(msgspec.Struct, kw_only=True):
     missing: list[Missing] = []
 
     def save(self, path: Path) -> None:
-        """Writes the file anew; a cut run finds the old or the new one, never half of one."""
+        """Replaces the file atomically, so that an interrupted run never leaves half of it."""
         fresh = path.with_suffix(".new")
         fresh.write_bytes(msgspec.json.format(msgspec.json.encode(self), indent=1))
         fresh.replace(path)
 
     @classmethod
     def load(cls, path: Path) -> Results:
-        """Raises OSError or msgspec.DecodeError."""
+        """Reads a results.json. Raises OSError or msgspec.DecodeError."""
         return msgspec.json.decode(path.read_bytes(), type=cls)
 
     def has(self, row: str, side: Side, round: int) -> bool:
+        """Returns whether this measurement has been taken."""
         return any((c.row, c.side, c.round) == (row, side, round) for c in self.cells)
 
     def summary(self, row: str, side: Side) -> Summary | None:
-        """The medians of a row's quiet rounds, or else its quietest; None if there is no round."""
+        """Summarizes a row's undisturbed rounds, or else its least disturbed, if it has any."""
         cells = [cell for cell in self.cells if (cell.row, cell.side) == (row, side)]
         if not cells:
             return None
@@ -90,7 +91,7 @@ class Results(msgspec.Struct, kw_only=True):
 
 
 class Summary(msgspec.Struct):
-    """Medians over the rounds of one row on one side; `cpu_us` is the sum over the members."""
+    """A Summary has the medians of one row on one side. `cpu_us` is summed over the members."""
 
     rounds: int
     value: float
@@ -104,7 +105,7 @@ class Summary(msgspec.Struct):
 
 
 def summarise(cells: list[Cell]) -> Summary:
-    """Raises ValueError if there are no cells."""
+    """Returns the medians of `cells`. Raises ValueError if there are none."""
     if not cells:
         raise ValueError("nothing to summarise")
     values = [cell.value for cell in cells]
@@ -122,7 +123,7 @@ def summarise(cells: list[Cell]) -> Summary:
 
 
 def describe_machine(data: Path) -> dict[str, str]:
-    """What a reader must know to compare the figures with their own."""
+    """Returns the hardware and software versions, which readers need to compare results."""
     return {
         "processor": f"{os.cpu_count()} x {procfs.cpu_model()}",
         "memory": f"{procfs.memory_gib():.1f} GiB",

@@ -1,4 +1,4 @@
-"""Clusters of real servers on 127.0.0.1: etcd, or vard_http started with the same flags."""
+"""This module starts local clusters of etcd or vard_http, with the same flags for both."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Side = Literal["vard", "etcd", "other"]
 SIDES: tuple[Side, ...] = ("vard", "etcd")
 
 OTHER_ETCD = os.environ.get("OTHER_ETCD", "")
-"""The program of a second etcd, the side `other`: the rows of v3 are measured beside it, too."""
+"""This optional path of a second etcd defines the side `other`, which runs the v3 cases too."""
 
 START_SECONDS = 30.0
 
@@ -38,15 +38,15 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 class StartFailed(RuntimeError):
-    """A server ended or stayed silent instead of serving; carries the end of its log."""
+    """A server exited or did not become ready. The message includes the end of its log."""
 
 
 class NoLeader(RuntimeError):
-    """No member calls itself leader."""
+    """No member reports that it is the leader."""
 
 
 class Member:
-    """One server process, its two ports and its directory."""
+    """A Member is one server process, with its client port, peer port and data directory."""
 
     def __init__(self, side: Side, name: str, directory: Path) -> None:
         self.side: Side = side
@@ -66,7 +66,7 @@ class Member:
         return self._process is not None and self._process.poll() is None
 
     def start(self, initial_cluster: str, extra_flags: Sequence[str] = ()) -> None:
-        """Starts the process and waits for nothing."""
+        """Starts the process without waiting for it to be ready."""
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(
                 [*self._command(initial_cluster), *extra_flags],
@@ -79,7 +79,7 @@ class Member:
             )
 
     def kill(self) -> None:
-        """SIGKILL, and waits for the end."""
+        """Sends SIGKILL and waits for the process to exit."""
         if self.alive:
             self._running().kill()
             self._running().wait()
@@ -91,14 +91,14 @@ class Member:
             return False
 
     def knows_all_members(self, members: int) -> bool:
-        """Whether it is healthy and knows the client addresses of all members."""
+        """Returns whether the member is healthy and knows the client URLs of all members."""
         if not self.healthy():
             return False
         listed = request(self.port, "GET", "/v2/members").json()["members"]
         return sum(1 for member in listed if member["clientURLs"]) == members
 
     def wait(self, ready: Callable[[], bool], seconds: float, step: float = 0.02) -> None:
-        """Waits for `ready`. Raises StartFailed if the process ends, or does not get there."""
+        """Polls `ready` until it is true. Raises StartFailed if the process exits or on timeout."""
         deadline = time.monotonic() + seconds
         while not ready():
             if not self.alive or time.monotonic() > deadline:
@@ -131,9 +131,9 @@ class Member:
 
 
 class Cluster:
-    """Fresh members that serve, for the time of a `with`; their data go with them.
+    """A Cluster runs new members for the duration of a `with` block, then deletes their data.
 
-    They die with the thread that started them, so start clusters from the main thread.
+    The members are killed when the thread that started them exits, so use the main thread.
     """
 
     def __init__(
@@ -169,17 +169,17 @@ class Cluster:
         return [("127.0.0.1", member.port) for member in self.members]
 
     def start(self, members: Iterable[Member] | None = None) -> None:
-        """Starts processes (all, unless told which) and waits for nothing."""
+        """Starts the given members, or all, without waiting for them to be ready."""
         for member in self.members if members is None else members:
             member.start(self.initial_cluster, self._flags)
 
     def leader(self) -> Member:
-        """The leader. Raises NoLeader if there is none for 10 s."""
+        """Returns the leader. Raises NoLeader if there is none for 10 s."""
         host_port = find_leader(self.addresses)
         return next(member for member in self.members if member.port == host_port[1])
 
     def follower(self) -> Member:
-        """A member that does not lead (the leader itself where it is alone)."""
+        """Returns a follower, or the leader if it is the only member."""
         leader = self.leader()
         return next((member for member in self.members if member is not leader), leader)
 
@@ -190,7 +190,7 @@ class Cluster:
 
 
 def find_leader(addresses: Sequence[tuple[str, int]], seconds: float = 10.0) -> tuple[str, int]:
-    """Asks each /v2/stats/self for its state, as vard's bench does. Raises NoLeader."""
+    """Finds the leader by /v2/stats/self, as vard's benchmark does. Raises NoLeader."""
     deadline = time.monotonic() + seconds
     while True:
         for host, port in addresses:
@@ -203,14 +203,14 @@ def find_leader(addresses: Sequence[tuple[str, int]], seconds: float = 10.0) -> 
 
 def _leads(host: str, port: int) -> bool:
     try:
-        answer = request(port, "GET", "/v2/stats/self", timeout=2.0, host=host)
+        response = request(port, "GET", "/v2/stats/self", timeout=2.0, host=host)
     except RequestFailed:
         return False
-    return answer.status == 200 and answer.json()["state"] == "StateLeader"
+    return response.status == 200 and response.json()["state"] == "StateLeader"
 
 
 def free_port() -> int:
-    """A port of 127.0.0.1 that nobody listens on now, and that was not just given away."""
+    """Returns a port of 127.0.0.1 that is free and has not been handed out recently."""
     for port in itertools.islice(_UNTRIED, 200):
         with socket.socket() as probe:
             try:
@@ -222,6 +222,8 @@ def free_port() -> int:
 
 
 def _die_with(parent: int) -> Callable[[], None]:
+    """Returns a preexec function that makes the kernel kill the child when `parent` exits."""
+
     def in_child() -> None:
         _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
         if os.getppid() != parent:

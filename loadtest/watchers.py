@@ -1,4 +1,4 @@
-"""Many clients that wait for one key, in one thread: sockets and epoll, and nothing between."""
+"""This module opens thousands of v2 watchers from one thread, using plain sockets and epoll."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-_BATCH = 250
+_CONNECTIONS_PER_BATCH = 250
 _ERROR_STATUS_LINES = (b"HTTP/1.1 4", b"HTTP/1.1 5")
 _RESET_ON_CLOSE = b"\1\0\0\0\0\0\0\0"  # struct linger: on, 0 s; leaves no TIME_WAIT behind
 
 
 class WatchFailed(RuntimeError):
-    """A watcher was refused, cut off or not told in time."""
+    """A watcher was rejected or disconnected, or did not receive its event in time."""
 
 
 class Watchers:
-    """`count` long polls (`wait=true`) on one key of 127.0.0.1:port, each a connection."""
+    """Watchers holds many long polls (`wait=true`) on one key, each on a separate connection."""
 
     def __init__(self, port: int, path: str) -> None:
         self._port = port
@@ -28,19 +28,19 @@ class Watchers:
         self._epoll = select.epoll()
 
     def open(self, count: int, seconds: float = 60.0) -> None:
-        """Connects them all and waits until the server has registered each: its head is there."""
-        for first in range(0, count, _BATCH):
-            batch = dict(self._connect() for _ in range(min(_BATCH, count - first)))
+        """Connects `count` watchers and waits for their headers, which show they are registered."""
+        for first in range(0, count, _CONNECTIONS_PER_BATCH):
+            batch = dict(self._connect() for _ in range(min(_CONNECTIONS_PER_BATCH, count - first)))
             self._sockets |= batch
             for _ in self._wait_for_marker(batch, b"\r\n\r\n", seconds):
                 pass
 
     def events(self, seconds: float = 60.0) -> list[float]:
-        """Waits for one event at each; the times (perf_counter) at which they had it, in order."""
+        """Waits for one event on each watcher. Returns the sorted arrival times (perf_counter)."""
         times = []
         for number in self._wait_for_marker(self._sockets, b'"action"', seconds):
             times.append(time.perf_counter())
-            self._epoll.unregister(number)  # what follows is the end of the answer
+            self._epoll.unregister(number)  # the rest of the response is of no interest
         return times
 
     def close(self) -> None:
@@ -60,15 +60,15 @@ class Watchers:
     def _wait_for_marker(
         self, connections: dict[int, socket.socket], mark: bytes, seconds: float
     ) -> Iterator[int]:
-        """Yields each connection's number once `mark` is among the bytes it received."""
+        """Yields each connection's file descriptor once it has received `mark`."""
         deadline = time.monotonic() + seconds
         waiting = dict.fromkeys(connections, b"")
         while waiting:
             if time.monotonic() > deadline:
-                raise WatchFailed(f"{len(waiting)} of {len(connections)} heard nothing")
+                raise WatchFailed(f"{len(waiting)} of {len(connections)} received nothing")
             for number, _ in self._epoll.poll(1.0, 1024):
                 if number not in waiting:
-                    raise WatchFailed("a watcher heard something before the event")
+                    raise WatchFailed("a watcher received data before the event")
                 received = connections[number].recv(4096)
                 waiting[number] += received
                 if not received or received.startswith(_ERROR_STATUS_LINES):
@@ -80,7 +80,7 @@ class Watchers:
 
 @contextmanager
 def open_watchers(port: int, path: str, count: int) -> Iterator[Watchers]:
-    """`count` open watchers. Raises WatchFailed if they cannot be."""
+    """Yields `count` registered watchers. Raises WatchFailed if they cannot be opened."""
     hard = raise_file_limit()
     if hard != resource.RLIM_INFINITY and hard < count + 100:
         raise WatchFailed(f"only {hard} files may be open (ulimit -Hn): too few for {count}")
@@ -93,7 +93,7 @@ def open_watchers(port: int, path: str, count: int) -> Iterator[Watchers]:
 
 
 def raise_file_limit() -> int:
-    """Lets this process, and those it starts, open as many files as they may; says how many."""
+    """Raises the open-file limit to its maximum, also for child processes, and returns it."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     return hard

@@ -1,4 +1,4 @@
-"""Runs wrk with the scripts in wrk/ and reads what it prints."""
+"""This module runs the load generator wrk with the Lua scripts in wrk/, and parses its output."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _FINISHED = re.compile(r"finished \d+ errors (\d+)")
 
 
 class LoadResult(NamedTuple):
-    """What one run of wrk measured; `errors` are answers of 400 and more and broken sockets."""
+    """A LoadResult describes one run. `errors` counts socket errors and statuses from 400 up."""
 
     requests: int
     seconds: float
@@ -34,25 +34,25 @@ class LoadResult(NamedTuple):
 
     @property
     def rate(self) -> float:
-        """Good answers a second."""
+        """Returns the successful responses per second."""
         return (self.requests - self.errors) / self.seconds
 
 
 class WrkFailed(RuntimeError):
-    """wrk is missing, ended badly or printed something else; carries its output."""
+    """wrk is missing, failed, or printed something unexpected. The message is its output."""
 
 
 def parse(output: str) -> LoadResult:
-    """Reads the text that `wrk --latency` prints. Raises WrkFailed."""
+    """Parses the output of `wrk --latency`. Raises WrkFailed."""
     total = _TOTAL.search(output)
     percentiles = {
         percent: float(value) * _UNITS[unit] for percent, value, unit in _PERCENTILE.findall(output)
     }
     if total is None or percentiles.keys() != {"50", "99"}:
         raise WrkFailed(output)
-    refused = _ERROR_RESPONSES.search(output)
+    rejected = _ERROR_RESPONSES.search(output)
     broken = _SOCKET_ERRORS.search(output)
-    errors = int(refused[1]) if refused else 0
+    errors = int(rejected[1]) if rejected else 0
     errors += sum(int(count) for count in broken.groups()) if broken else 0
     seconds = float(total[2]) * _UNITS[total[3]] / 1000
     return LoadResult(int(total[1]), seconds, percentiles["50"], percentiles["99"], errors)
@@ -86,9 +86,9 @@ def load(
     connections: int = LOAD_CONNECTIONS,
     on_progress: Callable[[int], None] = lambda loaded: None,
 ) -> None:
-    """Writes each of `keys` keys of `size` bytes; `on_progress` hears how many, every 10,000.
+    """Writes `keys` keys of `size` bytes, and calls `on_progress` after every 10,000.
 
-    Raises WrkFailed if any answer was an error, or if nothing was told for STALL_SECONDS.
+    Raises WrkFailed if any response is an error, or if wrk prints nothing for STALL_SECONDS.
     """
     if connections > LOAD_CONNECTIONS:
         raise ValueError(f"load.lua knows when at most {LOAD_CONNECTIONS} connections are done")
@@ -109,7 +109,7 @@ def load(
 
 
 def version() -> str:
-    """The first words of `wrk -v`; wrk ends with status 1 there. Raises WrkFailed."""
+    """Returns wrk's version, ignoring the exit status 1 of `wrk -v`. Raises WrkFailed."""
     try:
         printed = subprocess.run(["wrk", "-v"], capture_output=True, text=True, check=False)
     except FileNotFoundError as error:
@@ -142,7 +142,7 @@ def _started(
 
 
 def _lines(process: subprocess.Popen[str]) -> Iterator[str]:
-    """Lines as they come; ends the process, and with it the lines, when it falls silent."""
+    """Yields the process's output lines, and kills it if it prints nothing for STALL_SECONDS."""
     assert process.stdout is not None
     while True:
         watchdog = threading.Timer(STALL_SECONDS, process.kill)

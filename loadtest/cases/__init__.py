@@ -1,4 +1,4 @@
-"""All cases, in the order of the report."""
+"""This package defines the benchmark cases. `CASES` lists them in the order of the report."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ CASES: tuple[Case, ...] = (
 
 
 class UnknownRow(ValueError):
-    """Nothing has that name."""
+    """No row, case or group has the given name."""
 
 
 def rows() -> list[Row]:
-    """Every row of every case."""
+    """Returns every row of every case."""
     return [row for case in CASES for row in case.rows]
 
 
 def choose(names: Iterable[str]) -> list[Case]:
-    """The cases that yield what is named: a row, a case, a group, or "all". Raises UnknownRow."""
+    """Returns the cases selected by names of rows, cases, groups or "all". Raises UnknownRow."""
     wanted = set(names)
     known = {"all"}.union(*(_names(case) for case in CASES))
     if unknown := wanted - known:

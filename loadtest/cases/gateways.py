@@ -1,4 +1,7 @@
-"""The v2 API on keys of v3, beside etcd's own v2 API: a gateway to etcd, and our own members."""
+"""These cases compare the v2 API on top of v3 keys with etcd's native v2 API.
+
+One measures `vard-http gateway` in front of etcd, the other members that run with --v2-data.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +24,11 @@ LOADS: dict[str, tuple[str, tuple[str, tuple[object, ...], int]]] = {
         ("get.lua", (KEYS, "quorum=true"), 64),
     ),
 }
-"""Title, script of wrk, its arguments and connections."""
+"""Each load has a title, and the script, arguments and connection count for wrk."""
 
 
 class Gateway(Member):
-    """`vard-http gateway` in front of a cluster; it counts as one of its processes."""
+    """A Gateway runs `vard-http gateway` in front of a cluster, whose CPU time then includes it."""
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__("vard", "gateway", cluster.directory)
@@ -43,29 +46,29 @@ class Gateway(Member):
 
 
 def through_gateway(bench: Bench) -> list[Cell]:
-    """Three members of etcd on both sides; ours is the gateway, theirs the leader's own v2 API."""
+    """Measures an etcd cluster through our gateway, or on etcd's side by its own v2 API."""
     with Cluster("etcd", 3, bench.data) as cluster:
-        asked = cluster.leader()
+        target = cluster.leader()
         if bench.side == "vard":
-            asked = Gateway(cluster)
-            cluster.members.append(asked)
-            asked.start("")
-            asked.wait(asked.healthy, START_SECONDS)
-        return _measured(bench, cluster, asked, "gateway")
+            target = Gateway(cluster)
+            cluster.members.append(target)
+            target.start("")
+            target.wait(target.healthy, START_SECONDS)
+        return _measured(bench, cluster, target, "gateway")
 
 
 def same_keys(bench: Bench) -> list[Cell]:
-    """Our members keep v2's keys in v3's store."""
+    """Measures members that store the v2 keys in the v3 store."""
     flags = [f"--v2-data=v3:{PREFIX}"] if bench.side == "vard" else []
     with bench.cluster(flags=flags) as cluster:
         return _measured(bench, cluster, cluster.leader(), "v2-data")
 
 
-def _measured(bench: Bench, cluster: Cluster, asked: Member, name: str) -> list[Cell]:
-    bench.load(asked, "bench", KEYS, DEFAULT_VALUE_BYTES)
+def _measured(bench: Bench, cluster: Cluster, target: Member, name: str) -> list[Cell]:
+    bench.load(target, "bench", KEYS, DEFAULT_VALUE_BYTES)
     return [
         bench.saturate(
-            f"{name}-{load}", cluster, script, *arguments, connections=connections, member=asked
+            f"{name}-{load}", cluster, script, *arguments, connections=connections, member=target
         )
         for load, (_, (script, arguments, connections)) in LOADS.items()
     ]

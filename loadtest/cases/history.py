@@ -1,4 +1,4 @@
-"""What the history of keys costs: the same writes with it and without, on our own members."""
+"""This case measures the cost of key history, by running the same writes with and without it."""
 
 from functools import partial
 
@@ -12,7 +12,7 @@ _WRITES = {"v2": "PUT, 64 connections", "v3": "v3 Put, 64 at once, h2load"}
 
 
 def with_and_without(bench: Bench) -> list[Cell]:
-    """Writes of both APIs, on fresh members for each of _FLAGS."""
+    """Measures v2 and v3 writes on a new cluster for each setting of the history."""
     cells = []
     for name, flags in _FLAGS.items():
         with bench.cluster(flags=flags) as cluster:

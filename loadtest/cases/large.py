@@ -1,4 +1,4 @@
-"""Cases with many watchers, many keys, or nothing to do."""
+"""These v2 cases measure many watchers, a million keys, a large listing, and an idle cluster."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from loadtest.watchers import open_watchers
 WATCHERS = 10_000
 MILLION = 1_000_000
 LISTED = 100_000
-SNAPSHOT_COUNT = 100_000  # the default of both sides
+SNAPSHOT_COUNT = 100_000  # the default of --snapshot-count in both servers
 RESTART_SECONDS = 300.0
 IDLE_SECONDS = 10
 
 
 def watchers(bench: Bench) -> list[Cell]:
-    """10,000 watchers on one key of the leader: its memory for them, then one PUT to all."""
+    """Measures the leader's memory for 10,000 watchers of one key, and the time to notify them."""
     count = bench.scaled(WATCHERS)
     with bench.cluster() as cluster:
         leader = cluster.leader()
@@ -33,22 +33,23 @@ def watchers(bench: Bench) -> list[Cell]:
         with open_watchers(leader.port, "/v2/keys/watched", count) as clients:
             grown = procfs.resident_mib(leader.pid) - before
             with (
-                bench.track_usage(cluster) as spent,
+                bench.track_usage(cluster) as usage,
                 socket.create_connection(("127.0.0.1", leader.port)) as writer,
             ):
                 started = _send_put(writer)
                 times = clients.events()
-        waits = [(at - started) * 1000 for at in times]
-        told = bench.cell("watchers-time", waits[-1])
-        told.p50_ms, told.p99_ms = percentile(waits, 50), percentile(waits, 99)
-        spent.record_in(told, count)
+        latencies = [(at - started) * 1000 for at in times]
+        delivery = bench.cell("watchers-time", latencies[-1])
+        delivery.p50_ms = percentile(latencies, 50)
+        delivery.p99_ms = percentile(latencies, 99)
+        usage.record_in(delivery, count)
         memory = bench.cell("watchers-memory", grown)
         memory.extra = {"KiB a watcher": grown * 1024 / count}
-        return [told, memory]
+        return [delivery, memory]
 
 
 def _send_put(connection: socket.socket) -> float:
-    """Sends a PUT of the watched key without reading its answer; when (perf_counter) it left."""
+    """Sends a PUT of the watched key and returns the perf_counter time at which it was sent."""
     body = b"value=1"
     head = (
         "PUT /v2/keys/watched HTTP/1.1\r\nHost: 127.0.0.1\r\n"
@@ -61,26 +62,26 @@ def _send_put(connection: socket.socket) -> float:
 
 
 def million(bench: Bench) -> list[Cell]:
-    """1,000,000 keys of 100 bytes: memory while loading, pauses under writes, and restarts."""
+    """Measures memory, pauses during writes, and restart times with 1,000,000 keys of 100 bytes."""
     keys = bench.scaled(MILLION)
     with bench.cluster() as cluster:
         leader = cluster.leader()
         floor = _longest_pause(bench, cluster, bench.scaled(SNAPSHOT_COUNT) // 2)
-        with bench.track_usage(cluster) as spent:
+        with bench.track_usage(cluster) as usage:
             started = time.monotonic()
             bench.load(leader, "load", keys, 100, 1000)
             took = time.monotonic() - started
         peaks = {f"{m.name} MiB": procfs.peak_mib(m.pid) for m in cluster.members}
         memory = bench.cell("million-memory", max(peaks.values()))
         memory.extra = {**peaks, "load s": took}
-        spent.record_in(memory, keys)
+        usage.record_in(memory, keys)
         pause = _longest_pause(bench, cluster, bench.scaled(SNAPSHOT_COUNT * 11 // 10))
         pause.extra["same, before the million ms"] = floor.value
         return [memory, pause, *restarts(bench, cluster, "million")]
 
 
 def _longest_pause(bench: Bench, cluster: Cluster, writes: int) -> Cell:
-    """The longest answer to GETs sent each millisecond while 16 connections write.
+    """Measures the slowest of the GETs that are sent every millisecond while 16 connections write.
 
     More than SNAPSHOT_COUNT writes make every member take a snapshot and compact its log.
     """
@@ -98,7 +99,7 @@ def _longest_pause(bench: Bench, cluster: Cluster, writes: int) -> Cell:
 
 
 def restarts(bench: Bench, cluster: Cluster, rows: str) -> list[Cell]:
-    """kill -9 of a follower, then of all members, and the time until /health is true."""
+    """Kills a follower, then all members, and measures the time until /health is true again."""
     follower = cluster.follower()
     bench.show_progress("restarting a follower")
     one = _restart(cluster, [follower])
@@ -120,28 +121,30 @@ def _restart(cluster: Cluster, members: list[Member]) -> float:
 
 
 def listing(bench: Bench) -> list[Cell]:
-    """One directory of 100,000 keys of 16 bytes, listed sorted, again and again."""
+    """Measures repeated sorted listings of a directory with 100,000 keys of 16 bytes."""
     with bench.cluster() as cluster:
         leader = cluster.leader()
         bench.load(leader, "list", bench.scaled(LISTED), 16)
-        waits: list[float] = []
-        with bench.track_usage(cluster) as spent:
+        latencies: list[float] = []
+        with bench.track_usage(cluster) as usage:
             until = time.monotonic() + bench.seconds
-            while time.monotonic() < until or len(waits) < 3:
-                bench.show_progress(f"listing, {len(waits)} times so far")
+            while time.monotonic() < until or len(latencies) < 3:
+                bench.show_progress(f"listing, {len(latencies)} times so far")
                 started = time.perf_counter()
                 request_ok(leader.port, "GET", "/v2/keys/list?sorted=true")
-                waits.append((time.perf_counter() - started) * 1000)
-        cell = bench.cell("list-sorted", median(waits))
-        cell.p50_ms, cell.p99_ms, cell.requests = cell.value, max(waits), len(waits)
-        spent.record_in(cell, len(waits))
+                latencies.append((time.perf_counter() - started) * 1000)
+        cell = bench.cell("list-sorted", median(latencies))
+        cell.p50_ms = cell.value
+        cell.p99_ms = max(latencies)
+        cell.requests = len(latencies)
+        usage.record_in(cell, len(latencies))
         return [cell]
 
 
 def idle(bench: Bench) -> list[Cell]:
-    """Three members with nothing to do: the share of one core that all three take."""
+    """Measures the share of one core that three idle members use together."""
     with bench.cluster() as cluster:
-        time.sleep(3)
+        time.sleep(3)  # let the work of starting up finish
         seconds = max(bench.scaled(IDLE_SECONDS), bench.seconds)
         bench.show_progress(f"waiting {seconds} s")
         before = sum(procfs.cpu_seconds(member.pid) for member in cluster.members)

@@ -1,4 +1,4 @@
-"""The realistic users of locustfile.py, without the web UI."""
+"""This case runs the simulated users of locustfile.py, without Locust's web UI."""
 
 from __future__ import annotations
 
@@ -24,25 +24,27 @@ class LocustMissing(RuntimeError):
 
 
 def mix(bench: Bench) -> list[Cell]:
-    """100 users who think between requests: how long they wait, not how many requests fit."""
+    """Measures the latency, not the throughput, for 100 users that pause between requests."""
     if importlib.util.find_spec("locust") is None:
         raise LocustMissing("locust is not installed: pip install -e '.[loadtest]'")
     seconds = max(bench.seconds, MIN_SECONDS)
     with bench.cluster() as cluster, tempfile.TemporaryDirectory() as directory:
         bench.show_progress(f"{USERS} users for {seconds} s")
-        with bench.track_usage(cluster) as spent:
+        with bench.track_usage(cluster) as usage:
             _locust(cluster.leader().port, seconds, Path(directory) / "mix")
         total = aggregated((Path(directory) / "mix_stats.csv").read_text())
     cell = bench.cell("locust-mix", float(total["99%"]))
-    cell.p50_ms, cell.p99_ms = float(total["50%"]), float(total["99%"])
-    cell.requests, cell.errors = int(total["Request Count"]), int(total["Failure Count"])
+    cell.p50_ms = float(total["50%"])
+    cell.p99_ms = float(total["99%"])
+    cell.requests = int(total["Request Count"])
+    cell.errors = int(total["Failure Count"])
     cell.extra = {"requests/s": float(total["Requests/s"])}
-    spent.record_in(cell, cell.requests)
+    usage.record_in(cell, cell.requests)
     return [cell]
 
 
 def aggregated(stats: str) -> dict[str, str]:
-    """The line of a Locust PREFIX_stats.csv that sums up all others. Raises LocustMissing."""
+    """Returns the line of totals from Locust's PREFIX_stats.csv. Raises LocustMissing."""
     for line in csv.DictReader(stats.splitlines()):
         if line["Name"] == "Aggregated" and line["99%"] != "N/A":
             return line

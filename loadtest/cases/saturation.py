@@ -1,10 +1,11 @@
-"""Cases in which wrk, with one thread, asks as fast as it gets answers."""
+"""These cases measure v2 throughput, with one thread of wrk sending requests as fast as it can."""
 
 from __future__ import annotations
 
 import base64
-import json
 from collections.abc import Callable
+
+import orjson
 
 from loadtest.case import Bench, Case, Row
 from loadtest.client import request_ok
@@ -26,7 +27,7 @@ def simple(
     p99: float | None = None,
     members: int = 3,
 ) -> Case:
-    """A case of one row: fresh members that hold the keys, then one measurement."""
+    """Returns a case with one row, which starts a cluster, writes the keys, and measures once."""
 
     def run(bench: Bench) -> list[Cell]:
         with bench.cluster(members) as cluster:
@@ -37,7 +38,7 @@ def simple(
 
 
 def put(connections: int, size: int = DEFAULT_VALUE_BYTES) -> Measure:
-    """PUTs of `size` bytes through the leader."""
+    """Returns a measurement of PUTs of `size` bytes to the leader."""
 
     def measure(bench: Bench, cluster: Cluster, row: str) -> Cell:
         return bench.saturate(row, cluster, "put.lua", KEYS, size, connections=connections)
@@ -46,22 +47,22 @@ def put(connections: int, size: int = DEFAULT_VALUE_BYTES) -> Measure:
 
 
 def get(bench: Bench, cluster: Cluster, row: str) -> Cell:
-    """GETs, answered by the leader from its own tree."""
+    """Measures GETs that the leader serves from its local store."""
     return bench.saturate(row, cluster, "get.lua", KEYS, connections=64)
 
 
 def quorum_get(bench: Bench, cluster: Cluster, row: str) -> Cell:
-    """GETs with quorum=true: no answer is older than the question."""
+    """Measures linearizable GETs (quorum=true)."""
     return bench.saturate(row, cluster, "get.lua", KEYS, "quorum=true", connections=64)
 
 
 def half_and_half(bench: Bench, cluster: Cluster, row: str) -> Cell:
-    """Half GET with quorum=true, half PUT: what vard's own bench asks for."""
+    """Measures an even mix of quorum GETs and PUTs, as vard's own benchmark sends."""
     return bench.saturate(row, cluster, "mix.lua", KEYS, DEFAULT_VALUE_BYTES, connections=64)
 
 
 def put_through_follower(bench: Bench, cluster: Cluster, row: str) -> Cell:
-    """PUTs to a member that has to pass them on."""
+    """Measures PUTs to a follower, which has to forward them."""
     follower = cluster.follower()
     return bench.saturate(
         row, cluster, "put.lua", KEYS, DEFAULT_VALUE_BYTES, connections=64, member=follower
@@ -69,18 +70,18 @@ def put_through_follower(bench: Bench, cluster: Cluster, row: str) -> Cell:
 
 
 def put_in_directories(bench: Bench, cluster: Cluster, row: str) -> Cell:
-    """PUTs of 1 KiB to keys three directories deep."""
+    """Measures PUTs of 1 KiB to keys that are three directories deep."""
     return bench.saturate(row, cluster, "put_dirs.lua", KEYS, 1024, connections=64)
 
 
 def put_with_auth(bench: Bench) -> list[Cell]:
-    """The same PUTs before and after auth is switched on, with 16 connections."""
+    """Measures the same PUTs on 16 connections, before and after enabling authentication."""
     with bench.cluster() as cluster:
         bench.load(cluster.leader(), "bench", KEYS, DEFAULT_VALUE_BYTES)
-        open_to_all = put(16)(bench, cluster, "put-16")
+        without_auth = put(16)(bench, cluster, "put-16")
         header = _switch_auth_on(cluster)
-        _prove_password(cluster, header)
-        guarded = bench.saturate(
+        _warm_up_password_cache(cluster, header)
+        with_auth = bench.saturate(
             "put-auth-16",
             cluster,
             "put.lua",
@@ -89,21 +90,24 @@ def put_with_auth(bench: Bench) -> list[Cell]:
             connections=16,
             headers=[header],
         )
-        return [open_to_all, guarded]
+        return [without_auth, with_auth]
 
 
 def _switch_auth_on(cluster: Cluster) -> str:
     port = cluster.leader().port
     user = {"user": "root", "password": _ROOT_PASSWORD}
-    request_ok(port, "PUT", "/v2/auth/users/root", json.dumps(user))
+    request_ok(port, "PUT", "/v2/auth/users/root", orjson.dumps(user).decode())
     request_ok(port, "PUT", "/v2/auth/enable")
     credentials = base64.b64encode(f"root:{_ROOT_PASSWORD}".encode()).decode()
     return f"Authorization: Basic {credentials}"
 
 
-def _prove_password(cluster: Cluster, header: str) -> None:
-    """One request first: wrk takes the time of a single bcrypt for that of many requests, since
-    it makes up those that it would have sent meanwhile."""
+def _warm_up_password_cache(cluster: Cluster, header: str) -> None:
+    """Sends one request so that the slow first bcrypt check is not measured.
+
+    wrk would count that delay many times, because it corrects for the requests that it could not
+    send while it waited.
+    """
     port = cluster.leader().port
     name, _, value = header.partition(": ")
     request_ok(port, "GET", "/v2/keys/bench/k0", headers={name: value})

@@ -1,4 +1,4 @@
-"""Cases for the charts: throughput and latency along one axis."""
+"""These cases vary one parameter at a time, for the charts of throughput and latency."""
 
 from __future__ import annotations
 
@@ -21,9 +21,10 @@ def point(
     keys: int = KEYS,
     members: int = 3,
 ) -> Case:
-    """PUT and GET at one place of an axis, both on the same members."""
+    """Returns a case that measures PUT and GET on one cluster, at one position of an axis."""
     place = f"{axis.replace(' ', '-')}-{at}"
-    put, get = f"put-by-{place}", f"get-by-{place}"
+    put = f"put-by-{place}"
+    get = f"get-by-{place}"
 
     def run(bench: Bench) -> list[Cell]:
         with bench.cluster(members) as cluster:

@@ -1,10 +1,10 @@
-"""The v3 API: h2load, etcd's own Go client and, for JSON, wrk ask as fast as they get answers."""
+"""These cases measure v3 throughput with h2load, etcd's Go client and, for JSON, wrk."""
 
 from __future__ import annotations
 
 import atexit
 import base64
-import json
+import json  # unlike orjson, it keeps the measured requests byte-identical to earlier runs
 import os
 import re
 import shutil
@@ -34,7 +34,7 @@ from vard_http.v3.pb.protobuf import Message, encode
 KEYS: Final = 1000
 VALUE: Final = b"x" * 100
 CONNECTIONS: Final = 16
-"""At most so many share the requests that are under way."""
+"""The concurrent requests share at most this many connections."""
 
 WATCHERS: Final = 10_000
 
@@ -45,11 +45,11 @@ _H2LOAD: Final = re.compile(
     re.MULTILINE | re.DOTALL,
 )
 _MIN_RESPONSE_BYTES: Final = 20
-"""An answer has at least that many; an error has none."""
+"""A successful response has at least this many bytes, whereas a gRPC error has no body."""
 
 
 class ToolFailed(RuntimeError):
-    """A load generator is missing, or did not do what it should; carries its output."""
+    """A load generator is missing or has failed. The message is its output."""
 
 
 _PUT: Final = PutRequest(key=b"k0", value=VALUE)
@@ -66,7 +66,7 @@ _REQUESTS: Final[dict[str, tuple[str, Message]]] = {
     "serializable": ("Range", RangeRequest(key=b"k0", serializable=True)),
     "txn": ("Txn", _TXN),
 }
-"""By operation: its method, and what h2load sends again and again."""
+"""Maps each operation to its gRPC method and the request that h2load repeats."""
 
 _MEASUREMENTS: Final = (
     (("put", 1), "Put, 1 at a time", 1.0),
@@ -76,18 +76,22 @@ _MEASUREMENTS: Final = (
     (("serializable", 64), "serializable Range, 64 at once", 3.0),
     (("txn", 64), "Txn of a compare and a Put, 64 at once", 1.5),
 )
-"""Operation, requests at once, title, and by how much we are to be better; 0: see `_by_tool`."""
+"""Each item has an operation with its concurrency, a title, and the factor by which to beat etcd.
+
+A factor of 0 stands for the one that is given to `_by_tool`.
+"""
 
 
 def h2load(port: int, operation: str, concurrency: int, until: str) -> LoadResult:
-    """`until` is when to end: -D and seconds, or -n and a number of requests.
+    """Runs h2load. `until` is its stop option: -D with seconds, or -n with a number of requests.
 
-    Raises ToolFailed also if answers had no message, but an error in gRPC's trailers.
+    Raises ToolFailed, also if the responses have an error in gRPC's trailers instead of a message.
     """
     method, request = _REQUESTS[operation]
     message = encode(request)
     connections = min(concurrency, CONNECTIONS)
     with tempfile.NamedTemporaryFile() as body:
+        # A gRPC frame is a "not compressed" byte, a 4-byte length, and the message.
         body.write(b"\0" + len(message).to_bytes(4, "big") + message)
         body.flush()
         options = [f"-c{connections}", f"-m{concurrency // connections}", until]
@@ -97,12 +101,12 @@ def h2load(port: int, operation: str, concurrency: int, until: str) -> LoadResul
     return read_h2load(printed)
 
 
-def _h2load(port: int, operation: str, at_once: int, seconds: int) -> LoadResult:
-    return h2load(port, operation, at_once, f"-D{seconds}")
+def _h2load(port: int, operation: str, concurrency: int, seconds: int) -> LoadResult:
+    return h2load(port, operation, concurrency, f"-D{seconds}")
 
 
 def read_h2load(printed: str) -> LoadResult:
-    """What h2load prints; it tells no percentiles. Raises ToolFailed."""
+    """Parses the output of h2load, which has no percentiles. Raises ToolFailed."""
     found = _H2LOAD.search(printed)
     if found is None or int(found["bytes"]) < _MIN_RESPONSE_BYTES * int(found["good"]):
         raise ToolFailed(printed)
@@ -113,7 +117,7 @@ def read_h2load(printed: str) -> LoadResult:
 
 @cache
 def _go_program() -> Path:
-    """The built program of clientv3/. Raises ToolFailed without Go and etcd's client for it."""
+    """Builds the program in clientv3/. Raises ToolFailed if Go or etcd's client is missing."""
     program = Path(tempfile.mkdtemp(prefix="loadtest-go-")) / "clientv3"
     atexit.register(shutil.rmtree, program.parent)
     paths = {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode"}
@@ -121,15 +125,15 @@ def _go_program() -> Path:
     return program
 
 
-def _clientv3(port: int, operation: str, at_once: int, seconds: int) -> LoadResult:
-    command = [str(_go_program()), f"127.0.0.1:{port}", operation, str(at_once), str(seconds)]
+def _clientv3(port: int, operation: str, concurrency: int, seconds: int) -> LoadResult:
+    command = [str(_go_program()), f"127.0.0.1:{port}", operation, str(concurrency), str(seconds)]
     return LoadResult(**json.loads(_run(command)))
 
 
 def _run(
     command: Sequence[str], directory: Path | None = None, environment: dict[str, str] | None = None
 ) -> str:
-    """What the command prints. Raises ToolFailed."""
+    """Runs a command and returns its output. Raises ToolFailed."""
     env = os.environ | (environment or {})
     try:
         done = subprocess.run(
@@ -161,13 +165,13 @@ def _json_keys() -> list[str]:
 
 def _by_tool(
     tool: str,
-    ask: Callable[[int, str, int, int], LoadResult],
+    generate_load: Callable[[int, str, int, int], LoadResult],
     puts: float,
     p99: float | None = None,
 ) -> Case:
-    """All measurements with one load generator, on the same members.
+    """Returns a case that runs all measurements with one load generator on one cluster.
 
-    `puts` says by how much Puts are to be better where many are under way, `p99` is theirs.
+    `puts` and `p99` are the targets for throughput and latency of concurrent Puts (see `Row`).
     """
     rows = {
         Row(
@@ -182,11 +186,14 @@ def _by_tool(
     def run(bench: Bench) -> list[Cell]:
         with bench.cluster() as cluster:
             _write_keys(cluster)
-            port, cells = cluster.leader().port, []
+            port = cluster.leader().port
+            cells = []
             for row, load in rows.items():
                 bench.show_progress(row.title)
                 cells.append(
-                    bench.measure(row.name, cluster, partial(ask, port, *load, bench.seconds))
+                    bench.measure(
+                        row.name, cluster, partial(generate_load, port, *load, bench.seconds)
+                    )
                 )
             return cells
 
@@ -194,7 +201,7 @@ def _by_tool(
 
 
 def json_gateway(bench: Bench) -> list[Cell]:
-    """The same Put and Range as JSON, by wrk."""
+    """Measures Put and Range through the JSON gateway, using wrk."""
     cells = []
     with bench.cluster() as cluster, tempfile.TemporaryDirectory() as directory:
         _write_keys(cluster)
@@ -202,18 +209,19 @@ def json_gateway(bench: Bench) -> list[Cell]:
         for operation, bodies in requests.items():
             file = Path(directory) / operation
             file.write_text("".join(f"{json.dumps(body)}\n" for body in bodies))
-            row, path = f"v3-json-{operation}", f"/v3/kv/{operation}"
+            row = f"v3-json-{operation}"
+            path = f"/v3/kv/{operation}"
             cells.append(bench.saturate(row, cluster, "v3.lua", path, file, connections=64))
     return cells
 
 
 def watchers(bench: Bench) -> list[Cell]:
-    """10,000 watchers of one key on 16 connections, and one Put."""
+    """Measures the time until one Put has reached 10,000 watchers on 16 connections."""
     count = bench.scaled(WATCHERS)
     with bench.cluster() as cluster:
         port = cluster.leader().port
         cell = bench.measure("v3-watchers", cluster, partial(_clientv3, port, "watch", count, 0))
-        cell.value = 1000 * count / cell.value
+        cell.value = 1000 * count / cell.value  # from events per second to total milliseconds
         return [cell]
 
 

@@ -1,9 +1,9 @@
-"""Many keys of the v3 API, and many bytes: memory, pauses, and the time to start again."""
+"""These v3 cases measure memory, pauses and restart times with a million keys, and with 4 GiB."""
 
 from __future__ import annotations
 
 import base64
-import json
+import json  # unlike orjson, it keeps the measured requests byte-identical to earlier runs
 import os
 import random
 import subprocess
@@ -33,18 +33,18 @@ _BATCH_BYTES: Final = 1 << 20
 _MAX_IN_FLIGHT: Final = 16
 _TIMEOUT_SECONDS: Final = 60.0
 _ATTEMPTS: Final = 4
-"""A disk under such load may take longer for a write than a member waits."""
+"""Requests are retried, because under this load a disk write can outlast the member's timeout."""
 
 
 class Client:
-    """Asks one member over gRPC, up to _AT_ONCE requests at a time."""
+    """A Client sends gRPC requests to one member, with up to _MAX_IN_FLIGHT of them outstanding."""
 
     def __init__(self, port: int) -> None:
         self._channel = grpc.insecure_channel(f"127.0.0.1:{port}")
         self._in_flight: deque[tuple[str, Message, Any]] = deque()
 
     def send(self, method: str, request: Message) -> None:
-        """Raises ToolFailed if a request before this one was refused."""
+        """Sends a request without waiting for it. Raises ToolFailed if an earlier one failed."""
         if len(self._in_flight) == _MAX_IN_FLIGHT:
             self._wait_for_oldest()
         self._in_flight.append((method, request, self._begin(method, request)))
@@ -54,19 +54,19 @@ class Client:
         return call.future(encode(request), timeout=_TIMEOUT_SECONDS, wait_for_ready=True)
 
     def finish(self) -> None:
-        """Wait for all answers, and close."""
+        """Waits for all responses and closes the channel."""
         while self._in_flight:
             self._wait_for_oldest()
         self._channel.close()
 
     def _wait_for_oldest(self) -> None:
         method, request, call = self._in_flight.popleft()
-        for more in reversed(range(_ATTEMPTS)):
+        for attempts_left in reversed(range(_ATTEMPTS)):
             try:
                 call.result()
                 return
             except grpc.RpcError as error:
-                if not more:
+                if not attempts_left:
                     raise ToolFailed(str(error)) from error
                 call = self._begin(method, request)
 
@@ -76,17 +76,18 @@ def _key(number: int) -> bytes:
 
 
 def _puts(keys: int, size: int) -> Iterator[TxnRequest]:
-    """All keys, scattered, with values that cannot be compressed."""
-    most = max(1, min(_MAX_TXN_OPERATIONS, _BATCH_BYTES // size))
-    step = 7_368_787  # a prime: every key comes once
-    for first in range(0, keys, most):
-        numbers = [number * step % keys for number in range(first, min(keys, first + most))]
+    """Yields transactions that put all keys in a scattered order, with incompressible values."""
+    puts_per_txn = max(1, min(_MAX_TXN_OPERATIONS, _BATCH_BYTES // size))
+    step = 7_368_787  # a prime, so the multiplication permutes the keys
+    for first in range(0, keys, puts_per_txn):
+        numbers = [number * step % keys for number in range(first, min(keys, first + puts_per_txn))]
         puts = [PutRequest(key=_key(number), value=os.urandom(size)) for number in numbers]
         yield TxnRequest(success=[RequestOp(request_put=put) for put in puts])
 
 
 def _load(bench: Bench, port: int, keys: int, size: int) -> None:
-    client, written = Client(port), 0
+    client = Client(port)
+    written = 0
     for request in _puts(keys, size):
         client.send("Txn", request)
         written += len(request.success)
@@ -95,20 +96,20 @@ def _load(bench: Bench, port: int, keys: int, size: int) -> None:
 
 
 def million(bench: Bench) -> list[Cell]:
-    """1,000,000 keys of 100 bytes: memory while loading, pauses under writes, and restarts."""
+    """Measures memory, pauses during writes, and restart times with 1,000,000 keys of 100 bytes."""
     keys = bench.scaled(MILLION)
     with bench.cluster() as cluster:
         leader = cluster.leader()
-        with bench.track_usage(cluster) as spent:
+        with bench.track_usage(cluster) as usage:
             _load(bench, leader.port, keys, 100)
         memory = bench.cell(
             "v3-million-memory", max(procfs.peak_mib(m.pid) for m in cluster.members)
         )
-        spent.record_in(memory, keys)
+        usage.record_in(memory, keys)
         writes = bench.scaled(SNAPSHOT_COUNT * 11 // 10)
         bench.show_progress(f"looking for pauses during {writes:,} writes")
-        asked = {"key": base64.b64encode(_key(0)).decode(), "serializable": True}
-        with PauseProbe(leader.port, "/v3/kv/range", json.dumps(asked)) as probe:
+        probe_request = {"key": base64.b64encode(_key(0)).decode(), "serializable": True}
+        with PauseProbe(leader.port, "/v3/kv/range", json.dumps(probe_request)) as probe:
             h2load(leader.port, "put", 16, f"-n{writes}")
         if probe.broken:
             raise ToolFailed("the probe's connection broke: its server stood still or ended")
@@ -118,21 +119,23 @@ def million(bench: Bench) -> list[Cell]:
 
 
 def database(bench: Bench) -> list[Cell]:
-    """4 GiB in one member, of which keys are then read at random: the most memory it ever took."""
+    """Measures the peak memory of one member that stores 4 GiB and then serves random reads."""
     keys = bench.scaled(LARGE_KEYS)
     with bench.cluster(1, QUOTA) as cluster:
         (member,) = cluster.members
-        with bench.track_usage(cluster) as spent:
+        with bench.track_usage(cluster) as usage:
             _load(bench, member.port, keys, LARGE_VALUE)
-            client, chance, read = Client(member.port), random.Random(1), 0
+            client = Client(member.port)
+            rng = random.Random(1)
+            read = 0
             until = time.monotonic() + bench.seconds
             while time.monotonic() < until:
-                client.send("Range", RangeRequest(key=_key(chance.randrange(keys))))
+                client.send("Range", RangeRequest(key=_key(rng.randrange(keys))))
                 read += 1
             client.finish()
         cell = bench.cell("v3-4gib-memory", procfs.peak_mib(member.pid))
         cell.extra = {"MiB on disk": _mebibytes(str(member.data)), "keys read": float(read)}
-        spent.record_in(cell, keys + read)
+        usage.record_in(cell, keys + read)
         return [cell]
 
 

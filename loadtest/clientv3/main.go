@@ -1,10 +1,10 @@
-// Load on one server by etcd's own client; what was measured is printed as JSON.
+// This program loads one server using etcd's own Go client, and prints the results as JSON.
 //
-//	clientv3 HOST:PORT OPERATION AT_ONCE SECONDS
+//	clientv3 HOST:PORT OPERATION CONCURRENCY SECONDS
 //
 // OPERATION is put, txn, range, serializable or watch. Keys are k0 to k999, values have 100 bytes,
 // and up to 16 connections share the requests. Each has a deadline, as in most programs.
-// watch has AT_ONCE watchers wait for one key, puts it, and tells when they had the event.
+// watch starts CONCURRENCY watchers of one key, puts it, and times the arrival of the events.
 package main
 
 import (
@@ -27,7 +27,7 @@ const connections = 16
 
 var value = strings.Repeat("x", 100)
 
-func ask(client *clientv3.Client, operation, key string) error {
+func send(client *clientv3.Client, operation, key string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	var err error
@@ -47,20 +47,20 @@ func ask(client *clientv3.Client, operation, key string) error {
 	return err
 }
 
-// saturate asks again and again; how long each answer took, and how many were errors.
-func saturate(clients []*clientv3.Client, operation string, atOnce int, end time.Time) ([]time.Duration, int) {
+// saturate sends requests until end. It returns their latencies and the number of errors.
+func saturate(clients []*clientv3.Client, operation string, concurrency int, end time.Time) ([]time.Duration, int) {
 	var all sync.WaitGroup
 	var lock sync.Mutex
 	var times []time.Duration
 	errors := 0
-	for n := 0; n < atOnce; n++ {
+	for n := 0; n < concurrency; n++ {
 		all.Add(1)
 		go func(client *clientv3.Client, random *rand.Rand) {
 			defer all.Done()
 			var mine []time.Duration
 			failed := 0
 			for begun := time.Now(); begun.Before(end); begun = time.Now() {
-				if ask(client, operation, fmt.Sprintf("k%d", random.Intn(1000))) != nil {
+				if send(client, operation, fmt.Sprintf("k%d", random.Intn(1000))) != nil {
 					failed++
 				}
 				mine = append(mine, time.Since(begun))
@@ -75,41 +75,41 @@ func saturate(clients []*clientv3.Client, operation string, atOnce int, end time
 	return times, errors
 }
 
-// watch tells how long after a Put was sent each of atOnce watchers had its event.
-func watch(clients []*clientv3.Client, atOnce int) []time.Duration {
-	told := make(chan time.Time, atOnce)
+// watch returns, for each watcher, the time from sending a Put to receiving its event.
+func watch(clients []*clientv3.Client, concurrency int) []time.Duration {
+	arrivals := make(chan time.Time, concurrency)
 	var created sync.WaitGroup
-	for n := 0; n < atOnce; n++ {
+	for n := 0; n < concurrency; n++ {
 		created.Add(1)
 		watcher := clients[n%len(clients)].Watch(context.Background(), "k0", clientv3.WithCreatedNotify())
 		go func() {
 			<-watcher
 			created.Done()
 			<-watcher
-			told <- time.Now()
+			arrivals <- time.Now()
 		}()
 	}
 	created.Wait()
 	begun := time.Now()
-	if err := ask(clients[0], "put", "k0"); err != nil {
+	if err := send(clients[0], "put", "k0"); err != nil {
 		log.Fatal(err)
 	}
 	var times []time.Duration
-	for len(times) < atOnce {
-		times = append(times, (<-told).Sub(begun))
+	for len(times) < concurrency {
+		times = append(times, (<-arrivals).Sub(begun))
 	}
 	return times
 }
 
 func main() {
 	operation := os.Args[2]
-	atOnce, _ := strconv.Atoi(os.Args[3])
+	concurrency, _ := strconv.Atoi(os.Args[3])
 	seconds, _ := strconv.Atoi(os.Args[4])
 	var clients []*clientv3.Client
-	for len(clients) < connections && len(clients) < atOnce {
+	for len(clients) < connections && len(clients) < concurrency {
 		client, err := clientv3.New(clientv3.Config{Endpoints: os.Args[1:2], DialTimeout: 10 * time.Second})
 		if err == nil {
-			err = ask(client, "range", "k0")
+			err = send(client, "range", "k0")
 		}
 		if err != nil {
 			log.Fatal(err)
@@ -120,9 +120,9 @@ func main() {
 	errors := 0
 	begun := time.Now()
 	if operation == "watch" {
-		times = watch(clients, atOnce)
+		times = watch(clients, concurrency)
 	} else {
-		times, errors = saturate(clients, operation, atOnce, begun.Add(time.Duration(seconds)*time.Second))
+		times, errors = saturate(clients, operation, concurrency, begun.Add(time.Duration(seconds)*time.Second))
 	}
 	took := time.Since(begun)
 	sort.Slice(times, func(i, j int) bool { return times[i] < times[j] })

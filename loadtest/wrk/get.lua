@@ -1,4 +1,5 @@
--- GET of random keys that load.lua has written to bench: wrk -s get.lua URL -- KEYS [QUERY]
+-- This script GETs random keys that load.lua has written to /bench:
+--   wrk -s get.lua URL -- KEYS [QUERY]
 function init(args)
   local query = args[2] and "?" .. args[2] or ""
   requests = {}

@@ -1,13 +1,13 @@
--- PUT each of KEYS keys once, then stop:
+-- This script PUTs each of KEYS keys once and then stops:
 --   wrk -t1 -s load.lua URL -- DIRECTORY KEYS VALUE_BYTES KEYS_PER_DIRECTORY
 -- KEYS_PER_DIRECTORY 0 puts all of them into DIRECTORY itself. Writes "loaded N" every 10,000
--- answers and "finished N errors E" after the last. wrk itself sleeps on to the end of its
--- duration: interrupt it then.
+-- responses and "finished N errors E" after the last. wrk then sleeps until its duration ends,
+-- so the caller must interrupt it.
 function init(args)
   wrk.headers["Content-Type"] = "application/x-www-form-urlencoded"
   directory, keys, per_directory = args[1], tonumber(args[2]), tonumber(args[4])
   body = "value=" .. string.rep("x", tonumber(args[3]))
-  asked, answered, errors = 0, 0, 0
+  sent, received, errors = 0, 0, 0
 end
 
 local function path(i)
@@ -18,21 +18,21 @@ local function path(i)
 end
 
 function request()
-  local i = asked % keys
-  asked = asked + 1
+  local i = sent % keys
+  sent = sent + 1
   return wrk.format("PUT", path(i), nil, body)
 end
 
 function response(status)
-  answered = answered + 1
+  received = received + 1
   if status >= 300 then errors = errors + 1 end
-  if answered % 10000 == 0 then
-    io.write("loaded ", answered, "\n")
+  if received % 10000 == 0 then
+    io.write("loaded ", received, "\n")
     io.flush()
   end
-  -- The last of them may still be asked: wait for one window of connections (64) more.
-  if answered == keys + 64 then
-    io.write("finished ", answered, " errors ", errors, "\n")
+  -- The last keys may still be in flight, so wait for one more response per connection (64).
+  if received == keys + 64 then
+    io.write("finished ", received, " errors ", errors, "\n")
     io.flush()
     wrk.thread:stop()
   end

@@ -1,4 +1,5 @@
--- Quorum GETs and PUTs, at random and half each: wrk -s mix.lua URL -- KEYS VALUE_BYTES
+-- This script sends quorum GETs and PUTs at random, half of each:
+--   wrk -s mix.lua URL -- KEYS VALUE_BYTES
 function init(args)
   local keys = tonumber(args[1])
   local form = { ["Content-Type"] = "application/x-www-form-urlencoded" }

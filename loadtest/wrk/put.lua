@@ -1,4 +1,5 @@
--- PUT to random keys of one directory: wrk -s put.lua URL -- KEYS VALUE_BYTES
+-- This script PUTs random keys in one directory:
+--   wrk -s put.lua URL -- KEYS VALUE_BYTES
 function init(args)
   wrk.headers["Content-Type"] = "application/x-www-form-urlencoded"
   local body = "value=" .. string.rep("x", tonumber(args[2]))

@@ -1,4 +1,5 @@
--- PUT to random keys, ten in each directory: wrk -s put_dirs.lua URL -- KEYS VALUE_BYTES
+-- This script PUTs random keys that are spread over nested directories:
+--   wrk -s put_dirs.lua URL -- KEYS VALUE_BYTES
 function init(args)
   wrk.headers["Content-Type"] = "application/x-www-form-urlencoded"
   local body = "value=" .. string.rep("x", tonumber(args[2]))

@@ -1,4 +1,4 @@
--- POST to the JSON gateway of the v3 API, bodies at random from the lines of a file:
+-- This script POSTs to the v3 JSON gateway, with a random line of FILE as each body:
 --   wrk -s v3.lua URL -- PATH FILE
 function init(args)
   requests = {}

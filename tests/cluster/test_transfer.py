@@ -328,7 +328,7 @@ def test_a_user_is_named_for_each_end(server: Server, target: Server) -> None:
             assert connection.request("DELETE", "/v2/auth/roles/guest", ROOT, guest).status == 200
     for one, users in ((server, []), (target, ["--from-user", "root:secret"])):
         said = import_keys(server, target, *users, status=1)
-        assert f"{one.endpoint.client_url} refuses to list its keys: 110: " in said
+        assert f"{one.endpoint.client_url} rejected the listing of its keys: 110: " in said
     import_keys(server, target, "--from-user", "root:secret", "--to-user", "root:secret")
     with target.connect() as connection:
         assert connection.request("GET", "/v2/keys/k", ROOT).status == 200

@@ -229,7 +229,7 @@ def _list_tree(client: Client, hidden: Sequence[bytes]) -> tuple[Tree, int]:
     try:
         return read_listing(client, b"/", hidden)
     except (ApiError, errors.EtcdError) as error:
-        reason = f"{client.endpoints[0]} refuses to list its keys: {error}"
+        reason = f"{client.endpoints[0]} rejected the listing of its keys: {error}"
         if isinstance(error, ApiError) and error.status == HTTPStatus.NOT_FOUND:
             advice = "etcd 3.4 and 3.5 serve the v2 API only with --enable-v2, 3.6 never"
             raise V2Missing(f"{reason}; {advice}", client.endpoints[0]) from error

@@ -20,7 +20,7 @@ NAMES = ("single", "log-only", "cluster")
 def parsed(body: str) -> object:
     r"""Parses a body, because the raw text may differ.
 
-    etcd escapes invalid UTF-8 as `\\ufffd`, but its snapshot stores that character itself.
+    etcd escapes invalid UTF-8 as `\ufffd`, but its snapshot stores that character itself.
     """
     return json.loads(body) if body else None
 

@@ -1,0 +1,1 @@
+"""These tests cover the benchmark tools in loadtest/."""

@@ -1,4 +1,4 @@
-"""Results made up for tests."""
+"""This module builds synthetic benchmark results for tests."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from loadtest.servers import Side
 
 
 def cells(row: str, side: Side, *values: float) -> list[Cell]:
-    """One cell a value, in rounds of their own."""
+    """Returns one cell for each value, each in a separate round."""
     return [
         Cell(row=row, side=side, round=number, value=value)
         for number, value in enumerate(values, 1)
@@ -15,7 +15,7 @@ def cells(row: str, side: Side, *values: float) -> list[Cell]:
 
 
 def results(*groups: list[Cell]) -> Results:
-    """Results that hold all these cells."""
+    """Returns results that hold all these cells."""
     return Results(
         taken="2026-01-02 03:04 UTC",
         machine={"processor": "2 x Example"},

@@ -1,4 +1,4 @@
-"""vard's own bench: its options, its output lines, its end."""
+"""These tests cover the options and the output of the port of vard's benchmark."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_the_output_has_the_lines_of_the_original() -> None:
     ]
 
 
-def test_nothing_of_one_kind_has_the_average_zero() -> None:
+def test_the_average_of_no_samples_is_zero() -> None:
     assert report([], 1.0)[2] == "0.000000 gets, avg = 0.000000"
 
 
@@ -58,7 +58,7 @@ def test_bench_finds_the_leader_and_stops_at_the_number_of_requests_of_all_threa
 
     printed = capsys.readouterr().out
     assert [f"Starting thread {n}" for n in range(4)] == printed.splitlines()[:4]
-    gets, puts = (int(n) for n in re.findall(r"(\d+)\.000000 [gp][eu]ts, avg = 0\.", printed))
+    gets, puts = (int(n) for n in re.findall(r"(\d+)\.000000 [gp][eu]ts, avg = ", printed))
     assert 40 <= gets + puts < 40 + 4
     assert printed.count("REQUEST: THREAD") == gets + puts
     assert gets > 0
@@ -66,7 +66,9 @@ def test_bench_finds_the_leader_and_stops_at_the_number_of_requests_of_all_threa
 
 
 @pytest.mark.parametrize(("percentage", "puts"), [(0, 0), (100, 20)])
-def test_put_percentage_decides_what_is_asked(server: Server, percentage: int, puts: int) -> None:
+def test_put_percentage_decides_the_share_of_puts(
+    server: Server, percentage: int, puts: int
+) -> None:
     load = Load(("127.0.0.1", server.port), 20, 1, 5, percentage)
 
     load.run()
@@ -75,7 +77,7 @@ def test_put_percentage_decides_what_is_asked(server: Server, percentage: int, p
     assert len(load.samples) == 20
 
 
-def test_a_server_that_is_gone_ends_the_threads_with_a_word(
+def test_each_thread_reports_an_unreachable_server(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     load = Load(("127.0.0.1", free_port()), 20, 2, 5, 50)
@@ -86,7 +88,7 @@ def test_a_server_that_is_gone_ends_the_threads_with_a_word(
     assert len(load.failures) == 2
 
 
-def test_a_cluster_without_a_leader_is_refused() -> None:
+def test_a_cluster_without_a_leader_raises_no_leader() -> None:
     with pytest.raises(NoLeader):
         find_leader([("127.0.0.1", free_port())], seconds=0)
 

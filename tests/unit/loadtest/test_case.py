@@ -1,4 +1,4 @@
-"""A measurement is repeated while the host disturbs it, and never for what it shows."""
+"""These tests check that a measurement is repeated for stolen CPU time, never for its result."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ def test_the_least_disturbed_attempt_counts(
     attempts: list[float] = []
 
     @contextmanager
-    def watched(_: Bench, __: Cluster) -> Iterator[ResourceUsage]:
+    def track_usage(_: Bench, __: Cluster) -> Iterator[ResourceUsage]:
         attempts.append(stolen[len(attempts)])
         yield ResourceUsage(0.0, stolen=attempts[-1])
 
-    monkeypatch.setattr(Bench, "track_usage", watched)
+    monkeypatch.setattr(Bench, "track_usage", track_usage)
     bench = Bench("vard", round=1, seconds=1, attempts=3)
     cell = bench.measure("row", cast(Cluster, None), lambda: LoadResult(len(attempts), 1, 0, 0, 0))
     assert (cell.requests, len(attempts)) == (counts, made)

@@ -1,4 +1,4 @@
-"""The runner: its order, its failures, its interruption, its resumption."""
+"""These tests cover how a comparison orders its steps, handles failures, and resumes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Taken = list[tuple[str, str, int]]
 
 
 class FakeCases:
-    """Cases that start nothing; `taken` tells which were run, `break_at` which one fails how."""
+    """Provides cases without servers. `taken` lists the steps that ran; `break_at` fails one."""
 
     def __init__(self, *names: str) -> None:
         self.taken: Taken = []
@@ -63,16 +63,16 @@ def test_sides_alternate_and_rounds_follow_each_other(tmp_path: Path, fakes: Fak
     assert taken_in(tmp_path) == fakes.taken
 
 
-def test_a_case_that_fails_is_noted_and_spoils_no_other(tmp_path: Path, fakes: FakeCases) -> None:
+def test_a_failed_case_is_recorded_and_the_others_run(tmp_path: Path, fakes: FakeCases) -> None:
     fakes.break_at = ("put-1", "etcd", 1)
 
     assert compare.main(["--rounds", "1", "--out", str(tmp_path)]) == 0
 
-    kept = Results.load(tmp_path / "results.json")
-    assert [(gap.case, gap.side, gap.why) for gap in kept.missing] == [
+    saved = Results.load(tmp_path / "results.json")
+    assert [(gap.case, gap.side, gap.why) for gap in saved.missing] == [
         ("put-1", "etcd", "the server ended")
     ]
-    assert len(kept.cells) == 3
+    assert len(saved.cells) == 3
 
 
 def test_an_interrupted_run_keeps_what_it_has_and_writes_its_report(
@@ -99,7 +99,7 @@ def test_a_resumed_run_takes_only_what_is_missing(tmp_path: Path, fakes: FakeCas
     assert Results.load(tmp_path / "results.json").missing == []
 
 
-def test_a_run_that_does_not_resume_starts_anew(tmp_path: Path, fakes: FakeCases) -> None:
+def test_a_run_without_resume_discards_earlier_results(tmp_path: Path, fakes: FakeCases) -> None:
     for _ in range(2):
         compare.main(["--rounds", "1", "--out", str(tmp_path)])
 
@@ -130,7 +130,7 @@ def test_groups_are_chosen_by_name() -> None:
     assert tuple(choose(["main", "sweeps", "v3", "gateways", "history"])) == CASES
 
 
-def test_unknown_rows_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unknown_rows_are_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(UnknownRow, match="put-3"):
         choose(["put-1", "put-3"])
     assert compare.main(["--rows", "put-3", "--out", str(tmp_path / "none")]) == 2
@@ -138,7 +138,7 @@ def test_unknown_rows_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[
     assert not (tmp_path / "none").exists()
 
 
-def test_rows_have_names_of_their_own_and_compare_with_rows_that_exist() -> None:
+def test_row_names_are_unique_and_references_resolve() -> None:
     names = [row.name for row in rows()]
 
     assert len(set(names)) == len(names)

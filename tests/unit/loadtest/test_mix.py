@@ -1,4 +1,4 @@
-"""The totals of a Locust run."""
+"""These tests cover reading the totals from Locust's CSV output."""
 
 from __future__ import annotations
 
@@ -20,6 +20,6 @@ def test_the_totals_are_the_aggregated_line() -> None:
 
 
 @pytest.mark.parametrize("stats", ["", STATS.splitlines()[0], STATS.replace(",3,9", ",N/A,N/A")])
-def test_a_run_without_answers_is_an_error(stats: str) -> None:
+def test_a_run_without_responses_is_an_error(stats: str) -> None:
     with pytest.raises(LocustMissing):
         aggregated(stats)

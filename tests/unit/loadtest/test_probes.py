@@ -1,4 +1,4 @@
-"""Probes and watchers against a server that behaves, and one that pauses."""
+"""These tests run the probes and watchers against a real server and a fake one that pauses."""
 
 from __future__ import annotations
 
@@ -15,14 +15,15 @@ from loadtest.client import FORM, request_ok
 from loadtest.probes import FsyncProbe, PauseProbe
 from loadtest.watchers import WatchFailed, open_watchers
 from tests.harness.processes import start_server
+from tests.harness.timeouts import PATIENCE
 
-ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
-REFUSAL = b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"
+OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
+NOT_FOUND_RESPONSE = b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"
 
 
 @contextmanager
-def answering(answer: bytes, pauses: dict[int, float], done: threading.Event) -> Iterator[int]:
-    """A server of one connection; sleeps before the nth answer, sets `done` after the tenth."""
+def fake_server(response: bytes, pauses: dict[int, float], done: threading.Event) -> Iterator[int]:
+    """Serves one connection. It sleeps `pauses[n]` before response n, and sets `done` after ten."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
 
         def serve() -> None:
@@ -32,20 +33,20 @@ def answering(answer: bytes, pauses: dict[int, float], done: threading.Event) ->
                 while connection.recv(4096):
                     number += 1
                     time.sleep(pauses.get(number, 0))
-                    connection.sendall(answer)
+                    connection.sendall(response)
                     if number == 10:
                         done.set()
 
         thread = threading.Thread(target=serve, daemon=True)
         thread.start()
         yield listener.getsockname()[1]
-        thread.join(5)
+        thread.join(PATIENCE)
 
 
 def test_the_longest_pause_of_a_server_is_seen_from_outside() -> None:
     done = threading.Event()
-    with answering(ANSWER, {5: 0.08}, done) as port, PauseProbe(port, "/") as probe:
-        assert done.wait(10)
+    with fake_server(OK_RESPONSE, {5: 0.08}, done) as port, PauseProbe(port, "/") as probe:
+        assert done.wait(PATIENCE)
 
     assert not probe.broken
     assert probe.responses >= 9
@@ -62,14 +63,11 @@ def test_a_server_that_is_not_there_breaks_the_probe() -> None:
     assert probe.broken
 
 
-def test_no_sync_was_measured_when_there_was_no_time(tmp_path: Path) -> None:
-    with FsyncProbe(tmp_path) as probe:
-        pass
-
-    assert probe.percentile(50) is None
+def test_there_is_no_percentile_without_samples(tmp_path: Path) -> None:
+    assert FsyncProbe(tmp_path).percentile(50) is None
 
 
-def test_every_watcher_hears_of_one_put() -> None:
+def test_every_watcher_receives_the_event_of_a_put() -> None:
     with start_server("vard") as server, open_watchers(server.port, "/v2/keys/w", 25) as clients:
         before = time.perf_counter()
         request_ok(server.port, "PUT", "/v2/keys/w", "value=1", FORM)
@@ -80,10 +78,10 @@ def test_every_watcher_hears_of_one_put() -> None:
     assert times == sorted(times)
 
 
-def test_a_refused_watcher_is_an_error() -> None:
+def test_a_rejected_watcher_is_an_error() -> None:
     done = threading.Event()
     with (
-        answering(REFUSAL, {}, done) as port,
+        fake_server(NOT_FOUND_RESPONSE, {}, done) as port,
         pytest.raises(WatchFailed, match="404"),
         open_watchers(port, "/v2/keys/w", 1),
     ):

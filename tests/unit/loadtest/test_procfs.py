@@ -1,4 +1,4 @@
-"""Figures of a process as Linux writes them."""
+"""These tests cover reading CPU time and memory usage from /proc."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from loadtest import procfs
 
 
-def test_processor_time_is_that_of_user_and_system() -> None:
+def test_cpu_time_is_the_sum_of_user_and_system_time() -> None:
     ticks = os.sysconf("SC_CLK_TCK")
     line = f"7 (a) b) c) S 1 7 7 0 -1 4194304 100 0 0 0 {3 * ticks} {2 * ticks} 0 0 20 0 1 0 99"
 
@@ -25,7 +25,7 @@ def test_memory_is_in_mib() -> None:
         procfs.parse_memory(status, "VmSwap")
 
 
-def test_this_process_has_figures() -> None:
+def test_the_usage_of_this_process_can_be_read() -> None:
     pid = os.getpid()
 
     assert procfs.cpu_seconds(pid) > 0

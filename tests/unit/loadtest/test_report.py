@@ -1,4 +1,4 @@
-"""The report that is made from results."""
+"""These tests cover the tables, files and charts that are generated from benchmark results."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.unit.loadtest.builders import cells, results
 
 
 def line(text: str, title: str) -> list[str]:
-    """The cells of the table line that starts with `title`."""
+    """Returns the cells of the table line that starts with `title`."""
     (found,) = [each for each in text.splitlines() if each.startswith(f"| {title} |")]
     return [cell.strip() for cell in found.strip("|").split("|")]
 
@@ -50,17 +50,17 @@ def test_a_row_shows_medians_extremes_and_the_ratio() -> None:
         ("million-pause", 51.0, 99.0, "**no** (≤ 50)"),
     ],
 )
-def test_better_is_more_or_less_as_the_row_says_or_within_its_limit(
+def test_a_target_follows_the_direction_and_the_limit_of_its_row(
     row: str, ours: float, theirs: float, wanted: str
 ) -> None:
     text = markdown(results(cells(row, "vard", ours), cells(row, "etcd", theirs)))
 
     (found,) = [each for each in text.splitlines() if wanted in each and each.startswith("| ")]
     assert f"| {wanted} |" in found
-    assert ("Not as wanted" in text) == wanted.startswith("**no**")
+    assert ("Targets missed" in text) == wanted.startswith("**no**")
 
 
-def test_auth_is_also_compared_with_our_own_figure_without() -> None:
+def test_auth_on_is_also_compared_with_auth_off() -> None:
     text = markdown(
         results(
             cells("put-16", "vard", 400.0),
@@ -73,24 +73,24 @@ def test_auth_is_also_compared_with_our_own_figure_without() -> None:
     assert own[2:6] == ["300", "400", "0.75", ""]
 
 
-def test_a_cut_run_shows_what_it_has_and_why_the_rest_is_missing() -> None:
-    cut = results(cells("put-1", "vard", 1234.0))
-    cut.missing = [Missing("put-1", "etcd", 1, "its log ends:\nno space left on device")]
+def test_a_partial_run_shows_why_results_are_missing() -> None:
+    interrupted = results(cells("put-1", "vard", 1234.0))
+    interrupted.missing = [Missing("put-1", "etcd", 1, "its log ends:\nno space left on device")]
 
-    text = markdown(cut)
+    text = markdown(interrupted)
 
     assert line(text, "PUT, 1 connection")[2:6] == ["1,234", "", "", ""]
     assert "Not measured: put-1, etcd, round 1: no space left on device" in text
 
 
-def test_points_along_an_axis_have_a_table_of_their_own() -> None:
+def test_sweeps_have_a_separate_table() -> None:
     text = markdown(results(cells("put-by-members-5", "vard", 1.0)))
 
     assert "### The v2 API" not in text
     assert line(text.partition("### Along one axis")[2], "PUT, members: 5")[2] == "1"
 
 
-def test_errors_stand_beside_the_figure() -> None:
+def test_errors_are_shown_beside_the_value() -> None:
     row = cells("put-64", "vard", 1.0)
     row[0].errors = 3
 
@@ -103,7 +103,7 @@ def test_a_row_without_the_other_side_is_neither_good_nor_bad() -> None:
     assert report.meets_target(Row("put-64", "PUT"), ours, None) is None
 
 
-def test_files_are_made_again_from_the_json(tmp_path: Path) -> None:
+def test_the_report_is_regenerated_from_the_json(tmp_path: Path) -> None:
     results(cells("put-64", "vard", 1.5, 2.5)).save(tmp_path / "results.json")
     page = tmp_path / "page.md"
     page.write_text(f"before\n{BEGIN}\nold\n{END}\nafter\n")
@@ -130,17 +130,17 @@ def test_many_requests_do_not_make_up_for_a_long_tail() -> None:
     assert line(markdown(results(ours, theirs)), "PUT, 256 connections")[5].startswith("**no**")
 
 
-def test_another_etcd_has_a_table_of_its_own() -> None:
+def test_a_second_etcd_has_a_separate_table() -> None:
     row = "v3-put-64-h2load"
-    kept = results(cells(row, "vard", 6.0), cells(row, "etcd", 3.0), cells(row, "other", 2.0))
-    kept.machine["other etcd"] = "etcd Version: 3.5.1"
+    measured = results(cells(row, "vard", 6.0), cells(row, "etcd", 3.0), cells(row, "other", 2.0))
+    measured.machine["other etcd"] = "etcd Version: 3.5.1"
 
-    tables = markdown(kept).split("### The v3 API beside etcd 3.5.1")
+    tables = markdown(measured).split("### The v3 API beside etcd 3.5.1")
 
     assert [line(table, "v3 Put, 64 at once, h2load")[4] for table in tables] == ["2.00", "3.00"]
 
 
-def test_the_page_needs_markers() -> None:
+def test_the_markdown_page_needs_both_markers() -> None:
     with pytest.raises(MarkersMissing):
         between_markers(f"only {BEGIN}", "text")
 
@@ -148,8 +148,8 @@ def test_the_page_needs_markers() -> None:
 def test_charts_are_drawn_from_the_same_results(tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
     rows = ("put-64", "put-by-connections-1", "get-by-connections-1")
-    kept = results(*(cells(row, side, 5.0) for row in rows for side in ("vard", "etcd")))
-    for cell in kept.cells:
+    measured = results(*(cells(row, side, 5.0) for row in rows for side in ("vard", "etcd")))
+    for cell in measured.cells:
         cell.p50_ms = cell.p99_ms = 1.0
 
     page = tmp_path / "page.md"
@@ -157,7 +157,7 @@ def test_charts_are_drawn_from_the_same_results(tmp_path: Path) -> None:
     out = tmp_path / "charts"
     out.mkdir()
 
-    report.write(kept, out, page)
+    report.write(measured, out, page)
 
     assert "](charts/ratios.svg)" in page.read_text()
     assert "](by-connections.svg)" in (out / "report.md").read_text()
@@ -172,5 +172,5 @@ def test_charts_are_drawn_from_the_same_results(tmp_path: Path) -> None:
 def test_a_target_that_is_missed_beside_the_other_etcd_is_listed() -> None:
     sides = {"vard": 9.0, "etcd": 10.0, "other": 8.0}
     text = markdown(results(*(cells("idle-cpu", side, value) for side, value in sides.items())))
-    (listed,) = [line for line in text.splitlines() if line.startswith("Not as wanted")]
+    (listed,) = [line for line in text.splitlines() if line.startswith("Targets missed")]
     assert listed.count("(beside ") == 1

@@ -1,4 +1,4 @@
-"""Percentiles, ratios and how figures are written."""
+"""These tests cover percentiles, ratios and the formatting of numbers."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from loadtest.stats import number, percentile, ratio
         ([1.0, 2.0], 100, 2.0),
     ],
 )
-def test_a_percentile_is_the_smallest_value_that_so_many_do_not_exceed(
+def test_percentiles_use_the_nearest_rank(
     values: list[float], percent: float, expected: float
 ) -> None:
     assert percentile(values, percent) == expected
@@ -39,5 +39,7 @@ def test_a_ratio_needs_both_sides(
     ("value", "text"),
     [(None, "-"), (0.12345, "0.123"), (99.94, "99.9"), (123.4, "123"), (1234567.0, "1,234,567")],
 )
-def test_figures_have_three_digits_or_all_before_the_point(value: float | None, text: str) -> None:
+def test_numbers_have_three_digits_or_their_whole_integer_part(
+    value: float | None, text: str
+) -> None:
     assert number(value) == text

@@ -1,4 +1,4 @@
-"""What h2load prints is read, and an error in gRPC's trailers does not pass for an answer."""
+"""These tests cover parsing h2load's output, in which gRPC errors look like successes."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ traffic: 395.85KB (405350) total, 11.18KB (11446) headers (space savings 94.65%)
 """
 
 
-def test_h2load_figures_are_read() -> None:
-    figures = read_h2load(PRINTED.format(179939))
+def test_the_results_of_h2load_are_parsed() -> None:
+    result = read_h2load(PRINTED.format(179939))
 
-    assert (figures.requests, figures.seconds, figures.errors) == (5627, 2.01, 27)
+    assert (result.requests, result.seconds, result.errors) == (5627, 2.01, 27)
 
 
-def test_answers_without_a_message_are_errors_that_h2load_does_not_see() -> None:
+def test_responses_without_a_message_are_a_failure() -> None:
     with pytest.raises(ToolFailed, match=r"\(179\) data"):
         read_h2load(PRINTED.format(179))
 
 
 def test_other_output_is_a_failure() -> None:
-    with pytest.raises(ToolFailed, match="nobody listens"):
-        read_h2load("nobody listens")
+    with pytest.raises(ToolFailed, match="connection refused"):
+        read_h2load("connection refused")

@@ -1,4 +1,4 @@
-"""What wrk prints is read, and the loading script writes every key."""
+"""These tests cover parsing wrk's output, and the script that writes the initial keys."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ Transfer/sec:      8.22MB
 
 
 def test_requests_seconds_and_percentiles_are_read() -> None:
-    figures = parse(OUTPUT)
+    result = parse(OUTPUT)
 
-    assert tuple(figures) == (91700, 5.0, 3.31, 8.12, 0)
-    assert figures.rate == 18340
+    assert tuple(result) == (91700, 5.0, 3.31, 8.12, 0)
+    assert result.rate == 18340
 
 
 @pytest.mark.parametrize(
@@ -46,14 +46,14 @@ def test_a_run_of_minutes_is_seconds() -> None:
     assert parse(OUTPUT.replace("in 5.00s", "in 1.50m")).seconds == pytest.approx(90)
 
 
-def test_refused_answers_and_broken_sockets_are_errors_and_no_throughput() -> None:
+def test_error_responses_and_socket_errors_do_not_count_as_throughput() -> None:
     errors = "  Socket errors: connect 1, read 2, write 3, timeout 4\n"
-    refused = "  Non-2xx or 3xx responses: 1690\n"
+    rejected = "  Non-2xx or 3xx responses: 1690\n"
 
-    figures = parse(OUTPUT.replace("Requests/sec:", f"{errors}{refused}Requests/sec:"))
+    result = parse(OUTPUT.replace("Requests/sec:", f"{errors}{rejected}Requests/sec:"))
 
-    assert figures.errors == 1700
-    assert figures.rate == 18000
+    assert result.errors == 1700
+    assert result.rate == 18000
 
 
 @pytest.mark.parametrize("output", ["", "unable to connect to 127.0.0.1:1", OUTPUT[:300]])
@@ -68,10 +68,10 @@ needs_wrk = pytest.mark.skipif(shutil.which("wrk") is None, reason="needs Debian
 
 
 @needs_wrk
-def test_loading_writes_every_key_once_at_least_and_tells_how_many() -> None:
-    told: list[int] = []
+def test_loading_writes_every_key_and_reports_progress() -> None:
+    progress: list[int] = []
     with start_server("vard") as server:
-        wrk.load(server.port, "some", 10_000, 8, per_directory=5_000, on_progress=told.append)
+        wrk.load(server.port, "some", 10_000, 8, per_directory=5_000, on_progress=progress.append)
         with server.connect() as connection:
             listed = [
                 connection.request("GET", f"/v2/keys/some/d{n}").body.count(b'"value":"xxxxxxxx"')
@@ -79,7 +79,7 @@ def test_loading_writes_every_key_once_at_least_and_tells_how_many() -> None:
             ]
 
     assert listed == [5_000, 5_000]
-    assert told == [10_000]
+    assert progress == [10_000]
 
 
 @needs_wrk
