@@ -99,7 +99,7 @@ class FastPath:
         self._respond = respond
         self._me = encode(ResponseHeader(cluster_id=node.cluster_id, member_id=node.me))
         self._json_me = b'"cluster_id":"%d","member_id":"%d"' % (node.cluster_id, node.me)
-        self._entries: list[tuple[list[Put], dict[int, commands.Condition], list[Callback]]] = []
+        self._entries: list[tuple[list[Put], dict[int, put_batches.Condition], list[Callback]]] = []
         """What is to be proposed: Puts, the conditions of some, and who gets their outcomes."""
         self._cluster: object = None
         self._fits = False
