@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import json
 
-from tests.cluster.client import put, wait_until
-from tests.cluster.test_hostile_clients import memory, received
+from loadtest.procfs import resident_mib
+from tests.cluster.client import put
 from tests.harness.processes import start_server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import Incoming, open_watch
 from vard_http.net.memory import DEFAULT_BUDGET_BYTES
 
@@ -25,27 +26,37 @@ def test_slow_watchers_get_a_gapless_prefix_and_a_fast_watcher_gets_every_event(
     with start_server("vard") as server:
         slow = [open_watch(server.port, target) for _ in range(SLOW_READERS)]
         fast = open_watch(server.port, target)
-        before = memory(server)
+        before_mib = resident_mib(server.pid)
         with server.connect() as connection:
             for number in range(EVENTS):
                 assert put(connection, f"slow/{number % 5}", VALUE).status in (200, 201)
                 fast.pump()
                 slow[number % SLOW_READERS].pump()
-            assert memory(server) - before < 2 * DEFAULT_BUDGET_BYTES
-        wait_until(
-            lambda: not fast.pump(0.1) or received(fast) >= EVENTS, "the fast reader has all events"
-        )
+            growth_bytes = (resident_mib(server.pid) - before_mib) * 2**20
+            assert growth_bytes < 2 * DEFAULT_BUDGET_BYTES
+        read_events(fast, EVENTS)
         first = indexes(fast)
         assert len(first) == EVENTS
         sample = slow[:: SLOW_READERS // 5]
         for watch in sample:
+            read_events(watch, 1)
             while watch.pump(0.2):
                 pass
-            assert received(watch) > 0
             assert indexes(watch) == first[: received(watch)]
         assert min(map(received, sample)) < EVENTS
         for watch in (fast, *slow):
             watch.connection.close()
+
+
+def read_events(watch: Incoming, count: int) -> None:
+    """Reads until `count` events have been received."""
+    while received(watch) < count:
+        assert watch.pump(PATIENCE), f"the watch ended after {received(watch)} events"
+
+
+def received(watch: Incoming) -> int:
+    """Returns the number of events that have been received completely."""
+    return watch.body.count(b"\n")
 
 
 def indexes(watch: Incoming) -> list[int]:
