@@ -72,7 +72,7 @@ class Process:
         """Kills the whole process group, whatever state it is in."""
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self._process.pid, signal.SIGKILL)
-        with contextlib.suppress(ValueError):  # the pipes are closed: it was waited for
+        with contextlib.suppress(ValueError):  # `end` has already closed the pipes
             self._process.communicate()
 
 

@@ -151,7 +151,9 @@ class _RecordingClient:
 
 def _errors(client: _RecordingClient, *phases: list[Step]) -> dict[bytes, ClientError | None]:
     """Executes the phases and returns the error, or None, of each attempted step by path."""
-    return {one.step.path: one.error for one in execute_phases(cast(Client, client), phases)}
+    return {
+        result.step.path: result.error for result in execute_phases(cast(Client, client), phases)
+    }
 
 
 def _failing_with(error: ClientError, *keys: str) -> Callable[[str], None]:

@@ -11,7 +11,7 @@ from vard_http.backup.tree import Tree, TreeEntry, clean_path, is_within, parent
 try:
     from yaml import CBaseLoader as _BaseLoader
     from yaml import CSafeDumper as _SafeDumper
-except ImportError:  # PyYAML was built without libyaml: the same, but ten times slower
+except ImportError:  # without libyaml, PyYAML works the same but is ten times slower
     from yaml import BaseLoader as _BaseLoader  # type: ignore[assignment]  # same interface
     from yaml import SafeDumper as _SafeDumper  # type: ignore[assignment]  # same interface
 

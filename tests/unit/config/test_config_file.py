@@ -190,4 +190,4 @@ def test_invalid_value_error_names_the_key(path: Path, text: str, expected: str)
 def test_loading_writes_nothing_to_disk(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(path.parent)
     assert load_file(path, "name: a\ndata-dir: sub/dir\n").data_dir == "sub/dir"
-    assert [one.name for one in path.parent.iterdir()] == ["node.yaml"]
+    assert [entry.name for entry in path.parent.iterdir()] == ["node.yaml"]

@@ -50,9 +50,9 @@ def healthy_metrics(number: int, **changes: Any) -> MemberMetrics:
     return replace(default, **changes)
 
 
-def sample(figures: MemberMetrics, *, at: float = 0.0) -> Sample:
+def sample(metrics: MemberMetrics, *, at: float = 0.0) -> Sample:
     """Returns a sample taken at the member's advertised URL."""
-    return Sample(START + HOUR + at, f"http://n{figures.id[0]}:2379", figures)
+    return Sample(START + HOUR + at, f"http://n{metrics.id[0]}:2379", metrics)
 
 
 def snapshot(*results: MemberMetrics | str, at: float = 0.0) -> ClusterSnapshot:

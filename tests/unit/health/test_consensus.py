@@ -171,9 +171,9 @@ def test_differing_terms_are_a_warning() -> None:
     ("changes", "hours", "warned"), [(3, 0.1, False), (4, 1, True), (4, 2, False), (100, 20, True)]
 )
 def test_frequent_elections_are_a_warning(changes: int, hours: float, warned: bool) -> None:
-    one = healthy_metrics(1, leader_changes=changes, started=START + HOUR - hours * HOUR)
+    leader = healthy_metrics(1, leader_changes=changes, started=START + HOUR - hours * HOUR)
     reported = problems(
-        list(rules.check_term(observed(one, healthy_metrics(2), healthy_metrics(3))))
+        list(rules.check_term(observed(leader, healthy_metrics(2), healthy_metrics(3))))
     )
     assert [name for _, name, _ in reported] == (["n1"] if warned else [])
 
