@@ -67,9 +67,7 @@ class Quota:
         self.refresh()
 
     def refresh(self) -> None:
-        """Measures the free space again. Call it only while the storage thread is not running
-        another job.
-        """
+        """Measures the free space again. Nothing else may use the storage during the call."""
         pages, log_bytes = self._space()
         self._wal_space_bytes = self.free_bytes() + log_bytes
         self._total_space_bytes = self._wal_space_bytes + pages

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 KEYS: Final = (b"/1/a", b"/1/b", b"/1/dir/c")
 QUEUE: Final = b"/1/queue"
-MILLISECOND: Final = 1_000_000
+NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 LARGE_VALUE_BYTES: Final = 70_000
 SEARCH_LIMIT: Final = 20_000
 NO_SPACE: Final = StoreError(errors.RAFT_INTERNAL, b"no space", 0)
@@ -77,7 +77,7 @@ class Clients:
         now = process.loop.time_ns()
         command: Set | Create | Delete
         if roll < 0.9:
-            ttl = rng.randrange(300, 2500) * MILLISECOND
+            ttl = rng.randrange(300, 2500) * NANOSECONDS_PER_MILLISECOND
             path = b"/1/ttl/%d" % (number % 4)
             command = Set(now, path, b"t%d" % number, expires=now + ttl)
         elif roll < 0.98:

@@ -207,7 +207,7 @@ class Process:
     def stall(self, microseconds: int) -> None:
         self.loop.block(microseconds)
 
-    # loop.Owner
+    # Methods of the protocol loop.Owner
 
     def thread_time(self) -> int:
         self.world.schedule.count("write in a thread")
@@ -245,7 +245,7 @@ class Process:
             self.world.schedule.count(f"crash {point}")
             raise Crashed(point)
 
-    # storage.Hardware
+    # Methods of the protocol storage.Hardware
 
     def writing(self) -> bool:
         self.crash_if_at("before a write")
@@ -287,7 +287,7 @@ class Process:
             expected = self.world.reference.v3.digests[applier.store.applied]
             require("".join(applier.digest()) == expected, "v3_crash_consistency", self.host.name)
 
-    # storage.AppendObserver
+    # Methods of the protocol storage.AppendObserver
 
     def appending(self, entries: Sequence[Entry], hard_state: HardState | None) -> None:
         if self.replica is not None:
