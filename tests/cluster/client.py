@@ -1,4 +1,4 @@
-"""What the cluster tests say to members: writes, reads, and questions about their state."""
+"""This module sends v2 requests to members, inspects their state, and waits for conditions."""
 
 from __future__ import annotations
 
@@ -9,18 +9,23 @@ from typing import Any
 from urllib.parse import urlencode, urlsplit
 
 import msgspec
+from prometheus_client.parser import text_string_to_metric_families
 
 from tests.harness.http1 import MalformedResponse, Response
 from tests.harness.processes import Server
 from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import FORM, Connection, ConnectionEnded, Deadline, Incoming
 
-FAILURES = (OSError, ConnectionEnded, Deadline, MalformedResponse)
-"""Everything that leaves a client without a whole answer."""
+CONNECTION_ERRORS = (OSError, ConnectionEnded, Deadline, MalformedResponse)
+"""One of these is raised when a client gets no complete response."""
+
+FIRST_POLL_INTERVAL_SECONDS = 0.005
+MAX_POLL_INTERVAL_SECONDS = 0.1
+FIRST_ATTEMPT_TIMEOUT_SECONDS = 0.5
 
 
-class Applied(msgspec.Struct, frozen=True):
-    """What a member says on its peer port of the state it has applied."""
+class AppliedState(msgspec.Struct, frozen=True):
+    """An AppliedState describes a member's state machine, as reported on its peer port."""
 
     raft_index: int
     raft_term: int
@@ -29,109 +34,140 @@ class Applied(msgspec.Struct, frozen=True):
 
 
 def put(connection: Connection, key: str, value: str, **fields: object) -> Response:
-    """PUT /v2/keys/`key`; `fields` go into the form, too."""
+    """Sends PUT /v2/keys/`key`, with `value` and `fields` in the form body."""
     body = urlencode({"value": value, **fields}).encode()
     return connection.request("PUT", f"/v2/keys/{key}", {"Content-Type": FORM}, body)
 
 
 def write(server: Server, key: str, value: str, **fields: object) -> int:
-    """A PUT that has to succeed, on a connection of its own; returns its index."""
+    """Sets a key on a new connection, asserts success, and returns the key's modified index."""
     with server.connect() as connection:
-        answer = put(connection, key, value, **fields)
-    assert answer.status in (200, 201), answer
-    return int(json.loads(answer.body)["node"]["modifiedIndex"])
+        response = put(connection, key, value, **fields)
+    assert response.status in (200, 201), response
+    return int(json.loads(response.body)["node"]["modifiedIndex"])
 
 
 def get(server: Server, target: str) -> Response:
-    """GET any target on a connection of its own."""
+    """Sends a GET on a new connection."""
     with server.connect() as connection:
         return connection.request("GET", target)
 
 
 def value_of(server: Server, key: str, *, quorum: bool = False) -> str | None:
-    """The value of a key, None if there is no such key."""
-    answer = get(server, f"/v2/keys/{key}?quorum={str(quorum).lower()}")
-    if answer.status == 404:
+    """Returns the value of a key, or None if the key does not exist."""
+    response = get(server, f"/v2/keys/{key}?quorum={str(quorum).lower()}")
+    if response.status == 404:
         return None
-    assert answer.status == 200, answer
-    return str(json.loads(answer.body)["node"]["value"])
+    assert response.status == 200, response
+    return str(json.loads(response.body)["node"]["value"])
 
 
 def etcd_index(server: Server) -> int:
-    """X-Etcd-Index of a read."""
+    """Returns the member's current X-Etcd-Index."""
     return int(get(server, "/v2/keys").head.get("X-Etcd-Index") or 0)
 
 
-def leaves(server: Server, directory: str = "") -> dict[str, tuple[str, int]]:
-    """All keys below `directory` with their values and modified indexes."""
-    answer = get(server, f"/v2/keys/{directory}?recursive=true")
-    if answer.status == 404:
+def list_keys(server: Server, directory: str = "") -> dict[str, tuple[str, int]]:
+    """Returns all keys below `directory` with their values and modified indexes."""
+    response = get(server, f"/v2/keys/{directory}?recursive=true")
+    if response.status == 404:
         return {}
-    assert answer.status == 200, answer
-    found: dict[str, tuple[str, int]] = {}
-    waiting: list[Mapping[str, Any]] = [json.loads(answer.body)["node"]]
-    while waiting:
-        node = waiting.pop()
+    assert response.status == 200, response
+    keys: dict[str, tuple[str, int]] = {}
+    pending: list[Mapping[str, Any]] = [json.loads(response.body)["node"]]
+    while pending:
+        node = pending.pop()
         if node.get("dir"):
-            waiting.extend(node.get("nodes", ()))
+            pending.extend(node.get("nodes", ()))
         else:
-            found[node["key"].lstrip("/")] = (node["value"], node["modifiedIndex"])
-    return found
+            keys[node["key"].lstrip("/")] = (node["value"], node["modifiedIndex"])
+    return keys
 
 
-def events(watch: Incoming, count: int, timeout: float = PATIENCE) -> list[Any]:
-    """The first `count` events of a watch, once they are there."""
+def read_events(watch: Incoming, count: int, timeout: float = PATIENCE) -> list[Any]:
+    """Waits for the first `count` events of a watch, and returns them."""
     deadline = time.monotonic() + timeout
-    while watch.body.count(b"\n") < count:
+    while event_count(watch) < count:
         assert watch.pump(deadline - time.monotonic()), f"the watch ends with {watch.body!r}"
     return [json.loads(line) for line in watch.body.splitlines()[:count]]
 
 
+def event_count(watch: Incoming) -> int:
+    """Returns how many complete events a watch has received so far."""
+    return watch.parser.body.count(b"\n")
+
+
+def watcher_count(server: Server) -> int:
+    """Returns how many v2 watches are waiting for an event on the server."""
+    return int(json.loads(get(server, "/v2/stats/store").body)["watchers"])
+
+
+def metric_samples(server: Server) -> dict[tuple[str, frozenset[tuple[str, str]]], float]:
+    """Returns the values in /metrics by name and labels."""
+    text = get(server, "/metrics").body.decode()
+    return {
+        (sample.name, frozenset(sample.labels.items())): sample.value
+        for family in text_string_to_metric_families(text)
+        for sample in family.samples
+    }
+
+
+def link_labels(local: Server, remote: Server) -> frozenset[tuple[str, str]]:
+    """Returns the labels of the metrics that `local` keeps for its connection to `remote`."""
+    return frozenset({("Local", local.endpoint.member_id), ("Remote", remote.endpoint.member_id)})
+
+
 def peer_port(server: Server) -> int:
-    """Where the member listens for its peers."""
+    """Returns the port on which the member listens for its peers."""
     return urlsplit(server.endpoint.peer_url).port or 0
 
 
-def applied(server: Server) -> Applied:
-    """The member's GET /vard/state."""
+def applied_state(server: Server) -> AppliedState:
+    """Returns the member's response to GET /vard/state."""
     with Connection(peer_port(server)) as connection:
-        answer = connection.request("GET", "/vard/state")
-    assert answer.status == 200, answer
-    return msgspec.json.decode(answer.body, type=Applied)
+        response = connection.request("GET", "/vard/state")
+    assert response.status == 200, response
+    return msgspec.json.decode(response.body, type=AppliedState)
 
 
-def agree(servers: Sequence[Server], timeout: float = PATIENCE) -> Applied:
-    """Waits until all have applied the same entries, and checks that their states are the same."""
-    states: list[Applied] = []
+def wait_converged(servers: Sequence[Server], timeout: float = PATIENCE) -> AppliedState:
+    """Waits until all members have applied the same entries, and asserts equal states."""
+    states: list[AppliedState] = []
 
-    def in_step() -> bool:
-        states[:] = [applied(server) for server in servers]
+    def caught_up() -> bool:
+        states[:] = [applied_state(server) for server in servers]
         return len({state.raft_index for state in states}) == 1
 
-    wait_until(in_step, "all members have applied the same entries", timeout)
+    wait_until(caught_up, "all members have applied the same entries", timeout)
     assert len({(state.digest, state.etcd_index) for state in states}) == 1, states
     return states[0]
 
 
-def wait_until(condition: Callable[[], bool], what: str, timeout: float = PATIENCE) -> float:
-    """Waits for something that can only be polled for; returns the seconds it took."""
-    start = time.monotonic()
+def wait_until(condition: Callable[[], object], what: str, timeout: float = PATIENCE) -> None:
+    """Polls until `condition` is true. `what` describes it in the failure message."""
+    deadline = time.monotonic() + timeout
+    interval = FIRST_POLL_INTERVAL_SECONDS
     while not condition():
-        assert time.monotonic() - start < timeout, f"not within {timeout:g} s: {what}"
-        time.sleep(0.005)
-    return time.monotonic() - start
+        assert time.monotonic() < deadline, f"not within {timeout:g} s: {what}"
+        time.sleep(interval)
+        interval = min(2 * interval, MAX_POLL_INTERVAL_SECONDS)
 
 
-def first_write(server: Server, key: str, deadline: float) -> float:
-    """Writes until a write succeeds; returns the time.monotonic() of its answer.
+def write_with_retry(server: Server, key: str, value: str = "1") -> None:
+    """Sets a key, and retries through elections. The write may be applied more than once."""
+    timeout = FIRST_ATTEMPT_TIMEOUT_SECONDS
 
-    Each try has a short time limit: what was sent to a leader as it died is never answered.
-    """
-    while time.monotonic() < deadline:
+    def written() -> bool:
+        nonlocal timeout
         try:
-            with Connection(server.port, timeout=0.25) as connection:
-                if put(connection, key, "back").status in (200, 201):
-                    return time.monotonic()
-        except FAILURES:
-            continue
-    raise AssertionError(f"{server.endpoint.name} takes no writes")
+            with Connection(server.port, timeout) as connection:
+                return put(connection, key, value).status in (200, 201)
+        except Deadline:
+            # A write that was forwarded to a dying leader is lost, so the first attempts give up
+            # early. The machine may also just be slow, so each attempt waits longer.
+            timeout *= 2
+            return False
+        except CONNECTION_ERRORS:
+            return False
+
+    wait_until(written, f"{server.endpoint.name} accepts a write")

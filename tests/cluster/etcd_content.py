@@ -1,6 +1,7 @@
-"""Filling a real etcd with a bit of everything, and noting what it says before it is stopped.
+"""This module fills a real etcd with every kind of v2 data, and records what it then serves.
 
-`python -m tests.cluster.etcd_content` records the directories in tests/data/etcd-3.4.23.
+The import tests compare an imported cluster with that record.
+`python -m tests.cluster.etcd_content` regenerates the files in tests/data/etcd-3.4.23.
 """
 
 from __future__ import annotations
@@ -8,16 +9,15 @@ from __future__ import annotations
 import io
 import json
 import tarfile
-import time
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from tests.cluster.client import get, wait_until
-from tests.harness.cluster import running_cluster
+from tests.cluster.client import get, wait_until, watcher_count
+from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server, start_server
-from tests.harness.wire import FORM, Connection, Deadline
+from tests.harness.wire import FORM, open_watch
 
 RECORDED = Path(__file__).parents[1] / "data" / "etcd-3.4.23"
 
@@ -61,8 +61,10 @@ ACCOUNTS = (
 
 
 class Observed(msgspec.Struct, frozen=True):
-    """What an etcd said: its index, its trees, users and roles, and the event that a watch from
-    each index of its history gets."""
+    """An Observed records a server's index, its visible and hidden trees, its users and its roles.
+
+    `events` maps each index in the history to the event that a watch from that index receives.
+    """
 
     index: int
     tree: str
@@ -72,20 +74,21 @@ class Observed(msgspec.Struct, frozen=True):
     events: dict[int, str]
 
 
-def fill(server: Server, rounds: int = 2) -> None:
-    """Send all requests `rounds` times, then make users; waits for what expires."""
+def populate(server: Server, rounds: int = 2) -> None:
+    """Sends REQUESTS `rounds` times, creates ACCOUNTS, and waits for the key with TTL 0 to
+    expire."""
     with server.connect() as connection:
         for _ in range(rounds):
             for method, target, body in REQUESTS:
                 connection.request(method, target, {"Content-Type": FORM} if body else {}, body)
         for target, body in ACCOUNTS:
-            answer = connection.request("PUT", target, {"Content-Type": "application/json"}, body)
-            assert answer.status in (200, 201), answer
+            response = connection.request("PUT", target, {"Content-Type": "application/json"}, body)
+            assert response.status in (200, 201), response
     wait_until(lambda: get(server, "/v2/keys/short").status == 404, "a key expires")
 
 
 def observe(server: Server) -> Observed:
-    """Ask for all of it; the server has been idle for a while, so that nothing is on its way."""
+    """Records what the server serves. It must be idle, and have no other watchers."""
     tree = get(server, "/v2/keys/?recursive=true&sorted=true&quorum=true")
     index = int(tree.head.get("X-Etcd-Index") or 0)
     return Observed(
@@ -99,27 +102,28 @@ def observe(server: Server) -> Observed:
 
 
 def _events(server: Server, index: int) -> dict[int, str]:
-    """What each watch gets, up to the first that would have to wait: so would all after it."""
-    events: dict[int, str] = {}
+    """Returns the first event from each index, and stops at the first index that has none."""
+    by_index: dict[int, str] = {}
     for since in range(1, index):
-        events[since] = event(server, since)
-        if not events[since]:
+        by_index[since] = first_event(server, since)
+        if not by_index[since]:
             break
-    return events
+    return by_index
 
 
-def event(server: Server, since: int) -> str:
-    """The first event below the root from index `since` on; empty if there is none."""
-    try:
-        with Connection(server.port, timeout=0.3) as connection:
-            target = f"/v2/keys/?wait=true&recursive=true&waitIndex={since}"
-            return connection.request("GET", target).body.decode()
-    except Deadline:
-        return ""
+def first_event(server: Server, since: int) -> str:
+    """Returns the first event at or after index `since`, or "" if the watch would have to wait."""
+    watch = open_watch(server.port, f"/v2/keys/?wait=true&recursive=true&waitIndex={since}")
+    with watch.connection:
+        # A watch that finds no event in the history is registered before its headers are sent.
+        if watcher_count(server) == 0:
+            return watch.wait_end().body.decode()
+    wait_until(lambda: watcher_count(server) == 0, "the watch is removed")
+    return ""
 
 
 def without_ttl(body: str) -> Any:
-    """A body without `ttl`, which is counted from the moment of the answer."""
+    """Parses a response body and removes each `ttl`, which depends on the time of the response."""
 
     def clean(node: Any) -> Any:
         if isinstance(node, dict):
@@ -130,25 +134,26 @@ def without_ttl(body: str) -> Any:
 
 
 def change_members(server: Server) -> None:
-    """Add a member that never starts, move it, and remove it."""
-    kind = {"Content-Type": "application/json"}
+    """Adds a member that never starts, changes its peer URL, and removes it."""
+    headers = {"Content-Type": "application/json"}
     with server.connect() as connection:
         urls = [f'{{"peerURLs":["http://127.0.0.1:{port}"]}}'.encode() for port in (1, 2)]
-        added = connection.request("POST", "/v2/members", kind, urls[0])
+        added = connection.request("POST", "/v2/members", headers, urls[0])
         assert added.status == 201, added
         member = "/v2/members/" + json.loads(added.body)["id"]
-        assert connection.request("PUT", member, kind, urls[1]).status == 204
+        assert connection.request("PUT", member, headers, urls[1]).status == 204
         assert connection.request("DELETE", member, {}).status == 204
 
 
-def settled(server: Server) -> None:
-    """Give a follower the time to hear that all it has is committed."""
-    time.sleep(0.5)
-    assert get(server, "/v2/keys/?quorum=true").status == 200
+def wait_applied(cluster: Cluster) -> None:
+    """Waits until every member has applied all writes that were acknowledged so far."""
+    for server in cluster.servers:
+        assert get(server, "/v2/keys/?quorum=true").status == 200
 
 
 def pack(data_dir: Path) -> bytes:
-    """The snapshots and the log in a data directory, the log without the space reserved for it."""
+    """Returns an archive of a data directory's snapshots and WAL, without the preallocated
+    space."""
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:xz") as archive:
         for path in sorted(data_dir.glob("member/*/*")):
@@ -156,6 +161,7 @@ def pack(data_dir: Path) -> bytes:
                 continue
             content = path.read_bytes()
             if path.suffix == ".wal":
+                # Zeros mark the end of the WAL, whose records are aligned to 8 bytes.
                 content = content.rstrip(b"\0") + bytes(64)
                 content += bytes(-len(content) % 8)
             header = tarfile.TarInfo(str(path.relative_to(data_dir)))
@@ -175,16 +181,16 @@ def _record(name: str, server: Server, data_dir: Path) -> None:
 
 def _main() -> None:
     with start_server("etcd", ["--snapshot-count=25"]) as server:
-        fill(server)
+        populate(server)
         _record("single", server, server.directory / "data")
     with start_server("etcd") as server:
-        fill(server, 1)
+        populate(server, 1)
         _record("log-only", server, server.directory / "data")
     flags = ["--snapshot-count=40", "--strict-reconfig-check=false"]
     with running_cluster("etcd", 3, flags) as cluster:
-        fill(cluster.servers[0])
+        populate(cluster.servers[0])
         change_members(cluster.servers[0])
-        settled(cluster.servers[0])
+        wait_applied(cluster)
         follower = cluster.followers()[0]
         _record("cluster", follower, follower.directory / "data")
 

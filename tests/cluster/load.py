@@ -1,4 +1,4 @@
-"""Concurrent writers that remember what they were promised, and readers that ask for it."""
+"""This module runs v2 clients in the background, and checks that no acknowledged write is lost."""
 
 from __future__ import annotations
 
@@ -11,157 +11,169 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from tests.cluster.client import FAILURES, leaves, wait_until
-from tests.cluster.roaming import Roamer, SyncingRoamer
+from tests.cluster.client import CONNECTION_ERRORS, list_keys, wait_until
+from tests.cluster.failover_client import AutoSyncClient, FailoverClient
 from tests.harness.http1 import Response
 from tests.harness.processes import Server
 from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import FORM, request_bytes
 
-LOCAL_PATIENCE = 0.5
-"""Seconds after which a writer gives up on an answer; the write may happen all the same."""
+WRITE_TIMEOUT_SECONDS = 2.0
+"""A writer that is bound to one member abandons a write after this time. It may still be
+applied."""
 
-ROAMING_PATIENCE = 5.0
-"""Seconds after which a client that roams gives up on one member, as etcdctl does."""
+REQUEST_INTERVAL_SECONDS = 0.02
+"""Clients pause this long between requests, to leave CPU time for members that are starting."""
 
 _RUNS = itertools.count(1)
 
 
 class Writer(msgspec.Struct):
-    """One client that writes. Every key is written once, so nothing hides a lost write.
+    """A Writer writes each key only once, so that no later write can hide a lost one.
 
-    `promised` holds the values and indexes of acknowledged writes by key, `attempted` the values
-    of all, `newest` the last one that was acknowledged.
+    `acknowledged` maps keys to their values and indexes, and `attempted` holds the value of every
+    write that was sent. `newest` is the key and value of the last acknowledged write.
     """
 
     name: str
-    client: Roamer
-    promised: dict[str, tuple[str, int]] = {}
+    client: FailoverClient
+    interval: float = REQUEST_INTERVAL_SECONDS
+    acknowledged: dict[str, tuple[str, int]] = {}
     attempted: dict[str, str] = {}
     newest: tuple[str, str] | None = None
 
     @property
     def done(self) -> int:
-        """How many writes were acknowledged."""
-        return len(self.promised)
+        """Returns the number of acknowledged writes."""
+        return len(self.acknowledged)
 
     def run(self, stop: threading.Event) -> None:
-        """Write until told to stop, through whatever happens to the members."""
+        """Writes until `stop` is set, and ignores failed requests."""
         while not stop.is_set():
             try:
                 self._write()
-            except FAILURES:
-                stop.wait(0.01)
+            except CONNECTION_ERRORS:
+                stop.wait(REQUEST_INTERVAL_SECONDS)
+            else:
+                stop.wait(self.interval)
         self.client.close()
 
     def _write(self) -> None:
         number = len(self.attempted)
-        key, value = f"load/{self.name}/{number}", f"value {number} of {self.name}"
+        key = f"load/{self.name}/{number}"
+        value = f"value {number} of {self.name}"
         self.attempted[key] = value
         body = urlencode({"value": value}).encode()
-        answer = self.client.request("PUT", f"/v2/keys/{key}", {"Content-Type": FORM}, body)
-        if answer.status == 201:
-            index = json.loads(answer.body)["node"]["modifiedIndex"]
-            self.promised[key] = (value, index)
+        response = self.client.request("PUT", f"/v2/keys/{key}", {"Content-Type": FORM}, body)
+        if response.status == 201:
+            index = json.loads(response.body)["node"]["modifiedIndex"]
+            self.acknowledged[key] = (value, index)
             self.newest = (key, value)
 
 
 class Reader(msgspec.Struct):
-    """One client that reads with `quorum=true` what `writers` were promised last.
+    """A Reader reads the last acknowledged write of each writer with `quorum=true`.
 
-    A read has failed if every member that the client knows has failed it, one after the other.
-    `failed` holds what they said, `stale` the answers without the promised value.
+    A read fails only if it fails on every known member in a row. `failed` holds the errors of those
+    reads, and `stale` holds the responses that lacked the acknowledged value.
     """
 
-    client: Roamer
+    client: FailoverClient
     writers: Sequence[Writer]
     done: int = 0
     failed: list[list[str]] = []
     stale: list[Response] = []
 
     def run(self, stop: threading.Event) -> None:
-        """Read until told to stop."""
+        """Reads until `stop` is set."""
         for writer in itertools.cycle(self.writers):
             if stop.is_set():
                 break
-            if writer.newest is None:
-                stop.wait(0.01)
-            else:
+            if writer.newest is not None:
                 self._read(*writer.newest)
+            stop.wait(REQUEST_INTERVAL_SECONDS)
         self.client.close()
 
     def _read(self, key: str, value: str) -> None:
-        said: list[str] = []
+        errors: list[str] = []
         for _ in range(len(self.client.ports)):
             try:
-                answer = self.client.request("GET", f"/v2/keys/{key}?quorum=true")
-            except FAILURES as failure:
-                said.append(repr(failure))
+                response = self.client.request("GET", f"/v2/keys/{key}?quorum=true")
+            except CONNECTION_ERRORS as failure:
+                errors.append(repr(failure))
                 continue
-            if answer.status < 500:
-                self._judge(answer, value)
+            if response.status < 500:
+                self._check(response, value)
                 return
-            said.append(repr(answer))
-        self.failed.append(said)
+            errors.append(repr(response))
+        self.failed.append(errors)
 
-    def _judge(self, answer: Response, value: str) -> None:
+    def _check(self, response: Response, value: str) -> None:
         self.done += 1
-        if answer.status != 200 or json.loads(answer.body)["node"]["value"] != value:
-            self.stale.append(answer)
+        if response.status != 200 or json.loads(response.body)["node"]["value"] != value:
+            self.stale.append(response)
 
 
 class Load(msgspec.Struct):
-    """All clients of a test."""
+    """A Load holds all background clients of a test."""
 
     writers: Sequence[Writer]
     readers: Sequence[Reader] = ()
 
     @property
     def clients(self) -> list[Writer | Reader]:
-        """Writers and readers."""
+        """Returns the writers and the readers."""
         return [*self.writers, *self.readers]
 
-    def promised(self) -> dict[str, tuple[str, int]]:
-        """Every acknowledged write."""
+    def acknowledged(self) -> dict[str, tuple[str, int]]:
+        """Returns the value and index of every acknowledged write, by key."""
         return {
-            key: result for writer in self.writers for key, result in list(writer.promised.items())
+            key: result
+            for writer in self.writers
+            for key, result in list(writer.acknowledged.items())
         }
 
     def wait_for(self, more: int, timeout: float = PATIENCE) -> None:
-        """Wait until every client has had `more` further writes acknowledged, or reads answered."""
+        """Waits until every client has completed `more` further requests."""
         goals = [(client, client.done + more) for client in self.clients]
 
         def reached() -> bool:
             return all(client.done >= goal for client, goal in goals)
 
-        wait_until(reached, f"{more} more requests a client", timeout)
+        wait_until(reached, f"{more} more requests per client", timeout)
 
-    def assert_kept(self, servers: Iterable[Server]) -> None:
-        """Every acknowledged write is on each of these members with its value and index."""
-        promised = self.promised()
+    def assert_no_write_lost(self, servers: Iterable[Server]) -> None:
+        """Asserts that each member has every acknowledged write, with its value and index."""
+        acknowledged = self.acknowledged()
         attempted = {k: v for writer in self.writers for k, v in writer.attempted.items()}
-        indexes = [index for _, index in promised.values()]
+        indexes = [index for _, index in acknowledged.values()]
         assert len(set(indexes)) == len(indexes), "two writes were given the same index"
         for server in servers:
-            found = leaves(server, "load")
-            wrong = {k: (v, found.get(k)) for k, v in promised.items() if found.get(k) != v}
+            stored = list_keys(server, "load")
+            wrong = {k: (v, stored.get(k)) for k, v in acknowledged.items() if stored.get(k) != v}
             assert not wrong, (
-                f"{server.endpoint.name} lost {len(wrong)} of {len(promised)}: {wrong}"
+                f"{server.endpoint.name} lost {len(wrong)} of {len(acknowledged)}: {wrong}"
             )
-            assert all(found[key][0] == attempted[key] for key in found.keys() & attempted.keys())
+            assert all(stored[key][0] == attempted[key] for key in stored.keys() & attempted.keys())
 
-    def assert_read(self) -> None:
-        """No quorum read failed, and none missed a write that was acknowledged before it."""
+    def assert_reads_were_current(self) -> None:
+        """Asserts that no quorum read failed or missed a write acknowledged before it."""
         assert [reader.failed for reader in self.readers if reader.failed] == []
         assert [reader.stale for reader in self.readers if reader.stale] == []
 
 
 @contextmanager
-def writing(servers: Sequence[Server], writers_each: int = 2) -> Iterator[Load]:
-    """Writers that stay with one member each, for the length of a `with` block."""
+def writing(
+    servers: Sequence[Server], writers_each: int = 2, interval: float = REQUEST_INTERVAL_SECONDS
+) -> Iterator[Load]:
+    """Runs writers that are each bound to one member, for the duration of a `with` block."""
     run = next(_RUNS)
     writers = [
-        Writer(f"{run}-{server.endpoint.name}-{number}", Roamer([server.port], LOCAL_PATIENCE))
+        Writer(
+            f"{run}-{server.endpoint.name}-{number}",
+            FailoverClient([server.port], WRITE_TIMEOUT_SECONDS),
+            interval,
+        )
         for server in servers
         for number in range(writers_each)
     ]
@@ -170,18 +182,18 @@ def writing(servers: Sequence[Server], writers_each: int = 2) -> Iterator[Load]:
 
 
 @contextmanager
-def roaming(servers: Sequence[Server]) -> Iterator[Load]:
-    """A writer and a reader that begin at each of `servers`, for the length of a `with` block.
+def failover_load(servers: Sequence[Server]) -> Iterator[Load]:
+    """Runs one writer and one reader per server for the duration of a `with` block.
 
-    All of them know all members, and go on to another if one fails.
+    Each client starts at its own server, knows all members, and fails over between them.
     """
     ports = [server.port for server in servers]
     clients = [[*ports[number:], *ports[:number]] for number in range(len(ports))]
     writers = [
-        Writer(f"roaming-{number}", SyncingRoamer(known, ROAMING_PATIENCE))
+        Writer(f"failover-{number}", AutoSyncClient(known, PATIENCE))
         for number, known in enumerate(clients)
     ]
-    readers = [Reader(SyncingRoamer(known, ROAMING_PATIENCE), writers) for known in clients]
+    readers = [Reader(AutoSyncClient(known, PATIENCE), writers) for known in clients]
     with _running(Load(writers, readers)) as load:
         yield load
 
@@ -200,17 +212,18 @@ def _running(load: Load) -> Iterator[Load]:
             thread.join()
 
 
-def fill(server: Server, directory: str, count: int, *, at_once: int = 50) -> None:
-    """Have `count` keys 0, 1, … written below `directory`, with `run_now` of them under way."""
+def fill(server: Server, directory: str, count: int, *, concurrency: int = 50) -> None:
+    """Writes the keys 0 to `count` - 1 below `directory`, pipelined on `concurrency`
+    connections."""
     body = b"value=x"
-    connections = [server.connect() for _ in range(at_once)]
+    connections = [server.connect() for _ in range(concurrency)]
     for number, connection in enumerate(connections):
         requests = [
             request_bytes("PUT", f"/v2/keys/{directory}/{key}", {"Content-Type": FORM}, body)
-            for key in range(number, count, at_once)
+            for key in range(number, count, concurrency)
         ]
         connection.send(b"".join(requests))
     for number, connection in enumerate(connections):
-        for _ in range(number, count, at_once):
+        for _ in range(number, count, concurrency):
             assert connection.read("PUT").status in (200, 201)
         connection.close()

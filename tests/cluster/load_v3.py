@@ -1,4 +1,7 @@
-"""Clients of the v3 API over gRPC, who go on to another member if one fails, as etcd's own do."""
+"""This module runs v3 clients over gRPC in the background, and checks their guarantees.
+
+Like etcd's own client, each of them fails over to another member when a call fails.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +17,8 @@ from urllib.parse import urlsplit
 import grpc
 
 from tests.cluster.client import wait_until
-from tests.cluster.load import ROAMING_PATIENCE
-from tests.cluster.roaming import SYNC_EVERY
+from tests.cluster.failover_client import REQUESTS_PER_SYNC
+from tests.cluster.load import REQUEST_INTERVAL_SECONDS
 from tests.conformance.v3client import types_of
 from tests.harness.processes import Server
 from tests.harness.timeouts import PATIENCE
@@ -32,57 +35,56 @@ from vard_http.v3.pb.messages import (
 )
 from vard_http.v3.pb.protobuf import Message, decode, encode
 
-PAUSE: Final = 0.02
 """Seconds between two things that a client does, so that members can start beside the load."""
 
-TTL: Final = 5
-"""Seconds of a lease."""
+LEASE_TTL_SECONDS: Final = 5
+"""Each LeaseHolder requests this TTL."""
 
-LAST: Final = b"load/last"
-"""Written when all writers have ended."""
+END_MARKER: Final = b"load/last"
+"""This key is written after all writers have stopped, so that watchers know when to stop."""
 
 
 class Client:
-    """Keeps one connection, to the first of `ports`. If a call fails, the next one is the first.
+    """A Client is connected to the first of `ports`, and moves to the next when a call fails.
 
-    Every SYNC_EVERY calls it takes over the members that the one in use lists.
+    Every REQUESTS_PER_SYNC calls it refreshes `ports` from the member list.
     """
 
     def __init__(self, ports: Sequence[int]) -> None:
         self.ports = deque(ports)
         self.done = 0
-        """What it counts of its work."""
-        self.faults: list[str] = []
-        """What should not have happened."""
+        """This counts the operations that have completed."""
+        self.violations: list[str] = []
+        """Each entry describes a guarantee that the cluster broke."""
         self._calls = 0
         self._connect()
 
     def run(self, stop: threading.Event) -> None:
-        """Work until told to stop, through whatever happens to the members."""
+        """Calls `work` until `stop` is set, and ignores failed calls."""
         while not stop.is_set():
             with suppress(grpc.RpcError):
                 self.work()
-            stop.wait(PAUSE)
+            stop.wait(REQUEST_INTERVAL_SECONDS)
 
     def work(self) -> None:
-        """Do one thing. Raises grpc.RpcError."""
+        """Performs one operation. Raises grpc.RpcError."""
         raise NotImplementedError
 
     def call(self, method: str, request: Message) -> Any:
-        """The one answer to a request. Raises grpc.RpcError."""
+        """Makes a unary call and returns its response. Raises grpc.RpcError."""
         self._calls += 1
-        if self._calls % SYNC_EVERY == 0:
+        if self._calls % REQUESTS_PER_SYNC == 0:
             self.sync()
-        (answer,) = self.stream(method, request, ROAMING_PATIENCE)
-        return answer
+        (response,) = self.stream(method, request, PATIENCE)
+        return response
 
     def stream(self, method: str, request: Message, timeout: float | None) -> Iterator[Any]:
-        """All that is answered. Raises grpc.RpcError."""
-        kind = types_of(f"etcdserverpb.{method}")[1]
+        """Sends one request and yields the responses. Raises grpc.RpcError."""
+        response_type = types_of(f"etcdserverpb.{method}")[1]
         call = self._channel.stream_stream(f"/etcdserverpb.{method}")
         try:
             for data in call(iter((encode(request),)), timeout=timeout):
-                yield decode(kind, data)
+                yield decode(response_type, data)
         except grpc.RpcError:
             self._channel.close()
             self.ports.rotate(-1)
@@ -90,40 +92,45 @@ class Client:
             raise
 
     def _connect(self) -> None:
-        # Otherwise grpcio remembers of a port that nobody answered, and waits before it asks again.
+        # Channels otherwise share their reconnect backoff, which would delay this one.
         options = [("grpc.use_local_subchannel_pool", 1)]
         self._channel = grpc.insecure_channel(f"127.0.0.1:{self.ports[0]}", options)
 
     def sync(self) -> None:
-        """Take over the members that the one in use lists. Raises grpc.RpcError."""
+        """Refreshes `ports` from the member list. Raises grpc.RpcError."""
         listed = self.call("Cluster/MemberList", MemberListRequest()).members
         ports = {urlsplit(url).port or 0 for member in listed for url in member.clientURLs}
         self.ports = deque([self.ports[0], *sorted(ports - {self.ports[0]})])
 
 
 class Writer(Client):
-    """Writes each key once; `promised` has the revisions of what was acknowledged."""
+    """A Writer writes each key once, and records the revisions in `acknowledged`."""
 
     def __init__(self, ports: Sequence[int], name: str) -> None:
         super().__init__(ports)
         self._keys = (b"load/%b/%d" % (name.encode(), number) for number in itertools.count())
-        self.promised: dict[bytes, int] = {}
+        self.acknowledged: dict[bytes, int] = {}
         self.newest = b""
 
     def work(self) -> None:
-        self.write(next(self._keys))
+        key = next(self._keys)
+        self.acknowledged[key] = self.call("KV/Put", PutRequest(key=key)).header.revision
+        self.newest = key
         self.done += 1
 
-    def write(self, key: bytes) -> None:
-        """Write a key, once. Raises grpc.RpcError."""
-        self.promised[key] = self.call("KV/Put", PutRequest(key=key)).header.revision
-        self.newest = key
+    def write_end_marker(self) -> bool:
+        """Writes END_MARKER, and returns whether the write was acknowledged."""
+        try:
+            self.call("KV/Put", PutRequest(key=END_MARKER))
+        except grpc.RpcError:
+            return False
+        return True
 
 
 class Reader(Client):
-    """Reads what writers were promised last.
+    """A Reader reads the last acknowledged key of each writer.
 
-    A read fails if all members that the reader knows fail it, one after the other.
+    A read fails only if it fails on every known member in a row.
     """
 
     def __init__(self, ports: Sequence[int], writers: Sequence[Writer]) -> None:
@@ -131,22 +138,23 @@ class Reader(Client):
         self._writers = itertools.cycle(writers)
 
     def work(self) -> None:
-        key, said = next(self._writers).newest, []
+        key = next(self._writers).newest
+        errors = []
         for _ in range(len(self.ports)):
             try:
-                answer = self.call("KV/Range", RangeRequest(key=key or b"none"))
+                response = self.call("KV/Range", RangeRequest(key=key or b"none"))
             except grpc.RpcError as error:
-                said.append(repr(error))
+                errors.append(repr(error))
                 continue
             self.done += 1
-            if key and not answer.count:
-                self.faults.append(f"{key!r} is not there")
+            if key and not response.count:
+                self.violations.append(f"{key!r} is missing")
             return
-        self.faults.append(f"nobody answers: {said}")
+        self.violations.append(f"all members failed: {errors}")
 
 
-class Holder(Client):
-    """Keeps a lease alive; one has ended early if its time since the last answer was not over."""
+class LeaseHolder(Client):
+    """A LeaseHolder keeps a lease alive, and checks that it never expires before its TTL."""
 
     def __init__(self, ports: Sequence[int]) -> None:
         super().__init__(ports)
@@ -154,30 +162,31 @@ class Holder(Client):
         self._renewed = 0.0
 
     def work(self) -> None:
-        asked = time.monotonic()
+        sent_at = time.monotonic()
         if not self._lease:
-            self._lease = self.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=TTL)).ID
+            self._lease = self.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=LEASE_TTL_SECONDS)).ID
         elif not self.call("Lease/LeaseKeepAlive", LeaseKeepAliveRequest(ID=self._lease)).TTL:
-            self._lease, held = 0, time.monotonic() - self._renewed
-            if held < TTL:
-                self.faults.append(f"a lease of {TTL} s ended after {held:.1f} s")
-        self._renewed = asked
+            self._lease = 0
+            held = time.monotonic() - self._renewed
+            if held < LEASE_TTL_SECONDS:
+                self.violations.append(f"a lease of {LEASE_TTL_SECONDS} s ended after {held:.1f} s")
+        self._renewed = sent_at
         self.done += 1
-        time.sleep(TTL / 20)
+        time.sleep(LEASE_TTL_SECONDS / 20)
 
 
 class Watcher(Client):
-    """Watches all that is written, each time from the revision after the last one that it saw.
-
-    It can be stopped once it has seen LAST.
-    """
+    """A Watcher watches all writes up to END_MARKER, and resumes after the last revision it saw."""
 
     def __init__(self, ports: Sequence[int]) -> None:
         super().__init__(ports)
         self.seen: list[tuple[bytes, int]] = []
-        """Keys and their revisions, as the events came."""
+        """This holds the key and revision of each event, in the order received."""
+        self.finished = False
 
     def work(self) -> None:
+        if self.finished:
+            return
         self.sync()
         start = self.seen[-1][1] + 1 if self.seen else 1
         create = WatchCreateRequest(key=b"load/", range_end=b"load0", start_revision=start)
@@ -185,65 +194,81 @@ class Watcher(Client):
             for event in response.events:
                 kv = decode(KeyValue, decode(Event, event).kv or b"")
                 self.seen.append((kv.key, kv.mod_revision))
-                if kv.key == LAST:
+                if kv.key == END_MARKER:
+                    self.finished = True
                     return
                 if len(self.seen) % 100 == 0:
                     self.sync()
 
 
 class Load(NamedTuple):
-    """All clients of a test."""
+    """A Load holds all background clients of a test."""
 
     writers: Sequence[Writer]
     readers: Sequence[Reader]
-    holders: Sequence[Holder]
+    lease_holders: Sequence[LeaseHolder]
     watchers: Sequence[Watcher]
 
     @property
     def working(self) -> Sequence[Client]:
-        """All but the watchers."""
-        return [*self.writers, *self.readers, *self.holders]
+        """Returns all clients except the watchers."""
+        return [*self.writers, *self.readers, *self.lease_holders]
 
     def wait_for(self, more: int) -> None:
-        """Wait until each of these has done `more` further things."""
+        """Waits until every client except the watchers has completed `more` further operations."""
         goals = [(client, client.done + more) for client in self.working]
-        wait_until(lambda: all(client.done >= goal for client, goal in goals), f"{more} more")
+        wait_until(
+            lambda: all(client.done >= goal for client, goal in goals),
+            f"{more} more requests per client",
+        )
 
-    def assert_served(self) -> None:
-        """Once it has ended: what was promised was kept."""
-        assert [fault for client in self.working for fault in client.faults] == []
-        promised = {key: at for writer in self.writers for key, at in writer.promised.items()}
+    def assert_no_violations(self) -> None:
+        """Asserts that no client saw a violation and no watcher missed a write. Call it last."""
+        assert [violation for client in self.working for violation in client.violations] == []
+        acknowledged = {
+            key: revision
+            for writer in self.writers
+            for key, revision in writer.acknowledged.items()
+        }
         for watcher in self.watchers:
             revisions = [revision for _, revision in watcher.seen]
             assert revisions == sorted(set(revisions))
-            assert promised.items() <= dict(watcher.seen).items()
+            assert acknowledged.items() <= dict(watcher.seen).items()
 
 
 @contextmanager
-def roaming(servers: Sequence[Server]) -> Iterator[Load]:
-    """A client of each kind that begins at each of `servers`, for the length of a `with` block."""
+def failover_load_v3(servers: Sequence[Server]) -> Iterator[Load]:
+    """Runs one client of each kind per server for the duration of a `with` block."""
     ports = [server.port for server in servers]
     known = [[*ports[number:], *ports[:number]] for number in range(len(ports))]
-    writers = [Writer(each, str(number)) for number, each in enumerate(known)]
+    writers = [Writer(order, str(number)) for number, order in enumerate(known)]
     load = Load(
         writers,
-        [Reader(each, writers) for each in known],
-        [Holder(each) for each in known],
-        [Watcher(each) for each in known],
+        [Reader(order, writers) for order in known],
+        [LeaseHolder(order) for order in known],
+        [Watcher(order) for order in known],
     )
     stop = threading.Event()
-    watching, working = (
-        [threading.Thread(target=client.run, args=(stop,), daemon=True) for client in clients]
-        for clients in (load.watchers, load.working)
-    )
-    for thread in watching + working:
-        thread.start()
+    stop_watching = threading.Event()
+    working = _start_threads(load.working, stop)
+    watching = _start_threads(load.watchers, stop_watching)
     try:
         yield load
     finally:
         stop.set()
         for thread in working:
             thread.join()
-        writers[0].write(LAST)
+        try:
+            wait_until(writers[0].write_end_marker, "the end marker is written")
+            wait_until(lambda: all(watcher.finished for watcher in load.watchers), "watches end")
+        finally:
+            stop_watching.set()
         for thread in watching:
             thread.join(PATIENCE)
+
+
+def _start_threads(clients: Sequence[Client], stop: threading.Event) -> list[threading.Thread]:
+    threads = [threading.Thread(target=client.run, args=(stop,), daemon=True) for client in clients]
+    for thread in threads:
+        thread.start()
+    return threads

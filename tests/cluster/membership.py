@@ -1,4 +1,4 @@
-"""What the membership tests say to members: adding, removing and moving them."""
+"""This module adds, removes and updates members through the v2 members API."""
 
 from __future__ import annotations
 
@@ -7,77 +7,79 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from tests.cluster.client import FAILURES, get, peer_port, wait_until
+from tests.cluster.client import CONNECTION_ERRORS, get, peer_port, wait_until
 from tests.harness.cluster import Cluster
 from tests.harness.http1 import Response
 from tests.harness.processes import Endpoint, Kind, Server
 from tests.harness.wire import Connection
 
-UNGUARDED = "--strict-reconfig-check=false"
+NO_RECONFIG_CHECK = "--strict-reconfig-check=false"
+"""Without this flag, a membership change requires five seconds of connection to the peers."""
 
 
 def members(server: Server) -> list[Mapping[str, Any]]:
-    """GET /v2/members, by id."""
-    answer = get(server, "/v2/members")
-    assert answer.status == 200, answer
-    listed: list[Mapping[str, Any]] = json.loads(answer.body)["members"]
+    """Returns the result of GET /v2/members, which is sorted by ID."""
+    response = get(server, "/v2/members")
+    assert response.status == 200, response
+    listed: list[Mapping[str, Any]] = json.loads(response.body)["members"]
     return listed
 
 
-def peers_members(server: Server) -> list[Any]:
-    """GET /members on the peer port, empty while there is no answer."""
+def members_via_peer_port(server: Server) -> list[Any]:
+    """Returns the result of GET /members on the peer port, or [] if the request fails."""
     try:
         with Connection(peer_port(server)) as connection:
             listed: list[Any] = json.loads(connection.request("GET", "/members").body)
-    except FAILURES:
+    except CONNECTION_ERRORS:
         return []
     return listed
 
 
-def names(server: Server) -> set[str]:
-    """The names of the members that have started."""
+def member_names(server: Server) -> set[str]:
+    """Returns the names of the members that have started."""
     return {member["name"] for member in members(server) if member["name"]}
 
 
 def id_of(server: Server, name: str) -> str:
-    """The id of the member of that name, as `server` knows it."""
-    return str(next(each["id"] for each in members(server) if each["name"] == name))
+    """Returns the ID of the member with that name, according to `server`."""
+    return str(next(member["id"] for member in members(server) if member["name"] == name))
 
 
-def ask(server: Server, method: str, path: str, peer_url: str | None = None) -> Response:
-    """A change of members, asked for once."""
+def request_change(server: Server, method: str, path: str, peer_url: str | None = None) -> Response:
+    """Sends one request for a membership change and returns the response."""
     body = json.dumps({"peerURLs": [peer_url]}).encode() if peer_url else None
     headers = {"Content-Type": "application/json"} if peer_url else {}
     with server.connect() as connection:
         return connection.request(method, f"/v2/members{path}", headers, body)
 
 
-def change(server: Server, method: str, path: str, peer_url: str | None = None) -> Response:
-    """A change of members that must succeed, once the guard finds all members healthy."""
-    answers: list[Response] = []
+def apply_change(server: Server, method: str, path: str, peer_url: str | None = None) -> Response:
+    """Makes a membership change, and retries while the strict reconfiguration check rejects it."""
+    responses: list[Response] = []
 
     def done() -> bool:
-        answers.append(ask(server, method, path, peer_url))
-        return answers[-1].status != 500
+        responses.append(request_change(server, method, path, peer_url))
+        return responses[-1].status != 500
 
     wait_until(done, f"{method} /v2/members{path}")
-    assert answers[-1].status in (201, 204), answers[-1]
-    return answers[-1]
+    assert responses[-1].status in (201, 204), responses[-1]
+    return responses[-1]
 
 
-def add(server: Server, endpoint: Endpoint) -> str:
-    """Announce a member that is not started yet; returns its id."""
-    answer = change(server, "POST", "", endpoint.peer_url)
-    return str(json.loads(answer.body)["id"])
+def add_member(server: Server, endpoint: Endpoint) -> str:
+    """Adds a member that has not started yet, and returns its ID."""
+    response = apply_change(server, "POST", "", endpoint.peer_url)
+    return str(json.loads(response.body)["id"])
 
 
-def remove(server: Server, member: str) -> None:
-    """Remove a member by its id."""
-    change(server, "DELETE", f"/{member}")
+def remove_member(server: Server, member: str) -> None:
+    """Removes a member by its ID."""
+    apply_change(server, "DELETE", f"/{member}")
 
 
-def joiner(through: Server, endpoint: Endpoint, flags: Sequence[str] = ()) -> Server:
-    """The process of a member that was added, not started; it joins the members of `through`."""
+def joining_server(through: Server, endpoint: Endpoint, flags: Sequence[str] = ()) -> Server:
+    """Returns a Server, not yet started, for a member that was added to the cluster of
+    `through`."""
     others = [
         f"{member['name']}={url}"
         for member in members(through)
@@ -94,16 +96,16 @@ def joiner(through: Server, endpoint: Endpoint, flags: Sequence[str] = ()) -> Se
     )
 
 
-class Growing:
-    """A cluster whose members come and go; all processes end with it."""
+class DynamicCluster:
+    """A DynamicCluster starts members one at a time, and closes them all when `stack` closes."""
 
     def __init__(self, kind: Kind, stack: ExitStack) -> None:
         self.kind: Kind = kind
         self.servers: list[Server] = []
         self._stack = stack
 
-    def found(self, flags: Sequence[str] = ()) -> Server:
-        """Start the first member."""
+    def bootstrap(self, flags: Sequence[str] = ()) -> Server:
+        """Starts the first member."""
         server = self._own(Server(self.kind, Endpoint("n1"), extra_flags=flags))
         server.start()
         return server
@@ -111,20 +113,20 @@ class Growing:
     def join(
         self, name: str, flags: Sequence[str] = (), *, through: Server | None = None
     ) -> Server:
-        """Add a member and start it."""
+        """Adds a member and starts it."""
         through = through or next(server for server in self.servers if server.alive)
         endpoint = Endpoint(name)
-        add(through, endpoint)
-        server = self._own(joiner(through, endpoint, flags))
+        add_member(through, endpoint)
+        server = self._own(joining_server(through, endpoint, flags))
         server.start()
         return server
 
     def adopt(self, cluster: Cluster) -> None:
-        """Take over the members of a cluster that was started in one go."""
+        """Adds the servers of a statically bootstrapped cluster to `servers`."""
         self.servers.extend(cluster.servers)
 
     def start(self, server: Server) -> Server:
-        """Start a member that was made elsewhere."""
+        """Starts a server that the caller created, and takes ownership of it."""
         self._own(server)
         server.start()
         return server
@@ -139,7 +141,7 @@ class Growing:
 
 
 @contextmanager
-def growing(kind: Kind = "vard") -> Iterator[Growing]:
-    """No members yet, for the length of a `with` block."""
+def dynamic_cluster(kind: Kind = "vard") -> Iterator[DynamicCluster]:
+    """Yields a DynamicCluster that has no members yet."""
     with ExitStack() as stack:
-        yield Growing(kind, stack)
+        yield DynamicCluster(kind, stack)

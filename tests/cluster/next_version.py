@@ -1,6 +1,7 @@
-"""python -m tests.cluster.next_version: a member of a version that knows a command more.
+"""This module runs a member of a simulated future version, which supports one more log command.
 
-`PUT /lists` appends its body to a replicated list, `GET /lists` shows it.
+test_upgrade.py starts it with `python -m tests.cluster.next_version`. `PUT /lists` appends the
+request body to a replicated list, and `GET /lists` returns the list.
 """
 
 from __future__ import annotations
@@ -22,27 +23,27 @@ from vard_http.v2.api.service import Service
 
 
 class ListsService(Service):
-    """The API of the next version."""
+    """A ListsService serves /lists in addition to the normal API."""
 
-    def __init__(self, *positional: Any, **named: Any) -> None:
-        super().__init__(*positional, **named)
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
         self.mount(b"/lists", _lists)
 
 
-def _machine(parts: Sequence[Applier]) -> ServerMachine:
-    return ServerMachine((*parts, Lists()))
+def _machine(appliers: Sequence[Applier]) -> ServerMachine:
+    return ServerMachine((*appliers, Lists()))
 
 
 async def _lists(service: Service, request: Request) -> Response:
     replica = service.replica
     if request.method == b"PUT":
-        applied: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+        result: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         try:
-            replica.propose(ApplierCommand(KIND, request.body), applied.set_result)
+            replica.propose(ApplierCommand(KIND, request.body), result.set_result)
         except UnsupportedByCluster as error:
             return message_response(409, str(error))
-        return message_response(200, str(await applied))
-    (lists,) = (part for part in replica.machine.appliers if isinstance(part, Lists))
+        return message_response(200, str(await result))
+    (lists,) = (applier for applier in replica.machine.appliers if isinstance(applier, Lists))
     return message_response(200, b" ".join(lists.items))
 
 

@@ -1,4 +1,4 @@
-"""Members that speak TLS: their certificates, their flags, and a client for them."""
+"""This module issues certificates, runs members that use TLS, and sends HTTPS requests."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.unit.net.tls.support import CertificateFiles, issue
 
 
 class Authority:
-    """A CA and a directory for what it issues."""
+    """An Authority is a CA that writes the certificates it issues to a directory."""
 
     def __init__(self, directory: Path, name: str = "ca") -> None:
         self._directory = directory / name
@@ -29,21 +29,22 @@ class Authority:
         self.ca.cert_pem.write_to_path(self.ca_file)
 
     def issue(self, name: str, *hosts: str, expired: bool = False) -> CertificateFiles:
-        """A certificate with `name` as its common name."""
+        """Issues a certificate whose common name is `name`."""
         return issue(self.ca, self._directory, name, *hosts, expired=expired)
 
     def client(self, pair: CertificateFiles | None = None) -> ssl.SSLContext:
-        """For a client that trusts this CA and shows the certificate of `pair`."""
+        """Returns a client context that trusts this CA and presents the certificate `pair`."""
         context = ssl.create_default_context(cafile=self.ca_file)
         if pair is not None:
             context.load_cert_chain(pair.cert_file, pair.key_file)
         return context
 
     def client_flags(self, pair: CertificateFiles) -> list[str]:
+        """Returns the flags with which a member presents `pair` to its clients."""
         return [f"--cert-file={pair.cert_file}", f"--key-file={pair.key_file}"]
 
     def peer_flags(self, pair: CertificateFiles) -> list[str]:
-        """For peers that show each other certificates of this CA."""
+        """Returns the flags for mutual TLS between peers with certificates from this CA."""
         return [
             f"--peer-cert-file={pair.cert_file}",
             f"--peer-key-file={pair.key_file}",
@@ -53,7 +54,7 @@ class Authority:
 
 
 class SecureServer(Server):
-    """A member with a TLS port for clients beside the plain one that the harness uses."""
+    """A SecureServer has a TLS client port in addition to the plain one that the harness uses."""
 
     def __init__(self, flags: Sequence[str]) -> None:
         endpoint = Endpoint()
@@ -70,13 +71,13 @@ class SecureServer(Server):
         self._tls.release()
 
     def lines_with(self, text: str) -> list[str]:
-        """The lines of the log that contain `text`."""
+        """Returns the log lines that contain `text`."""
         return [line for line in self.log().splitlines() if text in line]
 
 
 @contextlib.contextmanager
 def secure_server(*flags: str) -> Iterator[SecureServer]:
-    """A single member that serves, for the length of a `with` block."""
+    """Runs a single SecureServer for the duration of a `with` block."""
     server = SecureServer(flags)
     with server:
         server.start()
@@ -85,21 +86,25 @@ def secure_server(*flags: str) -> Iterator[SecureServer]:
 
 @contextlib.contextmanager
 def secure_peers(flags: Sequence[Sequence[str]]) -> Iterator[list[Server]]:
-    """Members, one for each list of flags, whose peer URLs are https; they are not started."""
+    """Yields one member with an https peer URL per list of flags. They are not started yet."""
     endpoints = [Endpoint(f"n{number}") for number in range(1, len(flags) + 1)]
     urls = [endpoint.peer_url.replace("http:", "https:") for endpoint in endpoints]
-    everybody = ",".join(
+    initial_cluster = ",".join(
         f"{endpoint.name}={url}" for endpoint, url in zip(endpoints, urls, strict=True)
     )
     servers = [
         Server(
             "vard",
             endpoint,
-            initial_cluster=everybody,
+            initial_cluster=initial_cluster,
             members=len(flags),
-            extra_flags=[f"--listen-peer-urls={url}", f"--initial-advertise-peer-urls={url}", *own],
+            extra_flags=[
+                f"--listen-peer-urls={url}",
+                f"--initial-advertise-peer-urls={url}",
+                *member_flags,
+            ],
         )
-        for endpoint, url, own in zip(endpoints, urls, flags, strict=True)
+        for endpoint, url, member_flags in zip(endpoints, urls, flags, strict=True)
     ]
     try:
         yield servers
@@ -108,21 +113,21 @@ def secure_peers(flags: Sequence[Sequence[str]]) -> Iterator[list[Server]]:
             server.close()
 
 
-def ask(port: int, context: ssl.SSLContext, method: str, target: str, **form: str) -> int:
-    """The status of one request on a TLS connection of its own."""
+def https_status(port: int, context: ssl.SSLContext, method: str, target: str, **form: str) -> int:
+    """Sends a request on a new TLS connection and returns the response status."""
     connection = http.client.HTTPSConnection("127.0.0.1", port, timeout=PATIENCE, context=context)
     body = urlencode(form) or None
     try:
         connection.request(method, target, body, {"Content-Type": FORM} if body else {})
-        answer = connection.getresponse()
-        answer.read()
-        return answer.status
+        response = connection.getresponse()
+        response.read()
+        return response.status
     finally:
         connection.close()
 
 
-def shown_certificate(port: int) -> bytes:
-    """The certificate that a TLS port shows, as DER."""
+def server_certificate(port: int) -> bytes:
+    """Returns the certificate that a TLS port presents, in DER encoding."""
     return ssl.PEM_cert_to_DER_cert(
         ssl.get_server_certificate(("127.0.0.1", port), timeout=PATIENCE)
     )

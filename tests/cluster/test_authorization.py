@@ -1,7 +1,7 @@
-"""Who may use each HTTP route and each RPC, for every combination of v2 auth, v3 auth and v2.
+"""These tests check access to every HTTP route and RPC, with v2 auth, v3 auth and v2 on or off.
 
-Routes and RPCs come from the member's own tables: a new one fails here until ROUTES or RPCS says
-who may use it. docs/security.md has the same rules for operators.
+The routes and RPCs come from the member's own tables, so a new one fails here until ROUTES or RPCS
+states its access rule. docs/security.md gives the same rules for operators.
 """
 
 from __future__ import annotations
@@ -28,9 +28,11 @@ from vard_http.v3.pb.jsonpb import to_json
 from vard_http.v3.pb.protobuf import Message, encode
 
 
-class For(enum.Enum):
-    ANYBODY = "open with auth on, too"
-    V2_USER = "needs a right v2 password, also while auth is off"
+class Access(enum.Enum):
+    """An Access states what a caller needs in order to use a route or an RPC."""
+
+    PUBLIC = "is open even with auth on"
+    V2_USER = "needs a valid v2 password, even while auth is off"
     V2_RIGHTS = "with v2 auth on, needs a permission or role root of v2"
     V3_USER = "with v3 auth on, needs a login"
     V3_RIGHTS = "with v3 auth on, needs a permission or role root of v3"
@@ -38,101 +40,104 @@ class For(enum.Enum):
 
 
 class Probe(NamedTuple):
-    """A request that changes nothing of importance if it is let in."""
+    """A Probe is a request that changes nothing important if it is accepted."""
 
     method: str
     target: str
-    allowed: For
+    allowed: Access
     body: str = ""
     needs_v2: bool = False
 
 
-def probes(methods: str, target: str, allowed: For, body: str = "") -> list[Probe]:
+def probes(methods: str, target: str, allowed: Access, body: str = "") -> list[Probe]:
     needs_v2 = any(part in target for part in ("/v2/", "/tree", "/search", "/events"))
     return [Probe(method, target, allowed, body, needs_v2) for method in methods.split()]
 
 
-def history(target: str) -> list[Probe]:
+def history_probes(target: str) -> list[Probe]:
     return [
-        Probe("POST", target, For.V2_RIGHTS, '{"key": "L2s=", "api": 2}', needs_v2=True),
-        Probe("POST", target, For.V3_RIGHTS, '{"key": "aw==", "api": 3}'),
+        Probe("POST", target, Access.V2_RIGHTS, '{"key": "L2s=", "api": 2}', needs_v2=True),
+        Probe("POST", target, Access.V3_RIGHTS, '{"key": "aw==", "api": 3}'),
     ]
 
 
 ROUTES = {
     # Open in etcd, too. So is /config/local/log, although it changes the log level.
-    "/version": probes("GET", "/version", For.ANYBODY),
-    "/health": probes("GET", "/health", For.ANYBODY),
-    "/metrics": probes("GET", "/metrics", For.ANYBODY),
-    "/debug/vars": probes("GET", "/debug/vars", For.ANYBODY),
-    "/config/local/log": probes("PUT", "/config/local/log", For.ANYBODY),
-    "/v2/machines": probes("GET HEAD", "/v2/machines", For.ANYBODY),
-    "/v2/stats/self": probes("GET", "/v2/stats/self", For.ANYBODY),
-    "/v2/stats/leader": probes("GET", "/v2/stats/leader", For.ANYBODY),
-    "/v2/stats/store": probes("GET", "/v2/stats/store", For.ANYBODY),
+    "/version": probes("GET", "/version", Access.PUBLIC),
+    "/health": probes("GET", "/health", Access.PUBLIC),
+    "/metrics": probes("GET", "/metrics", Access.PUBLIC),
+    "/debug/vars": probes("GET", "/debug/vars", Access.PUBLIC),
+    "/config/local/log": probes("PUT", "/config/local/log", Access.PUBLIC),
+    "/v2/machines": probes("GET HEAD", "/v2/machines", Access.PUBLIC),
+    "/v2/stats/self": probes("GET", "/v2/stats/self", Access.PUBLIC),
+    "/v2/stats/leader": probes("GET", "/v2/stats/leader", Access.PUBLIC),
+    "/v2/stats/store": probes("GET", "/v2/stats/store", Access.PUBLIC),
     # As in etcd, v3 auth does not protect v2's keys and users.
-    "/v2/keys": probes("GET HEAD PUT POST DELETE", "/v2/keys/k", For.V2_RIGHTS),
-    "/v2/auth/users": probes("GET", "/v2/auth/users", For.V2_RIGHTS),
-    "/v2/auth/users/": probes("GET PUT DELETE", "/v2/auth/users/x", For.V2_RIGHTS),
-    "/v2/auth/roles": probes("GET", "/v2/auth/roles", For.V2_RIGHTS),
-    "/v2/auth/roles/": probes("GET PUT DELETE", "/v2/auth/roles/x", For.V2_RIGHTS),
+    "/v2/keys": probes("GET HEAD PUT POST DELETE", "/v2/keys/k", Access.V2_RIGHTS),
+    "/v2/auth/users": probes("GET", "/v2/auth/users", Access.V2_RIGHTS),
+    "/v2/auth/users/": probes("GET PUT DELETE", "/v2/auth/users/x", Access.V2_RIGHTS),
+    "/v2/auth/roles": probes("GET", "/v2/auth/roles", Access.V2_RIGHTS),
+    "/v2/auth/roles/": probes("GET PUT DELETE", "/v2/auth/roles/x", Access.V2_RIGHTS),
     "/v2/auth/enable": [
-        *probes("GET", "/v2/auth/enable", For.ANYBODY),
-        *probes("PUT DELETE", "/v2/auth/enable", For.V2_RIGHTS),
+        *probes("GET", "/v2/auth/enable", Access.PUBLIC),
+        *probes("PUT DELETE", "/v2/auth/enable", Access.V2_RIGHTS),
     ],
-    # etcd asks for v2's root only, and so leaves these open under v3 auth.
+    # etcd requires only v2's root role, and so leaves these open under v3 auth.
     "/v2/members": [
-        *probes("GET", "/v2/members", For.ANYBODY),
-        *probes("POST PUT DELETE", "/v2/members", For.ADMINISTRATOR),
+        *probes("GET", "/v2/members", Access.PUBLIC),
+        *probes("POST PUT DELETE", "/v2/members", Access.ADMINISTRATOR),
     ],
     "/v2/members/": [
-        *probes("GET", "/v2/members/leader", For.ANYBODY),
-        *probes("POST PUT DELETE", "/v2/members/abc", For.ADMINISTRATOR),
+        *probes("GET", "/v2/members/leader", Access.PUBLIC),
+        *probes("POST PUT DELETE", "/v2/members/abc", Access.ADMINISTRATOR),
     ],
-    "/vard/backup": probes("GET", "/vard/backup", For.ADMINISTRATOR),
-    "/vard/history": history("/vard/history"),
-    "/vard/history/purge": probes("GET POST", "/vard/history/purge", For.ADMINISTRATOR),
-    "/": probes("GET", "/", For.ANYBODY),
-    "/ui": probes("GET", "/ui", For.ANYBODY),
-    "/ui/status": probes("GET", "/ui/status", For.ANYBODY),
-    "/ui/check": probes("GET", "/ui/check", For.ANYBODY),
-    "/ui/figures": probes("GET", "/ui/figures", For.ANYBODY),
-    "/ui/account": probes("GET", "/ui/account", For.V2_USER),
-    "/ui/tree": probes("GET", "/ui/tree/", For.V2_RIGHTS),
-    "/ui/search": probes("GET", "/ui/search/?q=k", For.V2_RIGHTS),
-    "/ui/events": probes("GET", "/ui/events/", For.V2_RIGHTS),
-    "/ui/history": history("/ui/history"),
-    "/ui/leader": probes("POST", "/ui/leader", For.ADMINISTRATOR, '{"to": "abc"}'),
+    "/vard/backup": probes("GET", "/vard/backup", Access.ADMINISTRATOR),
+    "/vard/history": history_probes("/vard/history"),
+    "/vard/history/purge": probes("GET POST", "/vard/history/purge", Access.ADMINISTRATOR),
+    "/": probes("GET", "/", Access.PUBLIC),
+    "/ui": probes("GET", "/ui", Access.PUBLIC),
+    "/ui/status": probes("GET", "/ui/status", Access.PUBLIC),
+    "/ui/check": probes("GET", "/ui/check", Access.PUBLIC),
+    "/ui/figures": probes("GET", "/ui/figures", Access.PUBLIC),
+    "/ui/account": probes("GET", "/ui/account", Access.V2_USER),
+    "/ui/tree": probes("GET", "/ui/tree/", Access.V2_RIGHTS),
+    "/ui/search": probes("GET", "/ui/search/?q=k", Access.V2_RIGHTS),
+    "/ui/events": probes("GET", "/ui/events/", Access.V2_RIGHTS),
+    "/ui/history": history_probes("/ui/history"),
+    "/ui/leader": probes("POST", "/ui/leader", Access.ADMINISTRATOR, '{"to": "abc"}'),
     "/ui/v2": [
-        *probes("GET PUT POST DELETE", "/ui/v2/keys/k", For.V2_RIGHTS),
-        *probes("POST PUT DELETE", "/ui/v2/members/abc", For.ADMINISTRATOR),
+        *probes("GET PUT POST DELETE", "/ui/v2/keys/k", Access.V2_RIGHTS),
+        *probes("POST PUT DELETE", "/ui/v2/members/abc", Access.ADMINISTRATOR),
     ],
     # Every path below these is tested with its RPC.
     **{
-        top: probes("POST", f"{top.removesuffix('/kv')}/kv/range", For.V3_RIGHTS, '{"key": "aw=="}')
+        top: probes(
+            "POST", f"{top.removesuffix('/kv')}/kv/range", Access.V3_RIGHTS, '{"key": "aw=="}'
+        )
         for top in ("/v3", "/v3/kv", "/v3beta", "/v3beta/kv", "/ui/v3")
     },
 }
 
-KEY, LEASE = b"k", 7
+KEY = b"k"
+LEASE = 7
 """The key is attached to the lease."""
 
 _RANGE = pb.RangeRequest(key=KEY)
 _LEADER = admin.LeaderKey(name=b"e", key=KEY, rev=1, lease=LEASE)
 _URLS = ["http://127.0.0.1:1"]
 
-_REQUESTS: dict[For, dict[str, Message]] = {
-    For.ANYBODY: {
-        "Auth/Authenticate": admin.AuthenticateRequest(name="nobody", password="nobody"),
+_REQUESTS: dict[Access, dict[str, Message]] = {
+    Access.PUBLIC: {
+        "Auth/Authenticate": admin.AuthenticateRequest(name="norole", password="norole"),
         "Health/Check": pb.HealthCheckRequest(),
     },
-    For.V3_USER: {
+    Access.V3_USER: {
         "Lease/LeaseGrant": pb.LeaseGrantRequest(TTL=60),
         "Lease/LeaseLeases": pb.LeaseLeasesRequest(),
         "Cluster/MemberList": pb.MemberListRequest(),
         "Maintenance/Status": pb.StatusRequest(),
     },
-    For.V3_RIGHTS: {
+    Access.V3_RIGHTS: {
         "KV/Range": _RANGE,
         "KV/Put": pb.PutRequest(key=KEY, value=b"v"),
         "KV/DeleteRange": pb.DeleteRangeRequest(key=KEY),
@@ -165,8 +170,8 @@ _REQUESTS: dict[For, dict[str, Message]] = {
         "Auth/UserGet": admin.AuthUserGetRequest(name="root"),
         "Auth/UserList": admin.AuthUserListRequest(),
         "Auth/UserDelete": admin.AuthUserDeleteRequest(name="x"),
-        "Auth/UserChangePassword": admin.AuthUserChangePasswordRequest(name="nobody"),
-        "Auth/UserGrantRole": admin.AuthUserGrantRoleRequest(user="nobody", role="root"),
+        "Auth/UserChangePassword": admin.AuthUserChangePasswordRequest(name="norole"),
+        "Auth/UserGrantRole": admin.AuthUserGrantRoleRequest(user="norole", role="root"),
         "Auth/UserRevokeRole": admin.AuthUserRevokeRoleRequest(name="x", role="x"),
         "Auth/RoleAdd": admin.AuthRoleAddRequest(name="x"),
         "Auth/RoleGet": admin.AuthRoleGetRequest(role="x"),
@@ -183,14 +188,16 @@ RPCS = {
     for allowed, requests in _REQUESTS.items()
     for name, request in requests.items()
 }
-"""By service and method. As in etcd, v2 auth protects none of them."""
+"""This maps "Service/Method" to its rule and a request. As in etcd, v2 auth protects no RPC."""
 
 
-def short(rpc: str) -> str:
+def short_name(rpc: str) -> str:
     return rpc.rpartition(".")[2]
 
 
 class Setup(NamedTuple):
+    """A Setup states which kinds of auth are enabled, and whether the v2 API is served."""
+
     v2_auth: bool
     v3_auth: bool
     v2_served: bool
@@ -203,12 +210,12 @@ SETUPS = [Setup(*values) for values in itertools.product((False, True), repeat=3
 
 
 def basic(user: str) -> str:
-    """Every user's password is the same as the name."""
+    """Returns an Authorization header. Every user's password equals the user name."""
     return "Basic " + b64encode(f"{user}:{user}".encode()).decode()
 
 
 def send(server: Server, method: str, target: str, body: str, authorization: str):
-    """The status, and the first line of a response to POST; streams do not end."""
+    """Returns the status and, for a POST, the first line of the body, because streams never end."""
     headers = {"X-Vard-UI": "1"} | ({"Authorization": authorization} if authorization else {})
     with closing(http.client.HTTPConnection("127.0.0.1", server.port, PATIENCE)) as connection:
         connection.request(method, target, body, headers)
@@ -217,10 +224,10 @@ def send(server: Server, method: str, target: str, body: str, authorization: str
 
 
 def enable_v2_auth(server: Server) -> None:
-    """Role guest may do nothing, and `v2admin` has role root in v2 only."""
+    """Enables v2 auth. The guest role has no permissions, and `v2admin` is root in v2 only."""
     for target, body in (
         ("users/root", {"user": "root", "password": "root"}),
-        ("users/nobody", {"user": "nobody", "password": "nobody"}),
+        ("users/norole", {"user": "norole", "password": "norole"}),
         ("users/v2admin", {"user": "v2admin", "password": "v2admin", "roles": ["root"]}),
         ("roles/guest", {"role": "guest"}),
         ("enable", {}),
@@ -229,29 +236,37 @@ def enable_v2_auth(server: Server) -> None:
 
 
 def enable_v3_auth(server: Server) -> None:
-    """`v3admin` has role root in v3 only."""
+    """Enables v3 auth. `v3admin` is root in v3 only."""
     ask(server, "lease/grant", ID=LEASE, TTL=3600)
     put(server, KEY.decode(), "v", lease=LEASE)
-    for user in ("root", "nobody", "v3admin"):
+    for user in ("root", "norole", "v3admin"):
         ask(server, "auth/user/add", name=user, password=user)
     for user in ("root", "v3admin"):
         ask(server, "auth/user/grant", user=user, role="root")
     assert "error" not in ask(server, "auth/enable")
 
 
-@pytest.fixture(scope="module", params=SETUPS, ids=str)
+@pytest.fixture(
+    scope="module",
+    params=[pytest.param(setup, marks=pytest.mark.smoke if all(setup) else ()) for setup in SETUPS],
+    ids=str,
+)
 def setup(request: pytest.FixtureRequest) -> Setup:
     return request.param
 
 
 @pytest.fixture(scope="module")
 def server(setup: Setup) -> Iterator[Server]:
-    flag = "--enable-v2=false"
-    with start_server("vard", [] if setup.v2_served or setup.v2_auth else [flag]) as server:
+    with_v2 = ["--bcrypt-cost=4"]
+    without_v2 = [*with_v2, "--enable-v2=false"]
+    # v2 auth can only be enabled through the v2 API, which is then switched off by a restart.
+    with start_server(
+        "vard", with_v2 if setup.v2_served or setup.v2_auth else without_v2
+    ) as server:
         if setup.v2_auth:
             enable_v2_auth(server)
             if not setup.v2_served:
-                server.extra_flags = [flag]
+                server.extra_flags = without_v2
                 server.restart()
         if setup.v3_auth:
             enable_v3_auth(server)
@@ -263,44 +278,44 @@ def test_every_route_and_rpc_has_an_expectation() -> None:
     assert set(routes) == set(ROUTES)
     for path, methods in routes.items():
         assert {probe.method for probe in ROUTES[path]} >= set(methods), path
-    assert set(map(short, rpcs)) == set(RPCS)
+    assert set(map(short_name, rpcs)) == set(RPCS)
     assert set(json_paths.values()) <= set(rpcs)
 
 
-def is_allowed(allowed: For, setup: Setup, logged_in_to: str) -> bool:
-    """Whether a caller without any role gets in; `logged_in_to` is "v2", "v3" or empty."""
+def is_allowed(allowed: Access, setup: Setup, logged_in_to: str) -> bool:
+    """Returns whether a user without roles is accepted. `logged_in_to` is "v2", "v3" or ""."""
     return {
-        For.ANYBODY: True,
-        For.V2_USER: logged_in_to == "v2" and setup.v2_auth,
-        For.V2_RIGHTS: not setup.v2_auth,
-        For.V3_USER: not setup.v3_auth or logged_in_to == "v3",
-        For.V3_RIGHTS: not setup.v3_auth,
-        For.ADMINISTRATOR: not setup.v2_auth and not setup.v3_auth,
+        Access.PUBLIC: True,
+        Access.V2_USER: logged_in_to == "v2" and setup.v2_auth,
+        Access.V2_RIGHTS: not setup.v2_auth,
+        Access.V3_USER: not setup.v3_auth or logged_in_to == "v3",
+        Access.V3_RIGHTS: not setup.v3_auth,
+        Access.ADMINISTRATOR: not setup.v2_auth and not setup.v3_auth,
     }[allowed]
 
 
-def is_v3_refusal(text: bytes) -> bool:
+def is_v3_auth_error(text: bytes) -> bool:
     return b"user name is empty" in text or b"permission denied" in text
 
 
-def test_routes_refuse_callers_without_rights(server: Server, setup: Setup) -> None:
-    callers = {"": "", "v2": basic("nobody")}
+def test_routes_reject_callers_without_permission(server: Server, setup: Setup) -> None:
+    callers = {"": "", "v2": basic("norole")}
     if setup.v3_auth:
-        callers["v3"] = log_in(server, "nobody")
-    wrong = []
+        callers["v3"] = log_in(server, "norole")
+    mismatches = []
     for probe in itertools.chain(*ROUTES.values()):
         for api, authorization in callers.items():
-            if api == "v2" and probe.allowed is For.V3_RIGHTS:
-                continue  # v3 takes this for an invalid token, even while auth is off
+            if api == "v2" and probe.allowed is Access.V3_RIGHTS:
+                continue  # v3 treats this as an invalid token, even with auth off
             status, text = send(server, probe.method, probe.target, probe.body, authorization)
             if probe.needs_v2 and not setup.v2_served:
                 as_expected = status in (400, 404)
             else:
-                let_in = status != 401 and not is_v3_refusal(text)
-                as_expected = let_in == is_allowed(probe.allowed, setup, api) and status < 500
+                accepted = status != 401 and not is_v3_auth_error(text)
+                as_expected = accepted == is_allowed(probe.allowed, setup, api) and status < 500
             if not as_expected:
-                wrong.append((probe.method, probe.target, api or "anonymous", status))
-    assert wrong == []
+                mismatches.append((probe.method, probe.target, api or "anonymous", status))
+    assert mismatches == []
 
 
 def test_an_administrator_is_root_in_each_api_whose_auth_is_on(
@@ -315,14 +330,16 @@ def test_an_administrator_is_root_in_each_api_whose_auth_is_on(
         callers[log_in(server, "v3admin")] = not setup.v2_auth
         callers["forged.1"] = False
     for probe in itertools.chain(*ROUTES.values()):
-        if probe.allowed is For.ADMINISTRATOR and (setup.v2_served or not probe.needs_v2):
+        if probe.allowed is Access.ADMINISTRATOR and (setup.v2_served or not probe.needs_v2):
             for authorization, allowed in callers.items():
                 status, _ = send(server, probe.method, probe.target, probe.body, authorization)
                 assert (status != 401) == allowed, (probe, authorization)
                 assert status < 500
 
 
-def test_different_roots_of_both_apis_administer_together(server: Server, setup: Setup) -> None:
+def test_a_request_may_combine_different_root_users_of_v2_and_v3(
+    server: Server, setup: Setup
+) -> None:
     headers = {"Authorization": basic("v2admin"), "X-Vard-UI": "1"}
     if setup.v3_auth:
         headers["Grpc-Metadata-Token"] = log_in(server, "v3admin")
@@ -331,7 +348,7 @@ def test_different_roots_of_both_apis_administer_together(server: Server, setup:
 
 
 def call(channel: grpc.Channel, rpc: str, request: Message, token: str) -> bytes:
-    """The first response, or the text of the status."""
+    """Returns the first response, or the error message if the call fails."""
     metadata = [("token", token)] if token else []
     responses = channel.unary_stream(f"/{rpc}")(encode(request), PATIENCE, metadata)
     try:
@@ -342,25 +359,25 @@ def call(channel: grpc.Channel, rpc: str, request: Message, token: str) -> bytes
         responses.cancel()
 
 
-def test_rpcs_refuse_callers_without_rights(server: Server, setup: Setup) -> None:
+def test_rpcs_reject_callers_without_permission(server: Server, setup: Setup) -> None:
     _, rpcs, json_paths = tables()
     callers = {"": ""}
     if setup.v3_auth:
-        callers["v3"] = log_in(server, "nobody")
+        callers["v3"] = log_in(server, "norole")
     else:
-        # All are open, and many would change the member: one of each kind has to do.
-        rpcs = [rpc for rpc in rpcs if short(rpc) in ("KV/Range", "Cluster/MemberRemove")]
-    wrong = []
+        # All RPCs are open and many would change the member, so two samples must suffice.
+        rpcs = [rpc for rpc in rpcs if short_name(rpc) in ("KV/Range", "Cluster/MemberRemove")]
+    mismatches = []
     with grpc.insecure_channel(f"127.0.0.1:{server.port}") as channel:
         for rpc, (api, token) in itertools.product(rpcs, callers.items()):
-            allowed, request = RPCS[short(rpc)]
+            allowed, request = RPCS[short_name(rpc)]
             responses = {rpc: call(channel, rpc, request, token)}
             paths = [path for path, called in json_paths.items() if called == rpc]
             for target in map("/".join, itertools.product(("/v3", "/v3beta", "/ui/v3"), paths)):
                 responses[target] = send(server, "POST", target, to_json(request), token)[1]
-            wrong += [
+            mismatches += [
                 (target, api or "anonymous", text)
                 for target, text in responses.items()
-                if is_v3_refusal(text) == is_allowed(allowed, setup, api)
+                if is_v3_auth_error(text) == is_allowed(allowed, setup, api)
             ]
-    assert wrong == []
+    assert mismatches == []

@@ -1,4 +1,4 @@
-"""A member whose deleted keys came back is found, and rebuilt as `vardctl check` advises."""
+"""These tests check that a diverged member is detected, and rebuilt as `vardctl check` advises."""
 
 from __future__ import annotations
 
@@ -9,12 +9,11 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.client import get as fetch
-from tests.cluster.client import wait_until
-from tests.cluster.membership import UNGUARDED
-from tests.cluster.test_v3_snapshots import etcdctl
+from tests.cluster.client import metric_samples, wait_until
+from tests.cluster.clusters import leader_first, stable_cluster
+from tests.cluster.etcd_tools import etcdctl
+from tests.cluster.membership import NO_RECONFIG_CHECK
 from tests.ctl.in_process import run
-from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server
 from tests.harness.v3 import ask, encoded, get, put
 from vard_http.storage import open_storage
@@ -23,7 +22,7 @@ pytestmark = pytest.mark.etcd
 
 
 def lose_deletions(server: Server) -> None:
-    """Do to a stopped member what version 0.5 could: drop a deletion before its key's older row."""
+    """Drops a stopped member's tombstones but keeps the older rows, as a bug in version 0.5 did."""
     with closing(open_storage(server.directory / "data", None)) as storage:
         rows = storage.revisions
         deletions = {row.number: row for row in rows.read(0) if row.deleted}
@@ -33,18 +32,19 @@ def lose_deletions(server: Server) -> None:
 
 
 def data_findings(server: Server) -> list[dict[str, str]]:
+    """Returns what `vardctl check` reports about the consistency of the members' data."""
     findings = json.loads(run(server, "check", "-o", "json").out)["findings"]
-    return [one for one in findings if one["check"] == "data"]
+    return [finding for finding in findings if finding["check"] == "data"]
 
 
-def test_the_alarm_names_the_member_and_clears_when_it_is_rebuilt() -> None:
-    with running_cluster("vard", 3, [UNGUARDED]) as cluster:
-        healthy, (broken, _) = cluster.leader(), cluster.followers()
+def test_the_corrupt_alarm_names_the_member_and_clears_after_a_rebuild() -> None:
+    with stable_cluster(NO_RECONFIG_CHECK) as cluster:
+        healthy, broken, _ = leader_first(cluster)
         name = broken.endpoint.name
         put(broken, "deleted", "old")
         ask(broken, "kv/deleterange", key=encoded("deleted"))
         for _ in range(3):
-            put(broken, "large", "x" * (1 << 20))  # so that the rows before it are on disk
+            put(broken, "large", "x" * (1 << 20))  # flushes the earlier rows to disk
         broken.terminate()
         lose_deletions(broken)
         broken.start()
@@ -73,14 +73,18 @@ def test_the_alarm_names_the_member_and_clears_when_it_is_rebuilt() -> None:
         put(broken, "k", "writable again")
 
 
-def test_members_are_compared_at_the_interval_that_is_given() -> None:
+def test_members_are_compared_at_the_configured_interval() -> None:
     flags = [
         "--experimental-initial-corrupt-check=false",
         "--experimental-compact-hash-check-enabled=false",
         "--experimental-corrupt-check-time=1s",
     ]
-    with running_cluster("vard", 2, flags) as cluster:
+    with stable_cluster(*flags, size=2) as cluster:
+        leader = cluster.leader()
+        metric = ("vard_hash_check_revision", frozenset())
         for value in ("first", "second"):
-            leader = cluster.leader()
-            line = f"\nvard_hash_check_revision {put(leader, 'k', value)}\n".encode()
-            wait_until(lambda at=leader, line=line: line in fetch(at, "/metrics").body, value)
+            revision = put(leader, "k", value)
+            wait_until(
+                lambda revision=revision: metric_samples(leader).get(metric) == revision,
+                f"the members are compared at revision {revision}",
+            )

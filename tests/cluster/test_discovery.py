@@ -1,20 +1,19 @@
-"""Clusters that find themselves through a discovery service, of either kind."""
+"""These tests bootstrap clusters through a discovery service, which is an etcd or a vard_http."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+import signal
+from collections.abc import Iterator
 from contextlib import ExitStack
-from itertools import product
-from uuid import uuid4
 
 import pytest
 
-from tests.cluster.client import agree, put, value_of, wait_until, write
+from tests.cluster.client import value_of, wait_converged, wait_until, write
+from tests.cluster.clusters import STABLE_LEADER
+from tests.cluster.discovery import new_discovery_url, spawn_discovering
 from tests.cluster.membership import members
-from tests.harness.processes import Endpoint, Kind, Server, start_server
-
-KINDS: tuple[Kind, ...] = ("vard", "etcd")
+from tests.harness.processes import Kind, Server, start_server
 
 
 @pytest.fixture(scope="module")
@@ -35,84 +34,56 @@ def stack() -> Iterator[ExitStack]:
         yield stack
 
 
-class Discovering(Server):
-    """A member that knows a discovery URL instead of its cluster."""
-
-    def __init__(self, kind: Kind, name: str, url: str, flags: Sequence[str], size: int) -> None:
-        super().__init__(kind, Endpoint(name), members=size, extra_flags=flags)
-        self._url = url
-
-    def command(self) -> list[str]:
-        command = super().command()
-        at = command.index("--initial-cluster")
-        return [*command[:at], f"--discovery={self._url}", *command[at + 2 :]]
-
-
-def token(service: Server, size: object) -> str:
-    """The URL of a new cluster of `size` members."""
-    name = f"discovery/{uuid4().hex}"
-    with service.connect() as connection:
-        assert put(connection, f"{name}/_config/size", str(size)).status == 201
-    return f"{service.endpoint.client_url}/v2/keys/{name}"
-
-
-def start(
-    stack: ExitStack, kind: Kind, url: str, size: int, names: Sequence[str], *flags: str
-) -> list[Server]:
-    started: list[Server] = []
-    for name in names:
-        server = stack.enter_context(Discovering(kind, name, url, flags, size))
-        server.spawn()
-        started.append(server)
-    return started
-
-
 @pytest.mark.parametrize(
     ("service", "kind", "size"),
     [
-        pytest.param(service, kind, size, marks=[pytest.mark.etcd] if "etcd" in pair else [])
-        for pair, size in product(product(KINDS, KINDS), (1, 3))
-        for service, kind in [pair]
-        if pair != ("etcd", "etcd")
+        ("vard", "vard", 1),
+        pytest.param("vard", "vard", 3, marks=pytest.mark.smoke),
+        pytest.param("vard", "etcd", 1, marks=pytest.mark.etcd),
+        pytest.param("vard", "etcd", 3, marks=pytest.mark.etcd),
+        pytest.param("etcd", "vard", 1, marks=pytest.mark.etcd),
+        pytest.param("etcd", "vard", 3, marks=pytest.mark.etcd),
     ],
 )
 def test_members_find_each_other(
     request: pytest.FixtureRequest, stack: ExitStack, service: str, kind: Kind, size: int
 ) -> None:
-    url = token(request.getfixturevalue(f"{service}_service"), size)
+    url = new_discovery_url(request.getfixturevalue(f"{service}_service"), size)
     names = [f"n{number}" for number in range(size)]
-    servers = start(stack, kind, url, size, names)
+    servers = spawn_discovering(stack, kind, url, size, names, STABLE_LEADER)
     for server in servers:
         server.wait_ready(fresh=True)
     write(servers[0], "a", "b")
     assert {member["name"] for member in members(servers[-1])} == set(names)
     assert value_of(servers[-1], "a", quorum=True) == "b"
     if kind == "vard":
-        agree(servers)
+        wait_converged(servers)
 
 
 @pytest.mark.parametrize("kind", ["vard", pytest.param("etcd", marks=pytest.mark.etcd)])
 def test_a_discovery_service_may_be_behind_a_proxy(
     vard_service: Server, stack: ExitStack, kind: Kind
 ) -> None:
-    """Nobody knows the host; the service stands in for a proxy, as it takes targets with hosts."""
-    _, _, path = token(vard_service, 1).partition("/v2")
+    """The host does not resolve. The service acts as the proxy, since it accepts absolute URLs."""
+    _, _, path = new_discovery_url(vard_service, 1).partition("/v2")
     url = f"http://discovery.invalid:1/v2{path}"
     proxy = f"--discovery-proxy=127.0.0.1:{vard_service.port}"
-    (server,) = start(stack, kind, url, 1, ["n"], proxy)
+    (server,) = spawn_discovering(stack, kind, url, 1, ["n"], proxy)
     server.wait_ready(fresh=True)
     write(server, "a", "b")
 
 
 @pytest.mark.etcd
-def test_ids_are_those_of_etcd(etcd_service: Server, stack: ExitStack) -> None:
-    """Each registers under the id that it then has."""
-    url = token(etcd_service, 1)
-    (server,) = start(stack, "vard", url, 1, ["n"])
+def test_a_member_registers_in_the_same_format_as_etcd(
+    etcd_service: Server, stack: ExitStack
+) -> None:
+    """A member registers with the service under the ID that it later uses."""
+    url = new_discovery_url(etcd_service, 1)
+    (server,) = spawn_discovering(stack, "vard", url, 1, ["n"])
     server.wait_ready(fresh=True)
     with etcd_service.connect() as connection:
-        answer = connection.request("GET", "/v2" + url.partition("/v2")[2])
-    (registered,) = json.loads(answer.body)["node"]["nodes"]
+        response = connection.request("GET", "/v2" + url.partition("/v2")[2])
+    (registered,) = json.loads(response.body)["node"]["nodes"]
     assert registered["key"].rpartition("/")[2] == members(server)[0]["id"]
     assert registered["value"] == f"n={server.endpoint.peer_url}"
 
@@ -120,7 +91,7 @@ def test_ids_are_those_of_etcd(etcd_service: Server, stack: ExitStack) -> None:
 def test_a_member_with_data_needs_no_discovery_service(
     vard_service: Server, stack: ExitStack
 ) -> None:
-    (server,) = start(stack, "vard", token(vard_service, 1), 1, ["n"])
+    (server,) = spawn_discovering(stack, "vard", new_discovery_url(vard_service, 1), 1, ["n"])
     server.wait_ready(fresh=True)
     write(server, "a", "kept")
     vard_service.pause()
@@ -140,13 +111,13 @@ def test_a_member_with_data_needs_no_discovery_service(
         (3, ("--discovery-proxy=%zz",), 'invalid proxy address "%zz"'),
     ],
 )
-def test_starts_that_fail(
+def test_a_failed_discovery_exits_with_a_reason_and_creates_no_data(
     vard_service: Server, stack: ExitStack, size: object, flags: tuple[str, ...], reason: str
 ) -> None:
-    url = token(vard_service, size)
+    url = new_discovery_url(vard_service, size)
     if size == 1:
-        start(stack, "vard", url, 1, ["first"])[0].wait_ready(fresh=True)
-    (server,) = start(stack, "vard", url, 1, ["n"], *flags)
+        spawn_discovering(stack, "vard", url, 1, ["first"])[0].wait_ready(fresh=True)
+    (server,) = spawn_discovering(stack, "vard", url, 1, ["n"], *flags)
     assert server.wait_end() == 1
     assert reason in server.log().splitlines()[-1]
     assert not (server.directory / "data").exists()
@@ -155,7 +126,7 @@ def test_starts_that_fail(
 def test_a_member_that_lost_its_data_is_not_registered_twice(
     vard_service: Server, stack: ExitStack
 ) -> None:
-    (server,) = start(stack, "vard", token(vard_service, 2), 2, ["n"])
+    (server,) = spawn_discovering(stack, "vard", new_discovery_url(vard_service, 2), 2, ["n"])
     wait_until(lambda: "waiting for 1 more" in server.log(), "it has registered")
     server.kill()
     server.spawn()
@@ -166,6 +137,6 @@ def test_a_member_that_lost_its_data_is_not_registered_twice(
 def test_a_member_that_waits_for_others_can_be_stopped(
     vard_service: Server, stack: ExitStack
 ) -> None:
-    (server,) = start(stack, "vard", token(vard_service, 2), 2, ["n"])
+    (server,) = spawn_discovering(stack, "vard", new_discovery_url(vard_service, 2), 2, ["n"])
     wait_until(lambda: "waiting for 1 more" in server.log(), "it has registered")
-    assert server.terminate() == -15
+    assert server.terminate() == -signal.SIGTERM

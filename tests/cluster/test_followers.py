@@ -1,4 +1,4 @@
-"""Requests that reach a member which does not lead, and the indexes of fresh clusters."""
+"""These tests check requests that are sent to a follower, and the indexes of a new cluster."""
 
 from __future__ import annotations
 
@@ -7,17 +7,18 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.client import agree, etcd_index, get, put, value_of, write
+from tests.cluster.client import etcd_index, get, put, value_of, wait_converged, write
+from tests.cluster.clusters import STABLE_LEADER, leader_first, stable_cluster
 from tests.harness.cluster import Cluster, running_cluster
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with running_cluster("vard", 3) as cluster:
+    with stable_cluster() as cluster:
         yield cluster
 
 
-def test_a_write_can_be_read_at_once_on_the_follower_that_answered_it(cluster: Cluster) -> None:
+def test_a_follower_reads_its_own_writes(cluster: Cluster) -> None:
     with cluster.followers()[0].connect() as connection:
         for number in range(200):
             written = put(connection, "own", str(number))
@@ -28,6 +29,7 @@ def test_a_write_can_be_read_at_once_on_the_follower_that_answered_it(cluster: C
             assert int(read.head.get("X-Etcd-Index") or 0) >= index
 
 
+@pytest.mark.smoke
 def test_a_quorum_read_sees_what_any_other_member_acknowledged(cluster: Cluster) -> None:
     servers = cluster.servers
     for number in range(60):
@@ -35,7 +37,7 @@ def test_a_quorum_read_sees_what_any_other_member_acknowledged(cluster: Cluster)
         assert value_of(servers[(number + 1) % 3], "shared", quorum=True) == str(number)
 
 
-def test_errors_of_the_key_space_come_through_a_follower(cluster: Cluster) -> None:
+def test_a_follower_returns_key_errors(cluster: Cluster) -> None:
     follower = cluster.followers()[0]
     write(follower, "old", "1")
     with follower.connect() as connection:
@@ -43,11 +45,12 @@ def test_errors_of_the_key_space_come_through_a_follower(cluster: Cluster) -> No
         missing = connection.request("DELETE", "/v2/keys/none")
     assert (mismatch.status, json.loads(mismatch.body)["errorCode"]) == (412, 101)
     assert (missing.status, json.loads(missing.body)["errorCode"]) == (404, 100)
-    agree(cluster.servers)
+    wait_converged(cluster.servers)
 
 
+@pytest.mark.smoke
 def test_a_watch_on_a_follower_sees_a_write_on_the_leader(cluster: Cluster) -> None:
-    leader, follower = cluster.leader(), cluster.followers()[0]
+    leader, follower, _ = leader_first(cluster)
     with follower.connect() as connection:
         since = write(leader, "seen", "before")
         target = f"/v2/keys/seen?wait=true&waitIndex={since + 1}"
@@ -58,20 +61,25 @@ def test_a_watch_on_a_follower_sees_a_write_on_the_leader(cluster: Cluster) -> N
 
 
 @pytest.mark.parametrize("size", [1, 3, 5, 7])
-def test_a_fresh_cluster_settles_at_2n_plus_1(size: int) -> None:
-    with running_cluster("vard", size) as cluster:
-        assert agree(cluster.servers).etcd_index == 2 * size + 1
+def test_a_new_cluster_of_n_members_starts_at_index_2n_plus_1(size: int) -> None:
+    with stable_cluster(size=size) as cluster:
+        assert wait_converged(cluster.servers).etcd_index == 2 * size + 1
         assert {etcd_index(server) for server in cluster.servers} == {2 * size + 1}
         assert write(cluster.servers[-1], "first", "1") == 2 * size + 2
 
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("size", [1, 3])
-def test_the_first_indexes_are_those_of_etcd(size: int) -> None:
-    with running_cluster("etcd", size) as theirs, running_cluster("vard", size) as ours:
+def test_the_first_indexes_match_etcd(size: int) -> None:
+    with (
+        running_cluster("etcd", size, [STABLE_LEADER]) as theirs,
+        stable_cluster(size=size) as ours,
+    ):
         seen = []
         for cluster in (theirs, ours):
             first = write(cluster.servers[-1], "first", "1")
-            answer = get(cluster.servers[-1], "/v2/keys/first")
-            seen.append((first, answer.head.get("X-Etcd-Index"), answer.head.get("X-Raft-Index")))
+            response = get(cluster.servers[-1], "/v2/keys/first")
+            seen.append(
+                (first, response.head.get("X-Etcd-Index"), response.head.get("X-Raft-Index"))
+            )
         assert seen[0] == seen[1]

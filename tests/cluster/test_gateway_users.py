@@ -1,4 +1,4 @@
-"""v2's clients as users of v3: behind a gateway, and in a member whose v2 keys are v3's."""
+"""These tests check that v3 users and roles govern v2 requests, in a gateway and with --v2-data."""
 
 from __future__ import annotations
 
@@ -17,46 +17,49 @@ from tests.harness.processes import Server, start_server
 ROLES = {
     "app": ("READWRITE", f"{PREFIX}/app/", f"{PREFIX}/app0"),
     "one": ("READWRITE", f"{PREFIX}/one", ""),
-    "pen": ("WRITE", f"{PREFIX}/one", ""),
+    "writer": ("WRITE", f"{PREFIX}/one", ""),
     "guest": ("READ", f"{PREFIX}/public", ""),
     "gate": ("READWRITE", f"{PREFIX}/", f"{PREFIX}0"),
-    "far": ("READ", "", "/a"),
+    "outside": ("READ", "", "/a"),
     "no/file": ("READ", f"{PREFIX}/one", ""),
 }
 USERS = {
     "root": ["root"],
     "ann": ["app"],
     "bob": ["one"],
-    "eve": ["pen"],
+    "eve": ["writer"],
     "gate": ["gate", "guest"],
 }
-"""Each has the name as password."""
+"""This maps users to their roles. Each password equals the user name."""
 
 Pair = tuple[Server, Server]
-"""Who is asked by v3, and who by v2."""
+"""A Pair holds the server for v3 requests and the server for v2 requests."""
 
 
 @pytest.fixture(scope="module", params=[pytest.param("gateway", marks=pytest.mark.etcd), "member"])
-def served(
+def servers(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Pair]:
     if request.param == "member":
-        with start_server("vard", [f"--v2-data=v3:{PREFIX}"]) as member:
-            _have_users(member)
+        with start_server("vard", [f"--v2-data=v3:{PREFIX}", "--bcrypt-cost=4"]) as member:
+            _add_users_and_keys(member)
             yield member, member
         return
     password = tmp_path_factory.mktemp("gateway") / "password"
     password.write_text("gate\n")
     flags = ["--user=gate", f"--password-file={password}"]
-    with start_server("etcd") as etcd, Gateway([etcd.endpoint.client_url], flags) as gateway:
+    with (
+        start_server("etcd", ["--bcrypt-cost=4"]) as etcd,
+        Gateway([etcd.endpoint.client_url], flags) as gateway,
+    ):
         gateway.start()
         assert send(gateway, "GET", "app/x").status == 404
-        _have_users(etcd)
-        wait_until(lambda: send(gateway, "GET", "app/x").status == 401, "noticing the users")
+        _add_users_and_keys(etcd)
+        wait_until(lambda: send(gateway, "GET", "app/x").status == 401, "the gateway enforces auth")
         yield etcd, gateway
 
 
-def _have_users(server: Server) -> None:
+def _add_users_and_keys(server: Server) -> None:
     for role, (kind, key, end) in ROLES.items():
         v3.ask(server, "auth/role/add", name=role)
         perm = {"permType": kind, "key": v3.encoded(key), "range_end": v3.encoded(end)}
@@ -71,11 +74,12 @@ def _have_users(server: Server) -> None:
 
 
 def send(server: Server, method: str, key: str, user: str = "", password: str = "") -> Response:
-    """A request of a key, or of a path; the password is the user's name unless it is given."""
+    """Requests a key, or a path if `key` starts with "/". The password defaults to the user
+    name."""
     headers = {}
     if user:
-        shown = b64encode(f"{user}:{password or user}".encode()).decode()
-        headers["Authorization"] = f"Basic {shown}"
+        credentials = b64encode(f"{user}:{password or user}".encode()).decode()
+        headers["Authorization"] = f"Basic {credentials}"
     target = key if key.startswith("/") else f"/v2/keys/{key}"
     with server.connect() as connection:
         return connection.request(method, target, headers)
@@ -107,38 +111,40 @@ def send(server: Server, method: str, key: str, user: str = "", password: str = 
         ("bob", "PUT", "one?dir=true&ttl=1", 401),
         ("eve", "PUT", "one?value=2", 401),
         ("root", "PUT", "other?value=2", 200),
-        ("nobody", "GET", "public", 401),
+        ("unknown", "GET", "public", 401),
         ("root", "GET", "/v2/auth/users/ann", 200),
         ("ann", "GET", "/v2/auth/users", 401),
         ("root", "PUT", "/v2/auth/users/new", 403),
     ],
 )
-def test_a_user_may_do_by_v2_what_they_may_do_by_v3(
-    served: Pair, user: str, method: str, key: str, status: int
+def test_v2_requests_follow_v3_permissions(
+    servers: Pair, user: str, method: str, key: str, status: int
 ) -> None:
-    answer = send(served[1], method, key, user)
-    assert answer.status == status, answer
+    response = send(servers[1], method, key, user)
+    assert response.status == status, response
 
 
-def test_a_wrong_password_is_refused_though_the_right_one_was_shown(served: Pair) -> None:
-    assert send(served[1], "GET", "app/x", "ann").status == 200
-    assert send(served[1], "GET", "app/x", "ann", "wrong").status == 401
+def test_a_wrong_password_is_rejected_after_a_successful_login(servers: Pair) -> None:
+    assert send(servers[1], "GET", "app/x", "ann").status == 200
+    assert send(servers[1], "GET", "app/x", "ann", "wrong").status == 401
 
 
-def test_users_and_roles_are_shown_in_the_words_of_v2(served: Pair) -> None:
-    shown = json.loads(send(served[1], "GET", "/v2/auth/roles", "root").body)["roles"]
-    read = {role["role"]: role["permissions"]["kv"]["read"] for role in shown}
+def test_users_and_roles_are_listed_in_v2_format(servers: Pair) -> None:
+    roles = json.loads(send(servers[1], "GET", "/v2/auth/roles", "root").body)["roles"]
+    read = {role["role"]: role["permissions"]["kv"]["read"] for role in roles}
     assert read == {
-        "app": ["/app/*"], "far": [], "gate": ["/*"], "guest": ["/public"], "one": ["/one"],
-        "pen": [], "root": ["/*"],
+        "app": ["/app/*"], "outside": [], "gate": ["/*"], "guest": ["/public"], "one": ["/one"],
+        "writer": [], "root": ["/*"],
     }  # fmt: skip
-    assert json.loads(send(served[1], "GET", "/v2/auth/enable").body) == {"enabled": True}
+    assert json.loads(send(servers[1], "GET", "/v2/auth/enable").body) == {"enabled": True}
 
 
-def test_a_new_password_ends_the_old_one(served: Pair) -> None:
-    behind, asked = served
-    token = v3.log_in(behind, "root")
-    assert send(asked, "GET", "one", "bob").status == 200
-    v3.ask(behind, "auth/user/changepw", token=token, name="bob", password="new")
-    assert send(asked, "GET", "one", "bob", "new").status == 200
-    wait_until(lambda: send(asked, "GET", "one", "bob").status == 401, "the old one's end")
+def test_changing_a_password_invalidates_the_old_one(servers: Pair) -> None:
+    v3_server, v2_server = servers
+    token = v3.log_in(v3_server, "root")
+    assert send(v2_server, "GET", "one", "bob").status == 200
+    v3.ask(v3_server, "auth/user/changepw", token=token, name="bob", password="new")
+    assert send(v2_server, "GET", "one", "bob", "new").status == 200
+    wait_until(
+        lambda: send(v2_server, "GET", "one", "bob").status == 401, "the old password expires"
+    )

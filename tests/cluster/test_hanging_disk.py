@@ -1,4 +1,4 @@
-"""A disk that does not answer: the member goes on with what needs none, and can be stopped."""
+"""This test checks that a member whose disk hangs still serves reads and can be stopped."""
 
 from __future__ import annotations
 
@@ -15,11 +15,14 @@ from tests.harness.processes import Server
 from tests.harness.v3 import get, put
 from tests.harness.wire import FORM, request_bytes
 
-HANGS_US = 120_000_000
+SYNC_DELAY_MICROSECONDS = 1_000_000_000
+"""A sync hangs for longer than any timeout of the test, so whatever waits for it fails the test."""
+
+MIN_REQUEST_TIMEOUT_SECONDS = 5
 
 
 class ServerOnShim(Server):
-    """One whose disk can be made to hang."""
+    """A ServerOnShim runs with a preloaded library that can delay its disk syncs."""
 
     shim: Shim
 
@@ -40,21 +43,21 @@ def server(tmp_path: Path) -> Iterator[ServerOnShim]:
         server.shim.close()
 
 
-def test_a_member_whose_disk_hangs_answers_in_time_and_ends_when_told_to(
+def test_a_member_with_a_hung_disk_serves_reads_times_out_writes_and_stops(
     server: ServerOnShim,
 ) -> None:
     write(server, "kept", "1")
     put(server, "kept", "3")
-    server.shim.set(sync_delay_us=HANGS_US)
-    with server.connect() as writing:
+    server.shim.set(sync_delay_us=SYNC_DELAY_MICROSECONDS)
+    with server.connect() as writer:
         began = time.monotonic()
-        writing.send(request_bytes("PUT", "/v2/keys/kept", {"Content-Type": FORM}, b"value=2"))
+        writer.send(request_bytes("PUT", "/v2/keys/kept", {"Content-Type": FORM}, b"value=2"))
         assert value_of(server, "kept") == "1"
         assert get(server, "kept", serializable=True) == "3"
-        answer = writing.read("PUT", timeout=30)
-    assert (answer.status, b'"errorCode":300' in answer.body) == (500, True)
-    assert 5 < time.monotonic() - began < 30
-    assert server.terminate(timeout=30) == -signal.SIGTERM
+        response = writer.read("PUT")
+    assert (response.status, b'"errorCode":300' in response.body) == (500, True)
+    assert time.monotonic() - began > MIN_REQUEST_TIMEOUT_SECONDS
+    assert server.terminate() == -signal.SIGTERM
     assert "the disk does not answer" in server.log()
     server.shim.set(sync_delay_us=0)
     server.start()

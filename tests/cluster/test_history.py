@@ -1,20 +1,18 @@
-"""POST /vard/history: what was done to a key of either API, by whom, and what it was before."""
+"""These tests check POST /vard/history, which returns the changes to a v2 or v3 key."""
 
 from __future__ import annotations
 
-import base64
-import json
 import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import pytest
 
+from tests.cluster.history import changes_of, query_history, values_at
 from tests.harness.processes import Server, start_server
 from tests.harness.rpc import Rpc
 from tests.ui.steps import call_v3, put_v3
@@ -39,68 +37,43 @@ def client(server: Server) -> Iterator[Client]:
         yield made
 
 
-def ask(server: Server, key: bytes, api: int, **more: object) -> Any:
-    body = msgspec.json.encode({"key": key, "api": api, **more})
-    with server.connect() as connection:
-        answer = connection.request("POST", "/vard/history", {}, body)
-    assert answer.status == 200, answer.body
-    return json.loads(answer.body)
-
-
-def past(server: Server, key: bytes, api: int, **more: object) -> list[tuple[str, bytes | None]]:
-    """Each change as its kind and the value after it."""
-    return [
-        (one["action"], None if "deleted" in one else base64.b64decode(one["value"]))
-        for one in ask(server, key, api, **more)["changes"]
-    ]
-
-
-def then(server: Server, key: bytes, api: int, **more: object) -> dict[bytes, bytes | None]:
-    return {
-        base64.b64decode(one["key"]): one["value"] and base64.b64decode(one["value"])
-        for one in ask(server, key, api, **more)["keys"]
-    }
-
-
-def test_the_past_of_a_key_of_v2_is_told_the_last_change_first(
-    server: Server, client: Client
-) -> None:
-    begun = time.time() * 1000
+def test_v2_changes_are_listed_newest_first(server: Server, client: Client) -> None:
+    start_ms = time.time() * 1000
     client.set("/a/flag", "on")
     client.set("/a/flag", "off", prev_value="on")
     client.delete("/a/flag")
     last = client.set("/a/flag", "new")
-    assert past(server, b"/a/flag", 2) == [
+    assert changes_of(server, b"/a/flag", 2) == [
         ("set", b"new"),
         ("delete", None),
         ("compareAndSwap", b"off"),
         ("set", b"on"),
     ]
-    newest = ask(server, b"/a/flag", 2)["changes"][0]
+    newest = query_history(server, b"/a/flag", 2)["changes"][0]
     assert newest["revision"] == last.node.modified_index
     assert newest["by"] == "127.0.0.1"
-    assert begun - 1000 < newest["at"] < begun + 600_000
+    assert start_ms - 1000 < newest["at"] < time.time() * 1000 + 1000
 
 
-def test_a_new_ttl_alone_is_no_change(server: Server, client: Client) -> None:
+def test_a_ttl_refresh_is_not_a_change(server: Server, client: Client) -> None:
     client.set("/kept", "1", ttl=100)
     client.refresh("/kept", ttl=200)
-    assert past(server, b"/kept", 2) == [("set", b"1")]
-    assert ask(server, b"/kept", 2)["changes"][0]["at"] > 0
+    assert changes_of(server, b"/kept", 2) == [("set", b"1")]
+    assert query_history(server, b"/kept", 2)["changes"][0]["at"] > 0
 
 
-def test_of_a_removed_directory_each_key_is_known(server: Server, client: Client) -> None:
+def test_deleting_a_directory_records_a_change_for_each_key(server: Server, client: Client) -> None:
     client.set("/gone/deep/a", "1")
     before = client.set("/gone/b", "2").node.modified_index
     client.delete("/gone", recursive=True)
-    assert past(server, b"/gone/deep/a", 2) == [("delete", None), ("set", b"1")]
-    assert then(server, b"/gone", 2, then=before, below=True) == {
+    assert changes_of(server, b"/gone/deep/a", 2) == [("delete", None), ("set", b"1")]
+    assert values_at(server, b"/gone", 2, then=before, below=True) == {
         b"/gone/deep/a": b"1",
         b"/gone/b": b"2",
     }
 
 
-def test_a_directory_is_told_as_it_was(server: Server, client: Client) -> None:
+def test_a_directory_can_be_read_at_an_earlier_index(server: Server, client: Client) -> None:
     client.set("/d/same", "1")
     client.set("/d/changed", "1")
     at = client.set("/d-near", "1").node.modified_index
@@ -108,28 +81,32 @@ def test_a_directory_is_told_as_it_was(server: Server, client: Client) -> None:
     client.set("/d/changed", "3")
     client.set("/d/added", "1")
     client.set("/d-near", "2")
-    assert then(server, b"/d", 2, then=at, below=True) == {b"/d/changed": b"1", b"/d/added": None}
+    assert values_at(server, b"/d", 2, then=at, below=True) == {
+        b"/d/changed": b"1",
+        b"/d/added": None,
+    }
 
 
-def test_a_compaction_of_v3_takes_nothing_from_the_past(server: Server) -> None:
+@pytest.mark.smoke
+def test_v3_compaction_preserves_the_history(server: Server) -> None:
     for value in (b"1", b"2"):
         put_v3(server, b"v3", value)
     call_v3(server, "kv/deleterange", {"key": b"v3"})
     put_v3(server, b"v3", b"3")
-    told = ask(server, b"v3", 3)["changes"]
+    changes = query_history(server, b"v3", 3)["changes"]
     expected = [("put", b"3"), ("delete", None), ("put", b"2"), ("put", b"1")]
-    assert past(server, b"v3", 3) == expected
-    first, newest = told[-1]["revision"], told[0]["revision"]
-    was = [then(server, b"v3", 3, then=first + one) for one in range(4)]
-    assert was == [{b"v3": b"1"}, {b"v3": b"2"}, {b"v3": None}, {}]
+    assert changes_of(server, b"v3", 3) == expected
+    first, newest = changes[-1]["revision"], changes[0]["revision"]
+    earlier = [values_at(server, b"v3", 3, then=first + offset) for offset in range(4)]
+    assert earlier == [{b"v3": b"1"}, {b"v3": b"2"}, {b"v3": None}, {}]
     call_v3(server, "kv/compaction", {"revision": newest, "physical": True})
     put_v3(server, b"v3", b"4")
-    assert past(server, b"v3", 3) == [("put", b"4"), *expected]
-    assert [then(server, b"v3", 3, then=first + one) for one in range(3)] == was[:3]
-    assert past(server, b"v3", 3, before=newest) == expected[1:]
+    assert changes_of(server, b"v3", 3) == [("put", b"4"), *expected]
+    assert [values_at(server, b"v3", 3, then=first + offset) for offset in range(3)] == earlier[:3]
+    assert changes_of(server, b"v3", 3, before=newest) == expected[1:]
 
 
-def test_a_backup_has_it_though_others_write(
+def test_a_backup_taken_under_load_includes_the_history(
     server: Server, client: Client, tmp_path: Path
 ) -> None:
     client.set("/saved", "1")
@@ -141,22 +118,22 @@ def test_a_backup_has_it_though_others_write(
                 other.set("/busy", "x")
 
     with ThreadPoolExecutor() as pool:
-        writing = [pool.submit(write) for _ in range(4)]
+        futures = [pool.submit(write) for _ in range(4)]
         try:
             back_up_member(client, tmp_path / "backup", lambda _: None)
         finally:
             written.set()
-        for each in writing:
-            each.result()
+        for future in futures:
+            future.result()
     with closing(open_storage(tmp_path / "data", Identity(1, 1, "n"))) as storage:
         machine = ServerMachine((V3Applier(storage.revisions), HistoryApplier(storage.history)))
         machine.restore(read_backup(tmp_path / "backup").chunks())
-        kept = storage.history
-        keys = {change.key for span in kept.spans() for change in kept.read(span)}
+        history = storage.history
+        keys = {change.key for span in history.spans() for change in history.read(span)}
     assert b"/saved" in keys
 
 
-def test_the_values_of_an_earlier_moment_are_bounded_also_before_a_compaction():
+def test_the_size_of_earlier_values_is_limited_even_before_a_compaction():
     with start_server("vard") as server, Rpc(server) as rpc:
         for value in (bytes(1 << 20), b"new"):
             for number in range(33):
@@ -164,5 +141,5 @@ def test_the_values_of_an_earlier_moment_are_bounded_also_before_a_compaction():
                 rpc.call("KV/Put", put, Headed)
         body = msgspec.json.encode({"key": b"large/", "below": True, "then": 34})
         with server.connect() as connection:
-            answer = connection.request("POST", "/vard/history", {}, body)
-        assert (answer.status, b"Too much has changed" in answer.body) == (404, True)
+            response = connection.request("POST", "/vard/history", {}, body)
+        assert (response.status, b"Too much has changed" in response.body) == (404, True)

@@ -1,4 +1,4 @@
-"""Old values that must not be kept: --history-exclude, and `vardctl history purge`."""
+"""These tests check that --history-exclude and `vardctl history purge` remove old values."""
 
 from __future__ import annotations
 
@@ -6,23 +6,24 @@ import json
 
 import msgspec
 
-from tests.cluster.client import agree, get, value_of, wait_until, write
-from tests.cluster.test_history import ask, past, then
+from tests.cluster.client import get, value_of, wait_converged, wait_until, write
+from tests.cluster.clusters import leader_first, stable_cluster
+from tests.cluster.history import changes_of, query_history, values_at
 from tests.ctl.in_process import run
 from tests.harness import v3
-from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server, start_server
 
 SECRET = "/registry/secrets/default/token"
 
 
 def files_with(server: Server, text: str) -> list[str]:
+    """Returns the names of the files in the data directory that contain `text`."""
     files = (path for path in (server.directory / "data").rglob("*") if path.is_file())
     return [path.name for path in files if text.encode() in path.read_bytes()]
 
 
 def overwrite_in_both_apis(server: Server, key: str, old: str) -> int:
-    """Give a key the value `old`, then another, and compact; returns the revision of `old`."""
+    """Sets a key to `old`, overwrites it, and compacts. Returns the v3 revision of `old`."""
     for value in (old, "new"):
         write(server, key.lstrip("/"), value)
         revision = v3.put(server, key, value)
@@ -30,17 +31,18 @@ def overwrite_in_both_apis(server: Server, key: str, old: str) -> int:
     return revision - 1
 
 
-def status_of(server: Server, **inquiry: object) -> int:
+def status_of(server: Server, **query: object) -> int:
+    """Returns the HTTP status of a history query."""
     with server.connect() as connection:
-        return connection.request("POST", "/vard/history", {}, msgspec.json.encode(inquiry)).status
+        return connection.request("POST", "/vard/history", {}, msgspec.json.encode(query)).status
 
 
 def test_no_history_of_secrets_is_kept_served_or_backed_up() -> None:
     with start_server("vard", ["--history-exclude="]) as server:
-        # As a version without the flag has left it.
+        # This creates the history that a version without the flag would have left.
         v3.put(server, SECRET, "stored-earlier")
         overwrite_in_both_apis(server, SECRET, "first")
-        assert ("put", b"stored-earlier") in past(server, SECRET.encode(), 3)
+        assert ("put", b"stored-earlier") in changes_of(server, SECRET.encode(), 3)
         server.terminate()
         server.extra_flags = ()
         server.start()
@@ -48,44 +50,44 @@ def test_no_history_of_secrets_is_kept_served_or_backed_up() -> None:
         revision = v3.put(server, SECRET, "stored-later")
         overwrite_in_both_apis(server, SECRET, "second")
         overwrite_in_both_apis(server, "/registry/pods/a", "of-a-pod")
-        assert past(server, SECRET.encode(), 3) == [("put", b"new")]
-        assert [value for _, value in past(server, SECRET.encode(), 2)] == [b"new"]
+        assert changes_of(server, SECRET.encode(), 3) == [("put", b"new")]
+        assert [value for _, value in changes_of(server, SECRET.encode(), 2)] == [b"new"]
         backup = get(server, "/vard/backup").body
         assert [text in backup for text in (b"stored-earlier", b"stored-later")] == [False] * 2
-        assert ("put", b"of-a-pod") in past(server, b"/registry/pods/a", 3)
-        # To say that it did not exist would have `vardctl restore` delete it.
+        assert ("put", b"of-a-pod") in changes_of(server, b"/registry/pods/a", 3)
+        # If the key were reported as absent at that revision, `vardctl restore` would delete it.
         assert status_of(server, key=SECRET.encode(), then=revision) == 404
-        assert SECRET.encode() not in then(server, b"/registry/", 3, then=revision, below=True)
-        assert ask(server, b"/registry/", 3, then=revision, below=True)["unknown"]
+        assert SECRET.encode() not in values_at(server, b"/registry/", 3, then=revision, below=True)
+        assert query_history(server, b"/registry/", 3, then=revision, below=True)["unknown"]
 
 
-def test_after_a_purge_the_bytes_are_on_no_member() -> None:
-    with running_cluster("vard", 3, ["--snapshot-count=20"]) as cluster:
-        leader, (follower, down) = cluster.leader(), cluster.followers()
+def test_a_purge_erases_the_values_from_every_member() -> None:
+    with stable_cluster("--snapshot-count=20") as cluster:
+        leader, follower, down = leader_first(cluster)
         for number in range(15):
             overwrite_in_both_apis(leader, f"/app/{number % 3}", f"leaked-{number}" * 40 * number)
         overwrite_in_both_apis(leader, "/other", "harmless")
-        agree(cluster.servers)
+        wait_converged(cluster.servers)
         for server in cluster.servers:
-            assert len(past(server, b"/app/0", 3)) == 10
+            assert len(changes_of(server, b"/app/0", 3)) == 10
             assert files_with(server, "leaked-")
         down.kill()
-        ran = run(follower, "history", "purge", "/app/", "--yes", "--wait=0.1")
-        assert ran.status == 5
-        assert f"{down.endpoint.name}: " in ran.err
+        result = run(follower, "history", "purge", "/app/", "--yes", "--wait=0.1")
+        assert result.status == 5
+        assert f"{down.endpoint.name}: " in result.err
         down.start()
         for server in cluster.servers:
-            wait_until(lambda: "purged history is erased" in server.log(), "it has erased")  # noqa: B023
+            wait_until(lambda: "purged history is erased" in server.log(), "the erasure")  # noqa: B023
         for server in cluster.servers:
             assert files_with(server, "leaked-") == []
             assert b"leaked-" not in get(server, "/vard/backup").body
         follower.restart()
         write(leader, "app/0", "newer")
-        agree(cluster.servers)
+        wait_converged(cluster.servers)
         for server in cluster.servers:
-            assert past(server, b"/app/1", 3) == [("put", b"new")]
-            assert [value for _, value in past(server, b"/app/0", 2)] == [b"newer", b"new"]
-            assert ("put", b"harmless") in past(server, b"/other", 3)
+            assert changes_of(server, b"/app/1", 3) == [("put", b"new")]
+            assert [value for _, value in changes_of(server, b"/app/0", 2)] == [b"newer", b"new"]
+            assert ("put", b"harmless") in changes_of(server, b"/other", 3)
             assert status_of(server, key=b"/app/1", api=2, then=9) == 404
             assert (
                 json.loads(get(server, "/v2/keys/app?wait=true&waitIndex=9").body)["errorCode"]
@@ -94,12 +96,12 @@ def test_after_a_purge_the_bytes_are_on_no_member() -> None:
         assert follower.log().count("purged history is erased") == 1
 
 
-def test_the_command_asks_first_needs_root_and_leaves_a_key_named_purge_alone() -> None:
+def test_purge_needs_confirmation_and_root_and_does_not_shadow_a_key_named_purge() -> None:
     with start_server("vard") as server:
         for value in ("old-value", "new"):
             write(server, "purge", value)
-        refused = run(server, "history", "purge")
-        assert (refused.status, "add --yes" in refused.err) == (1, True)
+        rejected = run(server, "history", "purge")
+        assert (rejected.status, "add --yes" in rejected.err) == (1, True)
         assert run(server, "history", "purge", "", "--yes").status == 1
         for key in (["/purge"], ["--", "purge"], ["purge", "-n5"]):
             assert "old-value" in run(server, "history", *key).out
@@ -115,9 +117,15 @@ def test_the_command_asks_first_needs_root_and_leaves_a_key_named_purge_alone() 
                     == status
                 )
         v3.protect(server)
-        for who in ([], ["--username=u:u"]):
-            assert "Insufficient credentials" in run(server, *who, "history", "purge", "--yes").err
+        for credentials in ([], ["--username=u:u"]):
+            assert (
+                "Insufficient credentials"
+                in run(server, *credentials, "history", "purge", "--yes").err
+            )
         assert files_with(server, "old-value")
-        ran = run(server, "--username=root:root", "history", "purge", "--yes")
-        assert (ran.status, ran.out) == (0, "purged the history of all keys\ndefault: erased\n")
+        result = run(server, "--username=root:root", "history", "purge", "--yes")
+        assert (result.status, result.out) == (
+            0,
+            "purged the history of all keys\ndefault: erased\n",
+        )
         assert (files_with(server, "old-value"), value_of(server, "purge")) == ([], "new")

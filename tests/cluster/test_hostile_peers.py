@@ -1,4 +1,4 @@
-"""Strangers on the peer port: each is turned away with a word in the log, and nothing else."""
+"""These tests check that invalid connections to the peer port are rejected, logged and harmless."""
 
 from __future__ import annotations
 
@@ -13,9 +13,8 @@ from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import Connection, request_bytes
 
-HANDSHAKE_SECONDS = 5.0
-
 TLS_HELLO = bytes.fromhex("16030100c8010000c40303") + bytes(range(193))
+"""This is the start of a TLS ClientHello record."""
 
 
 @pytest.fixture(scope="module")
@@ -25,8 +24,8 @@ def server() -> Iterator[Server]:
 
 
 @pytest.fixture(autouse=True)
-def goes_on(server: Server) -> Iterator[None]:
-    """Whatever a stranger did, the member still serves its clients."""
+def check_member_is_unharmed(server: Server) -> Iterator[None]:
+    """Checks after each test that the member still serves clients."""
     yield
     write(server, "still", "here")
     assert value_of(server, "still") == "here"
@@ -39,6 +38,7 @@ def cluster_id(server: Server) -> str:
 
 
 def handshake(cluster: str, target: str, source: str = "abc") -> bytes:
+    """Returns the HTTP upgrade request with which a peer opens a Raft connection."""
     headers = {
         "Connection": "Upgrade",
         "Upgrade": "vard-raft/1",
@@ -49,19 +49,20 @@ def handshake(cluster: str, target: str, source: str = "abc") -> bytes:
     return request_bytes("GET", "/vard/raft", headers)
 
 
-def warnings(server: Server) -> int:
-    """How many warnings or worse are in the log."""
+def warning_count(server: Server) -> int:
+    """Returns the number of log lines at warning level or above."""
+    # The level is the letter after the date and the time.
     return sum(line[27:28] in ("W", "E", "C") for line in server.log().splitlines())
 
 
-def tell(server: Server, data: bytes) -> bytes:
-    """Send bytes to the peer port; returns what came back until the member hung up."""
+def send_to_peer_port(server: Server, data: bytes) -> bytes:
+    """Sends bytes to the peer port, and returns all that arrives before the member closes it."""
     with Connection(peer_port(server)) as connection:
         connection.send(data)
         return connection.read_to_end()
 
 
-def test_members_and_version_can_be_asked(server: Server) -> None:
+def test_the_peer_port_serves_members_and_version(server: Server) -> None:
     with Connection(peer_port(server)) as connection:
         members = json.loads(connection.request("GET", "/members").body)
         version = json.loads(connection.request("GET", "/version").body)
@@ -82,35 +83,36 @@ def test_members_and_version_can_be_asked(server: Server) -> None:
     ],
     ids=["garbage", "tls", "no upgrade", "endless", "not hex", "negative", "too large"],
 )
-def test_a_bad_beginning_is_refused_with_one_line(
+def test_an_invalid_handshake_is_rejected_and_logged_once(
     server: Server, first: bytes, reason: str
 ) -> None:
     for _ in range(4):
-        tell(server, first)
+        send_to_peer_port(server, first)
     assert server.log().count(reason) == 1
 
 
 @pytest.mark.parametrize("frames", [b"\0\0\0\x05hello", b"\xff" * 4, b"\0" * 100], ids=repr)
 def test_garbage_after_a_handshake_ends_the_connection(server: Server, frames: bytes) -> None:
-    before = warnings(server)
+    """The frames have an undecodable payload, the largest possible length, and a length of zero."""
+    before = warning_count(server)
     accepted = handshake(cluster_id(server), server.endpoint.member_id)
-    answer = tell(server, accepted + frames)
-    assert answer.startswith(b"HTTP/1.1 101 ")
-    assert answer.endswith(b"\r\n\r\n")
-    assert warnings(server) == before + 1
+    response = send_to_peer_port(server, accepted + frames)
+    assert response.startswith(b"HTTP/1.1 101 ")
+    assert response.endswith(b"\r\n\r\n")
+    assert warning_count(server) == before + 1
 
 
-def test_half_a_handshake_is_given_up_after_a_while(server: Server) -> None:
+def test_an_incomplete_handshake_times_out(server: Server) -> None:
     whole = handshake(cluster_id(server), server.endpoint.member_id)
     with Connection(peer_port(server)) as silent, Connection(peer_port(server)) as half:
         half.send(whole[:50])
         for connection in (silent, half):
-            answer = connection.read_to_end(HANDSHAKE_SECONDS + 2)
-            assert answer.startswith(b"HTTP/1.1 400 ")
-            assert answer.endswith(b"no handshake within 5 seconds\n")
+            response = connection.read_to_end()
+            assert response.startswith(b"HTTP/1.1 400 ")
+            assert response.endswith(b"no handshake within 5 seconds\n")
 
 
-def test_a_caller_that_hangs_up_in_the_middle_is_forgotten(server: Server) -> None:
+def test_a_disconnect_during_the_handshake_logs_no_warning(server: Server) -> None:
     whole = handshake(cluster_id(server), server.endpoint.member_id)
     for end in (0, 10, len(whole), len(whole)):
         before = server.log().count(" W | ")
@@ -125,46 +127,46 @@ def test_a_caller_that_hangs_up_in_the_middle_is_forgotten(server: Server) -> No
     [("1", None, "cluster ID mismatch"), (None, "1", "this is server ")],
     ids=["another cluster", "another member"],
 )
-def test_a_caller_who_wants_somebody_else_gets_412_and_one_line_for_all_tries(
+def test_a_wrong_cluster_or_member_id_gets_412_and_is_logged_once(
     server: Server, cluster: str | None, target: str | None, reason: str
 ) -> None:
     wanted = handshake(cluster or cluster_id(server), target or server.endpoint.member_id)
     for _ in range(3):
-        answer = tell(server, wanted)
-        assert answer.startswith(b"HTTP/1.1 412 Precondition Failed\r\n")
-        assert reason.encode() in answer
+        response = send_to_peer_port(server, wanted)
+        assert response.startswith(b"HTTP/1.1 412 Precondition Failed\r\n")
+        assert reason.encode() in response
     assert server.log().count(reason) == 1
 
 
-def test_a_caller_who_is_refused_says_why_once_and_tries_again(server: Server) -> None:
-    refusal = tell(server, handshake("1", "1"))
+def test_a_rejected_member_logs_the_reason_once_and_retries(server: Server) -> None:
+    rejection = send_to_peer_port(server, handshake("1", "1"))
     with socket.create_server(("127.0.0.1", 0)) as listener, Server("vard") as caller:
         listener.settimeout(PATIENCE)
-        with_other(caller, listener.getsockname()[1])
+        add_absent_peer(caller, listener.getsockname()[1])
         caller.spawn()
-        refused = 0
-        while refused < 4:
+        rejections = 0
+        while rejections < 4:
             with listener.accept()[0] as connection:
-                # A new member first asks the others who they are; nobody has to know.
+                # A new member first requests the member list, which may go without a response.
                 if connection.recv(8192).startswith(b"GET /vard/raft HTTP/1.1\r\n"):
-                    connection.sendall(refusal)
-                    refused += 1
+                    connection.sendall(rejection)
+                    rejections += 1
         assert caller.log().count("412 Precondition Failed") == 1
         assert caller.log().count("cluster ID mismatch") == 1
 
 
-def with_other(server: Server, port: int) -> None:
-    """Make this the first of two members, whose other one has this peer port."""
+def add_absent_peer(server: Server, port: int) -> None:
+    """Configures the server as one of two members, the other of which has this peer port."""
     own = f"{server.endpoint.name}={server.endpoint.peer_url}"
     server.extra_flags = (f"--initial-cluster={own},other=http://127.0.0.1:{port}",)
 
 
-def test_a_member_that_has_not_joined_keeps_clients_waiting_and_answers_peers() -> None:
-    with socket.socket() as nobody, Server("vard") as alone:
-        nobody.bind(("127.0.0.1", 0))
-        with_other(alone, nobody.getsockname()[1])
+def test_a_member_without_a_quorum_at_startup_serves_peers_but_not_clients() -> None:
+    with socket.socket() as unused, Server("vard") as alone:
+        unused.bind(("127.0.0.1", 0))
+        add_absent_peer(alone, unused.getsockname()[1])
         alone.spawn()
-        wait_until(lambda: listens(peer_port(alone)), "the peer port is open")
+        wait_until(lambda: is_listening(peer_port(alone)), "the peer port is open")
         with alone.connect() as client, Connection(peer_port(alone)) as peer:
             client.send(request_bytes("GET", "/v2/keys"))
             version = json.loads(peer.request("GET", "/version").body)
@@ -172,6 +174,6 @@ def test_a_member_that_has_not_joined_keeps_clients_waiting_and_answers_peers() 
             assert client.receive(0.2) is None
 
 
-def listens(port: int) -> bool:
+def is_listening(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0

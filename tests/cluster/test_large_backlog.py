@@ -1,30 +1,32 @@
-"""A member that missed more of the log than any message, frame or buffer holds."""
+"""This test checks that a follower catches up on more log than a message or buffer can hold."""
 
 from __future__ import annotations
 
-from tests.cluster.client import agree, applied, write
+from tests.cluster.client import applied_state, wait_converged, write
+from tests.cluster.clusters import leader_first
 from tests.cluster.load import writing
 from tests.harness.cluster import running_cluster
+from tests.harness.timeouts import PATIENCE
 
 WRITES = 16
 TEN_MB = "x" * 10_000_000
-PATIENT = ("--heartbeat-interval=100", "--election-timeout=5000")
-"""A busy machine needs seconds for some of this; that is no reason for an election."""
+FLAGS = ("--heartbeat-interval=100", "--election-timeout=20000")
+"""A busy machine needs seconds for these writes, which must not cause an election."""
 
 
-def test_a_member_that_missed_large_writes_catches_up_while_writes_go_on() -> None:
-    with running_cluster("vard", 3, PATIENT) as cluster:
-        leader, away = cluster.leader(), cluster.followers()[0]
-        away.kill()
+def test_a_follower_catches_up_on_large_writes_under_load() -> None:
+    with running_cluster("vard", 3, FLAGS) as cluster:
+        leader, lagging, _ = leader_first(cluster)
+        lagging.kill()
         for _ in range(WRITES):
             write(leader, "large", TEN_MB)
-        term = applied(leader).raft_term
-        present = [server for server in cluster.servers if server is not away]
+        term = applied_state(leader).raft_term
+        present = [server for server in cluster.servers if server is not lagging]
         with writing(present, 1) as load:
-            away.spawn()
-            # It is ready once it has applied a write of its own, after all that it missed.
-            away.wait_ready(60)
+            lagging.spawn()
+            # It is ready once it has applied its own startup entry, which follows the backlog.
+            lagging.wait_ready(5 * PATIENCE)
             load.wait_for(5)
-        agree(cluster.servers)
-        load.assert_kept(cluster.servers)
-        assert applied(leader).raft_term == term, "there was an election"
+        wait_converged(cluster.servers)
+        load.assert_no_write_lost(cluster.servers)
+        assert applied_state(leader).raft_term == term, "there was an election"

@@ -1,4 +1,4 @@
-"""Where the log goes, in which form, and from which level on, on both servers."""
+"""These tests check the flags for log output, format and level, on both etcd and vard_http."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ PLAIN = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6} [CEWNID] \| [a-z/-]+:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_lines_are_capnslogs_by_default(kind: Kind) -> None:
+def test_the_default_format_is_capnslog(kind: Kind) -> None:
     with start_server(kind) as server:
         lines = [line for line in server.log().splitlines() if line[:1].isdigit()]
     assert lines
@@ -45,7 +45,7 @@ def test_lines_below_the_level_are_left_out(kind: Kind) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_file_that_cannot_be_written_is_named(kind: Kind) -> None:
+def test_an_unwritable_log_file_is_named_in_the_error(kind: Kind) -> None:
     with Server(kind, extra_flags=["--logger=zap", "--log-outputs=/nowhere/x"]) as server:
         server.spawn()
         assert server.wait_end() == 1

@@ -1,4 +1,4 @@
-"""`vard-http move`, and what following makes of writes that time out and of lost events."""
+"""These tests check `vard-http move`, and how it handles timed-out writes and missed events."""
 
 from __future__ import annotations
 
@@ -32,24 +32,24 @@ def old() -> Iterator[Server]:
 
 
 def move(source: Server, target: Server, *options: str) -> None:
-    """Until all is there, then Ctrl-C."""
+    """Runs `vard-http move` until it has caught up, and then interrupts it."""
     urls = ("--from", source.endpoint.client_url, "--to", target.endpoint.client_url)
-    with spawn("move", *urls, *options) as moving:
+    with spawn("move", *urls, *options) as process:
         try:
-            assert moving.stderr is not None
-            assert any("all is there" in line for line in moving.stderr)
-            moving.send_signal(signal.SIGINT)
-            assert "Traceback" not in moving.stderr.read()
-            assert moving.wait() == 0
+            assert process.stderr is not None
+            assert any("all is there" in line for line in process.stderr)
+            process.send_signal(signal.SIGINT)
+            assert "Traceback" not in process.stderr.read()
+            assert process.wait() == 0
         finally:
-            moving.kill()
+            process.kill()
 
 
 def test_all_kinds_of_nodes_move_into_an_etcd_with_users_and_back(old: Server) -> None:
     write(old, "empty", "", dir="true")
-    write(old, "mortal", "", dir="true", ttl=6000)
+    write(old, "expiring", "", dir="true", ttl=6000)
     write(old, "lock", "1", ttl=6000)
-    for key in ("mortal/in", "_hidden", "a/b"):
+    for key in ("expiring/in", "_hidden", "a/b"):
         write(old, key, "1")
     for key in ("too-large", "for-one-transaction"):
         write(old, key, "x" * 900_000)
@@ -67,12 +67,14 @@ def test_all_kinds_of_nodes_move_into_an_etcd_with_users_and_back(old: Server) -
 
 
 @pytest.mark.parametrize("prefixes", [(), ("--prefix=/a", "--from-prefix=/b")])
-def test_one_side_has_a_prefix(prefixes: tuple[str, ...]) -> None:
+def test_exactly_one_side_must_have_a_prefix(prefixes: tuple[str, ...]) -> None:
     assert "give --prefix" in run("move", "--from=u", "--to=u", *prefixes, status=2)
 
 
-class TimingOut(Client):
-    """Its next write times out if `arrives` is not None."""
+class TimeoutClient(Client):
+    """A TimeoutClient's next write times out if `arrives` is set. If it is True, the write is
+    applied.
+    """
 
     arrives: bool | None = None
 
@@ -85,38 +87,42 @@ class TimingOut(Client):
         raise OutcomeUnknown({})
 
 
-def test_a_key_is_still_followed_after_a_change_of_it_has_timed_out(old: Server) -> None:
+def test_a_key_is_still_copied_after_a_write_to_it_timed_out(old: Server) -> None:
     with start_server("etcd") as new:
-        target = TimingOut(new.endpoint.client_url, timeout=PATIENCE)
+        target = TimeoutClient(new.endpoint.client_url, timeout=PATIENCE)
         source = Client(old.endpoint.client_url, timeout=PATIENCE)
-        copying = V2Copier(source, target, (), lambda *_: None)
+        copier = V2Copier(source, target, (), lambda *_: None)
         write(old, "k", "first")
-        copying.copy_paths({b"/"})
-        for target.arrives, last in ((True, "second"), (False, "third")):
+        copier.copy_paths({b"/"})
+        for arrives, last in ((True, "second"), (False, "third")):
+            target.arrives = arrives
             write(old, "k", "times out")
             with pytest.raises(TransferError):
-                copying.copy_paths({b"/k"})
+                copier.copy_paths({b"/k"})
             write(old, "k", last)
-            copying.copy_paths({b"/k"})
+            copier.copy_paths({b"/k"})
             assert value_of(new, "k") == last
 
 
-def test_after_lost_events_all_has_changed_and_following_goes_on(old: Server) -> None:
-    class Late(Client):
-        """Its first watch of the root begins at what the server has forgotten."""
+def test_missed_events_mark_the_whole_tree_as_changed_and_watching_resumes(old: Server) -> None:
+    class LaggingClient(Client):
+        """Starts its first watch of the root at an index that the server no longer has."""
 
         is_late = True
 
         def watch(self, key: str, **options: Any) -> Any:
             if key == "/" and self.is_late:
-                self.is_late, options["after_index"] = False, 0
+                self.is_late = False
+                options["after_index"] = 0
             return super().watch(key, **options)
 
     with old.connect() as connection:
         for _ in range(1001):
             connection.request("PUT", "/v2/keys/often")
-    with closing(ChangedPaths(Late(old.endpoint.client_url, timeout=PATIENCE), ())) as changes:
+    with closing(
+        ChangedPaths(LaggingClient(old.endpoint.client_url, timeout=PATIENCE), ())
+    ) as changes:
         assert changes.take(0) == {b"/"}
-        wait_until(lambda: changes.take(0) == {b"/"}, "noticing the gap")
+        wait_until(lambda: changes.take(0) == {b"/"}, "the gap is detected")
         index = write(old, "after", "1")
         assert (changes.take(PATIENCE), changes.index) == ({b"/after"}, index)

@@ -1,54 +1,30 @@
-"""Proxies in front of a member: what they answer, beside what etcd's proxy answers."""
+"""These tests check the v2 proxy mode, and compare its responses with those of etcd's proxy."""
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Sequence
+import signal
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Self
 
 import pytest
 
-from tests.cluster.client import get, value_of, wait_until, write
-from tests.cluster.test_discovery import start, token
-from tests.harness.cluster import running_cluster
-from tests.harness.processes import Endpoint, Kind, Server, start_server
+from tests.cluster.client import get, value_of, wait_converged, wait_until, watcher_count, write
+from tests.cluster.clusters import stable_cluster
+from tests.cluster.discovery import new_discovery_url, spawn_discovering
+from tests.cluster.proxy import ENDPOINT_FAILED, NO_ENDPOINTS, NO_REFRESH, PROXY_CONFIG_PATH, Proxy
+from tests.harness.processes import Kind, Server, start_server
 from tests.harness.wire import FORM, Connection, Incoming, request_bytes
 
-CONFIG = "/v2/config/local/proxy"
-QUICK = "--proxy-refresh-interval=100"
-
-
-class Proxy(Server):
-    """A proxy of the members at `peer_urls`."""
-
-    def __init__(self, kind: Kind, peer_urls: Sequence[str], *flags: str) -> None:
-        cluster = ",".join(f"m{number}={url}" for number, url in enumerate(peer_urls))
-        super().__init__(kind, Endpoint("p"), initial_cluster=cluster, extra_flags=flags)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def serve(self, endpoints: int = 1) -> None:
-        """Start, and wait until so many endpoints are known."""
-        self.spawn()
-
-        def known() -> bool:
-            try:
-                return len(json.loads(get(self, CONFIG).body)["endpoints"]) == endpoints
-            except OSError:
-                assert self.alive, self.log()
-                return False
-
-        wait_until(known, f"the proxy knows {endpoints} endpoints")
+FAST_REFRESH = "--proxy-refresh-interval=100"
 
 
 @contextmanager
-def proxy(kind: Kind, member: Server, *flags: str) -> Iterator[Proxy]:
-    with Proxy(kind, [member.endpoint.peer_url], *flags) as one:
-        one.serve()
-        yield one
+def running_proxy(kind: Kind, member: Server, *flags: str) -> Iterator[Proxy]:
+    with Proxy(kind, [member.endpoint.peer_url], *flags) as proxy:
+        proxy.serve()
+        yield proxy
 
 
 @pytest.fixture(scope="module")
@@ -59,20 +35,20 @@ def member() -> Iterator[Server]:
 
 @pytest.fixture(scope="module")
 def forwarding(member: Server) -> Iterator[Proxy]:
-    with proxy("vard", member, "--proxy=on") as one:
-        yield one
+    with running_proxy("vard", member, "--proxy=on") as proxy:
+        yield proxy
 
 
 @pytest.fixture(scope="module")
 def readonly(member: Server) -> Iterator[Proxy]:
-    with proxy("vard", member, "--proxy=readonly") as one:
-        yield one
+    with running_proxy("vard", member, "--proxy=readonly") as proxy:
+        yield proxy
 
 
 VALUE = b"value=" + b"x" * 3000
 HEADERS = {"Content-Type": FORM}
-Asked = tuple[str, str, dict[str, str], bytes | None]
-REQUESTS: tuple[Asked, ...] = (
+RawRequest = tuple[str, str, dict[str, str], bytes | None]
+REQUESTS: tuple[RawRequest, ...] = (
     ("GET", "/v2/keys/a", {}, None),
     ("HEAD", "/v2/keys/a", {}, None),
     ("GET", "/v2/keys/a", {"Connection": "close"}, None),
@@ -97,35 +73,36 @@ REQUESTS: tuple[Asked, ...] = (
     ("GET", "//v2/keys", {}, None),
     ("POST", "/v2/../v2/keys", {}, None),
     ("GET", "/v2/keys/a", {"Expect": "much"}, None),
-    ("GET", CONFIG, {}, None),
-    ("HEAD", CONFIG, {}, None),
-    ("POST", CONFIG, {}, None),
-    ("GET", f"{CONFIG}/", {}, None),
+    ("GET", PROXY_CONFIG_PATH, {}, None),
+    ("HEAD", PROXY_CONFIG_PATH, {}, None),
+    ("POST", PROXY_CONFIG_PATH, {}, None),
+    ("GET", f"{PROXY_CONFIG_PATH}/", {}, None),
 )
 
 
-def exchange(server: Server, request: Asked) -> tuple[object, ...]:
-    """The answer but for its time; chunks need not have the same sizes."""
+def exchange(server: Server, request: RawRequest) -> tuple[object, ...]:
+    """Returns the parts of a response that must match etcd's: all but the date and chunk sizes."""
     with Connection(server.port) as connection:
-        answer = connection.request(*request)
-    fields = [(name, "now" if name == "Date" else value) for name, value in answer.head.headers]
-    return answer.head.status, answer.head.reason, fields, answer.framing, answer.body
+        response = connection.request(*request)
+    fields = [(name, "now" if name == "Date" else value) for name, value in response.head.headers]
+    return response.head.status, response.head.reason, fields, response.framing, response.body
 
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("mode", ["on", "readonly"])
-def test_answers_are_those_of_etcds_proxy(mode: str, member: Server) -> None:
+def test_responses_match_those_of_etcds_proxy(mode: str, member: Server) -> None:
     write(member, "a", "1")
     write(member, "half", "y" * 440)
     write(member, "long", "z" * 3000)
     with (
-        proxy("etcd", member, f"--proxy={mode}") as theirs,
-        proxy("vard", member, f"--proxy={mode}") as ours,
+        running_proxy("etcd", member, f"--proxy={mode}") as theirs,
+        running_proxy("vard", member, f"--proxy={mode}") as ours,
     ):
         for request in REQUESTS:
             assert exchange(ours, request) == exchange(theirs, request), request
 
 
+@pytest.mark.smoke
 def test_writes_and_reads_go_to_the_member(member: Server, forwarding: Proxy) -> None:
     write(forwarding, "through", "the proxy")
     assert value_of(member, "through") == "the proxy"
@@ -139,36 +116,31 @@ def test_a_long_body_goes_through(member: Server, forwarding: Proxy) -> None:
     assert value_of(forwarding, "big") == value
 
 
-def watchers(server: Server) -> int:
-    """How many watches wait at a member."""
-    return int(json.loads(get(server, "/v2/stats/store").body)["watchers"])
-
-
-def test_a_watch_shows_nothing_before_its_event(member: Server, forwarding: Proxy) -> None:
+def test_a_watch_sends_nothing_before_its_event(member: Server, forwarding: Proxy) -> None:
     with forwarding.connect() as connection:
         index = write(member, "watched", "0")
         target = f"/v2/keys/watched?wait=true&waitIndex={index + 1}"
         connection.send(request_bytes("GET", target))
         watch = Incoming(connection, "GET")
-        wait_until(lambda: watchers(member) == 1, "the member has the watch")
+        wait_until(lambda: watcher_count(member) == 1, "the member has the watch")
         assert connection.receive(0.05) is None
         write(member, "watched", "1")
-        answer = watch.wait_end()
-    assert answer.head.get("Content-Length") == str(len(answer.body))
-    assert json.loads(answer.body)["node"]["value"] == "1"
+        response = watch.wait_end()
+    assert response.head.get("Content-Length") == str(len(response.body))
+    assert json.loads(response.body)["node"]["value"] == "1"
 
 
-def test_readonly_refuses_all_but_get(member: Server, readonly: Proxy) -> None:
+def test_a_readonly_proxy_rejects_every_method_but_get(member: Server, readonly: Proxy) -> None:
     write(member, "a", "1")
     assert value_of(readonly, "a") == "1"
     for method in ("PUT", "POST", "DELETE", "HEAD", "OPTIONS"):
         with readonly.connect() as connection:
-            answer = connection.request(method, "/v2/keys/a")
-        assert (answer.status, answer.body) == (501, b"")
+            response = connection.request(method, "/v2/keys/a")
+        assert (response.status, response.body) == (501, b"")
     assert value_of(member, "a") == "1"
 
 
-def test_metrics_are_its_own(forwarding: Proxy) -> None:
+def test_a_proxy_serves_its_own_metrics(forwarding: Proxy) -> None:
     value_of(forwarding, "a")
     text = get(forwarding, "/metrics").body.decode()
     assert re.search(r'^etcd_proxy_requests_total{method="GET"} [1-9]', text, re.MULTILINE)
@@ -176,53 +148,53 @@ def test_metrics_are_its_own(forwarding: Proxy) -> None:
     assert "etcd_server_has_leader" not in text
 
 
-def test_the_peers_are_kept(member: Server, forwarding: Proxy) -> None:
+def test_the_peer_urls_are_saved(member: Server, forwarding: Proxy) -> None:
     path = forwarding.directory / "data" / "proxy" / "cluster"
     assert json.loads(path.read_bytes()) == {"PeerURLs": [member.endpoint.peer_url]}
 
 
-def test_a_kept_file_makes_a_proxy_again_and_wins_over_flags(member: Server) -> None:
-    with Proxy("vard", ["http://127.0.0.1:1"]) as one:
-        directory = one.directory / "data" / "proxy"
+def test_saved_peer_urls_enable_proxy_mode_and_override_the_flags(member: Server) -> None:
+    with Proxy("vard", ["http://127.0.0.1:1"]) as proxy:
+        directory = proxy.directory / "data" / "proxy"
         directory.mkdir(parents=True)
-        kept = json.dumps({"PeerURLs": [member.endpoint.peer_url]})
-        (directory / "cluster").write_text(kept)
-        one.serve()
-        write(one, "kept", "1")
+        saved = json.dumps({"PeerURLs": [member.endpoint.peer_url]})
+        (directory / "cluster").write_text(saved)
+        proxy.serve()
+        write(proxy, "kept", "1")
         assert value_of(member, "kept") == "1"
-        assert one.terminate() == -15
-
-
-UNABLE = b'{"message":"httpproxy: unable to get response from 1 endpoint(s)"}'
-ZERO = b'{"message":"httpproxy: zero endpoints currently available"}'
+        assert proxy.terminate() == -signal.SIGTERM
 
 
 @pytest.mark.parametrize("kind", ["vard", pytest.param("etcd", marks=pytest.mark.etcd)])
-def test_without_members_there_are_no_answers(kind: Kind) -> None:
-    with start_server("vard") as server, proxy(kind, server, "--proxy=on") as one:
+def test_without_members_a_proxy_responds_502_and_then_503(kind: Kind) -> None:
+    flags = ("--proxy=on", "--proxy-failure-wait=3600000", NO_REFRESH)
+    with start_server("vard") as server, running_proxy(kind, server, *flags) as proxy:
         server.kill()
-        first, second = get(one, "/v2/keys/a"), get(one, "/v2/keys/a")
-        assert (first.status, first.body) == (502, UNABLE)
-        assert (second.status, second.body) == (503, ZERO)
+        first, second = get(proxy, "/v2/keys/a"), get(proxy, "/v2/keys/a")
+        assert (first.status, first.body) == (502, ENDPOINT_FAILED)
+        assert (second.status, second.body) == (503, NO_ENDPOINTS)
         assert first.head.get("Content-Type") == "application/json"
-        assert json.loads(get(one, CONFIG).body) == {"endpoints": []}
+        assert json.loads(get(proxy, PROXY_CONFIG_PATH).body) == {"endpoints": []}
 
 
 def test_members_that_come_back_are_found_again() -> None:
-    with start_server("vard") as server, proxy("vard", server, "--proxy=on", QUICK) as one:
+    with (
+        start_server("vard") as server,
+        running_proxy("vard", server, "--proxy=on", FAST_REFRESH) as proxy,
+    ):
         server.kill()
-        wait_until(lambda: get(one, "/v2/keys/a").status == 503, "it knows of no endpoint")
+        wait_until(lambda: get(proxy, "/v2/keys/a").status == 503, "the proxy has no endpoint")
         server.start()
-        wait_until(lambda: get(one, "/v2/keys").status == 200, "it has found the member again")
+        wait_until(lambda: get(proxy, "/v2/keys").status == 200, "it has found the member again")
 
 
-def test_who_comes_too_late_to_a_discovered_cluster_is_its_proxy(member: Server) -> None:
-    url = token(member, 1)
+def test_a_member_that_discovers_a_full_cluster_becomes_its_proxy(member: Server) -> None:
+    url = new_discovery_url(member, 1)
     with ExitStack() as stack:
-        (first,) = start(stack, "vard", url, 1, ["first"])
+        (first,) = spawn_discovering(stack, "vard", url, 1, ["first"])
         first.wait_ready(fresh=True)
-        (late,) = start(stack, "vard", url, 1, ["late"])
-        wait_until(lambda: "endpoints found" in late.log(), "the late one has become a proxy")
+        (late,) = spawn_discovering(stack, "vard", url, 1, ["late"])
+        wait_until(lambda: "endpoints found" in late.log(), "it has become a proxy")
         write(late, "a", "b")
         assert value_of(first, "a") == "b"
         late.kill()
@@ -232,13 +204,14 @@ def test_who_comes_too_late_to_a_discovered_cluster_is_its_proxy(member: Server)
 
 
 def test_requests_go_to_another_member_when_one_fails() -> None:
-    with running_cluster("vard", 3) as cluster, ExitStack() as stack:
+    with stable_cluster() as cluster, ExitStack() as stack:
         write(cluster.servers[0], "a", "1")
+        wait_converged(cluster.servers)
         peer_urls = [server.endpoint.peer_url for server in cluster.servers]
         proxies = [stack.enter_context(Proxy("vard", peer_urls, "--proxy=on")) for _ in range(4)]
-        for one in proxies:
-            one.serve(endpoints=3)
+        for proxy in proxies:
+            proxy.serve(endpoints=3)
         cluster.followers()[0].kill()
-        for one in proxies:
-            assert [value_of(one, "a") for _ in range(3)] == ["1"] * 3
-            assert len(json.loads(get(one, CONFIG).body)["endpoints"]) in (2, 3)
+        for proxy in proxies:
+            assert [value_of(proxy, "a") for _ in range(3)] == ["1"] * 3
+            assert len(json.loads(get(proxy, PROXY_CONFIG_PATH).body)["endpoints"]) in (2, 3)

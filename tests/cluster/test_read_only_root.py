@@ -1,4 +1,4 @@
-"""A member, and the commands that make its data directory, write nowhere else."""
+"""These tests check that a member and `vard-http restore` write only to the data directory."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.client import put, value_of
+from tests.cluster.etcd_tools import etcdctl
 from tests.harness import v3
 from tests.harness.processes import Server
 
@@ -23,12 +24,14 @@ test ! -w /tmp
 test -w "$0"
 exec "$@"
 """
-"""Runs a command; of the places where SQLite and Python look for a temporary directory, none is
-writable. `$0` stays writable."""
+"""This script runs a command for which only the directory `$0` is writable.
+
+It remounts every place where SQLite and Python look for a temporary directory as read-only.
+"""
 
 
 def confined(writable: Path, *command: str) -> list[str]:
-    """`command` in a mount namespace of its own."""
+    """Returns a command line that runs `command` under ONLY_ONE_WRITABLE in a mount namespace."""
     unshare = ["unshare", "--map-root-user", "--mount"]
     return [*unshare, "sh", "-c", ONLY_ONE_WRITABLE, str(writable), *command]
 
@@ -60,15 +63,15 @@ def test_a_member_writes_compacts_defragments_and_restarts() -> None:
         assert (v3.get(server, "last"), value_of(server, "k0")) == ("1", "v" * 4000)
 
 
+@pytest.mark.etcd
 def test_a_snapshot_of_etcd_is_restored(tmp_path: Path) -> None:
     saved = tmp_path / "saved.db"
     with ConfinedServer("vard") as server:
         server.start()
         v3.put(server, "key", "value")
-        save = ["etcdctl", "--endpoints", server.endpoint.client_url, "snapshot", "save", saved]
-        subprocess.run(save, check=True, capture_output=True)
+        etcdctl("--endpoints", server.endpoint.client_url, "snapshot", "save", saved)
     restore = ["restore", str(saved), "--data-dir", str(tmp_path / "new" / "data")]
     command = confined(tmp_path, sys.executable, "-m", "vard_http", *restore)
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
     assert [path.name for path in (tmp_path / "new").iterdir()] == ["data"]

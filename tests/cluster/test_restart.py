@@ -1,4 +1,4 @@
-"""What a member still knows after it was stopped and started again."""
+"""These tests check the data, the indexes and the identity of a member after a restart."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.client import agree, etcd_index, get, leaves, put, write
-from tests.harness.cluster import running_cluster
+from tests.cluster.client import etcd_index, get, list_keys, put, wait_converged, write
+from tests.cluster.clusters import stable_cluster
 from tests.harness.processes import Server, start_server
 
 
@@ -27,21 +27,23 @@ def test_each_start_of_a_single_member_adds_one_to_the_index(server: Server) -> 
 
 
 def test_each_start_of_any_member_of_a_cluster_adds_one_to_the_index() -> None:
-    with running_cluster("vard", 3) as cluster:
-        assert agree(cluster.servers).etcd_index == 7
+    with stable_cluster() as cluster:
+        assert wait_converged(cluster.servers).etcd_index == 7
         for index, server in enumerate(cluster.servers, 8):
-            server.restart()
-            assert agree(cluster.servers).etcd_index == index
+            server.terminate()
+            server.start()
+            assert wait_converged(cluster.servers).etcd_index == index
 
 
+@pytest.mark.smoke
 def test_data_and_the_last_1000_events_survive_a_kill(server: Server) -> None:
     with server.connect() as connection:
         for number in range(1, 1201):
             put(connection, f"k/{number % 10}", str(number))
-    before = leaves(server)
+    before = list_keys(server)
     last = etcd_index(server)
     server.restart()
-    assert leaves(server) == before
+    assert list_keys(server) == before
     now = last + 1
     oldest = get(server, f"/v2/keys/k?wait=true&recursive=true&waitIndex={now - 999}")
     event = json.loads(oldest.body)["node"]
@@ -68,4 +70,4 @@ def test_flags_for_a_new_cluster_are_ignored_by_a_member_with_data(server: Serve
     write(server, "a", "1")
     server.extra_flags = ("--initial-cluster-token=other", "--initial-cluster-state=existing")
     server.restart()
-    assert leaves(server)["a"] == ("1", 4)
+    assert list_keys(server)["a"] == ("1", 4)

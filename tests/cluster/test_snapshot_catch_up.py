@@ -1,4 +1,4 @@
-"""A member that was away for longer than the log reaches back."""
+"""These tests check that a follower that is behind the leader's log catches up by a snapshot."""
 
 from __future__ import annotations
 
@@ -6,69 +6,72 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.client import agree, events, wait_until, write
+from tests.cluster.client import read_events, wait_converged, wait_until, write
+from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.load import fill, writing
-from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
 from tests.harness.wire import open_watch
 from vard_http.raft import Settings
 from vard_http.replica.settings import CATCH_UP_ENTRIES
 
 SNAPSHOT_COUNT = 500
-ENOUGH = CATCH_UP_ENTRIES + 2 * SNAPSHOT_COUNT
+WRITES_TO_TRUNCATE_LOG = CATCH_UP_ENTRIES + 2 * SNAPSHOT_COUNT
 
-BUFFERED = Settings().max_inflight_bytes + Settings().max_append_bytes
-"""Bytes of entries that a sleeping member may find in its sockets: no more is sent unanswered."""
+MAX_BUFFERED_BYTES = Settings().max_inflight_bytes + Settings().max_append_bytes
+"""The leader sends at most this much unacknowledged log to a paused follower's socket."""
 
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    with running_cluster("vard", 3, [f"--snapshot-count={SNAPSHOT_COUNT}"]) as cluster:
+    with stable_cluster(f"--snapshot-count={SNAPSHOT_COUNT}") as cluster:
         yield cluster
 
 
-def installed(server: Server) -> bool:
+def has_installed_snapshot(server: Server) -> bool:
     return "snapshot installed" in server.log()
 
 
-def test_a_member_started_again_catches_up_by_a_snapshot_while_writes_go_on(
+@pytest.mark.smoke
+def test_a_restarted_follower_catches_up_by_a_snapshot_under_load(
     cluster: Cluster,
 ) -> None:
-    away = cluster.followers()[0]
-    with writing([server for server in cluster.servers if server is not away], 1) as load:
-        away.kill()
-        fill(cluster.leader(), "a", ENOUGH)
-        away.start()
-        wait_until(lambda: installed(away), "a snapshot is installed")
+    lagging = cluster.followers()[0]
+    with writing([server for server in cluster.servers if server is not lagging], 1) as load:
+        lagging.kill()
+        fill(cluster.leader(), "a", WRITES_TO_TRUNCATE_LOG)
+        lagging.start()
+        wait_until(lambda: has_installed_snapshot(lagging), "a snapshot is installed")
         load.wait_for(20)
-    agree(cluster.servers)
-    load.assert_kept(cluster.servers)
-    away.restart()
-    agree(cluster.servers)
+    wait_converged(cluster.servers)
+    load.assert_no_write_lost(cluster.servers)
+    lagging.restart()
+    wait_converged(cluster.servers)
 
 
-def test_a_member_that_slept_gets_a_snapshot_of_many_chunks_and_ends_watches_with_a_hole(
+def test_a_paused_follower_gets_a_chunked_snapshot_and_ends_watches_that_missed_events(
     cluster: Cluster,
 ) -> None:
-    leader, away = cluster.leader(), cluster.followers()[0]
+    leader, lagging, _ = leader_first(cluster)
     big = "v" * 100_000
     for number in range(20):
         write(leader, f"big/{number}", big)
     target = "/v2/keys/watched?wait=true&stream=true"
-    watch, later = open_watch(away.port, target), open_watch(away.port, f"{target}&waitIndex=99999")
-    away.pause()
-    for _ in range(BUFFERED // len(big) + 1):
+    watch = open_watch(lagging.port, target)
+    later = open_watch(lagging.port, f"{target}&waitIndex=99999")
+    lagging.pause()
+    for _ in range(MAX_BUFFERED_BYTES // len(big) + 1):
         write(leader, "big/0", big)
-    fill(leader, "a", ENOUGH)
-    away.resume()
-    wait_until(lambda: installed(away), "a snapshot is installed")
-    agree(cluster.servers)
+    fill(leader, "a", WRITES_TO_TRUNCATE_LOG)
+    lagging.resume()
+    wait_until(lambda: has_installed_snapshot(lagging), "a snapshot is installed")
+    wait_converged(cluster.servers)
     ended = watch.wait_end()
     assert (ended.status, ended.body) == (200, b"")
     assert not later.finished
     later.connection.close()
-    watch = open_watch(away.port, target)
+    watch = open_watch(lagging.port, target)
     index = write(leader, "watched", "after")
-    event = events(watch, 1)[0]
+    event = read_events(watch, 1)[0]
     assert (event["node"]["value"], event["node"]["modifiedIndex"]) == ("after", index)
     watch.connection.close()

@@ -1,4 +1,4 @@
-"""TLS for clients and between peers, with real processes (contract 16.4)."""
+"""These tests check TLS for clients and between peers (v2 contract 16.4)."""
 
 from __future__ import annotations
 
@@ -14,24 +14,26 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import value_of, wait_until, write
+from tests.cluster.client import value_of, wait_until, write, write_with_retry
+from tests.cluster.clusters import STABLE_LEADER
 from tests.cluster.secure import (
     Authority,
     SecureServer,
-    ask,
+    https_status,
     secure_peers,
     secure_server,
-    shown_certificate,
+    server_certificate,
 )
 from tests.harness.processes import Kind, Server, start_server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import Connection, request_bytes
 from vard_http.net.tls.server import REJECTION_LOG_PERIOD_SECONDS
 
 
-def agree_on(servers: Sequence[Server], key: str, value: str) -> None:
-    """Wait until all of them have the value."""
+def wait_for_value(servers: Sequence[Server], key: str, value: str) -> None:
+    """Waits until the key has this value on every server."""
     for server in servers:
-        wait_until(lambda server=server: value_of(server, key) == value, f"{key} is {value}")  # type: ignore[misc]  # mypy cannot type the default
+        wait_until(lambda server=server: value_of(server, key) == value, f"{key} is {value}")
 
 
 @pytest.fixture
@@ -40,25 +42,26 @@ def authority(tmp_path: Path) -> Authority:
 
 
 @pytest.fixture
-def stranger(tmp_path: Path) -> Authority:
-    return Authority(tmp_path, "strangers")
+def untrusted(tmp_path: Path) -> Authority:
+    return Authority(tmp_path, "untrusted")
 
 
-def test_clients_are_served_on_tls_by_lane_and_application(authority: Authority) -> None:
+@pytest.mark.smoke
+def test_the_fast_path_and_the_other_routes_are_served_over_tls(authority: Authority) -> None:
     with secure_server(*authority.client_flags(authority.issue("server"))) as server:
         client = authority.client()
-        assert ask(server.tls_port, client, "PUT", "/v2/keys/a", value="1") == 201
-        assert ask(server.tls_port, client, "GET", "/v2/keys/a?quorum=true") == 200
-        assert ask(server.tls_port, client, "GET", "/v2/members") == 200
+        assert https_status(server.tls_port, client, "PUT", "/v2/keys/a", value="1") == 201
+        assert https_status(server.tls_port, client, "GET", "/v2/keys/a?quorum=true") == 200
+        assert https_status(server.tls_port, client, "GET", "/v2/members") == 200
         assert value_of(server, "a") == "1"
         assert server.lines_with(f"serving client requests on 127.0.0.1:{server.tls_port}")
 
 
 def test_a_watch_streams_on_tls(authority: Authority) -> None:
     with secure_server(*authority.client_flags(authority.issue("server"))) as server:
-        plain = ssl.create_default_context(cafile=authority.ca_file)
+        context = ssl.create_default_context(cafile=authority.ca_file)
         with Connection(server.tls_port) as connection:
-            secure = plain.wrap_socket(connection._socket, server_hostname="127.0.0.1")
+            secure = context.wrap_socket(connection._socket, server_hostname="127.0.0.1")
             secure.sendall(request_bytes("GET", "/v2/keys/w?wait=true&stream=true"))
             received = b""
             while b"\r\n\r\n" not in received:
@@ -78,7 +81,7 @@ def test_plain_http_to_a_tls_port_is_closed_without_a_byte(authority: Authority)
         assert len(server.lines_with("plain HTTP on a TLS port")) == 1
 
 
-def test_unfinished_handshakes_take_no_files_that_the_member_needs(authority: Authority) -> None:
+def test_unfinished_handshakes_do_not_exhaust_file_descriptors(authority: Authority) -> None:
     server = SecureServer(authority.client_flags(authority.issue("server")))
     with server, ExitStack() as stack:
         server.limits = {resource.RLIMIT_NOFILE: (500, 500)}
@@ -86,7 +89,10 @@ def test_unfinished_handshakes_take_no_files_that_the_member_needs(authority: Au
         for _ in range(600):
             stack.enter_context(Connection(server.tls_port))
         write(server, "k", "v")
-        assert ask(server.tls_port, authority.client(), "GET", "/v2/keys/k?quorum=true") == 200
+        assert (
+            https_status(server.tls_port, authority.client(), "GET", "/v2/keys/k?quorum=true")
+            == 200
+        )
         assert not server.lines_with("Too many open files")
 
 
@@ -95,7 +101,7 @@ def test_tls_to_a_plain_port_is_closed(authority: Authority) -> None:
         secure_server(*authority.client_flags(authority.issue("server"))) as server,
         pytest.raises(ssl.SSLError, match="EOF"),  # SSLZeroReturnError until Python 3.11.3
     ):
-        ask(server.port, authority.client(), "GET", "/version")
+        https_status(server.port, authority.client(), "GET", "/version")
 
 
 def test_one_port_may_serve_both(authority: Authority) -> None:
@@ -104,12 +110,12 @@ def test_one_port_may_serve_both(authority: Authority) -> None:
         server.extra_flags += (f"--listen-client-urls={urls}",)
         server.restart()
         assert value_of(server, "a") is None
-        assert ask(server.port, authority.client(), "PUT", "/v2/keys/a", value="1") == 201
+        assert https_status(server.port, authority.client(), "PUT", "/v2/keys/a", value="1") == 201
         assert value_of(server, "a") == "1"
 
 
-def test_client_cert_auth_lets_in_its_own_and_tells_the_others_why(
-    authority: Authority, stranger: Authority
+def test_client_cert_auth_accepts_trusted_clients_and_alerts_the_others(
+    authority: Authority, untrusted: Authority
 ) -> None:
     flags = [
         *authority.client_flags(authority.issue("server")),
@@ -118,18 +124,19 @@ def test_client_cert_auth_lets_in_its_own_and_tells_the_others_why(
     ]
     with secure_server(*flags) as server:
         alice = authority.client(authority.issue("alice"))
-        assert ask(server.tls_port, alice, "GET", "/v2/keys") == 200
-        refused = {
+        assert https_status(server.tls_port, alice, "GET", "/v2/keys") == 200
+        rejected = {
             "no certificate was presented": (None, "certificate required"),
-            "unable to get local issuer certificate": (stranger.issue("bob"), "unknown ca"),
+            "unable to get local issuer certificate": (untrusted.issue("bob"), "unknown ca"),
             "certificate has expired": (
                 authority.issue("old", expired=True),
                 "certificate expired",
             ),
         }
-        for reason, (pair, alert) in refused.items():
+        for reason, (pair, alert) in rejected.items():
             with pytest.raises(ssl.SSLError, match=alert):
-                ask(server.tls_port, authority.client(pair), "GET", "/v2/keys")
+                https_status(server.tls_port, authority.client(pair), "GET", "/v2/keys")
+            wait_until(lambda reason=reason: server.lines_with(reason), "the reason is logged")
             assert len(server.lines_with(reason)) == 1
         assert len(server.lines_with("rejected connection")) == 3
         assert not server.lines_with("Traceback")
@@ -149,26 +156,26 @@ def test_the_common_name_of_a_certificate_is_a_user(authority: Authority) -> Non
                 connection.request("PUT", f"/v2/auth/users/{name}", body=body)
             assert connection.request("PUT", "/v2/auth/enable").status == 200
         alice = authority.client(authority.issue("alice"))
-        nobody = authority.client(authority.issue("nobody"))
-        assert ask(server.tls_port, root, "PUT", "/v2/keys/a", value="1") == 201
-        assert ask(server.tls_port, alice, "GET", "/v2/keys/a") == 401
-        assert ask(server.tls_port, nobody, "GET", "/v2/keys/a") == 200
-        assert ask(server.tls_port, root, "GET", "/v2/auth/users") == 200
-        assert ask(server.tls_port, alice, "GET", "/v2/auth/users") == 401
+        unknown = authority.client(authority.issue("unknown"))
+        assert https_status(server.tls_port, root, "PUT", "/v2/keys/a", value="1") == 201
+        assert https_status(server.tls_port, alice, "GET", "/v2/keys/a") == 401
+        assert https_status(server.tls_port, unknown, "GET", "/v2/keys/a") == 200
+        assert https_status(server.tls_port, root, "GET", "/v2/auth/users") == 200
+        assert https_status(server.tls_port, alice, "GET", "/v2/auth/users") == 401
 
 
 def test_a_renewed_certificate_is_used_without_a_restart(authority: Authority) -> None:
     old, new = authority.issue("server"), authority.issue("renewed")
     with secure_server(*authority.client_flags(old)) as server:
-        assert ask(server.tls_port, authority.client(), "GET", "/version") == 200
-        before = shown_certificate(server.tls_port)
+        assert https_status(server.tls_port, authority.client(), "GET", "/version") == 200
+        before = server_certificate(server.tls_port)
         shutil.copy(new.cert_file, old.cert_file)
-        assert shown_certificate(server.tls_port) == before
+        assert server_certificate(server.tls_port) == before
         shutil.copy(new.key_file, old.key_file)
-        assert shown_certificate(server.tls_port) == ssl.PEM_cert_to_DER_cert(
+        assert server_certificate(server.tls_port) == ssl.PEM_cert_to_DER_cert(
             Path(new.cert_file).read_text()
         )
-        assert ask(server.tls_port, authority.client(), "GET", "/version") == 200
+        assert https_status(server.tls_port, authority.client(), "GET", "/version") == 200
         assert len(server.lines_with("keeping the current certificate")) == 1
         assert len(server.lines_with("certificate renewed")) == 1
 
@@ -180,30 +187,32 @@ def test_a_renewed_certificate_is_used_without_a_restart(authority: Authority) -
         pytest.param("etcd", "Ignored key/cert files.", marks=pytest.mark.etcd),
     ],
 )
-def test_files_of_tls_do_not_matter_to_plain_listeners(kind: Kind, warning: str) -> None:
+def test_plain_listeners_ignore_tls_files(kind: Kind, warning: str) -> None:
     flags = ["--cert-file=/nowhere", "--key-file=/nowhere", "--trusted-ca-file=/nowhere"]
     with start_server(kind, flags) as server:
         assert value_of(server, "a") is None
         assert warning in server.log()
 
 
-def test_auto_tls_serves_with_a_certificate_of_its_own() -> None:
+def test_auto_tls_generates_a_certificate_and_keeps_it() -> None:
     with secure_server("--auto-tls") as server:
         fixtures = server.directory / "data" / "fixtures" / "client"
         client = ssl.create_default_context(cafile=fixtures / "cert.pem")
-        assert ask(server.tls_port, client, "PUT", "/v2/keys/a", value="1") == 201
+        assert https_status(server.tls_port, client, "PUT", "/v2/keys/a", value="1") == 201
         assert (fixtures / "key.pem").stat().st_mode & 0o777 == 0o600
-        before = shown_certificate(server.tls_port)
+        before = server_certificate(server.tls_port)
         server.restart()
-        assert shown_certificate(server.tls_port) == before
+        assert server_certificate(server.tls_port) == before
 
 
-@pytest.mark.parametrize("way", ["peer-client-cert-auth", "peer-auto-tls"])
-def test_three_members_talk_over_tls(way: str, authority: Authority) -> None:
+@pytest.mark.parametrize(
+    "way", [pytest.param("peer-client-cert-auth", marks=pytest.mark.smoke), "peer-auto-tls"]
+)
+def test_three_members_talk_over_tls(mode: str, authority: Authority) -> None:
     flags = [
-        ["--peer-auto-tls"]
-        if way == "peer-auto-tls"
-        else authority.peer_flags(authority.issue(f"peer{number}"))
+        [STABLE_LEADER, "--peer-auto-tls"]
+        if mode == "peer-auto-tls"
+        else [STABLE_LEADER, *authority.peer_flags(authority.issue(f"peer{number}"))]
         for number in (1, 2, 3)
     ]
     with secure_peers(flags) as servers:
@@ -212,24 +221,25 @@ def test_three_members_talk_over_tls(way: str, authority: Authority) -> None:
         for server in servers:
             server.wait_ready(fresh=True)
         index = write(servers[0], "a", "1")
-        agree_on(servers, "a", "1")
-        servers[0].restart()
+        wait_for_value(servers, "a", "1")
+        servers[0].terminate()
+        servers[0].start()
         assert write(servers[1], "b", "2") > index
-        agree_on(servers, "b", "2")
+        wait_for_value(servers, "b", "2")
         for server in servers:
-            # A member that starts gives up the others soon while they are starting themselves.
+            # Handshakes may time out while members start, so only certificate errors are ruled out.
             assert "the certificate" not in server.log()
             assert "verify failed" not in server.log()
             assert "Traceback" not in server.log()
 
 
-def test_a_peer_of_a_stranger_is_refused_and_the_others_go_on(
-    authority: Authority, stranger: Authority
+def test_a_peer_from_an_untrusted_ca_is_rejected_and_the_others_continue(
+    authority: Authority, untrusted: Authority
 ) -> None:
     flags = [
         authority.peer_flags(authority.issue("peer1")),
         authority.peer_flags(authority.issue("peer2")),
-        stranger.peer_flags(stranger.issue("peer3")),
+        untrusted.peer_flags(untrusted.issue("peer3")),
     ]
     with secure_peers(flags) as servers:
         first, second, third = servers
@@ -238,21 +248,21 @@ def test_a_peer_of_a_stranger_is_refused_and_the_others_go_on(
             server.spawn()
         first.wait_ready()
         second.wait_ready()
-        wait_until(lambda: "rejected connection" in first.log(), "the stranger is refused")
-        refused = "certificate verify failed"
-        wait_until(lambda: refused in third.log(), "the stranger refuses the others")
-        write(first, "a", "1")
-        agree_on([first, second], "a", "1")
+        wait_until(lambda: "rejected connection" in first.log(), "the third peer is rejected")
+        verify_failed = "certificate verify failed"
+        wait_until(lambda: verify_failed in third.log(), "the third peer rejects the others")
+        write_with_retry(first, "a", "1")
+        wait_for_value([first, second], "a", "1")
         third.kill()
         periods = 1 + (time.monotonic() - started) // REJECTION_LOG_PERIOD_SECONDS
         text = 'W | tls: rejected connection from "127.0.0.1:'
         for server in (first, second):
-            # The stranger gives up the handshake, or its certificate is refused, or both in turn.
-            kinds = [
+            # The third peer aborts the handshake, or its certificate is rejected, or both.
+            reasons = [
                 line.rpartition("(error ")[2] for line in server.log().splitlines() if text in line
             ]
-            assert kinds
-            assert len(kinds) <= periods * len(set(kinds))
+            assert reasons
+            assert len(reasons) <= periods * len(set(reasons))
         assert "Traceback" not in first.log() + second.log() + third.log()
 
 
@@ -268,14 +278,15 @@ def test_etcdctl_works_over_tls(authority: Authority) -> None:
     with secure_server(*flags) as server:
         url = f"https://127.0.0.1:{server.tls_port}"
         command = ["etcdctl", "--no-sync", f"--endpoints={url}", f"--ca-file={authority.ca_file}"]
+        command += [f"--timeout={PATIENCE}s", f"--total-timeout={PATIENCE}s"]
         command += [f"--cert-file={alice.cert_file}", f"--key-file={alice.key_file}"]
         for arguments in (["set", "/a", "hello"], ["get", "/a"]):
-            done = subprocess.run(
+            result = subprocess.run(
                 [*command, *arguments],
                 env={"ETCDCTL_API": "2"},
                 capture_output=True,
                 text=True,
-                timeout=20,
+                timeout=PATIENCE,
                 check=False,
             )
-            assert (done.returncode, done.stdout.strip()) == (0, "hello"), done.stderr
+            assert (result.returncode, result.stdout.strip()) == (0, "hello"), result.stderr

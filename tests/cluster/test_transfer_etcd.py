@@ -1,4 +1,4 @@
-"""Real etcds, running and stopped, and vard-http with their content."""
+"""These tests import data from running and stopped etcd servers, and export it back to them."""
 
 from __future__ import annotations
 
@@ -7,16 +7,25 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import agree, get, value_of, wait_until, write
+from tests.cluster.client import get, value_of, wait_converged, wait_until, write
+from tests.cluster.clusters import STABLE_LEADER
 from tests.cluster.etcd_content import (
     Observed,
     change_members,
-    fill,
     observe,
-    settled,
+    populate,
+    wait_applied,
     without_ttl,
 )
-from tests.cluster.transfers import ROOT, begun_by, enable_auth, import_keys, only, run, tree
+from tests.cluster.transfers import (
+    ROOT,
+    cluster_created_by,
+    enable_auth,
+    import_keys,
+    only,
+    run,
+    tree,
+)
 from tests.harness.cluster import running_cluster
 from tests.harness.gateway import running_gateways
 from tests.harness.processes import Server, start_server
@@ -27,48 +36,48 @@ from tests.unit.backup.support import files
 pytestmark = pytest.mark.etcd
 
 
-def check_same(server: Server, said: Observed, added: int) -> None:
-    """Whether `server` says what etcd said, but for the bookkeeping `added` at its start."""
-    shown = observe(server)
-    assert shown.index == said.index + added
-    for mine, theirs in ((shown.tree, said.tree), (shown.hidden, said.hidden)):
+def assert_same_content(server: Server, expected: Observed, added: int) -> None:
+    """Asserts that the server serves what etcd did. Its bootstrap used `added` more indexes."""
+    actual = observe(server)
+    assert actual.index == expected.index + added
+    for mine, theirs in ((actual.tree, expected.tree), (actual.hidden, expected.hidden)):
         assert without_ttl(mine) == without_ttl(theirs)
-    assert (json.loads(shown.users), json.loads(shown.roles)) == (
-        json.loads(said.users),
-        json.loads(said.roles),
+    assert (json.loads(actual.users), json.loads(actual.roles)) == (
+        json.loads(expected.users),
+        json.loads(expected.roles),
     )
-    for since, event in said.events.items():
-        assert without_ttl(shown.events[since]) == without_ttl(event), since
+    for since, event in expected.events.items():
+        assert without_ttl(actual.events[since]) == without_ttl(event), since
 
 
 @pytest.mark.parametrize(("snapshot_count", "end"), [(12, "kill"), (100_000, "terminate")])
-def test_a_stopped_etcd_lives_on(snapshot_count: int, end: str) -> None:
+def test_a_stopped_etcd_is_imported_from_its_data_directory(snapshot_count: int, end: str) -> None:
     with start_server("etcd", [f"--snapshot-count={snapshot_count}"]) as etcd:
-        fill(etcd)
-        said = observe(etcd)
+        populate(etcd)
+        expected = observe(etcd)
         data_dir = etcd.directory / "data"
         getattr(etcd, end)()
         before = files(data_dir)
-        with begun_by(1, "import", "--data-dir", data_dir) as new:
-            check_same(only(new), said, added=2)
+        with cluster_created_by(1, "import", "--data-dir", data_dir) as new:
+            assert_same_content(only(new), expected, added=2)
         assert files(data_dir) == before
         etcd.start()
         assert value_of(etcd, "once") == "2"
 
 
 def test_a_member_of_three_becomes_a_cluster_of_three() -> None:
-    flags = ["--snapshot-count=30", "--strict-reconfig-check=false"]
+    flags = [STABLE_LEADER, "--snapshot-count=30", "--strict-reconfig-check=false"]
     with running_cluster("etcd", 3, flags) as old:
-        fill(old.servers[0])
+        populate(old.servers[0])
         change_members(old.servers[0])
-        settled(old.servers[0])
+        wait_applied(old)
         follower = old.followers()[0]
-        said = observe(follower)
+        expected = observe(follower)
         for server in old.servers:
             server.terminate()
-        with begun_by(3, "import", "--data-dir", follower.directory / "data") as new:
-            agree(new.servers)
-            check_same(new.servers[2], said, added=4)
+        with cluster_created_by(3, "import", "--data-dir", follower.directory / "data") as new:
+            wait_converged(new.servers)
+            assert_same_content(new.servers[2], expected, added=4)
 
 
 def test_a_restarted_etcd_with_logs_from_several_terms_is_read() -> None:
@@ -77,25 +86,25 @@ def test_a_restarted_etcd_with_logs_from_several_terms_is_read() -> None:
             write(etcd, f"round/{number}", "x", ttl=10_000)
             write(etcd, f"_hidden/{number}", "x")
             etcd.restart()
-        said = observe(etcd)
+        expected = observe(etcd)
         etcd.kill()
-        with begun_by(1, "import", "--data-dir", etcd.directory / "data") as new:
-            check_same(only(new), said, added=2)
+        with cluster_created_by(1, "import", "--data-dir", etcd.directory / "data") as new:
+            assert_same_content(only(new), expected, added=2)
 
 
-def test_passwords_still_open_the_door() -> None:
+def test_v2_passwords_still_work_after_an_import() -> None:
     with start_server("etcd") as etcd:
         enable_auth(etcd)
         etcd.kill()
         with (
-            begun_by(1, "import", "--data-dir", etcd.directory / "data") as new,
+            cluster_created_by(1, "import", "--data-dir", etcd.directory / "data") as new,
             only(new).connect() as connection,
         ):
             assert connection.request("GET", "/v2/auth/roles", {}).status == 401
             assert connection.request("GET", "/v2/auth/roles", ROOT).status == 200
 
 
-def test_a_running_etcd_is_refused(tmp_path: Path) -> None:
+def test_the_data_directory_of_a_running_etcd_is_rejected(tmp_path: Path) -> None:
     with start_server("etcd") as etcd:
         write(etcd, "k", "1")
         directories = ("--data-dir", etcd.directory / "data", "--into", tmp_path / "new")
@@ -104,7 +113,7 @@ def test_a_running_etcd_is_refused(tmp_path: Path) -> None:
         write(etcd, "k", "2")
 
 
-def test_an_etcd_without_keys_is_refused(tmp_path: Path) -> None:
+def test_an_etcd_without_keys_is_rejected(tmp_path: Path) -> None:
     with start_server("etcd") as etcd:
         etcd.kill()
         directories = ("--data-dir", etcd.directory / "data", "--into", tmp_path / "new")
@@ -112,7 +121,8 @@ def test_an_etcd_without_keys_is_refused(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
-def test_the_refusal_of_etcds_directory_names_a_command_that_works() -> None:
+@pytest.mark.smoke
+def test_the_error_for_an_etcd_data_directory_suggests_an_import_that_works() -> None:
     with start_server("etcd") as etcd:
         write(etcd, "k", "1")
         etcd.kill()
@@ -124,35 +134,36 @@ def test_the_refusal_of_etcds_directory_names_a_command_that_works() -> None:
             assert server.wait_end() == 1
             assert f"vard-http import --data-dir {data_dir} --into DIR" in server.log()
         assert files(data_dir) == before
-        with begun_by(1, "import", "--data-dir", data_dir) as new:
+        with cluster_created_by(1, "import", "--data-dir", data_dir) as new:
             assert value_of(only(new), "k") == "1"
 
 
+@pytest.mark.smoke
 def test_a_running_etcd_is_imported_over_http() -> None:
     with start_server("etcd") as etcd, start_server("vard") as target:
-        fill(etcd, 1)
-        said = import_keys(etcd, target, "--hidden", "_hidden/")
+        populate(etcd, 1)
+        output = import_keys(etcd, target, "--hidden", "_hidden/")
         assert tree(target) == tree(etcd)
         assert get(target, "/v2/keys/_hidden/key").status == 200
-        assert "1 nodes have U+FFFD" in said
+        assert "1 nodes have U+FFFD" in output
 
 
-def test_what_came_from_etcd_goes_back_with_what_was_changed_since() -> None:
+def test_imported_keys_are_exported_back_to_etcd_with_later_changes() -> None:
     with start_server("etcd") as etcd, start_server("vard") as vard:
         write(etcd, "app/old", "1")
         write(etcd, "app/changed", "1")
         import_keys(etcd, vard)
         write(vard, "app/changed", "2")
         write(vard, "app/new", "3", ttl=600)
-        refused = import_keys(vard, etcd, status=1)
-        assert "1 nodes are different" in refused
-        assert "/app/changed" in refused
+        rejected = import_keys(vard, etcd, status=1)
+        assert "1 nodes are different" in rejected
+        assert "/app/changed" in rejected
         import_keys(vard, etcd, "--overwrite")
         assert tree(etcd) == tree(vard)
 
 
-def test_keys_of_the_v3_api_come_too_with_their_leases_and_go_back() -> None:
-    """An etcd may lack the v2 API; then only they come."""
+def test_v3_keys_are_imported_with_their_leases_and_exported_back() -> None:
+    """The source has the v2 API disabled, so only v3 data is copied."""
     with start_server("etcd") as etcd, start_server("vard") as vard:
         etcd.extra_flags = ("--enable-v2=false",)
         etcd.kill()
@@ -163,9 +174,9 @@ def test_keys_of_the_v3_api_come_too_with_their_leases_and_go_back() -> None:
         for number in range(250):
             put(etcd, f"k{number}", "v" * number)
         put(etcd, "leased", "1", lease="7")
-        said = import_keys(etcd, vard)
-        assert "serve the v2 API only with --enable-v2" in said
-        assert "has all 251 keys" in said
+        output = import_keys(etcd, vard)
+        assert "serve the v2 API only with --enable-v2" in output
+        assert "has all 251 keys" in output
         assert ask(vard, "kv/lease/timetolive", ID="7", keys=True)["keys"] == [encoded("leased")]
         put(vard, "k7", "changed")
         assert "1 keys are different" in import_keys(etcd, vard, status=1)
@@ -175,28 +186,28 @@ def test_keys_of_the_v3_api_come_too_with_their_leases_and_go_back() -> None:
         assert get_v3(etcd, "new") == "1"
 
 
-def test_what_one_side_does_not_serve_is_left_out_with_status_1() -> None:
-    """A gateway has no v3 API, and the etcd behind it no v2 API."""
-    with start_server("etcd") as etcd, running_gateways("etcd") as (behind, (gateway,)):
+def test_data_of_an_api_that_one_side_lacks_is_skipped_with_status_1() -> None:
+    """A gateway has no v3 API, and its upstream etcd has no v2 API."""
+    with start_server("etcd") as etcd, running_gateways("etcd") as (upstream, (gateway,)):
         write(etcd, "old", "2")
         import_keys(etcd, gateway)
         put(etcd, "new", "3")
-        said = import_keys(etcd, gateway, status=1)
-        assert f"the v3 data of {etcd.endpoint.client_url} was left out" in said
+        output = import_keys(etcd, gateway, status=1)
+        assert f"the v3 data of {etcd.endpoint.client_url} was left out" in output
         assert value_of(gateway, "old") == "2"
-        said = import_keys(etcd, behind, status=1)
-        assert "v2's keys were left out" in said
-        assert get_v3(behind, "new") == "3"
+        output = import_keys(etcd, upstream, status=1)
+        assert "v2's keys were left out" in output
+        assert get_v3(upstream, "new") == "3"
 
 
-def test_keys_of_the_v3_api_come_from_an_etcd_that_serves_v2_and_has_none_there() -> None:
+def test_v3_keys_are_imported_from_an_etcd_with_an_empty_v2_store() -> None:
     with start_server("etcd") as etcd, start_server("vard") as vard:
         put(etcd, "only", "1")
         assert "has all 1 keys that the v3 API of" in import_keys(etcd, vard)
         assert get_v3(vard, "only") == "1"
 
 
-def test_users_of_the_v3_api_come_with_their_passwords() -> None:
+def test_v3_users_are_imported_with_their_passwords() -> None:
     with start_server("etcd") as etcd, start_server("vard") as vard:
         protect(etcd)
         root = log_in(etcd, "root")
@@ -205,22 +216,22 @@ def test_users_of_the_v3_api_come_with_their_passwords() -> None:
             permission = {**bounds, "permType": "WRITE"}
             ask(etcd, "auth/role/grant", token=root, name="r", perm=permission)
         for _ in range(2):
-            said = import_keys(etcd, vard, "--from-user", "root:root")
-            assert "has all 5 users and roles" in said
+            output = import_keys(etcd, vard, "--from-user", "root:root")
+            assert "has all 5 users and roles" in output
         paths = [("user/list", {}), ("user/get", {"name": "u"}), ("role/get", {"role": "r"})]
         for path, message in paths:
-            here, there = (
+            source_result, target_result = (
                 {
                     **ask(server, f"auth/{path}", token=log_in(server, "root"), **message),
                     "header": 0,
                 }
                 for server in (etcd, vard)
             )
-            assert here == there
+            assert source_result == target_result
         assert "error" not in ask(vard, "kv/put", token=log_in(vard, "u"), key=encoded("a"))
         assert "user name is empty" in ask(vard, "kv/put", key=encoded("a"))["error"]
-        refused = ask(vard, "auth/authenticate", name="named", password="")
-        assert "no password user" in refused["error"]
+        rejected = ask(vard, "auth/authenticate", name="named", password="")
+        assert "no password user" in rejected["error"]
         for user in ("u", "root"):
             ask(etcd, "auth/user/changepw", token=log_in(etcd, "root"), name=user, password="new")
         users = ("--from-user", "root:new", "--to-user", "root:root")
@@ -230,21 +241,23 @@ def test_users_of_the_v3_api_come_with_their_passwords() -> None:
         assert "token" in ask(vard, "auth/authenticate", name="u", password="new")
 
 
-def test_who_needs_a_new_password_is_told(tmp_path: Path) -> None:
+def test_a_password_hash_that_is_too_costly_is_reported(tmp_path: Path) -> None:
     with Server("etcd", extra_flags=("--bcrypt-cost=15",)) as etcd, start_server("vard") as vard:
         etcd.start()
         put(etcd, "k", "1")
         ask(etcd, "auth/user/add", name="u", password="u")
+        # etcd hashes the password as it applies the request, which can outlast its timeout.
+        wait_until(lambda: "error" not in ask(etcd, "auth/user/get", name="u"), "the user exists")
         assert "u: the password was not copied" in import_keys(etcd, vard)
         assert "the password" not in import_keys(etcd, vard)
         assert "u: the password was not copied" in import_keys(etcd, vard, "--overwrite")
         etcd.kill()
-        made = ("--into", tmp_path / "new")
-        said = run("import", "--data-dir", etcd.directory / "data", *made)
-        assert "u: the password was not copied" in said
+        destination = ("--into", tmp_path / "new")
+        output = run("import", "--data-dir", etcd.directory / "data", *destination)
+        assert "u: the password was not copied" in output
 
 
-def test_who_may_do_more_in_the_target_is_left_alone_unless_that_is_wanted() -> None:
+def test_extra_permissions_in_the_target_are_only_removed_with_overwrite() -> None:
     with start_server("vard") as source, start_server("vard") as target:
         for server in (source, target):
             add_users(server)

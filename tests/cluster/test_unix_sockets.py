@@ -1,8 +1,11 @@
-"""Client URLs of the form unix://name:1, whose address is a file in the working directory."""
+"""These tests check client URLs such as unix://name:1, which name a socket in the working
+directory.
+"""
 
 from __future__ import annotations
 
 import json
+import signal
 import socket
 import ssl
 from collections.abc import Sequence
@@ -17,15 +20,15 @@ from tests.harness.processes import Kind, Server
 from tests.harness.timeouts import PATIENCE
 from tests.harness.wire import FORM, request_bytes
 
-NAME = "localhost:1"
+SOCKET_NAME = "localhost:1"
 
 
-class OnAPath(Server):
-    """A member that listens on a socket in its own directory, too."""
+class UnixSocketServer(Server):
+    """A UnixSocketServer also listens on a Unix socket in its own directory."""
 
     def __init__(self, kind: Kind, *flags: str, scheme: str = "unix") -> None:
         super().__init__(kind)
-        urls = f"{self.endpoint.client_url},{scheme}://{NAME}"
+        urls = f"{self.endpoint.client_url},{scheme}://{SOCKET_NAME}"
         self.extra_flags = (f"--listen-client-urls={urls}", *flags)
 
     def __enter__(self) -> Self:
@@ -33,71 +36,74 @@ class OnAPath(Server):
 
     @property
     def path(self) -> Path:
-        return self.directory / NAME
+        return self.directory / SOCKET_NAME
 
     def command(self) -> list[str]:
         return ["env", "-C", str(self.directory), *super().command()]
 
 
-def ask(path: Path, requests: Sequence[bytes], secure: ssl.SSLContext | None = None) -> bytes:
-    """All that comes back on one connection, the last request of which has to end it."""
-    with socket.socket(socket.AF_UNIX) as line:
-        line.settimeout(PATIENCE)
-        line.connect(str(path))
-        spoken = secure.wrap_socket(line, server_hostname="127.0.0.1") if secure else line
+def exchange(path: Path, requests: Sequence[bytes], secure: ssl.SSLContext | None = None) -> bytes:
+    """Sends the requests and returns all responses. The last request must close the connection."""
+    with socket.socket(socket.AF_UNIX) as plain:
+        plain.settimeout(PATIENCE)
+        plain.connect(str(path))
+        stream = secure.wrap_socket(plain, server_hostname="127.0.0.1") if secure else plain
         for request in requests:
-            spoken.sendall(request)
+            stream.sendall(request)
         received = b""
-        while data := spoken.recv(1 << 16):
+        while data := stream.recv(1 << 16):
             received += data
         return received
 
 
 PUT = request_bytes("PUT", "/v2/keys/a", {"Content-Type": FORM}, b"value=1")
-LAST = request_bytes("GET", "/v2/machines", {"Connection": "close"})
+CLOSING_GET = request_bytes("GET", "/v2/machines", {"Connection": "close"})
 
 
 @pytest.mark.parametrize("kind", ["vard", pytest.param("etcd", marks=pytest.mark.etcd)])
-def test_clients_are_served_and_the_file_goes_with_the_member(kind: Kind) -> None:
-    with OnAPath(kind) as server:
+def test_clients_are_served_and_the_socket_is_removed_at_shutdown(kind: Kind) -> None:
+    with UnixSocketServer(kind) as server:
         server.start()
         wait_until(server.path.is_socket, "it listens")
-        received = ask(server.path, [PUT, LAST])
+        received = exchange(server.path, [PUT, CLOSING_GET])
         assert received.startswith(b"HTTP/1.1 201 Created\r\n")
         assert received.endswith(server.endpoint.client_url.encode())
         assert value_of(server, "a") == "1"
-        watched = ask(server.path, [b"GET /v2/keys/a?wait=true&waitIndex=4 HTTP/1.0\r\n\r\n"])
+        watched = exchange(server.path, [b"GET /v2/keys/a?wait=true&waitIndex=4 HTTP/1.0\r\n\r\n"])
         assert json.loads(watched.splitlines()[-1])["node"]["modifiedIndex"] == 4
-        words = f"serving insecure client requests on {NAME}, this is strongly discouraged!"
-        assert words in server.log()
-        assert server.terminate() == -15
+        warning = (
+            f"serving insecure client requests on {SOCKET_NAME}, this is strongly discouraged!"
+        )
+        assert warning in server.log()
+        assert server.terminate() == -signal.SIGTERM
         assert not server.path.exists()
 
 
-def test_tls_is_spoken_on_a_unixs_socket(tmp_path: Path) -> None:
+def test_a_unixs_socket_uses_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     flags = authority.client_flags(authority.issue("server"))
-    with OnAPath("vard", *flags, scheme="unixs") as server:
+    with UnixSocketServer("vard", *flags, scheme="unixs") as server:
         server.start()
-        received = ask(server.path, [PUT, LAST], authority.client())
+        received = exchange(server.path, [PUT, CLOSING_GET], authority.client())
         assert received.startswith(b"HTTP/1.1 201 Created\r\n")
-        assert ask(server.path, [LAST]) == b""
-        assert f"serving client requests on {NAME}" in server.log()
+        assert exchange(server.path, [CLOSING_GET]) == b""
+        assert f"serving client requests on {SOCKET_NAME}" in server.log()
         assert 'rejected connection from "unix' in server.log()
 
 
-def test_a_file_that_a_killed_member_left_is_replaced_and_one_in_use_is_not() -> None:
-    with OnAPath("vard") as server:
+def test_a_stale_socket_is_replaced_and_one_in_use_is_not() -> None:
+    with UnixSocketServer("vard") as server:
         server.start()
         server.kill()
         assert server.path.is_socket()
         server.start()
-        assert ask(server.path, [LAST])
-        with OnAPath("vard") as other:
-            other.directory, left = server.directory, other.directory
-            other.extra_flags += (f"--data-dir={left}/data",)
+        assert exchange(server.path, [CLOSING_GET])
+        with UnixSocketServer("vard") as other:
+            own_directory = other.directory
+            other.directory = server.directory
+            other.extra_flags += (f"--data-dir={own_directory}/data",)
             other.spawn()
             assert other.wait_end() == 1
-            assert f"listen unix {NAME}: bind: address already in use" in other.log()
-            other.directory = left
-        assert ask(server.path, [LAST])
+            assert f"listen unix {SOCKET_NAME}: bind: address already in use" in other.log()
+            other.directory = own_directory
+        assert exchange(server.path, [CLOSING_GET])

@@ -1,40 +1,42 @@
-"""Members of two versions in one cluster: a new kind of command waits for the last to know it."""
+"""This test checks a rolling upgrade: a new log command is rejected until all members support
+it."""
 
 from __future__ import annotations
 
 import json
 
-from tests.cluster.client import agree, get, wait_until
+from tests.cluster.client import get, wait_converged, wait_until
+from tests.cluster.clusters import stable_cluster
 from tests.cluster.load import writing
-from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server
 from tests.harness.wire import request_bytes
 
-OLD, NEXT = "vard_http", "tests.cluster.next_version"
+OLD = "vard_http"
+NEXT = "tests.cluster.next_version"
 
 
 def install(server: Server, version: str) -> None:
-    """Start a member again with another version."""
+    """Restarts a member with another version."""
     server.terminate()
     server.module = version
     server.start()
 
 
 def append(server: Server, word: str) -> tuple[int, str]:
-    """The status and what the next version says when it is asked to use its new command."""
+    """Uses the next version's new command, and returns the response's status and message."""
     with server.connect() as connection:
         connection.send(request_bytes("PUT", "/lists", {}, word.encode()))
-        answer = connection.read("PUT")
-        return answer.status, json.loads(answer.body)["message"]
+        response = connection.read("PUT")
+        return response.status, json.loads(response.body)["message"]
 
 
 def appended(server: Server) -> str:
-    found: str = json.loads(get(server, "/lists").body)["message"]
-    return found
+    """Returns the words in the member's copy of the replicated list."""
+    return json.loads(get(server, "/lists").body)["message"]
 
 
 def test_a_cluster_is_upgraded_one_by_one_and_back_under_writes() -> None:
-    with running_cluster("vard", 3) as cluster:
+    with stable_cluster() as cluster:
         first, second, third = servers = cluster.servers
         with writing(servers) as load:
             for server in (first, second):
@@ -43,11 +45,12 @@ def test_a_cluster_is_upgraded_one_by_one_and_back_under_writes() -> None:
                 assert status == 409
                 assert "does not know 'lists 9.1.0' yet" in reason
                 load.wait_for(5)
-            install(second, OLD)  # nothing new is in the log: there is a way back
+            install(second, OLD)  # a downgrade works while the log has no new command
             load.wait_for(5)
             for server in (second, third):
                 install(server, NEXT)
-            wait_until(lambda: append(first, "a")[0] == 200, "all members to know lists")
+            wait_until(lambda: append(first, "a")[0] == 200, "all members support the command")
+            wait_until(lambda: appended(second) == "a", "the second member has applied it")
             assert append(second, "b") == (200, "2")
             load.wait_for(5)
 
@@ -59,6 +62,6 @@ def test_a_cluster_is_upgraded_one_by_one_and_back_under_writes() -> None:
             third.module = NEXT
             third.start()
             load.wait_for(5)
-        agree(servers)
+        wait_converged(servers)
         assert [appended(server) for server in servers] == ["a b"] * 3
-        load.assert_kept(servers)
+        load.assert_no_write_lost(servers)

@@ -1,4 +1,4 @@
-"""The v3 API on several members, which are killed and come back."""
+"""These tests check v3 keys, watches and leases through failures, snapshots and backups."""
 
 from __future__ import annotations
 
@@ -9,29 +9,47 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import agree, wait_until, write
-from tests.cluster.transfers import begun_by, run
+from tests.cluster.client import wait_converged, wait_until, write
+from tests.cluster.client_v3 import call_with_retry, watch_changes
+from tests.cluster.clusters import leader_first, stable_cluster
+from tests.cluster.load import fill
+from tests.cluster.transfers import cluster_created_by, run
 from tests.harness.cluster import Cluster, running_cluster
-from tests.harness.processes import start_server
+from tests.harness.processes import Server, start_server
 from tests.harness.v3 import ask, encoded, get, put
 from vard_http.replica.settings import CATCH_UP_ENTRIES
 
 SNAPSHOT_COUNT = 500
+LEASE_TTL_SECONDS = 2
 
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    with running_cluster("vard", 3, [f"--snapshot-count={SNAPSHOT_COUNT}"]) as cluster:
+    with stable_cluster(f"--snapshot-count={SNAPSHOT_COUNT}") as cluster:
         yield cluster
 
 
-def test_what_one_member_acknowledged_all_know_also_after_kill_9(cluster: Cluster) -> None:
-    follower, other = cluster.followers()
-    leader = cluster.leader()
+@pytest.mark.smoke
+def test_every_member_serves_puts_reads_and_watches(cluster: Cluster) -> None:
+    changes = []
+    for writer in cluster.servers:
+        value = writer.endpoint.name
+        changes.append((put(writer, "a", value), "a", value))
+        assert [get(server, "a") for server in cluster.servers] == [value] * 3
+    for server in cluster.servers:
+        assert watch_changes(server, changes[0][0], changes[-1][0]) == changes
+
+
+@pytest.mark.smoke
+def test_acknowledged_writes_survive_killing_the_leader_and_then_all_members(
+    cluster: Cluster,
+) -> None:
+    leader, follower, other = leader_first(cluster)
     revision = put(follower, "a", "1")
     write(follower, "a", "v2's own")
     assert [get(server, "a") for server in cluster.servers] == ["1"] * 3
     leader.kill()
+    cluster.leader()
     assert put(other, "a", "2") == revision + 1
     leader.start()
     for server in cluster.servers:
@@ -42,24 +60,24 @@ def test_what_one_member_acknowledged_all_know_also_after_kill_9(cluster: Cluste
         server.wait_ready()
         assert get(server, "a") == "2"
         assert get(server, "a", revision=str(revision)) == "1"
-    agree(cluster.servers)
+    wait_converged(cluster.servers)
 
 
-def test_a_read_that_meets_an_election_is_to_be_repeated(cluster: Cluster) -> None:
-    leader, follower = cluster.leader(), cluster.followers()[0]
+def test_a_read_interrupted_by_an_election_fails_with_leader_changed(cluster: Cluster) -> None:
+    leader, follower, _ = leader_first(cluster)
     put(follower, "a", "1")
     leader.pause()
     try:
-        answer = ask(follower, "kv/range", key=encoded("a"))
-        assert answer.get("error") == "etcdserver: leader changed", answer
+        response = ask(follower, "kv/range", key=encoded("a"))
+        assert response.get("error") == "etcdserver: leader changed", response
         assert get(follower, "a") == "1"
     finally:
         leader.resume()
 
 
-def test_a_member_that_was_away_for_long_gets_keys_history_and_leases(cluster: Cluster) -> None:
-    leader, away = cluster.leader(), cluster.followers()[0]
-    away.kill()
+def test_a_snapshot_carries_keys_history_and_leases_to_a_lagging_follower(cluster: Cluster) -> None:
+    leader, lagging, _ = leader_first(cluster)
+    lagging.kill()
     ask(leader, "lease/grant", ID="7", TTL="600")
     first = put(leader, "leased", "1", lease="7")
     operations = [
@@ -67,48 +85,102 @@ def test_a_member_that_was_away_for_long_gets_keys_history_and_leases(cluster: C
         for number in range(100)
     ]
 
-    def write(_: int) -> int:
+    def commit(_: int) -> int:
         return int(ask(leader, "kv/txn", success=operations[:1])["header"]["revision"])
 
     with ThreadPoolExecutor(16) as clients:
-        last = max(clients.map(write, range(CATCH_UP_ENTRIES + 3 * SNAPSHOT_COUNT)))
+        last = max(clients.map(commit, range(SNAPSHOT_COUNT)))
+    # Pipelined v2 writes are the cheapest way to push those entries out of the log.
+    fill(leader, "filler", CATCH_UP_ENTRIES + 2 * SNAPSHOT_COUNT)
     ask(leader, "kv/txn", success=operations)
     put(leader, "leased", "2", lease="7")
-    away.start()
-    wait_until(lambda: "snapshot installed" in away.log(), "a snapshot is installed")
-    agree(cluster.servers)
-    assert get(away, "leased", revision=str(first), serializable=True) == "1"
-    assert get(away, "k0", revision=str(last), serializable=True) == "v" * 50
-    assert ask(away, "lease/leases")["leases"] == [{"ID": "7"}]
-    away.restart()
-    agree(cluster.servers)
-    assert get(away, "leased", serializable=True) == "2"
+    lagging.start()
+    wait_until(lambda: "snapshot installed" in lagging.log(), "a snapshot is installed")
+    wait_converged(cluster.servers)
+    assert get(lagging, "leased", revision=str(first), serializable=True) == "1"
+    assert get(lagging, "k0", revision=str(last), serializable=True) == "v" * 50
+    assert ask(lagging, "lease/leases")["leases"] == [{"ID": "7"}]
+    lagging.restart()
+    wait_converged(cluster.servers)
+    assert get(lagging, "leased", serializable=True) == "2"
 
 
-def test_leases_are_kept_alive_and_asked_about_by_any_member(cluster: Cluster) -> None:
-    follower = cluster.followers()[0]
-    ask(follower, "lease/grant", ID="5", TTL="2")
-    put(follower, "held", "1", lease="5")
-    end = time.monotonic() + 4
-    while time.monotonic() < end:
-        assert ask(follower, "lease/keepalive", ID="5")["result"]["TTL"] == "2"
-        assert ask(follower, "lease/timetolive", ID="5")["grantedTTL"] == "2"
+@pytest.mark.smoke
+def test_a_key_is_deleted_when_its_lease_expires() -> None:
+    with start_server("vard") as server:
+        started = time.monotonic()
+
+        def put_with_new_lease() -> bool:
+            lease = ask(server, "lease/grant", TTL=LEASE_TTL_SECONDS)["ID"]
+            return "error" not in ask(server, "kv/put", key=encoded("held"), lease=lease)
+
+        wait_until(put_with_new_lease, "the key is attached before the lease expires")
+        wait_until(lambda: get(server, "held") is None, "the lease expires")
+        assert time.monotonic() - started >= LEASE_TTL_SECONDS
+        assert "leases" not in ask(server, "lease/leases")
+
+
+def keep_alive_beyond_ttl(server: Server, lease: int) -> bool:
+    """Grants a lease for the key "held", and keeps it alive for twice its TTL.
+
+    Returns False if the machine was so slow that the lease expired between two renewals.
+    """
+    ttl = str(LEASE_TTL_SECONDS)
+    renewed_at = time.monotonic()
+    end = renewed_at + 2 * LEASE_TTL_SECONDS
+    call_with_retry(server, "lease/grant", ID=lease, TTL=ttl)
+    call_with_retry(server, "kv/put", key=encoded("held"), lease=lease)
+    while renewed_at < end:
         time.sleep(0.2)
-    assert get(follower, "held") == "1"
-    wait_until(lambda: get(follower, "held") is None, "the lease has ended")
-    assert "TTL" not in ask(follower, "lease/keepalive", ID="5")["result"]
+        sent_at = time.monotonic()
+        renewal = ask(server, "lease/keepalive", ID=lease).get("result", {})
+        status = call_with_retry(server, "lease/timetolive", ID=lease)
+        held = call_with_retry(server, "kv/range", key=encoded("held"))
+        if time.monotonic() - renewed_at >= LEASE_TTL_SECONDS:
+            return False
+        assert (renewal["TTL"], status["grantedTTL"], held["count"]) == (ttl, ttl, "1")
+        renewed_at = sent_at
+    return True
 
 
-def test_a_new_leader_gives_leases_their_full_time(cluster: Cluster) -> None:
-    leader, other = cluster.leader(), cluster.followers()[0]
-    ask(leader, "lease/grant", ID="5", TTL="30")
-    time.sleep(1.5)
-    assert int(ask(other, "lease/timetolive", ID="5")["TTL"]) < 29
-    leader.kill()
-    put(other, "after", "1")
-    assert int(ask(other, "lease/timetolive", ID="5")["TTL"]) >= 29
+def test_a_follower_renews_a_lease_and_reports_its_ttl() -> None:
+    # The minimum TTL grows with the election timeout, so this cluster has the default one.
+    with running_cluster("vard", 3) as cluster:
+        follower = cluster.followers()[0]
+        lease = 0
+
+        def outlives_ttl() -> bool:
+            nonlocal lease
+            lease += 1
+            return keep_alive_beyond_ttl(follower, lease)
+
+        def key_is_deleted() -> bool:
+            return "kvs" not in call_with_retry(follower, "kv/range", key=encoded("held"))
+
+        wait_until(outlives_ttl, "a lease is kept alive")
+        wait_until(key_is_deleted, "the lease expires")
+        assert "TTL" not in ask(follower, "lease/keepalive", ID=lease)["result"]
 
 
+def test_a_new_leader_resets_leases_to_their_full_ttl() -> None:
+    ttl = 600
+    with running_cluster("vard", 3) as cluster:
+        leader, follower, _ = leader_first(cluster)
+
+        def remaining() -> int:
+            return int(call_with_retry(follower, "lease/timetolive", ID="5")["TTL"])
+
+        call_with_retry(leader, "lease/grant", ID="5", TTL=ttl)
+        wait_until(lambda: remaining() < ttl - 2, "two seconds of the TTL have passed")
+        killed_at = time.monotonic()
+        cluster.leader().kill()
+        follower = cluster.alive()[0]
+        call_with_retry(follower, "kv/put", key=encoded("after"))
+        # Only the time since the election counts, and the remaining TTL is rounded down.
+        assert remaining() >= ttl - (time.monotonic() - killed_at) - 1
+
+
+@pytest.mark.smoke
 def test_a_backup_holds_keys_with_their_history_and_leases(tmp_path: Path) -> None:
     with start_server("vard") as old:
         ask(old, "lease/grant", ID="9", TTL="600")
@@ -118,7 +190,7 @@ def test_a_backup_holds_keys_with_their_history_and_leases(tmp_path: Path) -> No
         old.terminate()
         run("backup", "--data-dir", old.directory / "data", tmp_path / "stopped")
     for backup in ("running", "stopped"):
-        with begun_by(1, "restore", tmp_path / backup) as new:
+        with cluster_created_by(1, "restore", tmp_path / backup) as new:
             (server,) = new.servers
             assert get(server, "a") == "2"
             assert get(server, "a", revision=str(first)) == "1"
@@ -127,7 +199,7 @@ def test_a_backup_holds_keys_with_their_history_and_leases(tmp_path: Path) -> No
             assert put(server, "b", "1") == first + 2
 
 
-def test_nested_transactions_as_json_are_answered_or_refused_with_400() -> None:
+def test_nested_json_transactions_are_served_up_to_a_depth_limit() -> None:
     with running_cluster("vard", 1, ["--max-txn-ops=1000"]) as cluster:
         for levels, status in ((127, 200), (148, 200), (149, 400), (200, 400), (5000, 400)):
             put = b'{"success":[{"request_put":{"key":"YQ==","prev_kv":true}}]}'

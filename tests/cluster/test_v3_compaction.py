@@ -1,4 +1,4 @@
-"""Compaction on real processes: deleted keys stay deleted, and the room comes back."""
+"""These tests check that compaction frees space and does not bring deleted keys back."""
 
 import time
 
@@ -6,25 +6,25 @@ import grpc
 import pytest
 
 from tests.cluster.client import wait_until
-from tests.harness.cluster import running_cluster
+from tests.cluster.clusters import stable_cluster
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
 from vard_http.v3.pb import messages as pb
 
-ALL = b"\0"
+ALL_KEYS = b"\0"
 LARGE_PUT = pb.PutRequest(key=b"k", value=bytes(1_200_000))
 QUOTA = ["--quota-backend-bytes", str(16 << 20)]
 
 
 def test_deleted_keys_stay_deleted_after_a_compaction_and_a_restart():
-    with running_cluster("vard", 3) as cluster:
+    with stable_cluster() as cluster:
         follower = cluster.followers()[0]
         puts = [pb.PutRequest(key=b"%03d" % key, value=bytes(4096)) for key in range(100)]
         write_all = pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts])
         with Rpc(cluster.leader()) as rpc:
             for _ in range(30):
                 rpc.call("KV/Txn", write_all, pb.Headed)
-            rpc.call("KV/DeleteRange", pb.DeleteRangeRequest(ALL, ALL), pb.Headed)
+            rpc.call("KV/DeleteRange", pb.DeleteRangeRequest(ALL_KEYS, ALL_KEYS), pb.Headed)
             # The deletions of the compacted revision itself are kept, so one more is written.
             revision = rpc.call("KV/Put", pb.PutRequest(key=b"x"), pb.Headed).header.revision
             rpc.call("KV/Compact", pb.CompactionRequest(revision), pb.Headed)
@@ -38,12 +38,12 @@ def test_deleted_keys_stay_deleted_after_a_compaction_and_a_restart():
 
 def count_keys(server):
     with Rpc(server) as rpc:
-        request = pb.RangeRequest(ALL, ALL, count_only=True)
+        request = pb.RangeRequest(ALL_KEYS, ALL_KEYS, count_only=True)
         return rpc.call("KV/Range", request, pb.RangeResponse).count
 
 
-def fill_until_refused(rpc):
-    """Return the last revision that was written."""
+def fill_until_nospace(rpc):
+    """Writes until the NOSPACE alarm is raised, and returns the last revision."""
 
     def fill():
         for _ in range(20):
@@ -62,14 +62,16 @@ def disarm(rpc):
         rpc.call("Maintenance/Alarm", request, pb.Headed)
 
 
-@pytest.mark.parametrize("way", ["physical", "defragment", "restart"])
-def test_nospace_is_left_by_compacting(way):
+@pytest.mark.parametrize(
+    "way", [pytest.param("physical", marks=pytest.mark.smoke), "defragment", "restart"]
+)
+def test_compaction_recovers_from_nospace(method):
     with start_server("vard", QUOTA) as server, Rpc(server) as rpc:
-        compaction = pb.CompactionRequest(fill_until_refused(rpc), physical=way == "physical")
+        compaction = pb.CompactionRequest(fill_until_nospace(rpc), physical=method == "physical")
         rpc.call("KV/Compact", compaction, pb.Headed)
-        if way == "restart":
+        if method == "restart":
             server.restart()
-        if way != "physical":
+        if method != "physical":
             rpc.call("Maintenance/Defragment", pb.Headed(), pb.Headed)
         disarm(rpc)
         for _ in range(10):

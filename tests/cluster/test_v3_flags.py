@@ -1,18 +1,14 @@
-"""Flags that concern the v3 API, each seen to act on a server.
+"""These tests check that each flag of the v3 API has its effect on a running member.
 
---experimental-watch-progress-notify-interval is tried by a recorded scenario
-(conformance/test_v3_golden.py).
+--experimental-watch-progress-notify-interval is covered by the v3 golden records in
+tests/conformance.
 """
 
 from __future__ import annotations
 
-import time
-from typing import Any
-
 from tests.cluster.client import get, wait_until
-from tests.harness.cluster import running_cluster
+from tests.cluster.clusters import leader_first, stable_cluster
 from tests.harness.processes import start_server
-from tests.harness.timeouts import PATIENCE
 from tests.harness.v3 import ask, encoded, put
 from vard_http.net.http2 import PREFACE
 from vard_http.net.http2_frames import GOAWAY, PING, frame
@@ -35,18 +31,18 @@ def test_without_the_gateway_there_is_nothing_below_v3() -> None:
         assert connection.request("POST", "/v3/kv/range", None, b"{}").status == 404
 
 
-def test_clients_are_told_the_version_that_is_claimed() -> None:
+def test_the_claimed_version_is_reported() -> None:
     with start_server("vard", ["--claim-version=3.5.13"]) as server:
         assert ask(server, "maintenance/status")["version"] == "3.5.13"
         assert b'"etcdserver":"3.5.13"' in get(server, "/version").body
 
 
-def test_a_write_beyond_the_quota_is_refused_and_an_alarm_until_it_is_taken_back() -> None:
+def test_a_write_beyond_the_quota_raises_an_alarm_that_lasts_until_disarmed() -> None:
     with start_server("vard", ["--quota-backend-bytes=100000"]) as server:
         put(server, "k", "v" * 60_000)
         assert ask(server, "maintenance/alarm") == {}
-        refused = ask(server, "kv/put", key=encoded("l"), value=encoded("v" * 60_000))
-        assert refused["error"] == "etcdserver: mvcc: database space exceeded"
+        rejected = ask(server, "kv/put", key=encoded("l"), value=encoded("v" * 60_000))
+        assert rejected["error"] == "etcdserver: mvcc: database space exceeded"
         (alarm,) = ask(server, "maintenance/alarm")["alarms"]
         assert alarm["alarm"] == "NOSPACE"
         header = ask(server, "kv/deleterange", key=KEY)["header"]
@@ -54,35 +50,34 @@ def test_a_write_beyond_the_quota_is_refused_and_an_alarm_until_it_is_taken_back
         ask(server, "kv/compaction", revision=header["revision"])
         with server.connect() as connection:
             assert connection.request("GET", "/health").status == 503
-        assert ask(server, "kv/put", key=encoded("l"))["error"] == refused["error"]
+        assert ask(server, "kv/put", key=encoded("l"))["error"] == rejected["error"]
         ask(server, "maintenance/alarm", action="DEACTIVATE", **alarm)
         assert "error" not in ask(server, "kv/put", key=encoded("l"))
 
 
-def test_a_member_that_outgrows_its_quota_by_what_others_wrote_stops_writes() -> None:
-    with running_cluster("vard", 2) as cluster:
-        small, large = cluster.servers
+def test_a_follower_that_exceeds_its_own_quota_stops_writes_on_all_members() -> None:
+    with stable_cluster(size=2) as cluster:
+        large, small = leader_first(cluster)
         small.extra_flags = (*small.extra_flags, "--quota-backend-bytes=50000")
         small.restart()
         put(large, "k", "v" * 60_000)
         wait_until(lambda: "alarms" in ask(large, "maintenance/alarm"), "there is an alarm")
-        refused = ask(large, "kv/put", key=encoded("l"))
-        assert refused["error"] == "etcdserver: mvcc: database space exceeded"
+        rejected = ask(large, "kv/put", key=encoded("l"))
+        assert rejected["error"] == "etcdserver: mvcc: database space exceeded"
 
 
 def test_history_is_compacted_after_auto_compaction_retention() -> None:
     flags = ["--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"]
     with start_server("vard", flags) as server:
-        deadline = time.monotonic() + PATIENCE
-        answer: dict[str, Any] = {}
-        while "compacted" not in answer.get("error", ""):
-            assert time.monotonic() < deadline
+
+        def first_write_is_compacted() -> bool:
             put(server, "k", "v")
-            time.sleep(0.1)
-            answer = ask(server, "kv/range", key=KEY, revision=2)
+            return "compacted" in ask(server, "kv/range", key=KEY, revision=2).get("error", "")
+
+        wait_until(first_write_is_compacted, "the first revision is compacted")
 
 
-def test_a_silent_client_is_pinged_and_one_that_pings_too_often_is_left() -> None:
+def test_a_silent_client_is_pinged_and_one_that_pings_too_often_is_disconnected() -> None:
     flags = [
         "--grpc-keepalive-interval=1s",
         "--grpc-keepalive-timeout=1s",

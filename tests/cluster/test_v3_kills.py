@@ -1,81 +1,59 @@
-"""Kills, compactions and snapshots at once: nothing acknowledged is lost, and watches tell all."""
+"""This test kills members during writes, compactions and snapshots, and checks keys and watches."""
 
 from __future__ import annotations
 
 import random
-import urllib.request
 from base64 import b64decode
 
-import orjson
-
-from tests.cluster.client import agree
+from tests.cluster.client import wait_converged
+from tests.cluster.client_v3 import Change, call_with_retry, watch_changes
 from tests.harness.cluster import running_cluster
-from tests.harness.processes import Server
-from tests.harness.v3 import ask, encoded, put
+from tests.harness.v3 import encoded
 
 ROUNDS = 3
-WRITES = 120
-"""Of each round; SNAPSHOT_COUNT of them make a snapshot."""
+WRITES_PER_ROUND = 120
+"""This exceeds SNAPSHOT_COUNT, so that every round takes snapshots."""
 
 SNAPSHOT_COUNT = 50
 
-Change = tuple[int, str, str]
-"""Revision, key and value."""
 
-
-def watched(server: Server, first: int, last: int) -> list[Change]:
-    """What a watch tells of the changes from one revision to another."""
-    request = {"create_request": {"key": "AA==", "range_end": "AA==", "start_revision": first}}
-    url = f"{server.endpoint.client_url}/v3/watch"
-    found: list[Change] = []
-    with urllib.request.urlopen(url, orjson.dumps(request), timeout=60) as lines:
-        for line in lines:
-            result = orjson.loads(line)["result"]
-            assert not result.get("canceled"), result
-            for event in result.get("events", ()):
-                kv = event["kv"]
-                key, value = (b64decode(kv[name]).decode() for name in ("key", "value"))
-                found.append((int(kv["mod_revision"]), key, value))
-            if found and found[-1][0] >= last:
-                break
-    return found
-
-
-def test_members_that_are_killed_as_they_write_compact_and_snapshot_stay_the_same() -> None:
-    chance = random.Random(5)
+def test_members_stay_consistent_through_kills_compactions_and_snapshots() -> None:
+    rng = random.Random(5)
     with running_cluster("vard", 3, [f"--snapshot-count={SNAPSHOT_COUNT}"]) as cluster:
         acknowledged: list[Change] = []
         compacted = 0
         for _ in range(ROUNDS):
-            victim, *others = chance.sample(cluster.servers, 3)
-            dies_at = chance.randrange(WRITES)
-            for number in range(WRITES):
+            victim, *others = rng.sample(cluster.servers, 3)
+            dies_at = rng.randrange(WRITES_PER_ROUND)
+            for number in range(WRITES_PER_ROUND):
                 if number == dies_at:
                     victim.kill()
                 server = others[number % 2]
-                key, value = f"k{chance.randrange(30)}", f"{len(acknowledged)}"
-                acknowledged.append((put(server, key, value), key, value))
-                if number == WRITES // 2:
-                    compacted = acknowledged[-WRITES // 3][0]
-                    answer = ask(server, "kv/compaction", revision=str(compacted))
-                    assert "error" not in answer, answer
+                key = f"k{rng.randrange(30)}"
+                value = str(len(acknowledged))
+                put = call_with_retry(server, "kv/put", key=encoded(key), value=encoded(value))
+                acknowledged.append((int(put["header"]["revision"]), key, value))
+                if number == WRITES_PER_ROUND // 2:
+                    compacted = acknowledged[-WRITES_PER_ROUND // 3][0]
+                    response = call_with_retry(server, "kv/compaction", revision=str(compacted))
+                    assert "error" not in response, response
             victim.start()
         last = acknowledged[-1][0]
-        agree(cluster.servers)
+        wait_converged(cluster.servers)
         expected = [change for change in acknowledged if change[0] > compacted]
         for server in cluster.servers:
-            assert set(watched(server, compacted + 1, last)) >= set(expected)
+            assert set(watch_changes(server, compacted + 1, last)) >= set(expected)
             server.kill()
         for server in cluster.servers:
             server.spawn()
         for server in cluster.servers:
             server.wait_ready()
-        agree(cluster.servers)
+        wait_converged(cluster.servers)
         newest = {key: value for _, key, value in acknowledged}
         for server in cluster.servers:
-            found = ask(server, "kv/range", key=encoded("k"), range_end=encoded("l"))
+            stored = call_with_retry(server, "kv/range", key=encoded("k"), range_end=encoded("l"))
             kvs = {
                 b64decode(kv["key"]).decode(): b64decode(kv["value"]).decode()
-                for kv in found["kvs"]
+                for kv in stored["kvs"]
             }
             assert kvs == newest

@@ -1,15 +1,16 @@
-"""Responses of hundreds of megabytes on real processes: they arrive, and harm nobody."""
+"""These tests check that responses of hundreds of megabytes arrive without harming other
+clients."""
 
 import queue
 import socket
 from contextlib import closing
 from http.client import HTTPConnection
-from pathlib import Path
 
 import grpc
 import orjson
 import pytest
 
+from tests.cluster.process_stats import memory_bytes
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
 from tests.harness.timeouts import PATIENCE
@@ -23,12 +24,6 @@ VALUES = 275
 RANGE = pb.RangeRequest(key=b"big/", range_end=b"big0")
 
 
-def memory_bytes(server, which):
-    """Return a figure of /proc/PID/status, such as VmHWM."""
-    lines = Path(f"/proc/{server.pid}/status").read_text().splitlines()
-    return next(int(line.split()[1]) << 10 for line in lines if line.startswith(which))
-
-
 @pytest.fixture(scope="module")
 def server():
     with start_server("vard") as server:
@@ -38,7 +33,7 @@ def server():
         yield server
 
 
-def test_a_range_above_the_memory_of_all_clients_arrives_and_closes_nobody(server):
+def test_a_range_larger_than_the_client_memory_limit_is_streamed(server):
     with Rpc(server) as lister, Rpc(server) as other:
         requests = queue.SimpleQueue()
         for _ in range(20):
@@ -57,7 +52,7 @@ def test_a_range_above_the_memory_of_all_clients_arrives_and_closes_nobody(serve
         requests.put(None)
 
 
-def test_a_json_client_that_only_stops_sending_gets_the_whole_response(server):
+def test_a_half_closed_json_client_gets_the_whole_response(server):
     request = pb.RangeRequest(key=RANGE.key, range_end=RANGE.range_end, limit=30)
     with closing(HTTPConnection("127.0.0.1", server.port, timeout=5 * PATIENCE)) as connection:
         connection.request("POST", "/v3/kv/range", to_json(request))
@@ -66,23 +61,24 @@ def test_a_json_client_that_only_stops_sending_gets_the_whole_response(server):
         assert len(orjson.loads(response.read())["kvs"]) == request.limit
 
 
-def test_a_json_client_that_leaves_within_a_response_lets_compaction_go_on(server):
+def test_a_json_client_that_disconnects_mid_response_does_not_block_compaction(server):
     with closing(HTTPConnection("127.0.0.1", server.port, timeout=5 * PATIENCE)) as connection:
         connection.request("POST", "/v3/kv/range", to_json(RANGE))
         connection.getresponse()
     with Rpc(server) as rpc:
         revision = rpc.call("KV/Put", pb.PutRequest(key=b"later"), pb.Headed).header.revision
         request = pb.CompactionRequest(revision=revision, physical=True)
+        # A response that was still open would hold the compaction back for twice this long.
         rpc.start("KV/Compact", request).result(MAX_HELD_BACK_SECONDS / 2)
 
 
-def test_a_nested_transaction_that_reads_gigabytes_fails_alone_also_when_replayed(server):
+def test_a_transaction_that_reads_gigabytes_fails_without_harm_even_on_replay(server):
     inner = pb.TxnRequest(success=[pb.RequestOp(request_range=RANGE)] * 100)
     request = pb.TxnRequest(success=[pb.RequestOp(request_txn=inner)])
-    with Rpc(server) as rpc, pytest.raises(grpc.RpcError) as refused:
+    with Rpc(server) as rpc, pytest.raises(grpc.RpcError) as rejected:
         rpc.call("KV/Txn", request, pb.Headed)
-    assert refused.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
-    assert "larger than max" in refused.value.details()
+    assert rejected.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
+    assert "larger than max" in rejected.value.details()
     server.restart()
     with Rpc(server) as rpc:
         rpc.call("KV/Put", pb.PutRequest(key=b"after"), pb.Headed)

@@ -1,16 +1,16 @@
-"""The v3 API's data as etcd's own snapshots: saved by etcdctl, and restored by it."""
+"""These tests move v3 data between etcd and vard_http as snapshot files and data directories."""
 
 from __future__ import annotations
 
 import json
 import os
-import subprocess
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.cluster.transfers import begun_by, import_keys, only
+from tests.cluster.etcd_tools import etcdctl, restore_snapshot
+from tests.cluster.transfers import cluster_created_by, import_keys, only
 from tests.harness.processes import Server, etcd_release, start_server
 from tests.harness.v3 import add_users, ask, encoded, get, log_in, put
 from tests.unit.backup.etcd_files import write_file
@@ -18,33 +18,16 @@ from tests.unit.backup.etcd_files import write_file
 pytestmark = pytest.mark.etcd
 
 KEYS = int(os.environ.get("SNAPSHOT_KEYS", "100"))
-"""How many there are, in hundreds; docs/moving.md has what 100,000 take."""
+"""This must be a multiple of 100. docs/moving.md gives timings for 100,000 keys."""
 
 ALL = {"key": "AA==", "range_end": "AA=="}
 
 
-def etcdctl(*arguments: object) -> str:
-    """Run etcdctl with the v3 API; what it printed."""
-    return _run("etcdctl", "--command-timeout=60s", *arguments)
-
-
-def restore(file: Path, data_dir: Path) -> None:
-    """Have etcd's own tool make a data directory of a snapshot."""
-    tool = "etcdutl" if etcd_release() >= (3, 6) else "etcdctl"
-    _run(tool, "snapshot", "restore", file, "--data-dir", data_dir)
-
-
-def _run(*command: object) -> str:
-    environment = {**os.environ, "ETCDCTL_API": "3"}
-    done = subprocess.run(
-        [*map(str, command)], env=environment, capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
 def fill(server: Server) -> int:
-    """Keys with a history, leases, users, a deletion, a compaction, a large value; a revision."""
+    """Creates keys with history, leases, users, a deletion, a compaction and a large value.
+
+    Returns the revision at which the large value was written.
+    """
     for lease in ("1", "2"):
         ask(server, "lease/grant", ID=lease, TTL="6000")
     for value in ("old", "newer", "newest"):
@@ -63,7 +46,7 @@ def fill(server: Server) -> int:
 
 
 def content(server: Server, revision: int) -> list[Any]:
-    """Keys now and at `revision`, leases with theirs, users, and the hash of all."""
+    """Returns the keys now and at `revision`, the keys of each lease, the users and the KV hash."""
     ranges = [ask(server, "kv/range", **ALL, revision=str(at))["kvs"] for at in (0, revision)]
     held = [ask(server, "lease/timetolive", ID=lease, keys=True)["keys"] for lease in (1, 2)]
     users = [ask(server, "auth/user/get", name=name)["roles"] for name in ("root", "u")]
@@ -73,19 +56,19 @@ def content(server: Server, revision: int) -> list[Any]:
     return [*ranges, [sorted(keys) for keys in held], users, hashes]
 
 
-def test_etcd_runs_on_what_etcdctl_saved_from_here(tmp_path: Path) -> None:
+def test_etcd_restores_a_snapshot_saved_from_vard(tmp_path: Path) -> None:
     file = tmp_path / "saved.db"
     with start_server("vard") as vard:
         middle = fill(vard)
         etcdctl("--endpoints", vard.endpoint.client_url, "snapshot", "save", file)
-        said = content(vard, middle)
+        expected = content(vard, middle)
     if etcd_release() < (3, 6):
         status = json.loads(etcdctl("snapshot", "status", file, "--write-out=json"))
         assert status["revision"] == middle + 1
     with Server("etcd") as etcd:
-        restore(file, etcd.directory / "data")
+        restore_snapshot(file, etcd.directory / "data")
         etcd.start()
-        assert content(etcd, middle) == said
+        assert content(etcd, middle) == expected
         assert put(etcd, "new", "1") == middle + 2
         assert get(etcd, "new") == "1"
         assert "error" not in ask(etcd, "auth/enable")
@@ -94,31 +77,31 @@ def test_etcd_runs_on_what_etcdctl_saved_from_here(tmp_path: Path) -> None:
         assert "error" in ask(etcd, "kv/put", token=token, key=encoded("b"))
 
 
-def test_what_etcdctl_saved_from_etcd_is_restored_here(tmp_path: Path) -> None:
+def test_vard_restores_a_snapshot_saved_from_etcd(tmp_path: Path) -> None:
     file = tmp_path / "saved.db"
     with start_server("etcd") as etcd:
         middle = fill(etcd)
         etcdctl("--endpoints", etcd.endpoint.client_url, "snapshot", "save", file)
-        said = content(etcd, middle)
-    with begun_by(1, "restore", file) as new:
-        assert content(only(new), middle) == said
+        expected = content(etcd, middle)
+    with cluster_created_by(1, "restore", file) as new:
+        assert content(only(new), middle) == expected
         assert put(only(new), "new", "1") == middle + 2
 
 
 @pytest.mark.parametrize("end", ["kill", "terminate"])
-def test_a_stopped_etcd_lives_on_with_its_v3_keys_and_users(end: str) -> None:
-    """Of what a killed one was told last only its log knows."""
+def test_a_stopped_etcd_is_imported_with_its_v3_keys_and_users(end: str) -> None:
+    """The last writes to a killed etcd are only in its WAL."""
     with start_server("etcd") as etcd:
         middle = fill(etcd)
-        said = content(etcd, middle)
+        expected = content(etcd, middle)
         getattr(etcd, end)()
-        with begun_by(1, "import", "--data-dir", etcd.directory / "data") as new:
-            assert content(only(new), middle) == said
+        with cluster_created_by(1, "import", "--data-dir", etcd.directory / "data") as new:
+            assert content(only(new), middle) == expected
 
 
-def test_a_key_that_etcd_keeps_without_its_lease_is_imported(tmp_path: Path) -> None:
+def test_a_key_whose_lease_is_missing_in_etcd_is_imported(tmp_path: Path) -> None:
     with Server("etcd") as etcd, start_server("vard") as vard:
-        restore(write_file(tmp_path / "saved.db"), etcd.directory / "data")
+        restore_snapshot(write_file(tmp_path / "saved.db"), etcd.directory / "data")
         etcd.start()
         assert "1 key has a lease that the source lacks: orphan" in import_keys(etcd, vard)
         left = ask(vard, "lease/timetolive", ID=0xAB, keys=True)

@@ -1,4 +1,4 @@
-"""Users of the v3 API on several members, and by their certificates."""
+"""These tests check v3 auth across members, with client certificates and with hashed passwords."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ import bcrypt
 import grpc
 import pytest
 
+from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.secure import Authority, secure_server
-from tests.harness.cluster import running_cluster
+from tests.harness.processes import start_server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.v3 import ask, encoded, log_in, protect
 from vard_http.v3.pb.messages import PutRequest
 from vard_http.v3.pb.protobuf import encode
@@ -20,25 +22,27 @@ from vard_http.v3.pb.protobuf import encode
 DENIED = "etcdserver: permission denied"
 
 
-def test_what_one_member_was_told_of_users_all_go_by_at_once() -> None:
-    with running_cluster("vard", 3) as cluster:
-        first, second, third = cluster.servers
+@pytest.mark.smoke
+def test_auth_changes_take_effect_on_all_members_immediately() -> None:
+    with stable_cluster("--bcrypt-cost=4") as cluster:
+        first, second, third = leader_first(cluster)
         protect(first)
         for number in range(10):
             token = log_in(second, "u")
             assert "error" not in ask(third, "kv/put", token=token, key=encoded("a"))
-            root, key = log_in(first, "root"), encoded(f"a{number}")
+            root = log_in(first, "root")
+            key = encoded(f"a{number}")
             permission = {"key": key, "permType": "READWRITE"}
             ask(first, "auth/role/grant", token=root, name="r", perm=permission)
             assert "error" not in ask(third, "kv/range", token=token, key=key)
             ask(second, "auth/role/revoke", token=root, role="r", key=key)
             for server in cluster.servers:
                 assert ask(server, "kv/put", token=token, key=key)["error"] == DENIED
-                refused = ask(server, "kv/put", key=encoded("a"))
-                assert refused["error"] == "etcdserver: user name is empty"
+                rejected = ask(server, "kv/put", key=encoded("a"))
+                assert rejected["error"] == "etcdserver: user name is empty"
         third.restart()
-        refused = ask(third, "kv/put", token=token, key=encoded("a"))
-        assert refused["error"] == "etcdserver: invalid auth token"
+        rejected = ask(third, "kv/put", token=token, key=encoded("a"))
+        assert rejected["error"] == "etcdserver: invalid auth token"
         assert "error" not in ask(third, "kv/put", token=log_in(third, "u"), key=encoded("a"))
 
 
@@ -51,21 +55,21 @@ def test_a_certificate_names_its_user(tmp_path: Path) -> None:
         address = f"127.0.0.1:{server.tls_port}"
         put = encode(PutRequest(key=b"a"))
         for name, code in (("u", None), ("x", grpc.StatusCode.PERMISSION_DENIED)):
-            shown = authority.issue(name)
-            files = (authority.ca_file, shown.key_file, shown.cert_file)
+            certificate = authority.issue(name)
+            files = (authority.ca_file, certificate.key_file, certificate.cert_file)
             credentials = grpc.ssl_channel_credentials(*(Path(file).read_bytes() for file in files))
             with grpc.secure_channel(address, credentials) as channel:
                 call = channel.unary_unary("/etcdserverpb.KV/Put")
                 if code is None:
-                    assert call(put, timeout=30)
+                    assert call(put, timeout=PATIENCE)
                 else:
-                    with pytest.raises(grpc.RpcError) as refused:
-                        call(put, timeout=30)
-                    assert refused.value.code() == code
-        connection = http.client.HTTPSConnection(address, context=authority.client(shown))
+                    with pytest.raises(grpc.RpcError) as rejected:
+                        call(put, timeout=PATIENCE)
+                    assert rejected.value.code() == code
+        connection = http.client.HTTPSConnection(address, context=authority.client(certificate))
         connection.request("POST", "/v3/kv/range", "{}")
-        answer = connection.getresponse()
-        assert (answer.status, answer.read()[:10]) == (400, b"CommonName")
+        response = connection.getresponse()
+        assert (response.status, response.read()[:10]) == (400, b"CommonName")
         connection.close()
         for name, status in (("root", 404), ("u", 401)):
             context = authority.client(authority.issue(name))
@@ -74,11 +78,10 @@ def test_a_certificate_names_its_user(tmp_path: Path) -> None:
                 assert connection.getresponse().status == status
 
 
-def test_a_hashed_password_is_taken_or_refused_but_never_becomes_the_empty_one() -> None:
+def test_a_hashed_password_is_accepted_or_rejected_but_never_treated_as_empty() -> None:
     hashed = bcrypt.hashpw(b"secret", bcrypt.gensalt(4)).decode()
     too_costly = hashed.replace("$04$", "$15$")
-    with running_cluster("vard", 1) as cluster:
-        (server,) = cluster.servers
+    with start_server("vard", ["--bcrypt-cost=4"]) as server:
         protect(server)
         root = log_in(server, "root")
 
@@ -93,9 +96,9 @@ def test_a_hashed_password_is_taken_or_refused_but_never_becomes_the_empty_one()
             change = partial(ask, server, path, token=root, name=name)
             assert change(hashedPassword="not base64")["code"] == 2
             for unusable in (encoded("no hash"), encoded(too_costly), too_costly):
-                refused = change(hashedPassword=unusable)
-                assert refused["code"] == 3
-                assert "bcrypt" in refused["error"]
+                rejected = change(hashedPassword=unusable)
+                assert rejected["code"] == 3
+                assert "bcrypt" in rejected["error"]
             assert passwords_of(name) == []
             assert "error" not in change(hashedPassword=encoded(hashed))
             assert passwords_of(name) == ["secret"]

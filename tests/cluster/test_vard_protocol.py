@@ -1,4 +1,4 @@
-"""vard's protocol by real sockets: one member, three of them, and what kills them."""
+"""These tests check vard's client protocol over TCP, including retries across leader failures."""
 
 from __future__ import annotations
 
@@ -13,18 +13,21 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import agree, get, value_of, wait_until, write
+from tests.cluster.client import get, value_of, wait_converged, wait_until, write
+from tests.cluster.clusters import STABLE_LEADER
+from tests.cluster.process_stats import memory_bytes
 from tests.cluster.secure import Authority
-from tests.cluster.transfers import begun_by, only, run
+from tests.cluster.transfers import cluster_created_by, only, run
 from tests.harness.cluster import Cluster
 from tests.harness.ports import PortLease, lease_port
 from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import PATIENCE
 from tests.harness.vard import VardClient, ask_leader
 from tests.harness.wire import ConnectionEnded
 
 
 class VardCluster(Cluster):
-    """A cluster that serves vard's clients, too; `ports` are theirs."""
+    """A VardCluster also serves vard's protocol, on `ports`."""
 
     def __init__(self, size: int, *flags: str) -> None:
         super().__init__("vard", size)
@@ -63,11 +66,19 @@ def single() -> Iterator[VardCluster]:
 
 
 @pytest.fixture(scope="module")
-def trio() -> Iterator[VardCluster]:
+def three() -> Iterator[VardCluster]:
+    with vard_cluster(3, STABLE_LEADER, "--snapshot-count=100") as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def fast_failover() -> Iterator[VardCluster]:
+    """Yields three members with the default election timeout."""
     with vard_cluster(3, "--snapshot-count=100") as cluster:
         yield cluster
 
 
+@pytest.mark.smoke
 def test_both_protocols_see_the_same_keys(single: VardCluster) -> None:
     server = only(single)
     with VardClient(single.ports[0]) as client:
@@ -79,12 +90,13 @@ def test_both_protocols_see_the_same_keys(single: VardCluster) -> None:
         assert client.ask("2 GET both/a - -").startswith("Error 2 both/a: ")
         assert client.ask("3 PUT both x -").startswith("Error 3 both: ")
         assert client.ask("4 GET both - -") == "Response 4 both - -"
-    events = get(server, "/v2/keys/both?wait=true&recursive=true&waitIndex=4").body
-    assert events.startswith(b'{"action":"set","node":{"key":"/both/a","value":"1"')
+    event = get(server, "/v2/keys/both?wait=true&recursive=true&waitIndex=4").body
+    assert event.startswith(b'{"action":"set","node":{"key":"/both/a","value":"1"')
 
 
-def test_retries_get_the_same_answer_over_restarts_and_snapshots(single: VardCluster) -> None:
-    server, (port,) = only(single), single.ports
+def test_a_retry_gets_the_same_response_after_restarts_and_snapshots(single: VardCluster) -> None:
+    server = only(single)
+    (port,) = single.ports
     client = uuid.uuid4().hex
     first = ask_leader([port], client, "7 CAS once - 1")
     assert first == "Response 7 once 1 -"
@@ -99,12 +111,12 @@ def test_retries_get_the_same_answer_over_restarts_and_snapshots(single: VardClu
         assert value_of(server, "once") == f"other{number}"
 
 
-def test_what_was_answered_is_in_a_backup(single: VardCluster, tmp_path: Path) -> None:
+def test_a_backup_includes_the_cached_responses(single: VardCluster, tmp_path: Path) -> None:
     client = uuid.uuid4().hex
     first = ask_leader(single.ports, client, "3 PUT backed x -")
     write(only(single), "backed", "later")
     run("backup", "--endpoint", only(single).endpoint.client_url, tmp_path / "backup")
-    with begun_by(1, "restore", tmp_path / "backup") as restored:
+    with cluster_created_by(1, "restore", tmp_path / "backup") as restored:
         server = only(restored)
         lease = lease_port()
         server.extra_flags = (f"--listen-vard-urls=tcp://127.0.0.1:{lease.port}",)
@@ -114,45 +126,50 @@ def test_what_was_answered_is_in_a_backup(single: VardCluster, tmp_path: Path) -
         lease.release()
 
 
-def test_one_member_leads_and_the_others_say_that_they_do_not(trio: VardCluster) -> None:
-    leader = trio.leader()
-    for server in trio.servers:
-        with VardClient(trio.port_of(server)) as client:
-            answer = client.ask("5 GET a - -")
-        assert answer == ("Response 5 a - -" if server is leader else "NotLeader 5")
+@pytest.mark.smoke
+def test_followers_respond_not_leader(three: VardCluster) -> None:
+    leader = three.leader()
+    for server in three.servers:
+        with VardClient(three.port_of(server)) as client:
+            response = client.ask("5 GET a - -")
+        assert response == ("Response 5 a - -" if server is leader else "NotLeader 5")
 
 
-def test_of_many_that_race_for_a_key_one_wins(trio: VardCluster) -> None:
-    port = trio.port_of(trio.leader())
+def test_exactly_one_concurrent_compare_and_swap_wins(three: VardCluster) -> None:
+    port = three.port_of(three.leader())
 
     def race(number: int) -> list[str]:
         with VardClient(port) as client:
             return [client.ask(f"{n} CAS race{n} - w{number}") for n in range(20)]
 
     with ThreadPoolExecutor(8) as executor:
-        answers = list(executor.map(race, range(8)))
+        responses = list(executor.map(race, range(8)))
     for n in range(20):
-        won = {answer[n] for answer in answers if answer[n].endswith(" -")}
+        won = {response[n] for response in responses if response[n].endswith(" -")}
         assert len(won) == 1
         (winner,) = won
         value = winner.split()[3]
-        lost = [answer[n] for answer in answers if answer[n] not in won]
+        lost = [response[n] for response in responses if response[n] not in won]
         assert lost == [f"Response {n} race{n} {value} {value}"] * 7
 
 
-def test_increments_are_exact_though_leaders_are_killed(trio: VardCluster) -> None:
-    """Each client has a counter, and repeats what it had no answer to, at any member."""
+def test_increments_are_exact_though_leaders_are_killed(fast_failover: VardCluster) -> None:
+    """Each client increments its own counter, and retries on any member until it gets a
+    response."""
     stop = threading.Event()
     counts: dict[str, int] = {}
     wrong: list[str] = []
 
     def count(name: str) -> None:
-        client, number = uuid.uuid4().hex, 0
+        client = uuid.uuid4().hex
+        number = 0
         while not stop.is_set():
             old = f"v{number}" if number else "-"
-            answer = ask_leader(trio.ports, client, f"{number} CAS {name} {old} v{number + 1}")
-            if answer != f"Response {number} {name} v{number + 1} {old}":
-                wrong.append(answer)
+            response = ask_leader(
+                fast_failover.ports, client, f"{number} CAS {name} {old} v{number + 1}"
+            )
+            if response != f"Response {number} {name} v{number + 1} {old}":
+                wrong.append(response)
             number += 1
             counts[name] = number
 
@@ -161,8 +178,8 @@ def test_increments_are_exact_though_leaders_are_killed(trio: VardCluster) -> No
         thread.start()
     try:
         for enough in (60, 120):
-            wait_until(lambda enough=enough: sum(counts.values()) > enough, "progress")  # type: ignore[misc]  # mypy cannot type the default
-            leader = trio.leader()
+            wait_until(lambda enough=enough: sum(counts.values()) > enough, "progress")
+            leader = fast_failover.leader()
             leader.kill()
             leader.start()
     finally:
@@ -170,47 +187,55 @@ def test_increments_are_exact_though_leaders_are_killed(trio: VardCluster) -> No
         for thread in threads:
             thread.join()
     assert wrong == []
-    agree(trio.servers)
+    wait_converged(fast_failover.servers)
     for name, number in counts.items():
-        assert value_of(trio.leader(), name) == f"v{number}"
+        assert value_of(fast_failover.leader(), name) == f"v{number}"
 
 
-def test_a_retry_that_meets_a_new_leader_is_not_carried_out_again(trio: VardCluster) -> None:
+def test_a_retry_on_a_new_leader_is_not_applied_again(three: VardCluster) -> None:
     client = uuid.uuid4().hex
-    leader = trio.leader()
-    with VardClient(trio.port_of(leader), client) as lost:
+    leader = three.leader()
+    with VardClient(three.port_of(leader), client) as lost:
         lost.send("9 CAS onceonly - x")
         wait_until(lambda: value_of(leader, "onceonly") == "x", "the write")
     leader.kill()
-    assert ask_leader(trio.ports, client, "9 CAS onceonly - x") == "Response 9 onceonly x -"
+    assert ask_leader(three.ports, client, "9 CAS onceonly - x") == "Response 9 onceonly x -"
     leader.start()
-    agree(trio.servers)
+    wait_converged(three.servers)
 
 
-def test_a_leader_that_wakes_up_deposed_says_what_became_of_a_request(trio: VardCluster) -> None:
-    leader = trio.leader()
-    with VardClient(trio.port_of(leader)) as client:
+def test_a_deposed_leader_responds_not_leader_when_it_resumes(three: VardCluster) -> None:
+    leader = three.leader()
+    with VardClient(three.port_of(leader)) as client:
         assert client.ask("0 PUT asleep 0 -") == "Response 0 asleep 0 -"
         leader.pause()
         client.send("1 PUT asleep 1 -")
-        others = [server for server in trio.servers if server is not leader]
-        retry = ask_leader([trio.port_of(each) for each in others], client.client, "2 GET a - -")
+        others = [server for server in three.servers if server is not leader]
+        retry = ask_leader([three.port_of(each) for each in others], client.client, "2 GET a - -")
         assert retry == "Response 2 a - -"
         leader.resume()
         assert client.read() == "NotLeader 1"
-    assert value_of(others[0], "asleep") == "0"
+    assert value_of(others[0], "asleep", quorum=True) == "0"
+
+
+def frame(payload: bytes) -> bytes:
+    """Returns the payload after its length, which is four bytes in little-endian order."""
+    return len(payload).to_bytes(4, "little") + payload
 
 
 def garbage() -> list[bytes]:
-    name = b"\x20\x00\x00\x00" + uuid.uuid4().hex.encode()
+    """Returns inputs that violate the protocol, before or after a valid client ID."""
+    client_id = frame(uuid.uuid4().hex.encode())
+    tls_client_hello = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(200)
+    largest_length = b"\xff" * 4
     return [
         b"GET / HTTP/1.1\r\nHost: h\r\n\r\n",
-        b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(200),
-        b"\xff" * 100_000,
-        name + b"\xff\xff\xff\xff",
-        name + b"\x04\x00\x00\x00junk",
-        name + b"\x1f\x00\x00\x0099999999999999999999 GET a - - ",
-        name + b"\x0b\x00\x00\x001 GET a - -" + b"\x00\x00\x00\x00" * 50_000,
+        tls_client_hello,
+        largest_length * 25_000,
+        client_id + largest_length,
+        client_id + frame(b"junk"),
+        client_id + frame(b"99999999999999999999 GET a - - "),
+        client_id + frame(b"1 GET a - -") + frame(b"") * 50_000,
     ]
 
 
@@ -219,45 +244,38 @@ def test_garbage_closes_its_connection_and_nothing_else(single: VardCluster) -> 
     with VardClient(port) as bystander:
         for data in garbage():
             for reset in (False, True):
-                with socket.create_connection(("127.0.0.1", port), 15) as stranger:
+                with socket.create_connection(("127.0.0.1", port), PATIENCE) as sender:
                     with contextlib.suppress(ConnectionError):
-                        stranger.sendall(data)
+                        sender.sendall(data)
                     if reset:
                         linger = struct.pack("ii", 1, 0)
-                        stranger.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+                        sender.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
                     else:
                         with contextlib.suppress(ConnectionError):
-                            while stranger.recv(1 << 16):
+                            while sender.recv(1 << 16):
                                 pass
         assert bystander.ask("1 GET a - -") == "Response 1 a - -"
     assert only(single).alive
 
 
-def test_a_client_that_never_reads_costs_little(single: VardCluster) -> None:
-    server, (port,) = only(single), single.ports
+def test_a_client_that_never_reads_uses_little_memory(single: VardCluster) -> None:
+    server = only(single)
+    (port,) = single.ports
     value = "x" * 60_000
     with VardClient(port) as client:
         assert client.ask(f"0 PUT large {value} -") == f"Response 0 large {value} -"
-    before = resident(server)
-    with VardClient(port) as greedy:
-        request = b"".join(
-            len(text).to_bytes(4, "little") + text
-            for text in (b"%d GET large - -" % number for number in range(20_000))
-        )
-        greedy.socket.settimeout(1)
+    before = memory_bytes(server)
+    with VardClient(port) as stalled:
+        request = b"".join(frame(b"%d GET large - -" % number) for number in range(20_000))
+        stalled.socket.settimeout(1)
         with pytest.raises(TimeoutError):
-            greedy.socket.sendall(request * 20)
+            stalled.socket.sendall(request * 20)
         with VardClient(port) as other:
             assert other.ask("0 GET none - -") == "Response 0 none - -"
-    assert resident(server) - before < 64 << 20
+    assert memory_bytes(server) - before < 64 << 20
 
 
-def resident(server: Server) -> int:
-    """Bytes of memory that the process has."""
-    return int(Path(f"/proc/{server.pid}/statm").read_text().split()[1]) * 4096
-
-
-def test_tls_is_that_of_the_client_urls(tmp_path: Path) -> None:
+def test_the_vard_port_uses_the_client_tls_settings(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     pair = authority.issue("server", "127.0.0.1")
     lease = lease_port()

@@ -1,4 +1,4 @@
-"""Running `vard-http backup`, `restore` and `import`, and clusters begun by what they made."""
+"""This module runs `vard-http backup`, `restore` and `import`, and starts the restored clusters."""
 
 from __future__ import annotations
 
@@ -11,36 +11,38 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.cluster.client import get
+from tests.cluster.clusters import STABLE_LEADER
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
 from vard_http.cli import main
 
 JSON = {"Content-Type": "application/json"}
 ROOT = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}
-"""root:secret"""
+"""This header authenticates as root with the password "secret"."""
 
 _CHECKOUT = Path(__file__).parents[2]
 
 
 def spawn(*arguments: object) -> subprocess.Popen[str]:
-    """Start a command as a process of its own, its output piped."""
+    """Starts a `vard-http` command as a child process, with a pipe for its stderr."""
     command = [sys.executable, "-m", "vard_http", *map(str, arguments)]
     return subprocess.Popen(command, cwd=_CHECKOUT, text=True, stderr=subprocess.PIPE)
 
 
 def run(*arguments: object, status: int = 0) -> str:
-    """Run a command to its end, which must be `status`; returns what it said."""
-    said = io.StringIO()
-    with contextlib.redirect_stderr(said):
-        ended = main([*map(str, arguments)])
-    assert ended == status, said.getvalue()
-    return said.getvalue()
+    """Runs a `vard-http` command in this process, asserts its exit status, and returns its
+    stderr."""
+    stderr = io.StringIO()
+    with contextlib.redirect_stderr(stderr):
+        exit_status = main([*map(str, arguments)])
+    assert exit_status == status, stderr.getvalue()
+    return stderr.getvalue()
 
 
 @contextlib.contextmanager
-def begun_by(size: int, command: str, *arguments: object) -> Iterator[Cluster]:
-    """A running cluster whose members' data directories `command` made."""
-    cluster = Cluster("vard", size)
+def cluster_created_by(size: int, command: str, *arguments: object) -> Iterator[Cluster]:
+    """Runs a cluster whose data directories were created by `command`: "restore" or "import"."""
+    cluster = Cluster("vard", size, [STABLE_LEADER])
     flag = "--data-dir" if command == "restore" else "--into"
     try:
         for server in cluster.servers:
@@ -54,32 +56,37 @@ def begun_by(size: int, command: str, *arguments: object) -> Iterator[Cluster]:
 
 
 def only(cluster: Cluster) -> Server:
-    """The one member of a cluster of one."""
+    """Returns the member of a single-member cluster."""
     (server,) = cluster.servers
     return server
 
 
 def import_keys(source: Server, target: Server, *more: object, status: int = 0) -> str:
+    """Runs `vard-http import` from one running server to another, and returns its stderr."""
     urls = ("--from", source.endpoint.client_url, "--to", target.endpoint.client_url)
     return run("import", *urls, *more, status=status)
 
 
 def tree(server: Server) -> object:
-    """All that is listed, without what no import can keep."""
+    """Returns the visible v2 tree, without the indexes and times that an import cannot preserve."""
 
     def clean(node: dict[str, object]) -> object:
         nodes = node.get("nodes") or []
         assert isinstance(nodes, list)
-        shown = {name: node.get(name) for name in ("key", "value", "dir")}
-        return shown | {"mortal": "expiration" in node, "nodes": [clean(child) for child in nodes]}
+        fields = {name: node.get(name) for name in ("key", "value", "dir")}
+        return fields | {
+            "expires": "expiration" in node,
+            "nodes": [clean(child) for child in nodes],
+        }
 
     return clean(json.loads(get(server, "/v2/keys/?recursive=true&sorted=true").body)["node"])
 
 
 def enable_auth(server: Server) -> None:
+    """Adds the v2 users root:secret and ann:ann, and enables v2 auth."""
     with server.connect() as connection:
         user = b'{"user":"root","password":"secret"}'
         assert connection.request("PUT", "/v2/auth/users/root", JSON, user).status == 201
-        guest = b'{"user":"ann","password":"ann"}'
-        assert connection.request("PUT", "/v2/auth/users/ann", JSON, guest).status == 201
+        ann = b'{"user":"ann","password":"ann"}'
+        assert connection.request("PUT", "/v2/auth/users/ann", JSON, ann).status == 201
         assert connection.request("PUT", "/v2/auth/enable", JSON, b"").status == 200

@@ -14,7 +14,7 @@ import pytest
 
 from tests.cluster.client import get, wait_until
 from tests.cluster.load import fill
-from tests.cluster.membership import UNGUARDED
+from tests.cluster.membership import NO_RECONFIG_CHECK
 from tests.compat.etcdctl import Command, Etcdctl, Outcome, Watching
 from tests.compat.etcdctl_commands import (
     AUTH,
@@ -106,7 +106,9 @@ def test_a_watch_after_an_index_that_history_has_lost() -> None:
 
 def test_members_of_three() -> None:
     with ExitStack() as stack:
-        clusters = [stack.enter_context(running_cluster(kind, 3, [UNGUARDED])) for kind in KINDS]
+        clusters = [
+            stack.enter_context(running_cluster(kind, 3, [NO_RECONFIG_CHECK])) for kind in KINDS
+        ]
         etcdctls = [Etcdctl(cluster.servers) for cluster in clusters]
         for command in OF_THREE:
             same = _same_in_the_end if "cluster-health" in command.arguments else _same

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.client import value_of, write
-from tests.cluster.transfers import begun_by, only, run
+from tests.cluster.transfers import cluster_created_by, only, run
 from tests.compat.etcdctl import Command, Etcdctl
 from tests.compat.etcdctl_commands import ctl
 from tests.harness.processes import start_server
@@ -39,7 +39,7 @@ def test_a_backup_of_etcd_is_imported(tmp_path: Path) -> None:
             command = filled(command, etcd.directory / "data", made)
             assert Etcdctl([etcd]).run(command).status == 0
     run("import", "--data-dir", apart / "backup", "--wal-dir", apart / "wal", "--into", whole / "n")
-    with begun_by(1, "import", "--data-dir", whole / "backup") as new:
+    with cluster_created_by(1, "import", "--data-dir", whole / "backup") as new:
         assert value_of(only(new), "k") == "1"
 
 

@@ -12,7 +12,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.cluster.client import wait_until
-from tests.cluster.membership import UNGUARDED
+from tests.cluster.membership import NO_RECONFIG_CHECK
 from tests.compat.etcdctl import Command, Outcome
 from tests.compat.etcdctl_commands import Step, ctl
 from tests.compat.etcdctl_v3 import EtcdctlV3
@@ -35,7 +35,7 @@ def pair(request: pytest.FixtureRequest) -> Iterator[Pair]:
 
     Of several members etcd's take no other before they have been connected for five seconds.
     """
-    flags = CALM if request.param == 1 else [*CALM, UNGUARDED]
+    flags = CALM if request.param == 1 else [*CALM, NO_RECONFIG_CHECK]
     with ExitStack() as stack:
         clusters = (
             stack.enter_context(running_cluster(kind, request.param, flags))
@@ -61,7 +61,7 @@ def test_command(pair: Pair, step: Step) -> None:
 def test_commands_that_need_several_members() -> None:
     with ExitStack() as stack:
         clusters = [
-            stack.enter_context(running_cluster(kind, 3, [*CALM, UNGUARDED]))
+            stack.enter_context(running_cluster(kind, 3, [*CALM, NO_RECONFIG_CHECK]))
             for kind in ("vard", "etcd")
         ]
         vard, etcd = (EtcdctlV3(cluster.servers) for cluster in clusters)
@@ -72,7 +72,7 @@ def test_commands_that_need_several_members() -> None:
 
 def test_a_member_answers_who_had_it_removed() -> None:
     """Not compared: an etcd often stops before it has answered."""
-    with running_cluster("vard", 3, [*CALM, UNGUARDED]) as cluster:
+    with running_cluster("vard", 3, [*CALM, NO_RECONFIG_CHECK]) as cluster:
         server = cluster.servers[0]
         removed = EtcdctlV3([server]).run(ctl(f"member remove {{id:{server.endpoint.name}}}"))
         assert (removed.status, removed.stderr) == (0, ())

@@ -11,7 +11,7 @@ import pytest
 
 from tests.cluster.client import wait_until, write
 from tests.cluster.secure import Authority
-from tests.cluster.transfers import begun_by, only
+from tests.cluster.transfers import cluster_created_by, only
 from tests.compat.etcdctl import Outcome
 from tests.compat.etcdctl_commands import ctl
 from tests.compat.etcdctl_v3 import EtcdctlV3
@@ -93,7 +93,7 @@ def test_what_etcdctl_migrates_from_v2_to_v3_in_etcds_directory_is_imported() ->
         data = etcd.directory / "data"
         for line, status in zip(MIGRATIONS, (0, 0), strict=True):
             assert EtcdctlV3([etcd]).run(ctl(line.format(data=data))).status == status
-        with begun_by(1, "import", "--data-dir", data) as new:
+        with cluster_created_by(1, "import", "--data-dir", data) as new:
             assert get(only(new), "/a") == "1"
             assert get(only(new), "/brief") is None
 

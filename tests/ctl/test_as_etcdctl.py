@@ -14,7 +14,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.cluster.client import wait_until
-from tests.cluster.membership import UNGUARDED
+from tests.cluster.membership import NO_RECONFIG_CHECK
 from tests.compat.etcdctl import Command, Etcdctl, Outcome, Watching
 from tests.compat.etcdctl_commands import (
     AUTH,
@@ -158,8 +158,8 @@ def test_commands_match_etcdctl_against_etcd() -> None:
 
 def test_commands_match_etcdctl_on_three_members_and_after_a_kill() -> None:
     with (
-        running_cluster("vard", 3, [UNGUARDED]) as theirs,
-        running_cluster("vard", 3, [UNGUARDED]) as ours,
+        running_cluster("vard", 3, [NO_RECONFIG_CHECK]) as theirs,
+        running_cluster("vard", 3, [NO_RECONFIG_CHECK]) as ours,
     ):
         clients = Etcdctl(theirs.servers), Vardctl(ours.servers)
         for command in OF_THREE:

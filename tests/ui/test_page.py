@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.cluster.client import wait_until
-from tests.cluster.membership import growing
+from tests.cluster.membership import dynamic_cluster
 from tests.harness.cluster import Cluster, running_cluster
 from tests.ui.browser import expect_healthy, failed_checks, open_page
 from tests.ui.steps import edit, node, open_key, open_v3, put, put_v3, row, value
@@ -55,7 +55,10 @@ def test_the_leader_can_be_moved(browser: Browser) -> None:
 
 
 def test_a_member_that_joins_later_is_polled_without_a_reload(browser: Browser) -> None:
-    with growing() as cluster, open_page(browser, cluster.found().endpoint.client_url) as page:
+    with (
+        dynamic_cluster() as cluster,
+        open_page(browser, cluster.bootstrap().endpoint.client_url) as page,
+    ):
         expect(row(page, "n1").locator(".state")).to_have_text("Leader")
         cluster.join("n2")
         expect(row(page, "n2").locator(".state")).to_have_text(re.compile("Follower|Leader"))

@@ -1,6 +1,6 @@
-"""Clients that write move to a gateway and back by the commands of docs/moving.md.
+"""This test migrates active clients to a gateway and back, with the commands in docs/moving.md.
 
-`MOVED_KEYS=100000` moves so many keys.
+Set MOVED_KEYS, for example to 100000, to change the number of keys.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.client import leaves, put
-from tests.cluster.test_moving import commands
+from tests.cluster.client import list_keys, put
+from tests.cluster.migration_guide import guide_commands
 from tests.harness.gateway import running_gateways
 from tests.harness.http1 import Response
 from tests.harness.processes import Server, start_server
@@ -32,19 +32,24 @@ KEYS = int(os.environ.get("MOVED_KEYS", "200"))
 CLIENTS = 4
 
 
-def insist(send: Callable[..., Response], *arguments: Any, done: bytes = b"", **form: str) -> None:
-    """A write, which is repeated if a busy etcd times out.
+def write_until_applied(
+    send: Callable[..., Response], *arguments: Any, conflict: bytes = b"", **form: str
+) -> None:
+    """Sends a write, and retries it if a busy etcd times out.
 
-    Only then may it be refused, in words with `done`, which show that it has happened already.
+    A retry may be rejected with an error that contains `conflict`, which shows that an earlier
+    attempt was applied.
     """
-    is_repeated = False
-    while (answer := send(*arguments, **form)).status == 500:
-        is_repeated = True
-    assert answer.status in (200, 201) or (is_repeated and done and done in answer.body), answer
+    retried = False
+    while (response := send(*arguments, **form)).status == 500:
+        retried = True
+    assert response.status in (200, 201) or (retried and conflict and conflict in response.body), (
+        response
+    )
 
 
 class Writer:
-    """A client that changes its own keys, and checks at each step that its last write is there."""
+    """A Writer changes its own keys, and checks by compare-and-swap that no write was lost."""
 
     def __init__(self, number: int) -> None:
         self.directory = f"client/{number}"
@@ -58,7 +63,7 @@ class Writer:
         with server.connect() as connection:
             for number in range(KEYS // CLIENTS):
                 key = f"{self.directory}/{number % 100}/{number}"
-                insist(put, connection, key, "first")
+                write_until_applied(put, connection, key, "first")
                 self.keys[key] = "first"
 
     def start(self, server: Server) -> None:
@@ -79,55 +84,60 @@ class Writer:
                 while not self._stopped.is_set():
                     self.writes += 1
                     key = names[self.writes * 7 % len(names)]
-                    counter, new = f"{self.directory}/writes", f"{self.directory}/new/{self.writes}"
+                    counter = f"{self.directory}/writes"
+                    new = f"{self.directory}/new/{self.writes}"
                     for name, value in ((key, str(self.writes)), (new, "x")):
-                        insist(put, connection, name, value)
+                        write_until_applied(put, connection, name, value)
                         self.keys[name] = value
                     before = self.keys.get(counter)
                     condition = {"prevExist": "false"} if before is None else {"prevValue": before}
-                    done = b"already exists" if before is None else b"!= %d]" % self.writes
-                    insist(put, connection, counter, str(self.writes), done=done, **condition)
+                    conflict = b"already exists" if before is None else b"!= %d]" % self.writes
+                    write_until_applied(
+                        put, connection, counter, str(self.writes), conflict=conflict, **condition
+                    )
                     self.keys[counter] = str(self.writes)
                     if self.writes > 5:
                         old = f"{self.directory}/new/{self.writes - 5}"
-                        insist(connection.request, "DELETE", f"/v2/keys/{old}", done=b"not found")
+                        write_until_applied(
+                            connection.request, "DELETE", f"/v2/keys/{old}", conflict=b"not found"
+                        )
                         del self.keys[old]
                     self._stopped.wait(0.2)
         except BaseException as error:
             self._error = error
 
 
-class Following:
-    """The command at work, and what its terminal shows."""
+class MoveProcess:
+    """A MoveProcess runs the migration command on a pseudo-terminal and collects its output."""
 
     def __init__(self, command: str) -> None:
-        terminal, inside = os.openpty()
+        terminal, process_end = os.openpty()
         started = [sys.executable, "-m", "vard_http", *shlex.split(command)[1:]]
-        self._process = subprocess.Popen(started, stderr=inside)
-        os.close(inside)
+        self._process = subprocess.Popen(started, stderr=process_end)
+        os.close(process_end)
         self._terminal = terminal
-        self.shown = ""
+        self.output = ""
 
     def wait_for(self, index: int) -> None:
-        """Until all is there up to `index`."""
+        """Waits until the command reports that it has copied everything up to `index`."""
         deadline = time.monotonic() + PATIENCE + KEYS / 50
-        while int(([0, *re.findall(r"up to index (\d+);", self.shown)])[-1]) < index:
-            assert time.monotonic() < deadline, self.shown[-1000:]
+        while int(([0, *re.findall(r"up to index (\d+);", self.output)])[-1]) < index:
+            assert time.monotonic() < deadline, self.output[-1000:]
             try:
-                self.shown = self.shown[-2000:] + os.read(self._terminal, 4096).decode()
+                self.output = self.output[-2000:] + os.read(self._terminal, 4096).decode()
             except OSError:
-                pytest.fail(f"the command has ended: {self.shown}")
+                pytest.fail(f"the command has ended: {self.output}")
 
     def end(self) -> str:
-        """Press Ctrl-C; returns what it says then."""
+        """Sends SIGINT, waits for a clean exit, and returns the output."""
         self._process.send_signal(signal.SIGINT)
         try:
             while piece := os.read(self._terminal, 4096):
-                self.shown += piece.decode()
+                self.output += piece.decode()
         except OSError:
             pass  # the terminal's other end is closed
-        assert self._process.wait() == 0, self.shown
-        return self.shown
+        assert self._process.wait() == 0, self.output
+        return self.output
 
     def close(self) -> None:
         self._process.kill()
@@ -136,8 +146,8 @@ class Following:
 
 
 @contextmanager
-def following(command: str) -> Iterator[Following]:
-    running = Following(command)
+def running_move(command: str) -> Iterator[MoveProcess]:
+    running = MoveProcess(command)
     try:
         yield running
     finally:
@@ -146,8 +156,8 @@ def following(command: str) -> Iterator[Following]:
 
 @pytest.mark.etcd
 @pytest.mark.timeout(600 + KEYS / 25)
-def test_clients_that_write_move_to_a_gateway_and_back_without_a_loss() -> None:
-    there, mark, back = commands("From v2 to an etcd that has only v3")
+def test_active_clients_migrate_to_a_gateway_and_back_without_losing_a_write() -> None:
+    forth, mark, back = guide_commands("From v2 to an etcd that has only v3")
     writers = [Writer(number) for number in range(CLIENTS)]
     with (
         start_server("etcd") as old,
@@ -160,28 +170,29 @@ def test_clients_that_write_move_to_a_gateway_and_back_without_a_loss() -> None:
             writer.start(old)
         try:
             for move, v2, source, target in (
-                (there, old, old, gateway),
+                (forth, old, old, gateway),
                 (back, fresh, gateway, fresh),
             ):
-                typed = [
+                command_lines = [
                     line.replace("http://old:2379", server.endpoint.client_url).replace(
                         "http://new:2379", new.endpoint.client_url
                     )
                     for line, server in ((move, v2), (mark, source))
                 ]
-                curl = [*shlex.split(typed[1]), "--max-time", str(PATIENCE)]
-                begun, done = time.monotonic(), sum(writer.writes for writer in writers)
-                with following(typed[0]) as running:
+                curl = [*shlex.split(command_lines[1]), "--max-time", str(PATIENCE)]
+                begun = time.monotonic()
+                done = sum(writer.writes for writer in writers)
+                with running_move(command_lines[0]) as running:
                     running.wait_for(1)
-                    print(f"all there after {time.monotonic() - begun:.1f} s")
+                    print(f"copied all keys after {time.monotonic() - begun:.1f} s")
                     for writer in writers:
                         writer.stop()
                         stopped = time.monotonic()
-                        answer: Any = {"errorCode": 300}
-                        while answer.get("errorCode") == 300:
-                            answer = json.loads(subprocess.check_output(curl))
-                        running.wait_for(answer["node"]["modifiedIndex"])
-                        print(f"a client stood still for {time.monotonic() - stopped:.2f} s")
+                        response: Any = {"errorCode": 300}
+                        while response.get("errorCode") == 300:
+                            response = json.loads(subprocess.check_output(curl))
+                        running.wait_for(response["node"]["modifiedIndex"])
+                        print(f"a client was stopped for {time.monotonic() - stopped:.2f} s")
                         writer.start(target)
                     print(running.end().rpartition("once more")[2])
                 done = sum(writer.writes for writer in writers) - done
@@ -189,5 +200,5 @@ def test_clients_that_write_move_to_a_gateway_and_back_without_a_loss() -> None:
         finally:
             for writer in writers:
                 writer.stop()
-        found = {key: value for key, (value, _) in leaves(fresh, "client").items()}
-        assert found == {key: value for writer in writers for key, value in writer.keys.items()}
+        stored = {key: value for key, (value, _) in list_keys(fresh, "client").items()}
+        assert stored == {key: value for writer in writers for key, value in writer.keys.items()}

@@ -1,4 +1,4 @@
-"""Starts that must fail: the reason is said, the status is 1, and nothing is touched."""
+"""These tests check that a member that cannot start logs why, exits with 1 and changes no file."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def newcomer() -> Iterator[Server]:
         yield server
 
 
-def last_line(server: Server) -> str:
-    """Start a member that has to fail; returns the last line of its log."""
+def start_failure(server: Server) -> str:
+    """Starts a member that must fail, and returns its last log line."""
     server.spawn()
     assert server.wait_end() == 1
     assert "Traceback" not in server.log()
@@ -38,27 +38,27 @@ def test_a_port_in_use_is_named_before_the_data_directory_is_made(
 ) -> None:
     port = running.port if which == "client" else peer_port(running)
     newcomer.extra_flags = (f"--listen-{which}-urls=http://127.0.0.1:{port}",)
-    line = last_line(newcomer)
+    line = start_failure(newcomer)
     assert line.endswith(f": listen tcp 127.0.0.1:{port}: bind: address already in use")
     assert " C | " in line
     assert not (newcomer.directory / "data").exists()
 
 
 @pytest.mark.etcd
-def test_a_port_in_use_is_named_as_by_etcd(running: Server) -> None:
-    texts = []
+def test_the_error_for_a_port_in_use_matches_etcd(running: Server) -> None:
+    messages = []
     kinds: tuple[Kind, ...] = ("etcd", "vard")
     for kind in kinds:
         with Server(kind) as server:
             server.extra_flags = (f"--listen-client-urls=http://127.0.0.1:{running.port}",)
-            texts.append(last_line(server).partition(": ")[2])
-    assert texts[0] == texts[1]
+            messages.append(start_failure(server).partition(": ")[2])
+    assert messages[0] == messages[1]
 
 
 def test_two_members_cannot_share_a_data_directory(running: Server, newcomer: Server) -> None:
     write(running, "owner", "first")
     newcomer.extra_flags = (f"--data-dir={running.directory / 'data'}",)
-    assert f"is in use by process {running.pid}" in last_line(newcomer)
+    assert f"is in use by process {running.pid}" in start_failure(newcomer)
     assert value_of(running, "owner") == "first"
     running.restart()
     assert value_of(running, "owner") == "first"
@@ -78,21 +78,21 @@ def foreign_sqlite(path: Path) -> None:
     ],
     ids=["no database", "another program's"],
 )
-def test_a_foreign_file_is_refused_and_left_alone(
+def test_a_foreign_file_is_rejected_and_left_unchanged(
     newcomer: Server, make: Callable[[Path], object], reason: str
 ) -> None:
     path = newcomer.directory / "data" / "vard.db"
     path.parent.mkdir()
     make(path)
     before = path.read_bytes()
-    assert reason in last_line(newcomer)
+    assert reason in start_failure(newcomer)
     assert path.read_bytes() == before
 
 
 @pytest.mark.etcd
-def test_a_data_directory_of_etcd_is_refused(newcomer: Server) -> None:
+def test_an_etcd_data_directory_is_rejected(newcomer: Server) -> None:
     with start_server("etcd") as etcd:
         etcd.kill()
         newcomer.extra_flags = (f"--data-dir={etcd.directory / 'data'}",)
-        assert "is a data directory of etcd" in last_line(newcomer)
+        assert "is a data directory of etcd" in start_failure(newcomer)
         etcd.start()

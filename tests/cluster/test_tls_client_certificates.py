@@ -1,4 +1,4 @@
-"""Whose certificate lets in, on both ports of a member and of etcd with the same flags."""
+"""These tests check which certificates etcd and vard_http accept on the client and peer ports."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.secure import Authority, ask
+from tests.cluster.secure import Authority, https_status
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Kind, Server
 from tests.unit.net.tls.support import revoke, serials
@@ -24,8 +24,8 @@ def authority(tmp_path: Path) -> Authority:
 
 
 @contextmanager
-def client_port(kind: Kind, flags: Sequence[str]) -> Iterator[int]:
-    """The TLS port for clients of a member that serves."""
+def tls_client_port(kind: Kind, flags: Sequence[str]) -> Iterator[int]:
+    """Runs a member and yields its TLS client port."""
     endpoint, port = Endpoint(), lease_port()
     urls = f"--listen-client-urls={endpoint.client_url},https://127.0.0.1:{port.port}"
     with Server(kind, endpoint, extra_flags=[urls, *flags]) as server:
@@ -35,8 +35,8 @@ def client_port(kind: Kind, flags: Sequence[str]) -> Iterator[int]:
 
 
 @contextmanager
-def peer_port(kind: Kind, flags: Sequence[str]) -> Iterator[int]:
-    """The TLS port for peers of a member that serves."""
+def tls_peer_port(kind: Kind, flags: Sequence[str]) -> Iterator[int]:
+    """Runs a member and yields its TLS peer port."""
     endpoint = Endpoint()
     url = endpoint.peer_url.replace("http:", "https:")
     urls = [f"--{name}={url}" for name in ("listen-peer-urls", "initial-advertise-peer-urls")]
@@ -47,21 +47,24 @@ def peer_port(kind: Kind, flags: Sequence[str]) -> Iterator[int]:
         yield int(url.rpartition(":")[2])
 
 
-def is_let_in(port: int, context: ssl.SSLContext, target: str = "/version") -> bool:
+def is_accepted(port: int, context: ssl.SSLContext, target: str = "/version") -> bool:
     try:
-        return ask(port, context, "GET", target) == 200
+        return https_status(port, context, "GET", target) == 200
     except (ssl.SSLError, ConnectionError):
         return False
 
 
 def with_suite(context: ssl.SSLContext, name: str) -> ssl.SSLContext:
+    """Restricts a context to one TLS 1.2 cipher suite."""
     context.maximum_version = ssl.TLSVersion.TLSv1_2
     context.set_ciphers(name)
     return context
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_clients(kind: Kind, authority: Authority, tmp_path: Path) -> None:
+def test_clients_are_checked_by_hostname_revocation_and_cipher_suite(
+    kind: Kind, authority: Authority, tmp_path: Path
+) -> None:
     alice, revoked = (authority.issue(name, "alice.test") for name in ("alice", "revoked"))
     eve = authority.issue("eve", "eve.test")
     revoke(tmp_path / "crl", serials(revoked)[0])
@@ -73,45 +76,49 @@ def test_clients(kind: Kind, authority: Authority, tmp_path: Path) -> None:
         f"--client-crl-file={tmp_path / 'crl'}",
         f"--cipher-suites={SUITE}",
     ]
-    with client_port(kind, flags) as port:
-        assert is_let_in(port, authority.client(alice))
-        assert not is_let_in(port, authority.client(eve))
-        assert not is_let_in(port, authority.client(revoked))
+    with tls_client_port(kind, flags) as port:
+        assert is_accepted(port, authority.client(alice))
+        assert not is_accepted(port, authority.client(eve))
+        assert not is_accepted(port, authority.client(revoked))
         listed, other = "ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-AES256-GCM-SHA384"
-        assert is_let_in(port, with_suite(authority.client(alice), listed))
-        assert not is_let_in(port, with_suite(authority.client(alice), other))
+        assert is_accepted(port, with_suite(authority.client(alice), listed))
+        assert not is_accepted(port, with_suite(authority.client(alice), other))
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_peers_by_common_name(kind: Kind, authority: Authority, tmp_path: Path) -> None:
+def test_peers_are_checked_by_common_name_revocation_and_address(
+    kind: Kind, authority: Authority, tmp_path: Path
+) -> None:
     peer = authority.issue("peer")
     revoked = authority.issue("revoked")
     eve = authority.issue("eve")
-    elsewhere = Authority(tmp_path, "again")
-    elsewhere.ca = authority.ca
+    same_ca = Authority(tmp_path, "again")
+    same_ca.ca = authority.ca
     revoke(tmp_path / "crl", serials(revoked)[0])
-    moved = elsewhere.issue("peer", "other.test")
+    other_host = same_ca.issue("peer", "other.test")
     flags = [
         *authority.peer_flags(peer),
         "--peer-cert-allowed-cn=peer",
         f"--peer-crl-file={tmp_path / 'crl'}",
     ]
-    with peer_port(kind, flags) as port:
-        assert is_let_in(port, authority.client(peer))
-        assert not is_let_in(port, authority.client(eve))
-        assert not is_let_in(port, authority.client(revoked))
-        assert not is_let_in(port, authority.client(moved))
+    with tls_peer_port(kind, flags) as port:
+        assert is_accepted(port, authority.client(peer))
+        assert not is_accepted(port, authority.client(eve))
+        assert not is_accepted(port, authority.client(revoked))
+        assert not is_accepted(port, authority.client(other_host))
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_peers_by_host_wherever_they_are(kind: Kind, authority: Authority) -> None:
+def test_peers_are_checked_by_hostname_alone_if_san_verification_is_skipped(
+    kind: Kind, authority: Authority
+) -> None:
     peer = authority.issue("peer", "127.0.0.1", "peer.test")
-    moved, eve = authority.issue("moved", "peer.test"), authority.issue("eve", "eve.test")
+    other_host, eve = authority.issue("moved", "peer.test"), authority.issue("eve", "eve.test")
     flags = [
         *authority.peer_flags(peer),
         "--peer-cert-allowed-hostname=peer.test",
         "--experimental-peer-skip-client-san-verification",
     ]
-    with peer_port(kind, flags) as port:
-        assert is_let_in(port, authority.client(moved))
-        assert not is_let_in(port, authority.client(eve))
+    with tls_peer_port(kind, flags) as port:
+        assert is_accepted(port, authority.client(other_host))
+        assert not is_accepted(port, authority.client(eve))
