@@ -206,7 +206,7 @@ def test_auto_tls_generates_a_certificate_and_keeps_it() -> None:
 
 
 @pytest.mark.parametrize(
-    "way", [pytest.param("peer-client-cert-auth", marks=pytest.mark.smoke), "peer-auto-tls"]
+    "mode", [pytest.param("peer-client-cert-auth", marks=pytest.mark.smoke), "peer-auto-tls"]
 )
 def test_three_members_talk_over_tls(mode: str, authority: Authority) -> None:
     flags = [

@@ -63,7 +63,7 @@ def disarm(rpc):
 
 
 @pytest.mark.parametrize(
-    "way", [pytest.param("physical", marks=pytest.mark.smoke), "defragment", "restart"]
+    "method", [pytest.param("physical", marks=pytest.mark.smoke), "defragment", "restart"]
 )
 def test_compaction_recovers_from_nospace(method):
     with start_server("vard", QUOTA) as server, Rpc(server) as rpc:
