@@ -326,7 +326,8 @@ def test_follow_preserves_writes_that_migrated_clients_made_to_the_target(
         try:
             assert process.stderr is not None
             assert "all is there up to index" in process.stderr.readline()
-            write(server, "refreshed", "1", ttl=12)
+            # The importer polls a key when half of its TTL is over.
+            write(server, "refreshed", "1", ttl=20)
             wait_until(lambda: value_of(target, "refreshed") == "1", "the change is copied")
             # A refresh produces no watch event.
             write(server, "refreshed", "", ttl=600, refresh="true", prevExist="true")

@@ -55,7 +55,7 @@ def _print_tables(service, v3) -> None:
     routes = {b"/v2/keys": keys.METHODS}
     routes |= {path: endpoint.methods for path, endpoint in ENDPOINTS.items()}
     routes |= dict.fromkeys(service._mounts, ())
-    page = service.mounted(b"/ui")[0].__self__
+    page = service.find_mount(b"/ui")[0].__self__
     routes |= {b"/ui/" + name: methods for name, (methods, _) in page._handlers.items()}
     found = Tables(
         {path.decode(): [one.decode() for one in methods] for path, methods in routes.items()},
